@@ -7,29 +7,27 @@ mod evaluator;
 pub(crate) mod listeners;
 mod observations;
 mod socket_tables;
+mod wire;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controllers::verdict::sockets::{Listener, Transport};
+use controllers::verdict::sockets::{ClosedPorts, Listener, Transport};
 pub use controllers::verdict::{State, Verdict};
 use membership::{NodeId, Role};
-use net_cluster::calls::APPLICATIONS;
-use net_cluster::{Channel, Endpoint, Gossip};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use supervisor::Error;
+use net_cluster::rpc::Handlers;
+use net_cluster::{Endpoint, Gossip};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use self::evaluator::Evaluator;
 pub(crate) use self::evaluator::rules;
 use self::listeners::LocalListeners;
+use self::wire::{CLOSED_PORTS, FAILING_WORKLOADS, FIND_LISTENER, WireVerdict};
 use crate::controllers::SnapshotSources;
 use crate::handles::problems::{CLUSTER, Problem, Problems};
 use crate::handles::{Members, PodPaths, Reader, RouteProblems, Store};
-use crate::requests;
 
 /// The name of the problems that stand for failing workloads.
 pub(crate) const CHECK: &str = "applications";
@@ -39,18 +37,6 @@ const SOCKETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a voter may take to report the verdicts. It may have to query other nodes first.
 const VERDICTS_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Maximum size of a [`Query`], in bytes.
-const QUERY_BYTES_MAX: usize = 256;
-
-/// The request of the [`APPLICATIONS`] call. **Stable wire format.**
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Query {
-    Failing,
-    ClosedPorts,
-    Listener { transport: Transport, address: SocketAddr },
-}
 
 /// The state that all copies of [`Applications`] share.
 #[derive(Default)]
@@ -87,11 +73,8 @@ impl Applications {
         replicas.retain(|id| *id == local || self.members.liveness.unreachable_for(*id).is_none());
 
         for replica in replicas {
-            let failing = if replica == local {
-                self.evaluate_failing().await
-            } else {
-                self.query(replica, &Query::Failing, VERDICTS_TIMEOUT).await
-            };
+            let failing =
+                if replica == local { self.evaluate_failing().await } else { self.fetch_failing(replica).await };
 
             if failing.is_some() {
                 return failing;
@@ -105,28 +88,36 @@ impl Applications {
         if node == self.members.local_id {
             return self.state.listeners.find(transport, address).await;
         }
-        self.query(node, &Query::Listener { transport, address }, SOCKETS_TIMEOUT).await
+        timeout(SOCKETS_TIMEOUT, FIND_LISTENER.call(&self.endpoint, node, &(transport, address))).await.ok()?.ok()?
     }
 
-    /// Serves the [`APPLICATIONS`] call.
-    pub(crate) async fn serve(&self, mut channel: Channel) -> Result<(), Error> {
-        let request = timeout(SOCKETS_TIMEOUT, channel.receive_within(QUERY_BYTES_MAX)).await??.unwrap_or_default();
-        let listeners = &self.state.listeners;
+    pub(crate) fn register(self, handlers: &Handlers) {
+        handlers.unary(
+            CLOSED_PORTS,
+            self.state.clone(),
+            |state, _, ()| async move { Ok(state.listeners.closed_ports()) },
+        );
 
-        let response = match serde_json::from_slice(&request)? {
-            Query::Failing => serde_json::to_vec(&self.evaluate_failing().await)?,
-            Query::ClosedPorts => serde_json::to_vec(&listeners.closed_ports())?,
-            Query::Listener { transport, address } => serde_json::to_vec(&listeners.find(transport, address).await)?,
-        };
+        handlers.stream(FIND_LISTENER, self.state.clone(), |state, _, mut sender, mut receiver| async move {
+            let (transport, address) = timeout(SOCKETS_TIMEOUT, receiver.receive()).await??;
+            Ok(sender.send(&state.listeners.find(transport, address).await).await?)
+        });
 
-        channel.send(&response).await?;
-        Ok(channel.finish().await?)
+        handlers.unary(FAILING_WORKLOADS, self, |applications, _, ()| async move {
+            let failing = applications.evaluate_failing().await;
+            Ok(failing.map(|verdicts| verdicts.into_iter().map(WireVerdict::from).collect()))
+        });
     }
 
     /// Returns `None` if the member does not know, does not respond, or runs release 0.3.0.
-    async fn query<T: DeserializeOwned>(&self, member: NodeId, query: &Query, limit: Duration) -> Option<T> {
-        let request = serde_json::to_vec(query).ok()?;
-        timeout(limit, requests::call::<Option<T>>(&self.endpoint, member, APPLICATIONS, &request)).await.ok()?.ok()?
+    async fn fetch_failing(&self, member: NodeId) -> Option<Vec<Verdict>> {
+        let failing =
+            timeout(VERDICTS_TIMEOUT, FAILING_WORKLOADS.call(&self.endpoint, member, &())).await.ok()?.ok()?;
+        Some(failing?.into_iter().map(Verdict::from).collect())
+    }
+
+    async fn fetch_closed_ports(&self, node: NodeId) -> Option<ClosedPorts> {
+        timeout(SOCKETS_TIMEOUT, CLOSED_PORTS.call(&self.endpoint, node, &())).await.ok()?.ok()?
     }
 
     async fn evaluate_failing(&self) -> Option<Vec<Verdict>> {

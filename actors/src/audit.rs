@@ -4,9 +4,10 @@ pub(crate) mod spool;
 
 use apiserver::AuditAction;
 use auth::User;
+use membership::NodeId;
 use nix::unistd::Uid;
 
-use crate::handles::{ClusterKey, LocalApi, LocalNode};
+use crate::handles::{ClusterKey, LocalApi, LocalNode, Members};
 
 /// The value of `/proc/PID/loginuid` for a process outside a login session.
 const NO_LOGIN: u32 = u32::MAX;
@@ -44,6 +45,32 @@ impl Auditor {
     /// Records something that this node did of its own accord.
     pub(crate) async fn record_own(&self, action: AuditAction) {
         self.record(action.by(User::node(&self.node.name))).await;
+    }
+}
+
+/// Audits the calls of other members that hand out credentials or change the membership.
+#[derive(Clone)]
+pub(crate) struct CallAuditor {
+    pub(crate) auditor: Auditor,
+    pub(crate) members: Members,
+}
+
+impl CallAuditor {
+    /// Runs a call's handler, and records the outcome before the caller receives it.
+    pub(crate) async fn record<T, E>(
+        &self,
+        caller: NodeId,
+        verb: &'static str,
+        resource: &'static str,
+        handler: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        // The caller's name is unknown once it has left.
+        let name = self.members.peers.load().get(caller).map_or_else(|| caller.to_string(), |peer| peer.name.clone());
+        let action = AuditAction::new(verb, resource, &name).by(User::node(&name));
+
+        let outcome = handler.await;
+        self.auditor.record(action.with_success(outcome.is_ok())).await;
+        outcome
     }
 }
 

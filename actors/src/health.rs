@@ -18,7 +18,6 @@ pub(crate) mod overflow;
 mod paths;
 pub mod readiness;
 mod registries;
-mod release_0_2;
 mod summary;
 #[cfg(test)]
 mod tests;

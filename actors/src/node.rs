@@ -1,6 +1,5 @@
 //! The lifecycle of one node: bootstraps, joins or resumes, and then starts the actors.
 
-mod rpc;
 mod tree;
 mod wake;
 mod wiring;
@@ -86,7 +85,6 @@ pub struct Node {
     pub leaving: AtomicBool,
 
     origin: Origin,
-    admin_service: rpc::AdminService,
     tree: Arc<ActorSystem>,
     kubelet: Option<::kubelet::Running>,
     port: Arc<ApiPort>,
@@ -128,7 +126,8 @@ impl Node {
 
         let started = tree::start(&tree, &wiring);
         let evacuator = Evacuator::new(wiring.inventory(), wiring.endpoint.clone(), wiring.cluster_key.clone());
-        let admin_service = rpc::serve(&wiring, &started, &evacuator);
+        evacuator.clone().register(wiring.endpoint.handlers());
+        wiring.endpoint.set_serving();
 
         Self {
             auditor: wiring.auditor(),
@@ -155,18 +154,12 @@ impl Node {
             duplicate: Reader::of(&wiring.duplicate_sender),
             leaving: AtomicBool::new(false),
             origin,
-            admin_service,
             tree,
             kubelet: started.kubelet,
             port: wiring.port,
             store_lifecycle: wiring.store_lifecycle,
             api_sender: wiring.api_sender,
         }
-    }
-
-    /// Sets the handler of the commands that other members forward. Only the first call has an effect.
-    pub fn set_admin_service(&self, service: Arc<dyn net_cluster::Serve>) {
-        let _ = self.admin_service.set(service);
     }
 
     /// Returns an API client with this node's identity.

@@ -12,8 +12,8 @@ use controllers::api_address::settings::{ApiSettings, Host, TLS_SANS, TLS_SANS_M
 use controllers::api_address::{NAME, NAMESPACE};
 use futures::future::BoxFuture;
 use membership::{NodeId, VoterPreference, member};
-use net_cluster::Endpoint;
-use net_cluster::calls::ADD_TLS_SAN;
+use net_cluster::rpc::{Handlers, Json};
+use net_cluster::{Endpoint, declare_calls};
 use serde::{Deserialize, Serialize};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::timeout;
@@ -21,7 +21,7 @@ use tracing::{debug, info, warn};
 
 use crate::handles::problems::{Problem, Problems};
 use crate::handles::{LocalApi, LocalNode, Members, Store};
-use crate::requests::{self, RequestError};
+use crate::requests::{REQUEST_MAX, RequestError};
 
 /// The name of the actor, and of its check in `mesh check`.
 const CHECK: &str = "tls-sans";
@@ -36,6 +36,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const START_TIME: Duration = Duration::from_secs(30);
 
 pub(crate) const RULES: Rules<()> = Rules { name: CHECK, deadline: Duration::from_secs(120), resync: None };
+
+declare_calls! {
+    /// Requests that a name is added to the API server's certificate.
+    ADD_TLS_SAN = Rpc 0x028 for Members: Json<String, REQUEST_MAX> => Json<Outcome>;
+}
 
 /// The response to [`ADD_TLS_SAN`], sent as JSON.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -97,7 +102,7 @@ impl Publisher {
 
         if self.handles.node.started_at.elapsed() > START_TIME {
             let message = format!("no voter has confirmed --tls-san {name}");
-            let fix = "check with `mesh status` that the cluster has a quorum, and that its voters are upgraded";
+            let fix = "check with `mesh status` that the cluster has a quorum";
             self.handles.problems.set(CHECK, [Problem::warn(CHECK, message, fix)]);
         }
 
@@ -110,12 +115,12 @@ impl Publisher {
             return record(store, api, members.local_id, name).await;
         }
 
-        let request = serde_json::to_vec(name)?;
+        let request = name.to_owned();
         let mut last_error = Error::from(RequestError::NoVoter);
         for voter in members.nearest_voters(endpoint) {
-            match timeout(CALL_TIMEOUT, requests::call(endpoint, voter, ADD_TLS_SAN, &request)).await {
+            match timeout(CALL_TIMEOUT, ADD_TLS_SAN.call(endpoint, voter, &request)).await {
                 Ok(Ok(outcome)) => return Ok(outcome),
-                Ok(Err(error)) => last_error = error,
+                Ok(Err(error)) => last_error = error.into(),
                 Err(elapsed) => last_error = elapsed.into(),
             }
         }
@@ -132,8 +137,15 @@ impl Work for Publisher {
     }
 }
 
+/// Serves [`ADD_TLS_SAN`]. The API server audits the write to the ConfigMap.
+pub(crate) fn register(store: Store, api: LocalApi, handlers: &Handlers) {
+    handlers.unary(ADD_TLS_SAN, (store, api), |(store, api), caller, name| async move {
+        record(&store, &api, caller, &name).await
+    });
+}
+
 /// Adds a name for a member. Runs on a voter, and fails if another write to the list comes first.
-pub(crate) async fn record(store: &Store, api: &LocalApi, caller: NodeId, name: &str) -> Result<Outcome, Error> {
+async fn record(store: &Store, api: &LocalApi, caller: NodeId, name: &str) -> Result<Outcome, Error> {
     let host: Host = name.parse()?;
     let member = member::member(&store.newest_view().await?, caller).ok_or("no such member")?;
 

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use membership::{NodeId, features};
 use net_cluster::gossip::Record;
 
-use super::{Applications, Query, SOCKETS_TIMEOUT, listeners};
+use super::{Applications, listeners};
 use crate::handles::problems::{Problem, Severity, VOLUME_FENCE};
 
 /// How long a node must be unreachable before its pods count as lost. It hides a brief drop.
@@ -93,7 +93,7 @@ impl Report {
         } else if node == handles.members.local_id {
             handles.state.listeners.closed_ports()
         } else if handles.members.liveness.unreachable_for(node).is_none() {
-            handles.query(node, &Query::ClosedPorts, SOCKETS_TIMEOUT).await
+            handles.fetch_closed_ports(node).await
         } else {
             None
         };

@@ -8,8 +8,8 @@ use std::time::Duration;
 use api::kinds::secret::SECRET;
 use apiserver::object;
 use kubelet::volumes::mounts::blocking;
-use net_cluster::calls::REMOVE_VOLUME;
-use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
+use net_cluster::rpc::{Handlers, Json};
+use net_cluster::{Endpoint, declare_calls};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::{sleep, timeout};
@@ -29,6 +29,12 @@ const MAX_RESPONSE_BYTES: usize = 4 << 10;
 
 /// Request timeout. A removal that takes longer continues on the node, and the request is retried.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+declare_calls! {
+    /// Deletes the data of one of the callee's volumes.
+    REMOVE_VOLUME = Rpc 0x210 for Voters:
+        Json<RemoveRequest, MAX_REQUEST_BYTES> => Json<RemoveResponse, MAX_RESPONSE_BYTES>;
+}
 
 /// The request. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -77,7 +83,7 @@ impl VolumeRemover {
             return self.remove_here(&request).await;
         }
 
-        let response = timeout(TIMEOUT, self.send_request(member, &request)).await;
+        let response = timeout(TIMEOUT, REMOVE_VOLUME.call(&self.endpoint, member, &request)).await;
         let response = response.map_err(|_| format!("{node} did not respond"))??;
         response.error.map_or(Ok(()), |error| Err(error.into()))
     }
@@ -88,26 +94,11 @@ impl VolumeRemover {
         Ok(secret.map(|secret| Settings::of_secret(&object::decode(secret)).0).unwrap_or_default())
     }
 
-    async fn send_request(&self, node: NodeId, request: &RemoveRequest) -> Result<RemoveResponse, Error> {
-        let mut channel = self.endpoint.open(node, Protocol::Rpc, REMOVE_VOLUME).await?;
-        channel.send(&serde_json::to_vec(request)?).await?;
-        channel.finish().await?;
-
-        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the node closed the stream")?;
-        Ok(serde_json::from_slice(&response)?)
-    }
-
-    /// Handles a voter's removal request.
-    ///
-    /// # Errors
-    /// Fails if the request is malformed or the channel fails.
-    pub(crate) async fn serve(&self, mut channel: Channel) -> Result<(), Error> {
-        let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
-        let request: RemoveRequest = serde_json::from_slice(&request)?;
-
-        let error = self.remove_here(&request).await.err().map(|error| error.to_string());
-        channel.send(&serde_json::to_vec(&RemoveResponse { error })?).await?;
-        Ok(channel.finish().await?)
+    pub(crate) fn register(self, handlers: &Handlers) {
+        handlers.unary(REMOVE_VOLUME, self, |remover, _, request| async move {
+            let error = remover.remove_here(&request).await.err().map(|error| error.to_string());
+            Ok(RemoveResponse { error })
+        });
     }
 
     async fn remove_here(&self, request: &RemoveRequest) -> Result<(), Error> {

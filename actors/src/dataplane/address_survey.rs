@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use ipnet::IpNet;
 use kubelet::network::NetworkHandle;
-use net_cluster::calls::POD_REFERENCES;
-use net_cluster::{Channel, Endpoint, NodeId};
+use net_cluster::rpc::{Handlers, Json, Nothing};
+use net_cluster::{Endpoint, NodeId, declare_calls};
 use net_pod::dataplane::{DataplaneCommand, LinkError, Report, connect};
 use net_pod::pod::{Fences, Ipam, References, Survey};
 use supervisor::Error;
@@ -44,6 +44,11 @@ const RESPONSE_MAX: usize = 4 << 20;
 
 /// Keeps members' requests from taking all connections of the data plane's socket.
 static REQUESTS: Semaphore = Semaphore::const_new(2);
+
+declare_calls! {
+    /// Returns what the callee takes each address in the caller's pod ranges for.
+    POD_REFERENCES = Rpc 0x050 for Members: Nothing => Json<References, RESPONSE_MAX>;
+}
 
 #[derive(Debug, thiserror::Error)]
 enum SurveyError {
@@ -142,11 +147,9 @@ impl AddressSurveyor {
 
     async fn call(&self, member: NodeId, limit: Duration) -> Result<References, Error> {
         let exchange = async {
-            let mut channel = self.endpoint.open_unpooled(member, POD_REFERENCES).await?;
-            channel.finish().await?;
-
-            let response = channel.receive_within(RESPONSE_MAX).await?.ok_or(SurveyError::NotApplied)?;
-            Ok(serde_json::from_slice(&response)?)
+            let (mut sender, mut receiver) = self.endpoint.open_unpooled(member, POD_REFERENCES).await?;
+            sender.send(&()).await?;
+            Ok(receiver.receive().await?)
         };
 
         timeout(limit, exchange).await?
@@ -168,26 +171,17 @@ impl AddressSurveyor {
     }
 }
 
-/// Handles [`POD_REFERENCES`].
-pub(crate) async fn serve(
-    node: &LocalNode,
-    members: &Members,
-    runs_pods: bool,
-    caller: NodeId,
-    mut channel: Channel,
-) -> Result<(), Error> {
-    let feed = members.feed.get();
-    let member = feed.as_ref().and_then(|feed| feed.member(caller)).ok_or(SurveyError::UnknownMember)?;
+pub(crate) fn register(node: LocalNode, members: Members, runs_pods: bool, handlers: &Handlers) {
+    handlers.unary(POD_REFERENCES, (node, members), move |(node, members), caller, ()| async move {
+        let feed = members.feed.get();
+        let member = feed.as_ref().and_then(|feed| feed.member(caller)).ok_or(SurveyError::UnknownMember)?;
+        if !runs_pods {
+            return Ok(References::new());
+        }
 
-    let references = if runs_pods {
         let _permit = timeout(RESPONSE_TIMEOUT, REQUESTS.acquire()).await??;
-        local_references(node, member.pod_ranges.clone()).await?
-    } else {
-        References::new()
-    };
-
-    channel.send(&serde_json::to_vec(&references)?).await?;
-    Ok(channel.finish().await?)
+        Ok(local_references(&node, member.pod_ranges.clone()).await?)
+    });
 }
 
 async fn local_references(node: &LocalNode, ranges: Vec<IpNet>) -> Result<References, SurveyError> {

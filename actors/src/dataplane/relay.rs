@@ -126,7 +126,7 @@ async fn send_client_hello(voter: SocketAddr, source: Source, hello: &[u8]) -> i
         return Ok(stream);
     }
 
-    // Release 0.2 rejects the preamble, and so does the data plane of a voter that is restarting.
+    // The data plane of a voter that is restarting rejects the preamble.
     drop(stream);
     let mut stream = TcpStream::connect(voter).await?;
     send_and_peek(&mut stream, hello).await?;
@@ -217,7 +217,7 @@ mod tests {
         let relay = Relay::default();
         let refuse = async move { drop(dead.accept().await.unwrap()) };
         let response = async {
-            // Like release 0.2, this voter rejects the preamble.
+            // As during a restart, this voter rejects the preamble.
             let mut rejected = live.accept().await.unwrap().0;
             assert_eq!(rejected.read_u8().await.unwrap(), Source::PREAMBLE_TAG);
             rejected.write_u8(ALERT).await.unwrap();

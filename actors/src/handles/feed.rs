@@ -13,10 +13,12 @@ use controllers::api_address;
 use controllers::load_balancer::settings::{self, Settings};
 use ipnet::IpNet;
 use kubelet_core::config;
+use membership::decisions::{Roster, SettingsHash, amended};
 use membership::member::Cluster;
 use membership::reachability::Layout;
 use membership::trust::{self, Authorities, Rotation};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use store::{Event, Revision, Scope};
 
@@ -85,8 +87,30 @@ impl Feed {
 
     /// Returns whether a member has reported that its release supports a feature level.
     pub fn supports(&self, id: NodeId, level: u32) -> bool {
-        let index = self.features.binary_search_by_key(&id, |(member, _)| *member);
-        index.is_ok_and(|index| self.features[index].1 >= level)
+        features::supports(&self.features, id, level)
+    }
+
+    /// Returns the part of the feed that gossip carries.
+    pub(crate) fn roster(&self) -> Roster {
+        Roster {
+            revision: self.revision,
+            incarnation: self.incarnation,
+            members: self.members.clone(),
+            features: self.features.clone(),
+            removed: self.removed.clone(),
+        }
+    }
+
+    /// Returns the feed with this roster and the same settings.
+    pub(crate) fn with_roster(&self, roster: Roster) -> Self {
+        let Roster { revision, incarnation, members, features, removed } = roster;
+        Self { revision, incarnation, members, features, removed, ..self.clone() }
+    }
+
+    /// Returns the hash of everything but the roster.
+    pub(crate) fn settings_hash(&self) -> SettingsHash {
+        let settings = serde_json::to_vec(&self.with_roster(Roster::default())).unwrap_or_default();
+        SettingsHash(digest(&SHA256, &settings).as_ref().first_chunk().copied().map_or(0, u64::from_le_bytes))
     }
 
     /// Returns the pod and Service ranges, which no member's address may be in.
@@ -193,29 +217,6 @@ impl FeedUpdate {
         }
         Some(Feed { members, features, removed, ..changed })
     }
-}
-
-/// Applies changes and removals to a list that is sorted by ID.
-fn amended<T: Clone>(
-    base: &[T],
-    changed: Vec<T>,
-    removed_ids: impl Iterator<Item = NodeId>,
-    id: fn(&T) -> NodeId,
-) -> Vec<T> {
-    let mut items = base.to_vec();
-    for item in changed {
-        match items.binary_search_by_key(&id(&item), id) {
-            Ok(index) => items[index] = item,
-            Err(index) => items.insert(index, item),
-        }
-    }
-
-    for former in removed_ids {
-        if let Ok(index) = items.binary_search_by_key(&former, id) {
-            items.remove(index);
-        }
-    }
-    items
 }
 
 /// Returns the cluster DNS addresses: by convention, the tenth address of each Service range set at bootstrap.

@@ -18,7 +18,7 @@ pub struct Members {
     pub local_id: NodeId,
     /// The members that the transport accepts and dials.
     pub peers: Arc<PeerTable>,
-    /// The latest membership feed, from the local state or from a voter. Persisted across restarts.
+    /// The latest membership feed, from the local state, gossip or a voter. Persisted across restarts.
     pub feed: Reader<Option<Arc<Feed>>>,
     /// Reachability of the other members.
     pub liveness: Arc<Liveness>,

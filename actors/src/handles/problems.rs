@@ -108,6 +108,8 @@ pub struct Problems {
     by_source: Mutex<BTreeMap<&'static str, Vec<Problem>>>,
     /// The members that have had time to become reachable.
     pub(crate) expected_members: watch::Sender<BTreeSet<NodeId>>,
+    /// The members whose release is too old, as of the last round of checks.
+    pub(crate) outdated_members: Mutex<BTreeSet<NodeId>>,
     /// The cluster's list, as of the last round of checks.
     pub(crate) listed: watch::Sender<Arc<Vec<Problem>>>,
     /// The workloads that are down or degraded. They are not part of the cluster's list.
@@ -116,11 +118,14 @@ pub struct Problems {
     pub(crate) verdicts: Mutex<Arc<Evaluation>>,
     /// All problems that this voter has found in the replicated state. `None` before the first scan.
     pub(crate) in_state: Mutex<Option<Vec<Problem>>>,
-    /// The webhook's complete ledger, as JSON.
-    pub(crate) webhook_ledger: Mutex<Vec<u8>>,
+    /// The webhook's complete ledger.
+    pub(crate) webhook_ledger: Mutex<LedgerEntries>,
     /// When problems began and ended, and what else happened.
     pub(crate) timeline: Timeline,
 }
+
+/// The version of the last event that the webhook has received, for each problem's ID.
+pub(crate) type LedgerEntries = Vec<(String, u32)>;
 
 impl Problems {
     /// Replaces all problems of one source. An empty list clears them. The next round of checks publishes a change.

@@ -11,9 +11,9 @@ use membership::{NodeId, Role};
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
 
+use super::HealthList;
 use super::list::MemberHealth;
 use super::summary::{self, CLUSTER_SECTION};
-use super::{HealthList, release_0_2};
 use crate::handles::counters::Counts;
 use crate::handles::problems::{CLUSTER, Problem};
 use crate::handles::{Members, Reader, RouteProblem, RouteProblems, Store};
@@ -79,8 +79,7 @@ impl Scanner {
     }
 
     fn find(&self, view: View) -> Result<Vec<Problem>, Error> {
-        let mut problems = release_0_2::problems(&self.health.members, &view);
-        problems.extend(of_store(&self.store, &self.counts));
+        let mut problems = of_store(&self.store, &self.counts);
         problems.extend(without_api_access(&self.health.members));
         problems.extend(of_routes(&self.route_problems.borrow()));
         problems.extend(self.of_backups(view)?);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use membership::{Member, Role, features};
+use net_cluster::gossip;
+use net_cluster::outdated::{self, PREVIOUS_RELEASE};
 
 use super::summary::{self, CLUSTER_SECTION, OWN_SECTION, Summary};
 use super::{HealthList, name_some};
@@ -27,7 +29,11 @@ pub(super) enum Contact {
 pub(super) struct MemberHealth {
     pub(super) member: Arc<Member>,
     pub(super) contact: Contact,
-    /// `None` if the member runs release 0.2.0, or its record has not arrived.
+    /// Whether it is unreachable because its release is too old.
+    pub(super) is_outdated: bool,
+    /// Whether it runs the previous release, whose gossip this one does not receive.
+    pub(super) is_previous_release: bool,
+    /// `None` if the member's record has not arrived.
     pub(super) summary: Option<Summary>,
     /// The problems that the member has found in the replicated state.
     pub(super) cluster_problems: Vec<Problem>,
@@ -40,23 +46,29 @@ impl MemberHealth {
         let records = health.gossip.records().borrow().clone();
         let live = health.members.liveness.live().borrow().clone();
         let expected = health.problems.expected_members.borrow().clone();
+        let outdated = health.problems.outdated_members.lock().clone();
 
         let health_of = |member: &Arc<Member>| {
             let is_local = member.id == health.members.local_id;
             let contact = if is_local || live.contains(&member.id) {
                 Contact::Reachable
-            } else if expected.contains(&member.id) {
+            } else if expected.contains(&member.id) || outdated.contains(&member.id) {
                 Contact::Unreachable
             } else {
                 Contact::Awaited
             };
 
-            // A member that was rolled back leaves its last record behind.
-            let is_current = is_local || feed.supports(member.id, features::SIGNED_GOSSIP);
-            let record = if is_current { records.get(&member.id) } else { None };
+            // Its saved record dates from before this node's upgrade, or before its own rollback.
+            let is_previous_release = !is_local
+                && feed.supports(member.id, features::OLDEST_PEER)
+                && !feed.supports(member.id, features::GOSSIP);
+            let record = records.get(&member.id).filter(|_| !is_previous_release);
+
             Self {
                 member: member.clone(),
                 contact,
+                is_outdated: contact == Contact::Unreachable && outdated.contains(&member.id),
+                is_previous_release,
                 summary: record.and_then(|record| record.section(OWN_SECTION)),
                 cluster_problems: record.and_then(|record| record.section(CLUSTER_SECTION)).unwrap_or_default(),
             }
@@ -88,6 +100,7 @@ pub(super) fn combine_all(members: &[MemberHealth]) -> Vec<Problem> {
     let mut problems = Vec::from_iter(lost_quorum);
     problems.extend(members.iter().filter_map(|health| unreachable(health, has_quorum)));
     problems.extend(lost_relays(members));
+    problems.extend(incomplete(members));
     problems.extend(published(members, has_quorum));
 
     // Several members can report one problem. The sort is stable, so every reader keeps the same text.
@@ -155,7 +168,14 @@ fn lost_quorum(members: &[MemberHealth]) -> Option<Problem> {
     }
 
     let message = format!("there is no quorum, so the API fails; unreachable voters: {}", name_some(&lost));
-    Some(Problem::fail("quorum", message, NO_QUORUM_FIX).on(CLUSTER))
+
+    // Outdated voters may have a quorum among themselves, so a recovery would split the cluster.
+    let fix = if voters.iter().any(|health| health.is_outdated) {
+        format!("upgrade the outdated voters to {PREVIOUS_RELEASE}, and start any voter that is down")
+    } else {
+        NO_QUORUM_FIX.to_owned()
+    };
+    Some(Problem::fail("quorum", message, fix).on(CLUSTER))
 }
 
 fn unreachable(health: &MemberHealth, has_quorum: bool) -> Option<Problem> {
@@ -164,6 +184,10 @@ fn unreachable(health: &MemberHealth, has_quorum: bool) -> Option<Problem> {
     }
 
     let name = &health.member.name;
+    if health.is_outdated {
+        return Some(Problem::fail("release", outdated::cause(name), outdated::suggested_fix(name)).on(name));
+    }
+
     let port = health.member.addresses.first().map(|address| format!(" {}", address.port())).unwrap_or_default();
     let mut fix = format!("start {name} with `mesh up`, or repair the network to its UDP port{port}");
     if has_quorum {
@@ -172,6 +196,28 @@ fn unreachable(health: &MemberHealth, has_quorum: bool) -> Option<Problem> {
 
     let check = if health.is_voter() { "voters" } else { "members" };
     Some(Problem::warn(check, format!("{name} is unreachable"), fix).on(name))
+}
+
+/// Warns that the list lacks the problems of some members.
+fn incomplete(members: &[MemberHealth]) -> Option<Problem> {
+    let previous = members.iter().filter(|health| health.is_previous_release && health.contact == Contact::Reachable);
+    let mut names: Vec<_> = previous.map(|health| health.member.name.as_str()).collect();
+    names.sort_unstable();
+
+    let (omitted, fix) = if !names.is_empty() {
+        let omitted = format!("the members that run {PREVIOUS_RELEASE} ({})", name_some(&names));
+        (omitted, "finish the upgrade; until then, also run `mesh status` on one of those members")
+    } else if members.len() > gossip::MEMBERS_MAX {
+        let omitted = format!("the workers beyond {} members", gossip::MEMBERS_MAX);
+        (omitted, "watch the Nodes' conditions with `kubectl get nodes`")
+    } else {
+        return None;
+    };
+
+    Some(
+        Problem::warn("health", format!("this list is incomplete: it lacks the problems of {omitted}"), fix)
+            .on(CLUSTER),
+    )
 }
 
 /// One relay is enough, and a cluster at one site needs none.

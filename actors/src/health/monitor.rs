@@ -69,6 +69,8 @@ impl Monitor {
         let uptime = self.started.elapsed();
         let mut history = self.history.lock().await;
 
+        *health.problems.outdated_members.lock() = self.handles.endpoint.outdated().current();
+
         let mut suspected = Vec::from_iter(readiness::check_voter(&health.node, store, &health.members, api));
         let mut overlay = OverlayState::Off;
         // Hundreds of simulated nodes share one machine, and have no data plane.

@@ -1,24 +1,18 @@
 //! Fetches the content that did not fit into a member's gossip section. The webhook must know every problem.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, ok};
 use membership::NodeId;
-use net_cluster::calls::HEALTH;
-use net_cluster::{Channel, Endpoint};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use supervisor::Error;
+use net_cluster::rpc::{Bincode, Call, Encoding, Handlers, Nothing};
+use net_cluster::{Endpoint, declare_calls};
 use tokio::time::timeout;
 
 use super::list::MemberHealth;
 use super::summary::OMITTED;
 use super::{HealthList, PROBE_TIMEOUT};
-use crate::handles::problems::Problem;
-use crate::requests;
-
-/// Maximum size of a request, in bytes.
-const REQUEST_BYTES_MAX: usize = 64;
+use crate::handles::problems::{LedgerEntries, Problem, Problems};
 
 /// Maximum number of a member's own problems that are accepted. It exceeds the pods and volumes that a node can have.
 const OWN_PROBLEMS_MAX: usize = 2000;
@@ -26,30 +20,21 @@ const OWN_PROBLEMS_MAX: usize = 2000;
 /// How long after its start a voter may not yet list the route problems that must last for a minute.
 const WARM_UP: Duration = Duration::from_secs(100);
 
-/// The request of the [`HEALTH`] call. **Stable wire format.**
-#[derive(Clone, Copy, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) enum Section {
-    Own,
-    Cluster,
-    Ledger,
+declare_calls! {
+    /// Returns all problems that the callee has found on its own node.
+    OWN_PROBLEMS = Rpc 0x073 for Members: Nothing => Bincode<Vec<Problem>>;
+
+    /// Returns all problems that a voter has found in the replicated state, or `None` before its first scan.
+    CLUSTER_PROBLEMS = Rpc 0x074 for Members: Nothing => Bincode<Option<Vec<Problem>>>;
+
+    /// Returns the callee's complete ledger of what the webhook has received.
+    WEBHOOK_LEDGER = Rpc 0x075 for Members: Nothing => Bincode<LedgerEntries>;
 }
 
-/// Serves the [`HEALTH`] call.
-pub(crate) async fn serve(health: &HealthList, mut channel: Channel) -> Result<(), Error> {
-    let request = timeout(PROBE_TIMEOUT, channel.receive_within(REQUEST_BYTES_MAX)).await??.unwrap_or_default();
-    let response = encode(health, serde_json::from_slice(&request)?)?;
-
-    channel.send(&response).await?;
-    Ok(channel.finish().await?)
-}
-
-fn encode(health: &HealthList, section: Section) -> serde_json::Result<Vec<u8>> {
-    match section {
-        Section::Own => serde_json::to_vec(&health.problems.own()),
-        Section::Cluster => serde_json::to_vec(&*health.problems.in_state.lock()),
-        Section::Ledger => Ok(health.problems.webhook_ledger.lock().clone()),
-    }
+pub(crate) fn register(problems: Arc<Problems>, handlers: &Handlers) {
+    handlers.unary(OWN_PROBLEMS, problems.clone(), |problems, _, ()| ok(problems.own()));
+    handlers.unary(CLUSTER_PROBLEMS, problems.clone(), |problems, _, ()| ok(problems.in_state.lock().clone()));
+    handlers.unary(WEBHOOK_LEDGER, problems, |problems, _, ()| ok(problems.webhook_ledger.lock().clone()));
 }
 
 /// Fetches complete sections.
@@ -62,16 +47,33 @@ pub(super) struct Fetcher<'a> {
 
 impl Fetcher<'_> {
     /// Returns `None` if the member is starting, does not respond, or runs release 0.3.0.
-    pub(super) async fn fetch<T: DeserializeOwned>(&self, member: NodeId, section: Section) -> Option<T> {
-        if member == self.health.members.local_id {
-            return serde_json::from_slice(&encode(self.health, section).ok()?).ok();
-        }
+    async fn fetch<R: Encoding>(&self, member: NodeId, call: Call<Nothing, R>) -> Option<R::Message> {
         if !self.may_call {
             return None;
         }
 
-        let request = serde_json::to_vec(&section).ok()?;
-        timeout(PROBE_TIMEOUT, requests::call(self.endpoint, member, HEALTH, &request)).await.ok()?.ok()
+        timeout(PROBE_TIMEOUT, call.call(self.endpoint, member, &())).await.ok()?.ok()
+    }
+
+    async fn own_problems(&self, member: NodeId) -> Option<Vec<Problem>> {
+        if member == self.health.members.local_id {
+            return Some(self.health.problems.own());
+        }
+        self.fetch(member, OWN_PROBLEMS).await
+    }
+
+    async fn cluster_problems(&self, voter: NodeId) -> Option<Vec<Problem>> {
+        if voter == self.health.members.local_id {
+            return self.health.problems.in_state.lock().clone();
+        }
+        self.fetch(voter, CLUSTER_PROBLEMS).await?
+    }
+
+    pub(super) async fn ledger(&self, sender: NodeId) -> Option<LedgerEntries> {
+        if sender == self.health.members.local_id {
+            return Some(self.health.problems.webhook_ledger.lock().clone());
+        }
+        self.fetch(sender, WEBHOOK_LEDGER).await
     }
 
     /// Replaces the lists that were cut short. A list that cannot be fetched keeps its [`OMITTED`] entry.
@@ -87,7 +89,7 @@ impl Fetcher<'_> {
         if let Some(summary) = &mut health.summary
             && is_cut_short(&summary.problems)
             // Boxed, so that the members without an overflow allocate little.
-            && let Some(problems) = Box::pin(self.fetch(health.member.id, Section::Own)).await
+            && let Some(problems) = Box::pin(self.own_problems(health.member.id)).await
         {
             summary.problems = problems;
             summary.problems.truncate(OWN_PROBLEMS_MAX);
@@ -101,7 +103,7 @@ impl Fetcher<'_> {
         let source = overflowing.max_by_key(|health| health.member.id == self.health.members.local_id);
 
         let Some(source) = source else { return };
-        let Some(problems) = self.fetch::<Vec<Problem>>(source.member.id, Section::Cluster).await else { return };
+        let Some(problems) = self.cluster_problems(source.member.id).await else { return };
         source.cluster_problems.extend(problems);
 
         if self.health.node.started_at.elapsed() >= WARM_UP {

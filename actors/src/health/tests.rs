@@ -13,7 +13,8 @@ use crate::handles::problems::{CLUSTER, Severity};
 use crate::handles::{RouteProblem, RouteProblems};
 
 /// Returns the members `n0`, `n1` and so on: `v` is a voter, `w` a worker and `h` a voter behind a NAT. A capital letter
-/// is unreachable, and `?` is a voter that is still awaited.
+/// is unreachable, `O` is an outdated voter, `p` runs the previous release, and
+/// `?` is a voter that is still awaited.
 pub(super) fn cluster(letters: &str) -> Vec<MemberHealth> {
     let member = |(index, letter): (usize, char)| {
         let kind = letter.to_ascii_lowercase();
@@ -31,6 +32,8 @@ pub(super) fn cluster(letters: &str) -> Vec<MemberHealth> {
                 'A'..='Z' => Contact::Unreachable,
                 _ => Contact::Reachable,
             },
+            is_outdated: letter == 'O',
+            is_previous_release: kind == 'p',
             summary: Some(Summary { has_started: true, overlay: OverlayState::Up, ..Summary::default() }),
             cluster_problems: Vec::new(),
         }
@@ -69,6 +72,8 @@ fn derives_lost_members_quorum_and_relays() {
         ("vhh", ""),
         ("hhh", ""),
         ("v??", ""),
+        ("vvp", "(cluster) health"),
+        ("vvP", "n2 voters"),
         ("vvVW", "n2 voters, n3 members"),
         ("Vw", "(cluster) quorum, n0 voters"),
         ("vVV", "(cluster) quorum, n1 voters, n2 voters"),
@@ -80,6 +85,18 @@ fn derives_lost_members_quorum_and_relays() {
         let fixes: String = problems.iter().map(|problem| problem.suggested_fix.as_str()).collect();
         let impossible = if expected.contains("quorum") { "mesh remove" } else { "mesh recover" };
         assert!(!fixes.contains(impossible), "{fixes}");
+    }
+}
+
+#[test]
+fn outdated_members_are_to_be_upgraded_and_not_given_up() {
+    for (members, expected) in [("vvO", "n2 release"), ("vOO", "(cluster) quorum, n1 release, n2 release")] {
+        let problems = combine(&cluster(members));
+        assert_eq!(names(&problems), expected);
+
+        for Problem { suggested_fix: fix, .. } in problems {
+            assert!(fix.contains("to 0.3.0") && !fix.contains("recover") && !fix.contains("remove"), "{fix}");
+        }
     }
 }
 

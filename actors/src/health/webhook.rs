@@ -26,7 +26,7 @@ use self::delivery::DeliveryError;
 use self::ledger::{Excerpt, Ledger};
 use self::plan::{Planner, Turn};
 use super::list::{self, MemberHealth};
-use super::overflow::{Fetcher, Section};
+use super::overflow::Fetcher;
 use super::{HealthList, PERIOD, summary};
 use crate::applications::{self, Applications};
 use crate::handles::Store;
@@ -117,7 +117,7 @@ impl Notifier {
             self.set_failure(if is_first { delivery::parse_url(&url).err() } else { None });
         }
 
-        *health.problems.webhook_ledger.lock() = planner.ledger.to_json();
+        *health.problems.webhook_ledger.lock() = planner.ledger.entries();
         let state = SenderState { excerpt: planner.ledger.excerpt(), is_failing: planner.is_failing() };
         summary::publish(health, SECTION, &state);
         Ok(Next::Done)
@@ -188,9 +188,9 @@ impl Notifier {
 
         for (sender, digest) in digests {
             if digest != *own_digest.get_or_insert_with(|| ledger.digest())
-                && let Some(theirs) = fetcher.fetch(sender, Section::Ledger).await
+                && let Some(theirs) = fetcher.ledger(sender).await
             {
-                ledger.merge(&[theirs]);
+                ledger.merge(&[Ledger::of_entries(theirs)]);
                 own_digest = None;
             }
         }

@@ -14,15 +14,15 @@ use container_runtime::{BlobStream, ContainerRuntime, LayerFetcher, MissingLayer
 use futures::future::{self, BoxFuture};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
-use net_cluster::calls::{CLAIM_LAYER, FIND_LAYER, READ_LAYER};
-use net_cluster::{Channel, Dial, Endpoint, Method, NodeId, Protocol};
+use net_cluster::rpc::{End, Handlers, Sender};
+use net_cluster::{Dial, Endpoint, NodeId, declare_calls};
 use supervisor::Error;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
 
 use super::peers::Peers;
-use super::tracker::{ClaimRequest, Report, Source, TRACKER, Tracker};
-use super::transfer::{self, Pace};
+use super::tracker::{CLAIM_LAYER, ClaimRequest, Report, Reports, Source, TRACKER, Tracker};
+use super::transfer::{self, BlobFrames, Message, Pace};
 use crate::errors::error_chain;
 use crate::handles::Members;
 
@@ -50,25 +50,34 @@ const WAIT_MIN: Duration = Duration::from_secs(30);
 /// The longest that a member waits for others.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The buffer size of the channel to this node's own tracker.
-const LOCAL_BUFFER_BYTES: usize = 1 << 10;
+declare_calls! {
+    /// Returns whether the callee shares a layer.
+    FIND_LAYER = Rpc 0x033 for Members: Message<Digest> => Message<bool>;
 
-/// Handles [`FIND_LAYER`] and [`READ_LAYER`].
-pub(super) async fn serve(
-    runtime: Option<&dyn ContainerRuntime>,
-    method: Method,
-    mut channel: Channel,
-) -> Result<(), Error> {
-    let digest: Digest = transfer::receive(&mut channel).await?;
-    let layer = match runtime {
-        Some(runtime) => runtime.shared_layer(digest.as_str()).await?,
-        None => None,
-    };
+    /// Reads a layer that the callee shares.
+    READ_LAYER = Rpc 0x034 for Members: Message<Digest> => BlobFrames;
+}
 
-    match method {
-        FIND_LAYER => transfer::finish(&mut channel, &layer.is_some()).await,
-        _ => transfer::send_blob(channel, layer).await,
-    }
+/// Starts sharing this node's layers. A node without a runtime has none, but is still a tracker.
+pub(crate) fn register(runtime: Option<Arc<dyn ContainerRuntime>>, handlers: &Handlers) {
+    TRACKER.register(handlers);
+
+    handlers.unary(FIND_LAYER, runtime.clone(), |runtime, _, digest| async move {
+        Ok(shared_layer(runtime, &digest).await?.is_some())
+    });
+
+    handlers.stream(READ_LAYER, runtime, |runtime, _, sender, mut receiver| async move {
+        let digest = receiver.receive().await?;
+        transfer::send_blob(sender, shared_layer(runtime, &digest).await?).await
+    });
+}
+
+async fn shared_layer(
+    runtime: Option<Arc<dyn ContainerRuntime>>,
+    digest: &Digest,
+) -> Result<Option<BlobStream>, Error> {
+    let Some(runtime) = runtime else { return Ok(None) };
+    Ok(runtime.shared_layer(digest.as_str()).await?)
 }
 
 /// Fetches layers through the members of this node's site.
@@ -145,10 +154,10 @@ impl Site<'_> {
     }
 
     /// Waits until a tracker assigns a source. Returns `None` if no tracker does.
-    async fn claim(&self, request: &ClaimRequest) -> Option<(Source, Channel)> {
+    async fn claim(&self, request: &ClaimRequest) -> Option<(Source, Sender<Reports>)> {
         for tracker in self.trackers(&request.digest).into_iter().take(TRACKERS_MAX) {
-            if let Ok(Ok(mut claim)) = timeout(RESPONSE_TIMEOUT, self.open_claim(tracker, request)).await
-                && let Ok(source) = transfer::receive(&mut claim).await
+            if let Ok(Ok((claim, mut assignment))) = timeout(RESPONSE_TIMEOUT, self.open_claim(tracker, request)).await
+                && let Ok(source) = assignment.receive().await
             {
                 return Some((source, claim));
             }
@@ -156,25 +165,29 @@ impl Site<'_> {
         None
     }
 
-    async fn open_claim(&self, tracker: NodeId, request: &ClaimRequest) -> Result<Channel, Error> {
-        let mut claim = if tracker == self.local_id {
-            let (ours, theirs) = local_channel();
+    async fn open_claim(
+        &self,
+        tracker: NodeId,
+        request: &ClaimRequest,
+    ) -> Result<End<Reports, Message<Source>>, Error> {
+        let (sender, receiver) = if tracker == self.local_id {
+            let (ours, (sender, receiver)) = CLAIM_LAYER.pair();
             // The task ends when the claim is dropped.
-            tokio::spawn(self.tracker.serve(self.local_id, theirs));
+            tokio::spawn(self.tracker.serve(self.local_id, sender, receiver));
             ours
         } else {
-            self.dial.open(tracker, Protocol::Rpc, CLAIM_LAYER).await?
+            CLAIM_LAYER.open(self.dial, tracker).await?
         };
 
-        transfer::send(&mut claim, request).await?;
-        transfer::receive::<()>(&mut claim).await?;
-        Ok(claim)
+        let claim = sender.send(request).await?;
+        let ((), assignment) = receiver.receive().await?;
+        Ok((claim, assignment))
     }
 }
 
 impl Download<'_> {
     /// Runs `work` and reports its progress and success to the tracker.
-    async fn report<E>(&self, mut claim: Channel, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+    async fn report<E>(&self, mut claim: Sender<Reports>, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         let reports = async {
             let mut reported = 0;
             loop {
@@ -184,7 +197,7 @@ impl Download<'_> {
                 // After the last byte, the runtime syncs the layer to disk.
                 let is_active = received != reported || received == self.blob.size;
                 reported = received;
-                if is_active && transfer::send(&mut claim, &Report::Progress).await.is_err() {
+                if is_active && claim.send(&Report::Progress).await.is_err() {
                     return future::pending().await;
                 }
             }
@@ -195,7 +208,7 @@ impl Download<'_> {
         }
 
         // If the report is lost, the next member finds the layer with a lookup.
-        let _ = timeout(RESPONSE_TIMEOUT, transfer::finish(&mut claim, &Report::Stored)).await;
+        let _ = timeout(RESPONSE_TIMEOUT, claim.send(&Report::Stored)).await;
         Ok(())
     }
 
@@ -249,16 +262,6 @@ impl Download<'_> {
         let count = move |frame: &bytes::Bytes| _ = received.fetch_add(frame.len() as u64, Ordering::Relaxed);
         (self.store)(blob.inspect_ok(count).boxed()).await
     }
-}
-
-/// Returns both ends of an in-process channel.
-fn local_channel() -> (Channel, Channel) {
-    let (left, right) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
-    let channel = |stream| {
-        let (reader, writer) = tokio::io::split(stream);
-        Channel::new(reader, writer)
-    };
-    (channel(left), channel(right))
 }
 
 #[cfg(test)]

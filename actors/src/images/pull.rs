@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use container_runtime::{BlobSource, BlobStream, ContainerRuntime, Image, PullError};
 use membership::Role;
-use net_cluster::Channel;
-use net_cluster::calls::{READ_PUSHED, RESOLVE_PUSHED};
+use net_cluster::declare_calls;
+use net_cluster::rpc::Handlers;
 use supervisor::Error;
 
 use super::Handles;
@@ -16,7 +16,8 @@ use super::blobs::BlobStore;
 use super::layers::SiteLayers;
 use super::peers::Peers;
 use super::records::{self, Platform};
-use super::transfer::{self, ONLY_SOURCE};
+use super::replication::READ_PUSHED;
+use super::transfer::{self, Message, ONLY_SOURCE};
 
 /// Timeout for a voter to resolve a name, which needs a linearizable read.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,11 +25,13 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An image by architecture, or `None` if the name does not exist.
 type Resolved = Option<BTreeMap<String, Platform>>;
 
-/// Handles [`RESOLVE_PUSHED`].
-pub(super) async fn serve(handles: &Handles, mut channel: Channel) -> Result<(), Error> {
-    let reference: String = transfer::receive(&mut channel).await?;
-    let resolved = resolve_locally(handles, &reference).await?;
-    transfer::finish(&mut channel, &resolved).await
+declare_calls! {
+    /// Resolves the name of a pushed image on a voter.
+    RESOLVE_PUSHED = Rpc 0x035 for Members: Message<String> => Message<Resolved>;
+}
+
+pub(crate) fn register(handles: Handles, handlers: &Handlers) {
+    handlers.unary(RESOLVE_PUSHED, handles, |handles, _, name| async move { resolve_locally(&handles, &name).await });
 }
 
 async fn resolve_locally(handles: &Handles, reference: &str) -> Result<Resolved, Error> {
@@ -44,7 +47,7 @@ async fn resolve(handles: &Handles, reference: &str) -> Result<Resolved, Error> 
         if result.is_ok() {
             break;
         }
-        result = transfer::call(&handles.endpoint, voter, RESOLVE_PUSHED, &reference, RESOLVE_TIMEOUT).await;
+        result = transfer::call(&handles.endpoint, voter, RESOLVE_PUSHED, &reference.to_owned(), RESOLVE_TIMEOUT).await;
     }
     result
 }

@@ -18,7 +18,6 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use membership::Role;
-use net_cluster::calls::{COPY_BLOBS, MISSING_BLOBS};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use store::{Freshness, Guard, Op, Storage, View};
@@ -28,7 +27,7 @@ use super::Handles;
 use super::blobs::{BlobError, BlobStore};
 use super::peers::Peers;
 use super::records::{self, ImageRecord, Platform};
-use super::replication::{CHECK_TIMEOUT, COPY_TIMEOUT, copy_all};
+use super::replication::{CHECK_TIMEOUT, COPY_BLOBS, COPY_TIMEOUT, MISSING_BLOBS, copy_all};
 use super::transfer::{self, ONLY_SOURCE};
 use crate::handles::{WriteRejected, unix_now};
 
@@ -84,8 +83,7 @@ impl ImageBackend for PushedImages {
         }
 
         // The client need not upload a blob that another voter has.
-        let query =
-            |voter| transfer::call::<Vec<Blob>>(&self.handles.endpoint, voter, MISSING_BLOBS, &missing, CHECK_TIMEOUT);
+        let query = |voter| transfer::call(&self.handles.endpoint, voter, MISSING_BLOBS, &missing, CHECK_TIMEOUT);
         let responses = join_all(Peers::of(&self.handles.members).with_role(Role::Voter).into_iter().map(query)).await;
         missing.retain(|blob| responses.iter().flatten().all(|lacked| lacked.contains(blob)));
 

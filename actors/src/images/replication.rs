@@ -5,8 +5,8 @@ use std::time::Duration;
 use container_runtime::pushed::{Blob, Digest};
 use futures::future::{BoxFuture, join_all};
 use membership::Role;
-use net_cluster::calls::{COPY_BLOBS, MISSING_BLOBS, PUSHED_COMPLETE, READ_PUSHED};
-use net_cluster::{Channel, Method, NodeId};
+use net_cluster::rpc::Handlers;
+use net_cluster::{NodeId, declare_calls};
 use rand::seq::SliceRandom;
 use store::{Freshness, Guard, Op, Storage, View};
 use supervisor::{Error, Next, Rules, Work};
@@ -17,7 +17,7 @@ use super::Handles;
 use super::blobs::{BlobError, BlobStore};
 use super::peers::{Peers, is_replica};
 use super::records;
-use super::transfer::{self, ONLY_SOURCE};
+use super::transfer::{self, BlobFrames, Message, ONLY_SOURCE};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -47,29 +47,38 @@ pub(crate) fn rules() -> Rules<()> {
     Rules { name: "pushed-images", deadline: COPY_TIMEOUT, resync: Some((PERIOD, vec![()])) }
 }
 
-/// Handles the calls about this node's blobs.
-pub(super) async fn serve(handles: &Handles, method: Method, mut channel: Channel) -> Result<(), Error> {
-    let store = BlobStore::of(&handles.node);
-    match method {
-        READ_PUSHED => {
-            let digest: Digest = transfer::receive(&mut channel).await?;
-            transfer::send_blob(channel, store.read(&digest).await?).await
-        }
-        PUSHED_COMPLETE => {
-            transfer::receive::<()>(&mut channel).await?;
-            let blobs = records::all_blobs(&handles.store.raft.read(Freshness::Linearizable).await?);
-            transfer::finish(&mut channel, &store.missing(blobs).await?.is_empty()).await
-        }
-        MISSING_BLOBS => {
-            let missing = store.reserve(transfer::receive(&mut channel).await?).await?;
-            transfer::finish(&mut channel, &missing).await
-        }
-        COPY_BLOBS => {
-            let copied = copy_all(handles, transfer::receive(&mut channel).await?).await;
-            transfer::finish(&mut channel, &copied.err().map(|error| error.to_string())).await
-        }
-        _ => Err("unknown method".into()),
-    }
+declare_calls! {
+    /// Reads a blob of a pushed image.
+    pub(super) READ_PUSHED = Rpc 0x036 for Members: Message<Digest> => BlobFrames;
+
+    /// Returns whether the callee has the blobs of all pushed images.
+    PUSHED_COMPLETE = Rpc 0x037 for Members: Message<()> => Message<bool>;
+
+    /// Returns the blobs of a push that the callee lacks.
+    pub(super) MISSING_BLOBS = Rpc 0x220 for Voters: Message<Vec<Blob>> => Message<Vec<Blob>>;
+
+    /// Makes the callee copy the blobs of a push from other members. Returns the error, if any.
+    pub(super) COPY_BLOBS = Rpc 0x221 for Voters: Message<Vec<Blob>> => Message<Option<String>>;
+}
+
+pub(crate) fn register(handles: Handles, handlers: &Handlers) {
+    handlers.stream(READ_PUSHED, handles.node.clone(), |node, _, sender, mut receiver| async move {
+        let digest = receiver.receive().await?;
+        transfer::send_blob(sender, BlobStore::of(&node).read(&digest).await?).await
+    });
+
+    handlers.unary(PUSHED_COMPLETE, handles.clone(), |handles, _, ()| async move {
+        let blobs = records::all_blobs(&handles.store.raft.read(Freshness::Linearizable).await?);
+        Ok(BlobStore::of(&handles.node).missing(blobs).await?.is_empty())
+    });
+
+    handlers.unary(MISSING_BLOBS, handles.node.clone(), |node, _, blobs| async move {
+        Ok(BlobStore::of(&node).reserve(blobs).await?)
+    });
+
+    handlers.unary(COPY_BLOBS, handles, |handles, _, blobs| async move {
+        Ok(copy_all(&handles, blobs).await.err().map(|error| error.to_string()))
+    });
 }
 
 /// Stores the blobs that this node lacks, from the other voters and standbys.

@@ -8,14 +8,15 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use container_runtime::pushed::Digest;
-use net_cluster::{Channel, NodeId};
+use net_cluster::rpc::{CallError, Handlers, Many, Receiver, Sender, Then};
+use net_cluster::{NodeId, declare_calls};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-use super::transfer::{finish, receive, send};
+use super::transfer::Message;
 
 /// Maximum layers that are remembered. The least recently claimed one is forgotten first.
 const LAYERS_MAX: usize = 1024;
@@ -34,6 +35,17 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// This process's tracker.
 pub(super) static TRACKER: LazyLock<Tracker> = LazyLock::new(Tracker::default);
+
+declare_calls! {
+    /// Requests a source for a layer, and holds that source while the caller reports progress.
+    pub(super) CLAIM_LAYER = Rpc 0x032 for Members: Claim => Assignment;
+}
+
+type Claim = Then<Message<ClaimRequest>, Reports>;
+pub(super) type Reports = Many<Message<Report>>;
+
+/// An immediate acknowledgement, and then a source when one is free.
+type Assignment = Then<Message<()>, Message<Source>>;
 
 /// The first frame of a claim. Sent as JSON, which may gain fields.
 #[derive(Serialize, Deserialize)]
@@ -91,21 +103,29 @@ impl Default for Tracker {
 }
 
 impl Tracker {
-    /// Handles a claim: acknowledges it, sends a [`Source`] when one is free, and receives [`Report`]s.
-    pub(super) async fn serve(&self, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
+    pub(super) fn register(&'static self, handlers: &Handlers) {
+        handlers.stream(CLAIM_LAYER, self, Self::serve);
+    }
+
+    pub(super) async fn serve(
+        &self,
+        caller: NodeId,
+        sender: Sender<Assignment>,
+        receiver: Receiver<Claim>,
+    ) -> Result<(), Error> {
         let _permit = self.claims.try_acquire()?;
-        let request: ClaimRequest = timeout(PROGRESS_TIMEOUT, receive(&mut channel)).await??;
-        send(&mut channel, &()).await?;
+        let (request, mut reports) = timeout(PROGRESS_TIMEOUT, receiver.receive()).await??;
+        let mut sender = sender.send(&()).await?;
 
         let mut grant = tokio::select! {
             grant = self.grant(caller, &request) => grant,
             // The caller stopped waiting.
-            _ = channel.receive_within(0) => return Ok(()),
+            _ = reports.receive() => return Ok(()),
         };
-        finish(&mut channel, &grant.source).await?;
+        sender.send(&grant.source).await?;
 
         // Every report restarts the timeout. The loop ends with `Report::Stored`.
-        while let Report::Progress = timeout(PROGRESS_TIMEOUT, receive(&mut channel)).await?? {}
+        while let Report::Progress = timeout(PROGRESS_TIMEOUT, reports.receive()).await??.ok_or(CallError::Closed)? {}
         grant.new_holder = Some(caller);
         Ok(())
     }

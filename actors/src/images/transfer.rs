@@ -1,15 +1,14 @@
-//! Sends JSON messages and blobs over channels between members.
+//! What the calls about images share: limits, timeouts and the transfer of a blob.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use container_runtime::BlobStream;
-use container_runtime::pushed::Blob;
+use container_runtime::pushed::{Blob, Digest};
 use futures::{StreamExt, stream};
-use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use net_cluster::rpc::{Call, Encoding, Json, Many, Raw, Sender};
+use net_cluster::{Dial, NodeId};
 use supervisor::Error;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -26,11 +25,14 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limits the blobs that this process sends at once, so that a rollout leaves capacity for other work.
 static SENDS: Semaphore = Semaphore::const_new(32);
 
+pub(super) type Message<T> = Json<T, MESSAGE_BYTES_MAX>;
+
+/// A blob's content. There are no frames if the callee lacks the blob.
+pub(super) type BlobFrames = Many<Raw<FRAME_BYTES_MAX>>;
+
 /// Why a member did not deliver a message or a blob.
 #[derive(Debug, thiserror::Error)]
 enum TransferError {
-    #[error("the member closed the stream; it may run an older release")]
-    Closed,
     #[error("no response within {0:?}")]
     Timeout(Duration),
     #[error("the member does not have the blob")]
@@ -53,62 +55,43 @@ pub(super) struct Pace {
 /// The pace of a blob that has no faster source.
 pub(super) const ONLY_SOURCE: Pace = Pace { bytes_per_second: 16 << 10, slack: Duration::from_secs(60) };
 
-pub(super) async fn send(channel: &mut Channel, message: &impl Serialize) -> Result<(), Error> {
-    Ok(channel.send(&serde_json::to_vec(message)?).await?)
-}
-
-pub(super) async fn receive<T: DeserializeOwned>(channel: &mut Channel) -> Result<T, Error> {
-    let frame = channel.receive_within(MESSAGE_BYTES_MAX).await?.ok_or(TransferError::Closed)?;
-    Ok(serde_json::from_slice(&frame)?)
-}
-
-/// Sends the last message.
-pub(super) async fn finish(channel: &mut Channel, message: &impl Serialize) -> Result<(), Error> {
-    send(channel, message).await?;
-    Ok(channel.finish().await?)
-}
-
-/// Sends one request and receives one response.
-pub(super) async fn call<T: DeserializeOwned>(
+/// Makes a unary call with a timeout.
+pub(super) async fn call<Q: Encoding, R: Encoding>(
     dial: &dyn Dial,
     node: NodeId,
-    method: Method,
-    request: &impl Serialize,
+    call: Call<Q, R>,
+    request: &Q::Message,
     limit: Duration,
-) -> Result<T, Error> {
-    let calling = async {
-        let mut channel = dial.open(node, Protocol::Rpc, method).await?;
-        finish(&mut channel, request).await?;
-        receive(&mut channel).await
-    };
-    timeout(limit, calling).await.map_err(|_| TransferError::Timeout(limit))?
+) -> Result<R::Message, Error> {
+    let response = timeout(limit, call.call(dial, node, request)).await;
+    Ok(response.map_err(|_| TransferError::Timeout(limit))??)
 }
 
 /// Sends a blob, or nothing if this node lacks it.
-pub(super) async fn send_blob(mut channel: Channel, blob: Option<BlobStream>) -> Result<(), Error> {
+pub(super) async fn send_blob(mut sender: Sender<BlobFrames>, blob: Option<BlobStream>) -> Result<(), Error> {
     if let Some(mut blob) = blob {
         let _permit = timeout(SEND_TIMEOUT, SENDS.acquire()).await??;
         while let Some(frame) = blob.next().await {
-            timeout(SEND_TIMEOUT, channel.send(&frame?)).await??;
+            timeout(SEND_TIMEOUT, sender.send(&frame?)).await??;
         }
     }
-    Ok(channel.finish().await?)
+    Ok(sender.finish().await?)
 }
 
 /// Requests a blob from a member. Fails at once if the member lacks it. The caller verifies the digest.
 pub(super) async fn request_blob(
     dial: &dyn Dial,
     node: NodeId,
-    method: Method,
+    call: Call<Message<Digest>, BlobFrames>,
     blob: &Blob,
     pace: Pace,
 ) -> Result<BlobStream, Error> {
-    let mut channel = timeout(pace.slack, dial.open(node, Protocol::Rpc, method)).await??;
-    timeout(pace.slack, finish(&mut channel, &blob.digest)).await??;
+    let (mut sender, receiver) = timeout(pace.slack, call.open(dial, node)).await??;
+    timeout(pace.slack, sender.send(&blob.digest)).await??;
 
-    let frames = stream::try_unfold(channel, |mut channel| async {
-        let frame = channel.receive_within(FRAME_BYTES_MAX).await.map_err(io::Error::other)?;
-        Ok(frame.map(|frame| (frame, channel)))
+    let frames = stream::try_unfold(receiver, |mut receiver| async {
+        let frame = receiver.receive().await.map_err(io::Error::other)?;
+        Ok(frame.map(|frame| (frame, receiver)))
     });
     let mut frames = paced(frames.boxed(), blob.size, pace);
 

@@ -1,5 +1,5 @@
 //! Fetches images from voters, so that an image imported on one voter runs on every node (ADR 027). [`PeerImages`] is
-//! the client and [`serve`] the server.
+//! the client and [`ImageServer`] the server.
 //!
 //! Only voters are trusted to resolve a name to a digest. They hold the cluster's keys anyway, and a compromised worker
 //! must not be able to supply images. Only images that any pod may use are offered. `crate::images` shares the layers
@@ -16,8 +16,8 @@ use futures::future::BoxFuture;
 use futures::stream::{self, FuturesOrdered};
 use kubelet::pull_records::{FetchImage, ImageSource, PullRecords};
 use membership::Role;
-use net_cluster::calls::{FIND_IMAGE, IMAGE_PART};
-use net_cluster::{Channel, Dial, Endpoint, Method, NodeId, Protocol};
+use net_cluster::rpc::{CallError, Handlers, Json, Many, Raw, Receiver, Sender};
+use net_cluster::{Endpoint, NodeId, declare_calls};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::sync::Semaphore;
@@ -48,6 +48,17 @@ const PARTS_MAX: usize = 8;
 
 static PARTS: Semaphore = Semaphore::const_new(PARTS_MAX);
 
+declare_calls! {
+    /// Returns the digest of an image, if the callee has it and any pod may use it.
+    FIND_IMAGE = Rpc 0x030 for Members: RequestFrame => Json<FindImageResponse, MAX_RESPONSE_BYTES>;
+
+    /// Reads one blob of such an image. There are no frames if it does not exist.
+    IMAGE_PART = Rpc 0x031 for Members: RequestFrame => BlobFrames;
+}
+
+type RequestFrame = Json<ImageRequest, MAX_REQUEST_BYTES>;
+type BlobFrames = Many<Raw<FRAME_LIMIT>>;
+
 /// An image request. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -70,34 +81,42 @@ struct FindImageResponse {
     digest: Option<String>,
 }
 
-/// Handles a member's image request.
-///
-/// # Errors
-/// Fails if the request is malformed, or if the channel or the runtime fails.
-pub(crate) async fn serve(
-    runtime: Option<&dyn ContainerRuntime>,
-    pulled: &PullRecords,
-    method: Method,
-    mut channel: Channel,
-) -> Result<(), Error> {
-    let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
-    let request: ImageRequest = serde_json::from_slice(&request)?;
+/// Offers this node's images to the other members.
+#[derive(Clone)]
+pub(crate) struct ImageServer {
+    pub(crate) runtime: Arc<dyn ContainerRuntime>,
+    pub(crate) pulled: Arc<PullRecords>,
+}
 
-    let runtime = runtime.ok_or("this node runs no pods")?;
-    let image = runtime.image(&request.reference).await?;
-    let image =
-        image.filter(|image| pulled.image_source(&image.reference, &image.digest) == Some(request.image_source));
-
-    if method == FIND_IMAGE {
-        channel.send(&serde_json::to_vec(&FindImageResponse { digest: image.map(|image| image.digest) })?).await?;
-    } else if image.is_some() {
-        let _permit = PARTS.acquire().await?;
-        let mut part = runtime.blob(&request.reference, &request.digest).await?.ok_or("no such blob")?;
-        while let Some(frame) = part.next().await {
-            timeout(STALL_TIMEOUT, channel.send(&frame?)).await??;
-        }
+impl ImageServer {
+    pub(crate) fn register(self, handlers: &Handlers) {
+        handlers.unary(FIND_IMAGE, self.clone(), |server, _, request| async move {
+            Ok(FindImageResponse { digest: server.find(&request).await?.map(|image| image.digest) })
+        });
+        handlers.stream(IMAGE_PART, self, |server, _, sender, receiver| server.send_blob(sender, receiver));
     }
-    Ok(channel.finish().await?)
+
+    async fn find(&self, request: &ImageRequest) -> Result<Option<Image>, Error> {
+        let image = self.runtime.image(&request.reference).await?;
+        Ok(image
+            .filter(|image| self.pulled.image_source(&image.reference, &image.digest) == Some(request.image_source)))
+    }
+
+    async fn send_blob(
+        self,
+        mut sender: Sender<BlobFrames>,
+        mut receiver: Receiver<RequestFrame>,
+    ) -> Result<(), Error> {
+        let request = receiver.receive().await?;
+        self.find(&request).await?.ok_or("no such image")?;
+
+        let _permit = PARTS.acquire().await?;
+        let mut blob = self.runtime.blob(&request.reference, &request.digest).await?.ok_or("no such blob")?;
+        while let Some(frame) = blob.next().await {
+            timeout(STALL_TIMEOUT, sender.send(&frame?)).await??;
+        }
+        Ok(sender.finish().await?)
+    }
 }
 
 /// A client that fetches images from the voters.
@@ -148,10 +167,7 @@ impl PeerImages {
 
     async fn find(&self, node: NodeId, reference: &str, image_source: ImageSource) -> Result<Option<String>, Error> {
         let request = ImageRequest { reference: reference.to_owned(), image_source, digest: String::new() };
-        let mut channel = send_request(&self.images.endpoint, node, FIND_IMAGE, &request).await?;
-
-        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the voter closed the stream")?;
-        Ok(serde_json::from_slice::<FindImageResponse>(&response)?.digest)
+        Ok(FIND_IMAGE.call(&self.images.endpoint, node, &request).await?.digest)
     }
 }
 
@@ -185,27 +201,19 @@ impl BlobSource for PeerImage {
             image_source: self.image_source,
             digest: digest.to_owned(),
         };
-        let opened = timeout(STALL_TIMEOUT, send_request(&self.endpoint, self.node, IMAGE_PART, &request)).await?;
-        let channel = opened.map_err(|error| io::Error::other(error.to_string()))?;
+        let opening = async {
+            let (mut sender, receiver) = IMAGE_PART.open(&self.endpoint, self.node).await?;
+            sender.send(&request).await?;
+            Ok::<_, CallError>(receiver)
+        };
+        let receiver = timeout(STALL_TIMEOUT, opening).await?.map_err(io::Error::other)?;
 
-        Ok(stream::try_unfold(channel, |mut channel| async {
-            let frame = channel.receive_within(FRAME_LIMIT).await.map_err(io::Error::other)?;
-            Ok(frame.map(|frame| (frame, channel)))
+        Ok(stream::try_unfold(receiver, |mut receiver| async {
+            let frame = receiver.receive().await.map_err(io::Error::other)?;
+            Ok(frame.map(|frame| (frame, receiver)))
         })
         .boxed())
     }
-}
-
-async fn send_request(
-    endpoint: &Endpoint,
-    node: NodeId,
-    method: Method,
-    request: &ImageRequest,
-) -> Result<Channel, Error> {
-    let mut channel = endpoint.open(node, Protocol::Rpc, method).await?;
-    channel.send(&serde_json::to_vec(request)?).await?;
-    channel.finish().await?;
-    Ok(channel)
 }
 
 #[cfg(test)]

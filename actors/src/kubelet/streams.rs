@@ -15,8 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use net_cluster::{Endpoint, NodeId};
-pub(crate) use serve::serve;
-pub(crate) use wire::METHODS;
+pub(crate) use serve::register;
 
 use crate::handles::pod_streams::LocalStreams;
 use crate::handles::{LocalNode, Members};

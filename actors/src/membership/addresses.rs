@@ -3,7 +3,6 @@
 //! [`select`] decides which addresses this node has, [`record`] writes them into its member record, and [`search`] finds
 //! the other members while their records are out of date. The Node, certificates, overlay and Services follow the record.
 
-mod legacy_hints;
 mod local_history;
 pub(crate) mod record;
 mod search;
@@ -132,7 +131,7 @@ async fn publish(handles: &Handles, feed: &Feed, sender: &watch::Sender<OwnAddre
 
     let Some(member) = feed.member(handles.members.local_id) else { return };
     let Some(current) = current(&handles.node, feed) else { return };
-    gossip::publish(&handles.gossip, &handles.endpoint, &current, member.site());
+    gossip::publish_addresses(&handles.gossip, &current.control);
 
     let addresses = OwnAddresses { current, recorded: Addresses::of(member) };
     if addresses != *sender.borrow() {

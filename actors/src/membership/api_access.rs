@@ -14,8 +14,8 @@ use api_client::{Api, Backend, Call};
 use api_json::Value;
 use apiserver::ApiError;
 use futures::future::{BoxFuture, join_all};
-use net_cluster::calls::API_UNREACHABLE;
-use net_cluster::{Caller, Channel, Dial, Endpoint, NodeId, Pace, Protocol, Role};
+use net_cluster::rpc::{Handlers, Json, Many, Nothing, Receiver, Sender};
+use net_cluster::{Caller, Dial, Endpoint, NodeId, Pace, Role, declare_calls};
 use store::{Freshness, Storage};
 use supervisor::Error;
 use tokio::time::{sleep, timeout};
@@ -41,6 +41,13 @@ const REPORT_EXPIRY: Duration = Duration::from_secs(15);
 
 /// Largest report, in bytes. It is the id of the member that fails, as JSON.
 const REPORT_MAX: usize = 1 << 10;
+
+type Reports = Many<Json<NodeId, REPORT_MAX>>;
+
+declare_calls! {
+    /// Repeats a member's ID for as long as that member cannot use the API.
+    API_UNREACHABLE = Rpc 0x01a for Members: Reports => Nothing;
+}
 
 /// Passes requests to a backend, and wakes [`monitor`] when one fails.
 pub(crate) struct Monitored<B> {
@@ -82,7 +89,7 @@ pub(crate) struct Handles {
 }
 
 /// An open stream of reports, for each voter. Dropping a channel withdraws the report.
-type ReportChannels = BTreeMap<NodeId, Channel>;
+type ReportChannels = BTreeMap<NodeId, Sender<Reports>>;
 
 /// The node's side. After a failed request it probes the API until it works, and reports each failure to every voter.
 pub(crate) async fn monitor(handles: Handles) {
@@ -152,22 +159,32 @@ async fn report(
     endpoint: &Endpoint,
     member: NodeId,
     voter: NodeId,
-    channel: Option<Channel>,
-) -> Option<(NodeId, Channel)> {
+    channel: Option<Sender<Reports>>,
+) -> Option<(NodeId, Sender<Reports>)> {
     let send = async {
         let mut channel = match channel {
             Some(channel) => channel,
-            None => endpoint.open(voter, Protocol::Rpc, API_UNREACHABLE).await.ok()?,
+            None => API_UNREACHABLE.open(endpoint, voter).await.ok()?.0,
         };
-        channel.send(&serde_json::to_vec(&member).ok()?).await.ok()?;
+        channel.send(&member).await.ok()?;
         Some((voter, channel))
     };
     timeout(REQUEST_TIMEOUT, send).await.ok().flatten()
 }
 
-/// The voter's side: handles [`API_UNREACHABLE`]. The member stays marked for as long as its reports keep coming.
-pub(crate) async fn serve(store: &Store, members: &Members, endpoint: &Endpoint, caller: Caller, mut channel: Channel) {
-    let Some(member) = next_report(&mut channel).await else { return };
+/// Serves [`API_UNREACHABLE`].
+pub(crate) fn register(store: Store, members: Members, endpoint: Endpoint, handlers: &Handlers) {
+    let state = (store, members, endpoint);
+    handlers.stream(API_UNREACHABLE, state, |(store, members, endpoint), id, _, reports| async move {
+        let caller = members.peers.load().get(id).map_or(Caller::Anonymous, |peer| Caller::Member(id, peer.role));
+        serve(&store, &members, &endpoint, caller, reports).await;
+        Ok(())
+    });
+}
+
+/// The voter's side. The member stays marked for as long as its reports keep coming.
+async fn serve(store: &Store, members: &Members, endpoint: &Endpoint, caller: Caller, mut reports: Receiver<Reports>) {
+    let Some(member) = next_report(&mut reports).await else { return };
     if !may_report(caller, member) {
         return;
     }
@@ -194,7 +211,7 @@ pub(crate) async fn serve(store: &Store, members: &Members, endpoint: &Endpoint,
             _ => None,
         };
 
-        if next_report(&mut channel).await != Some(member) {
+        if next_report(&mut reports).await != Some(member) {
             break;
         }
     }
@@ -202,9 +219,8 @@ pub(crate) async fn serve(store: &Store, members: &Members, endpoint: &Endpoint,
     marked.send_if_modified(|marked| marked.remove(&member).is_some());
 }
 
-async fn next_report(channel: &mut Channel) -> Option<NodeId> {
-    let frame = timeout(REPORT_EXPIRY, channel.receive_within(REPORT_MAX)).await.ok()?.ok()??;
-    serde_json::from_slice(&frame).ok()
+async fn next_report(reports: &mut Receiver<Reports>) -> Option<NodeId> {
+    timeout(REPORT_EXPIRY, reports.receive()).await.ok()?.ok()?
 }
 
 /// A member reports only about itself; a voter also forwards others' reports.

@@ -1,11 +1,10 @@
 //! The failure detector, which keeps the node's `Liveness` up to date.
 //!
 //! A voter watches every member. It uses liveness to replace voters and reschedule pods, so it declares a member
-//! unreachable only after neither it nor another voter gets a response to a ping (ADR 041). A non-voter watches the
+//! unreachable only after neither it nor another voter gets a response to a ping (ADR 135). A non-voter watches the
 //! voters and adopts their reports about the rest. In a small cluster it watches everyone while no voter reports.
 
-mod legacy;
-pub(crate) mod reports;
+mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,7 +13,8 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use membership::Role;
 use net_cluster::liveness::SMALL_CLUSTER_MAX;
-use net_cluster::{Dial, Endpoint, NodeId, Peers, calls};
+use net_cluster::rpc::{Handlers, Json};
+use net_cluster::{Dial, Endpoint, NodeId, Peers, declare_calls};
 use reports::Subscriptions;
 use supervisor::Error;
 use tokio::task::JoinSet;
@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::handles::Members;
 use crate::membership::ping;
-use crate::requests;
+use crate::requests::REQUEST_MAX;
 
 /// A response to a probe, or on a voter any contact, shows for this long that a member is alive.
 const FRESH: Duration = Duration::from_secs(2);
@@ -48,6 +48,21 @@ const INDIRECT_PROBE_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum concurrent probes. Other members wait for the next scan.
 const MAX_PROBES: usize = 128;
+
+declare_calls! {
+    /// Queries whether the callee can reach a member.
+    INDIRECT_PROBE = Rpc 0x181 for Voters: Json<NodeId, REQUEST_MAX> => Json<bool>;
+}
+
+/// Serves the failure detectors of other members.
+pub(crate) fn register(members: Members, endpoint: Endpoint, handlers: &Handlers) {
+    handlers.unary(
+        INDIRECT_PROBE,
+        endpoint,
+        |endpoint, _, member| async move { Ok(responds(&endpoint, member).await) },
+    );
+    reports::register(members, handlers);
+}
 
 fn is_large(peers: &Peers) -> bool {
     peers.count() > SMALL_CLUSTER_MAX
@@ -186,7 +201,7 @@ impl FailureDetector {
         }
 
         let reporters = peers.voters().map(|voter| voter.id).filter(|voter| !votes && live.contains(voter));
-        self.subscriptions.set(&self.members, &self.endpoint, &reporters.collect());
+        self.subscriptions.set(&self.endpoint, &reporters.collect());
 
         // An outage is dated from the start of the probe that confirmed it.
         let probed_at = live_before.difference(&live).filter_map(|id| self.suspects.get(id)?.probed_at).max();
@@ -268,12 +283,11 @@ async fn probe(members: &Members, endpoint: &Endpoint, id: NodeId) -> bool {
 }
 
 async fn probe_via_voter(endpoint: &Endpoint, voter: NodeId, about: NodeId) -> Result<bool, Error> {
-    let request = serde_json::to_vec(&about)?;
-    timeout(PROBE_TIMEOUT * 2, requests::call(endpoint, voter, calls::INDIRECT_PROBE, &request)).await?
+    Ok(timeout(PROBE_TIMEOUT * 2, INDIRECT_PROBE.call(endpoint, voter, &about)).await??)
 }
 
-/// Returns whether a member responds to this node. Also handles [`net_cluster::calls::INDIRECT_PROBE`].
-pub(crate) async fn responds(endpoint: &Endpoint, member: NodeId) -> bool {
+/// Returns whether a member responds to this node.
+async fn responds(endpoint: &Endpoint, member: NodeId) -> bool {
     ping::ping(endpoint, member, PROBE_TIMEOUT).await.is_ok()
 }
 

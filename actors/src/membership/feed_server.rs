@@ -1,4 +1,4 @@
-//! The voter's side of the membership feed. Members long-poll here until the feed changes.
+//! The voter's side of the membership feed. Members that cannot rely on gossip long-poll here until the feed changes.
 //!
 //! One task watches the store for all of them. A watch per member would replay every write since that member's last
 //! request.
@@ -7,20 +7,28 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::select_all;
-use membership::{NodeId, features, member};
+use membership::member;
+use net_cluster::declare_calls;
+use net_cluster::rpc::{Handlers, Json};
 use store::{Freshness, Revision, Storage, View};
 use supervisor::Error;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::handles::feed::{affects_feed, feed_scopes};
+use crate::handles::feed::{Feed, FeedUpdate, affects_feed, feed_scopes};
 use crate::handles::{Members, Store};
+use crate::requests::REQUEST_MAX;
+
+declare_calls! {
+    /// Returns the feed once it has changed after a revision, or after a timeout.
+    pub(super) MEMBERS = Rpc 0x010 for Members: Json<Revision, REQUEST_MAX> => Json<Feed>;
+
+    /// Like [`MEMBERS`], but returns only what has changed.
+    pub(super) MEMBERS_SINCE = Rpc 0x013 for Members: Json<Revision, REQUEST_MAX> => Json<FeedUpdate>;
+}
 
 /// How long a request waits for a change.
 pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The same for a member of release 0.2.0, whose requests time out after 25 s.
-const LEGACY_POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Batching delay per member, which is one second in a cluster of 1,000. A node scans all members on each update, so
 /// this keeps its cost per second independent of the cluster's size.
@@ -38,6 +46,10 @@ const BATCH_DELAY_MAX: Duration = Duration::from_secs(4);
 /// Delay before restarting a watch that ended.
 const REWATCH_PAUSE: Duration = Duration::from_millis(200);
 
+#[derive(Debug, thiserror::Error)]
+#[error("this node has not received the cluster's state yet")]
+struct NoState;
+
 /// Lets requests wait for a change of the membership feed.
 #[derive(Clone, Debug)]
 pub(crate) struct MembershipFeed {
@@ -50,6 +62,18 @@ pub(crate) struct MembershipFeed {
 impl MembershipFeed {
     pub(crate) fn new(store: Store, members: Members) -> Self {
         Self { store, members, changed: watch::Sender::default() }
+    }
+
+    pub(crate) fn register(&self, handlers: &Handlers) {
+        handlers.unary(MEMBERS, self.clone(), |server, _, seen| async move {
+            let view = server.wait_for_change(seen).await?;
+            Ok(server.members.feed_of(&view).ok_or(NoState)?)
+        });
+
+        handlers.unary(MEMBERS_SINCE, self.clone(), |server, _, seen| async move {
+            let view = server.wait_for_change(seen).await?;
+            Ok(FeedUpdate::of(&view, seen).ok_or(NoState)?)
+        });
     }
 
     /// Watches this node's state whenever there is a leader.
@@ -88,19 +112,15 @@ impl MembershipFeed {
     }
 
     /// Returns a view once the feed has changed after revision `seen`, or after the long-poll timeout.
-    pub(crate) async fn wait_for_change(&self, caller: NodeId, seen: Revision) -> Result<View, Error> {
+    async fn wait_for_change(&self, seen: Revision) -> Result<View, Error> {
         // A node without a feed cannot start, so respond immediately.
         if seen == Revision(0) {
             return self.store.view().await;
         }
 
-        let waits_long =
-            self.members.feed.borrow().as_ref().is_some_and(|feed| feed.supports(caller, features::LONG_FEED_POLL));
-        let limit = if waits_long { LONG_POLL_TIMEOUT } else { LEGACY_POLL_TIMEOUT };
-
         let mut changes = self.changed.subscribe();
         let changed = async { changes.wait_for(|changed| *changed > seen).await.map(|changed| *changed) };
-        if let Ok(changed) = timeout(limit, changed).await {
+        if let Ok(changed) = timeout(LONG_POLL_TIMEOUT, changed).await {
             // Watches are notified before views are updated.
             self.store.raft.read(Freshness::AtLeast(changed?)).await?;
             self.wait_for_batch(seen).await?;

@@ -1,81 +1,90 @@
-//! This node's part in gossip: it publishes its own details, dials the others' addresses, and persists the records
-//! (ADR 134).
+//! This node's part in gossip: it keeps its links, signs the cluster's decisions if it votes, dials the addresses that
+//! the others publish, and saves their records (ADR 134).
 
-mod links;
-mod neighbors;
+mod decisions;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
-use membership::NodeId;
-use membership::addresses::Addresses;
-use net_cluster::gossip::{Record, Records};
+use net_cluster::gossip::Records;
+use net_cluster::gossip::neighbors::{self, Plan};
 use net_cluster::{Endpoint, Gossip};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::sleep;
 use tracing::warn;
 
 use crate::data_dir::learned;
-use crate::handles::{LocalNode, Members};
+use crate::handles::{ClusterKey, LocalNode, Members, Store};
 
-/// The section of a record that holds [`NodeInfo`].
+/// The section of a record that holds its [`Location`].
 const SECTION: &str = "node";
 
 /// The handles of the gossip actor.
 #[derive(Clone)]
 pub(crate) struct Handles {
     pub(crate) node: LocalNode,
+    pub(crate) store: Store,
     pub(crate) members: Members,
     pub(crate) endpoint: Endpoint,
+    pub(crate) cluster_key: ClusterKey,
     pub(crate) gossip: Arc<Gossip>,
 }
 
-/// What a member reports about itself. Sent as JSON, which may gain fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct NodeInfo {
-    /// Its current addresses. Without a quorum, they may be newer than the replicated ones.
-    pub addresses: Addresses,
-    /// The relays that it prefers, if it needs any.
-    pub relays: Vec<NodeId>,
-    /// Its zone or measured site.
-    pub site: String,
-    /// The release that it runs.
-    pub version: String,
+/// Where a member is now. Without a quorum, this may be newer than its replicated record. Sent and stored as JSON, which
+/// may gain fields.
+#[derive(Serialize, Deserialize)]
+struct Location {
+    addresses: CurrentAddresses,
 }
 
-impl NodeInfo {
-    /// Returns `None` if the member has not published its details yet.
-    pub fn of(record: &Record) -> Option<Self> {
-        record.section(SECTION)
-    }
+#[derive(Serialize, Deserialize)]
+struct CurrentAddresses {
+    control: Vec<SocketAddr>,
 }
 
-/// Publishes this node's details if they have changed.
-pub(super) fn publish(gossip: &Gossip, endpoint: &Endpoint, addresses: &Addresses, site: &str) {
-    let info = NodeInfo {
-        addresses: addresses.clone(),
-        relays: endpoint.router().preferred_relays(),
-        site: site.into(),
-        version: env!("CARGO_PKG_VERSION").into(),
-    };
-
-    if let Err(error) = gossip.publish(SECTION, &info) {
+/// Publishes the addresses of this node's control endpoint if they have changed.
+pub(super) fn publish_addresses(gossip: &Gossip, control: &[SocketAddr]) {
+    let location = Location { addresses: CurrentAddresses { control: control.to_vec() } };
+    if let Err(error) = gossip.publish(SECTION, &location) {
         warn!(%error, "failed to publish this node's addresses");
     }
 }
 
-/// Runs until it is dropped. While nothing changes, no timer is set.
+/// Runs until it is dropped.
 pub(crate) async fn run(handles: Handles) {
-    let Handles { node, members, endpoint, gossip } = &handles;
+    let Handles { node, members, endpoint, gossip, .. } = &handles;
     let data_dir = &node.data_dir;
+    let (plans, planned) = watch::channel(Plan::new());
 
     tokio::join!(
-        links::maintain(&handles),
+        plan_links(members, plans),
+        gossip.maintain_links(endpoint, planned),
+        decisions::keep_signed(&handles),
         follow_addresses(gossip, endpoint),
-        forget_former_members(gossip, members),
         learned::keep_saved(data_dir, learned::GOSSIP, gossip.records(), || gossip.export()),
         learned::persist_paths(data_dir.clone(), learned::CONTROL_PATHS, endpoint.router()),
     );
+}
+
+async fn plan_links(members: &Members, plans: watch::Sender<Plan>) {
+    let mut feeds = members.feed.subscribe();
+    let mut live = members.liveness.live();
+
+    loop {
+        if let Some(feed) = members.feed.get() {
+            let reachable = live.borrow_and_update().clone();
+            plans.send_replace(neighbors::plan(members.local_id, &feed.roster(), &reachable));
+        }
+        sleep(members.scan_pause()).await;
+
+        // The handles keep both channels open.
+        tokio::select! {
+            _ = feeds.changed() => {}
+            _ = live.changed() => {}
+        }
+    }
 }
 
 /// Passes the addresses in the other members' records to the endpoint, as hints.
@@ -91,22 +100,26 @@ async fn follow_addresses(gossip: &Gossip, endpoint: &Endpoint) {
             if *id == endpoint.id() {
                 continue;
             }
-            let Some(info) = NodeInfo::of(record) else { continue };
+            let Some(Location { addresses }) = record.section(SECTION) else { continue };
 
-            let has_moved = endpoint.hints().set_published(*id, &info.addresses.control);
+            let has_moved = endpoint.hints().set_published(*id, &addresses.control);
             if has_moved {
-                endpoint.disconnect_except(*id, &info.addresses.control);
+                endpoint.disconnect_except(*id, &addresses.control);
             }
         }
         applied = records;
     }
 }
 
-async fn forget_former_members(gossip: &Gossip, members: &Members) {
-    let mut changes = members.peers.changes();
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    changes.mark_changed();
-    while changes.changed().await.is_ok() {
-        gossip.forget_former_members();
+    #[test]
+    fn reads_the_section_that_the_previous_release_saved() {
+        let stored = r#"{"addresses":{"control":["192.0.2.1:7443"],"api":[],"pods":[]},"relays":[],"site":"","version":"0.3.0"}"#;
+
+        let location: Location = serde_json::from_str(stored).unwrap();
+        assert_eq!(location.addresses.control, ["192.0.2.1:7443".parse().unwrap()]);
     }
 }

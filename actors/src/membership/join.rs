@@ -49,7 +49,6 @@ pub(crate) struct Admission {
 impl net_cluster::Admission for Admission {
     fn admit(&self, request: JoinRequest, arrival: Arrival, entry: Option<NodeId>) -> BoxFuture<'_, Decision> {
         Box::pin(async move {
-            let may_forward = entry.is_none() && arrival.details.is_some();
             match self.secrets().await {
                 Ok(secrets) => {
                     let decision =
@@ -57,7 +56,7 @@ impl net_cluster::Admission for Admission {
                     self.auditor.record(audit::action(&request, &arrival, &decision)).await;
                     decision
                 }
-                Err(rejection) if may_forward => self.forward(request, &arrival).await.unwrap_or(Err(rejection)),
+                Err(rejection) if entry.is_none() => self.forward(request, &arrival).await.unwrap_or(Err(rejection)),
                 Err(rejection) => Err(rejection),
             }
         })

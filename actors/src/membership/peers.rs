@@ -1,30 +1,31 @@
 //! Keeps the peer table and its copy on disk in sync with the replicated membership. A node that holds the Raft log
-//! reads its own state; other nodes long-poll a voter.
+//! reads its own state. Other nodes follow gossip, and poll a voter when that is not enough.
+
+mod poll;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use membership::decisions::{Follower, Step};
 use membership::features;
-use net_cluster::calls::{MEMBERS, MEMBERS_SINCE, SETTINGS};
-use net_cluster::{Endpoint, Method, NodeId};
+use net_cluster::{Endpoint, Gossip};
 use parking_lot::Mutex;
-use serde::de::DeserializeOwned;
 use store::{Revision, Storage};
 use supervisor::{Error, Mailbox, Next, Rules, Work};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use self::poll::{Poll, REQUEST_TIMEOUT};
 use crate::data_dir::FEED;
-use crate::handles::feed::{Feed, FeedUpdate};
+use crate::handles::feed::Feed;
 use crate::handles::{LocalNode, Members, Store};
-use crate::membership::feed_server::LONG_POLL_TIMEOUT;
 use crate::membership::join::{peer, peers, removed};
-use crate::membership::settings::{Settings, update_settings};
+use crate::membership::settings::{SETTINGS, Settings, update_settings};
 use crate::pki::certificate::Certificates;
-use crate::requests::{self, RequestError};
+use crate::requests::RequestError;
 use crate::store_lifecycle::{Lifecycle, SetRole};
 
 /// Resync interval.
@@ -32,9 +33,6 @@ const PERIOD: Duration = Duration::from_secs(30);
 
 /// A node that has had no contact with a leader for this long asks the voters whether it is still in the Raft group.
 const LEFT_BEHIND: Duration = Duration::from_secs(2);
-
-/// Timeout of one request, covering the long poll and a slow network.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(65);
 
 /// Delay before retrying a failed write, which is usually due to an election.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -49,24 +47,9 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 /// at once. A node that restarts in between catches up within a second.
 const WRITE_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(30);
 
-const _: () = assert!(LONG_POLL_TIMEOUT.as_secs() < REQUEST_TIMEOUT.as_secs());
-
 /// Returns the supervision settings for [`Peers`].
 pub fn rules() -> Rules<()> {
     Rules { name: "peers", deadline: REQUEST_TIMEOUT * 3, resync: Some((PERIOD, vec![()])) }
-}
-
-/// Why a voter did not provide the feed or record this node's settings.
-#[derive(Debug, thiserror::Error)]
-enum VoterError {
-    #[error("{0} does not know about the recovery yet")]
-    BeforeRecovery(NodeId),
-    #[error("{0} is behind this node")]
-    Behind(NodeId),
-    #[error("{0} did not respond")]
-    Timeout(NodeId),
-    #[error("{0} did not confirm the update")]
-    Unconfirmed(NodeId),
 }
 
 /// The handles of [`Peers`].
@@ -76,16 +59,25 @@ pub(crate) struct Handles {
     pub(crate) store: Store,
     pub(crate) members: Members,
     pub(crate) endpoint: Endpoint,
+    pub(crate) gossip: Arc<Gossip>,
     pub(crate) certificates: Certificates,
     pub(crate) store_lifecycle: Mailbox<Lifecycle>,
     pub(crate) feed_sender: watch::Sender<Option<Arc<Feed>>>,
 }
 
+/// The next feed of a node that does not receive the log.
+enum News {
+    Gossiped(Feed),
+    Fetched(Feed),
+    Unchanged(Arc<Feed>),
+}
+
 /// The actor that follows the membership feed.
 pub struct Peers {
     handles: Handles,
-    /// Revision of the last feed that was received, even if nothing in it had changed. Zero before the first.
-    seen: Mutex<Revision>,
+    follower: Mutex<Follower>,
+    /// Whether this instance of the actor has applied a feed to the rest of the node.
+    has_published: AtomicBool,
     /// Time and revision of the last write to disk.
     written: Mutex<Option<(Instant, Revision)>>,
     /// Whether the last update of this node's settings or certificate failed.
@@ -94,12 +86,18 @@ pub struct Peers {
 
 impl Peers {
     pub(crate) fn new(handles: Handles) -> Self {
-        Self { handles, seen: Mutex::default(), written: Mutex::default(), sync_failed: AtomicBool::default() }
+        Self {
+            handles,
+            follower: Mutex::default(),
+            has_published: AtomicBool::default(),
+            written: Mutex::default(),
+            sync_failed: AtomicBool::default(),
+        }
     }
 
     async fn refresh(&self) -> Result<Next, Error> {
         let view = self.handles.store.view().await?;
-        let is_first = *self.seen.lock() == Revision(0);
+        let is_first = !self.has_published.load(Ordering::Relaxed);
 
         if self.holds_log()
             && let Some(feed) = self.handles.members.feed_of(&view)
@@ -108,19 +106,76 @@ impl Peers {
             return self.follow_local_state(feed, is_first).await;
         }
 
-        let feed = tokio::select! {
-            fetched = self.fetch(Revision(0)) => fetched?,
-            Some(feed) = self.sync_retry_is_due() => feed,
+        let news = tokio::select! {
+            news = self.next_news(false) => news?,
+            Some(feed) = self.sync_retry_is_due() => News::Unchanged(feed),
             Err(error) = self.finish_deferred_write(), if !is_first => return Err(error),
         };
-        self.adopt_fetched(feed).await
+        self.adopt(news).await
     }
 
-    /// Adopts the feed of this node's own state, and queries the voters only if no leader has contacted this node.
+    /// Returns a newer feed from gossip or from a voter, or the current one if gossip will bring the next change.
+    async fn next_news(&self, holds_log: bool) -> Result<News, Error> {
+        let Handles { members, endpoint, gossip, .. } = &self.handles;
+        let mut decided = gossip.decided();
+
+        // The poll begins when it is first awaited, and continues while unusable decisions arrive.
+        let poll = Poll { members, endpoint, after: self.follower.lock().fetched(), holds_log };
+        let mut polled = std::pin::pin!(poll.run());
+
+        loop {
+            let known = decided.borrow_and_update().clone();
+            if let Some(feed) = members.feed.get() {
+                // After a failed update, the poll paces the retries.
+                let hears_voter = !holds_log && !self.sync_failed.load(Ordering::Relaxed) && gossip.hears_voter();
+                let step = self.follower.lock().next(feed.roster(), feed.settings_hash(), known.latest(), hears_voter);
+                match step {
+                    Step::Adopt(roster) => return Ok(News::Gossiped(feed.with_roster(roster))),
+                    Step::Wait => return Ok(News::Unchanged(feed)),
+                    Step::Poll => {}
+                }
+            }
+
+            // `gossip` owns the sender.
+            tokio::select! {
+                fetched = &mut polled => return Ok(News::Fetched(fetched?)),
+                _ = decided.changed() => {}
+            }
+        }
+    }
+
+    /// Applies the feed to this node, and schedules the next step.
+    async fn adopt(&self, news: News) -> Result<Next, Error> {
+        let is_unchanged = matches!(news, News::Unchanged(_));
+        let feed = match news {
+            News::Unchanged(feed) => feed,
+            News::Fetched(feed) => self.publish_fetched(feed).await?,
+            News::Gossiped(feed) => {
+                debug!(revision = feed.revision.0, "learned the membership by gossip");
+
+                // The follower offers the same decisions only once.
+                self.publish(feed).await.inspect_err(|_| *self.follower.lock() = Follower::default())?
+            }
+        };
+        let write_delay = self.write(&feed)?;
+
+        let is_synced = self.sync(&feed).await;
+        let had_failed = self.sync_failed.swap(!is_synced, Ordering::Relaxed);
+
+        if !is_synced {
+            return Ok(Next::After(RETRY_DELAY));
+        }
+        if is_unchanged && !had_failed {
+            return Ok(write_delay.map_or(Next::Done, Next::After));
+        }
+        Ok(Next::After(Duration::ZERO))
+    }
+
+    /// Adopts the feed of this node's own state, and turns to the others only if no leader has contacted this node.
     async fn follow_local_state(&self, local: Feed, is_first: bool) -> Result<Next, Error> {
         let feed = match self.newer_than(&local) {
             Some(published) => published,
-            None => self.publish(local).await?,
+            None => self.publish_fetched(local).await?,
         };
         let write_delay = self.write(&feed)?;
         let is_synced = self.sync(&feed).await;
@@ -137,26 +192,16 @@ impl Peers {
             return Ok(delays.into_iter().min().map_or(Next::Done, Next::After));
         }
 
-        // Only the voters know if this node was demoted while it was off, or left behind by a recovery.
-        let fetched = tokio::select! {
-            fetched = self.fetch(feed.revision) => fetched,
+        // Only the others know if this node was demoted while it was off, or left behind by a recovery.
+        let news = tokio::select! {
+            news = self.next_news(true) => news,
             () = self.leader_is_back() => return Ok(Next::After(Duration::ZERO)),
         };
-        match fetched {
-            Ok(feed) => self.adopt_fetched(feed).await,
+        match news {
+            Ok(news) => self.adopt(news).await,
             // Expected while there is no quorum.
             Err(_) => Ok(Next::After(LEFT_BEHIND)),
         }
-    }
-
-    /// Adopts a voter's feed, and schedules the next long poll.
-    async fn adopt_fetched(&self, feed: Feed) -> Result<Next, Error> {
-        let feed = self.publish(feed).await?;
-        self.write(&feed)?;
-
-        let is_synced = self.sync(&feed).await;
-        self.sync_failed.store(!is_synced, Ordering::Relaxed);
-        Ok(Next::After(if is_synced { Duration::ZERO } else { RETRY_DELAY }))
     }
 
     /// Returns the known feed if it is newer than this node's own state, because the node is catching up or no longer
@@ -169,14 +214,13 @@ impl Peers {
     }
 
     /// After a failed update of the settings or the certificate, returns the same feed sooner than a long poll would.
-    async fn sync_retry_is_due(&self) -> Option<Feed> {
+    async fn sync_retry_is_due(&self) -> Option<Arc<Feed>> {
         if !self.sync_failed.load(Ordering::Relaxed) {
             return None;
         }
 
         sleep(SYNC_RETRY_DELAY).await;
-        let revision = *self.seen.lock();
-        self.handles.members.feed.borrow().as_deref().map(|feed| Feed { revision, ..feed.clone() })
+        self.handles.members.feed.get()
     }
 
     async fn leader_is_back(&self) {
@@ -197,44 +241,13 @@ impl Peers {
         status.voters.contains(&id) || status.learners.contains(&id)
     }
 
-    /// Queries the voters in turn until one returns a feed of at least this revision.
-    async fn fetch(&self, at_least: Revision) -> Result<Feed, Error> {
-        let mut last_error = Error::from(RequestError::NoVoter);
+    /// Publishes a feed that was read from a replica, and so has current settings.
+    async fn publish_fetched(&self, feed: Feed) -> Result<Arc<Feed>, Error> {
+        let revision = feed.revision;
+        let published = self.publish(feed).await?;
 
-        for voter in self.handles.members.nearest_voters(&self.handles.endpoint) {
-            last_error = match timeout(REQUEST_TIMEOUT, self.fetch_from(voter)).await {
-                Ok(Ok(feed)) if feed.incarnation < self.incarnation() => VoterError::BeforeRecovery(voter).into(),
-                Ok(Ok(feed)) if feed.revision < at_least => VoterError::Behind(voter).into(),
-                Ok(Ok(feed)) => return Ok(feed),
-                Ok(Err(error)) => error,
-                Err(_) => VoterError::Timeout(voter).into(),
-            };
-            debug!(%voter, error = %last_error, "failed to fetch the membership feed");
-        }
-        Err(last_error)
-    }
-
-    /// Requests an incremental update. Falls back to the full feed if there is no base, an update was missed, or the
-    /// voter's release has no incremental updates.
-    async fn fetch_from(&self, voter: NodeId) -> Result<Feed, Error> {
-        let seen = *self.seen.lock();
-
-        if seen > Revision(0)
-            && let Some(base) = self.handles.members.feed.get()
-        {
-            let update: Result<FeedUpdate, Error> = self.request(voter, MEMBERS_SINCE, seen).await;
-            match update.map(|update| update.apply_to(&base)) {
-                Ok(Some(feed)) => return Ok(feed),
-                Ok(None) => return self.request(voter, MEMBERS, Revision(0)).await,
-                Err(error) => debug!(%voter, %error, "failed to fetch an incremental membership update"),
-            }
-        }
-
-        self.request(voter, MEMBERS, seen).await
-    }
-
-    async fn request<T: DeserializeOwned>(&self, voter: NodeId, method: Method, seen: Revision) -> Result<T, Error> {
-        requests::call(&self.handles.endpoint, voter, method, &serde_json::to_vec(&seen)?).await
+        self.follower.lock().on_fetched(revision);
+        Ok(published)
     }
 
     /// Publishes the feed to the rest of the node if it changed, and returns the published feed.
@@ -242,7 +255,7 @@ impl Peers {
         self.handles.store_lifecycle.request(SetRole::of(&feed, self.handles.node.id())).await?;
 
         let revision = feed.revision;
-        let is_first = std::mem::replace(&mut *self.seen.lock(), revision) == Revision(0);
+        let is_first = !self.has_published.swap(true, Ordering::Relaxed);
         let previous = if is_first { None } else { self.handles.members.feed.get() };
 
         if let Some(previous) = &previous {
@@ -373,9 +386,7 @@ impl Peers {
         }
 
         let voter = *members.nearest_voters(endpoint).first().ok_or(RequestError::NoVoter)?;
-        let mut channel = requests::send(endpoint, voter, SETTINGS, &serde_json::to_vec(settings)?).await?;
-        channel.receive().await?.ok_or(VoterError::Unconfirmed(voter))?;
-        Ok(())
+        Ok(SETTINGS.call(endpoint, voter, settings).await?)
     }
 }
 

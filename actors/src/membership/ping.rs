@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use membership::NodeId;
-use net_cluster::calls::ECHO;
-use net_cluster::{Dial, Endpoint, Protocol};
+use net_cluster::rpc::{Handlers, Json, Nothing};
+use net_cluster::{Endpoint, declare_calls};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
@@ -15,14 +15,14 @@ use crate::handles::Store;
 /// Maximum response size, in bytes.
 const MAX_RESPONSE_BYTES: usize = 1 << 10;
 
-/// Why a ping has no result.
-#[derive(Debug, thiserror::Error)]
-enum PingError {
-    #[error("the peer closed the stream")]
-    Closed,
-    #[error("no response within {0:?}")]
-    Timeout(Duration),
+declare_calls! {
+    /// Requests the callee's current time. It responds immediately.
+    ECHO = Rpc 0x02c for Members: Nothing => Json<Echo, MAX_RESPONSE_BYTES>;
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("no response within {0:?}")]
+struct PingTimeout(Duration);
 
 /// The response. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ struct Echo {
     /// Whether the responder reports a problem with its own clock.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     doubts_clock: bool,
-    /// The responder's release. 0.2.0 does not send it.
+    /// The responder's release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     release: Option<String>,
 }
@@ -54,12 +54,16 @@ pub struct PingResult {
     pub doubts_clock: bool,
 }
 
-/// Encodes this node's response.
-pub(crate) fn encode_response(store: &Store) -> Result<Vec<u8>, Error> {
+/// Serves [`ECHO`].
+pub(crate) fn register(store: Store, handlers: &Handlers) {
+    handlers.unary(ECHO, store, |store, _, ()| async move { Ok(local_echo(&store)) });
+}
+
+fn local_echo(store: &Store) -> Echo {
     let applied = Some(store.raft.status().last_applied);
     let doubts_clock = clock::timeline().is_in_doubt();
     let release = Some(env!("CARGO_PKG_VERSION").to_owned());
-    Ok(serde_json::to_vec(&Echo { unix_millis: clock::unix_millis(), applied, doubts_clock, release })?)
+    Echo { unix_millis: clock::unix_millis(), applied, doubts_clock, release }
 }
 
 /// Pings a member.
@@ -89,14 +93,7 @@ pub(super) async fn release(endpoint: &Endpoint, of: NodeId, limit: Duration) ->
 }
 
 async fn request_echo(endpoint: &Endpoint, to: NodeId, limit: Duration) -> Result<Echo, Error> {
-    let exchange = async {
-        let mut channel = endpoint.open(to, Protocol::Rpc, ECHO).await?;
-        channel.finish().await?;
-        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or(PingError::Closed)?;
-        Ok::<Echo, Error>(serde_json::from_slice(&response)?)
-    };
-
-    timeout(limit, exchange).await.map_err(|_| PingError::Timeout(limit))?
+    Ok(timeout(limit, ECHO.call(endpoint, to, &())).await.map_err(|_| PingTimeout(limit))??)
 }
 
 #[cfg(test)]

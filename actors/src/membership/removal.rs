@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use membership::voters::{RemovalError, check_removable};
 use membership::{Member, NodeId, keys, member};
+use net_cluster::declare_calls;
+use net_cluster::rpc::{Empty, Handlers};
 use store::{Freshness, Guard, Scope, Storage};
 use supervisor::Error;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tracing::info;
 
+use crate::audit::CallAuditor;
 use crate::config::Config;
 use crate::handles::{Members, Store};
 use crate::membership::voters::quorum;
@@ -26,6 +29,11 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub const NO_QUORUM_FIX: &str = "start the voters that are down, or repair the network to them; only if half or more of \
      the voters are permanently lost, stop mesh on one surviving voter or standby and run `mesh recover` there (see \
      docs/operate/quorum-loss.md)";
+
+declare_calls! {
+    /// Requests the removal of the caller. The response confirms that it is removed.
+    pub LEAVE = Rpc 0x011 for Members: Empty => Empty;
+}
 
 /// The reason why a member was not removed.
 #[derive(Debug, thiserror::Error)]
@@ -116,6 +124,13 @@ fn find<'a>(members: &'a [Member], name_or_id: &str) -> Result<&'a Member, Remov
 fn unreachable(members: &Members, records: &[Member]) -> BTreeSet<NodeId> {
     let others = records.iter().map(|member| member.id).filter(|id| *id != members.local_id);
     others.filter(|id| members.liveness.unreachable_for(*id).is_some()).collect()
+}
+
+/// Serves [`LEAVE`].
+pub(crate) fn register(store: Store, auditor: CallAuditor, handlers: &Handlers) {
+    handlers.unary(LEAVE, (store, auditor), |(store, auditor), caller, ()| async move {
+        auditor.record(caller, "leave", "members", forget(&store, caller)).await
+    });
 }
 
 /// Marks a member as leaving and waits until it is removed. Succeeds if it is already gone.

@@ -1,11 +1,19 @@
 //! Records a member's zone, voter preference and feature level in the replicated state.
 
 use membership::{Member, NodeId, VoterPreference, features, keys, member};
+use net_cluster::declare_calls;
+use net_cluster::rpc::{Empty, Handlers, Json};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 
 use super::member_record::{self, RecordError};
 use crate::handles::Store;
+use crate::requests::REQUEST_MAX;
+
+declare_calls! {
+    /// Records the caller's settings. The response confirms the commit.
+    pub(super) SETTINGS = Rpc 0x024 for Members: Json<Settings, REQUEST_MAX> => Empty;
+}
 
 /// The settings that a member publishes with [`SETTINGS`]. Sent as JSON, which may gain fields. Absent fields are left
 /// unchanged.
@@ -28,6 +36,13 @@ impl Settings {
         member.voter = self.voter.map_or(member.voter, |preference| member.voter.with_request(preference));
         member
     }
+}
+
+/// Serves [`SETTINGS`].
+pub(crate) fn register(store: Store, handlers: &Handlers) {
+    handlers.unary(SETTINGS, store, |store, caller, settings| async move {
+        update_settings(&store, caller, settings).await
+    });
 }
 
 /// Writes a member's settings if they changed.

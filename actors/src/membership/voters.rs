@@ -13,7 +13,8 @@ use apiserver::AuditAction;
 use futures::future::BoxFuture;
 use membership::voters::{Placement, Quorum, Step, plan, successor};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
-use net_cluster::{Endpoint, calls};
+use net_cluster::Endpoint;
+use net_cluster::rpc::CallError;
 use parking_lot::Mutex;
 use store::{Guard, View};
 use supervisor::{Error, Next, Rules, Work};
@@ -23,7 +24,7 @@ use tracing::info;
 use self::hung_disks::Failures;
 use crate::audit::Auditor;
 use crate::handles::{ClusterKey, LocalNode, Members, Store, request_id};
-use crate::requests;
+use crate::pki::cluster_key::TAKE_KEY;
 
 /// Resync interval. It bounds how late a dead voter is noticed.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -206,12 +207,10 @@ impl Voters {
     async fn hand_over_key(&self, to: NodeId) -> Result<(), Error> {
         let key = self.handles.cluster_key.get().ok_or(HandOverError::NoKey)?;
 
-        let hand_over = async {
-            let mut channel = requests::send(&self.handles.endpoint, to, calls::TAKE_KEY, &key.to_bytes()).await?;
-            channel.receive().await?.ok_or(HandOverError::NotAccepted(to))?;
-            Ok(())
-        };
-        timeout(HAND_OVER_TIMEOUT, hand_over).await?
+        match timeout(HAND_OVER_TIMEOUT, TAKE_KEY.call(&self.handles.endpoint, to, &key.to_bytes())).await? {
+            Err(CallError::Closed) => Err(HandOverError::NotAccepted(to).into()),
+            outcome => Ok(outcome?),
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Queries of the monitoring history that each node stores locally. An API server reads its own node's files directly
-//! and queries other nodes with [`RECORDS`]. [`HistoryClient`] is the client, and [`serve`] handles other nodes'
+//! and queries other nodes with [`RECORDS`]. [`HistoryClient`] is the client, and [`register`] serves other nodes'
 //! queries.
 
 mod events;
@@ -7,6 +7,7 @@ mod host;
 mod logs;
 mod metrics;
 mod objects;
+mod wire;
 mod workers;
 
 use std::sync::Arc;
@@ -19,18 +20,15 @@ pub(crate) use events::record_events;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 pub(crate) use metrics::{MetricsRecorder, record_metrics};
-use net_cluster::calls::RECORDS;
-use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
-use supervisor::Error;
+use net_cluster::rpc::{CallError, Handlers, Many, Sender};
+use net_cluster::{Endpoint, NodeId};
 use tokio::time::timeout;
 
+use self::wire::{Frame, RECORDS};
 use super::network_map::{self, MapCache};
 use crate::handles::pod_streams::LocalStreams;
 use crate::handles::problems::Problems;
 use crate::handles::{LocalNode, Members, MetricHistory, Store};
-
-/// Maximum query size in bytes, including filters and namespaces.
-const MAX_QUERY_BYTES: usize = 1 << 20;
 
 /// Timeout for receiving the query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,39 +68,23 @@ impl HistoryClient {
     }
 
     async fn query_remote(&self, id: NodeId, query: &NodeQuery) -> Result<BoxStream<'static, Part>, NodeQueryError> {
-        let unreachable = |error: &dyn std::fmt::Display| NodeQueryError::Unreachable(error.to_string());
-        let opened = self.handles.endpoint.open(id, Protocol::Rpc, RECORDS).await;
-        let mut channel = opened.map_err(|error| unreachable(&error))?;
+        let (sender, frames) = RECORDS.open(&self.handles.endpoint, id).await.map_err(unreachable)?;
+        let hold = sender.send(query).await.map_err(unreachable)?;
 
-        let query = serde_json::to_vec(query).map_err(|error| unreachable(&error))?;
-        channel.send(&query).await.map_err(|error| unreachable(&error))?;
-
-        // Keep both directions open: the node stops when our side closes.
-        let parts = stream::try_unfold(channel, |mut channel| async move {
-            let part = receive_part(&mut channel).await?;
-            Ok(part.map(|part| (part, channel)))
+        let parts = stream::try_unfold((hold, frames), |(hold, mut frames)| async move {
+            match frames.receive().await.map_err(unreachable)? {
+                Some(Frame::Data(part)) => Ok(Some((part, (hold, frames)))),
+                Some(Frame::Error(error)) => Err(error),
+                Some(Frame::End) => Ok(None),
+                None => Err(unreachable(CallError::Closed)),
+            }
         });
         Ok(parts.boxed())
     }
 }
 
-/// Returns the next chunk of a response, or `None` at its end.
-async fn receive_part(channel: &mut Channel) -> Result<Option<Bytes>, NodeQueryError> {
-    let frame = match channel.receive().await {
-        Ok(Some(frame)) => frame,
-        // An older release closes the stream without sending a frame.
-        Ok(None) => return Err(NodeQueryError::Unreachable("the node closed the stream".into())),
-        Err(error) => return Err(NodeQueryError::Unreachable(error.to_string())),
-    };
-
-    match frame.first() {
-        Some(&DATA) => Ok(Some(frame.slice(1..))),
-        Some(&END) => Ok(None),
-        _ => {
-            let error = serde_json::from_slice(frame.get(1..).unwrap_or_default());
-            Err(error.unwrap_or_else(|_| NodeQueryError::Failed("the node rejected the query".into())))
-        }
-    }
+fn unreachable(error: impl ToString) -> NodeQueryError {
+    NodeQueryError::Unreachable(error.to_string())
 }
 
 #[async_trait]
@@ -153,11 +135,6 @@ impl MonitoringBackend for HistoryClient {
     }
 }
 
-/// Frame types, sent as the first byte of each frame.
-const DATA: u8 = 0;
-const ERROR: u8 = 1;
-const END: u8 = 2;
-
 fn query_local(history: &LocalHistory, query: NodeQuery) -> BoxStream<'static, Part> {
     match query {
         NodeQuery::Logs(query) => logs::query_local(&history.node, &history.streams, query),
@@ -168,33 +145,26 @@ fn query_local(history: &LocalHistory, query: NodeQuery) -> BoxStream<'static, P
     }
 }
 
-/// Streams the response to another node's API server until it is complete or the client disconnects.
-///
-/// # Errors
-/// Fails if the query is malformed or the channel fails.
-pub(crate) async fn serve(history: &LocalHistory, mut channel: Channel) -> Result<(), Error> {
-    let query = timeout(QUERY_TIMEOUT, channel.receive_within(MAX_QUERY_BYTES)).await??;
-    let query = serde_json::from_slice(&query.ok_or("no query received")?)?;
+pub(crate) fn register(history: LocalHistory, handlers: &Handlers) {
+    handlers.stream(RECORDS, history, |history, _, sender, receiver| async move {
+        let (query, mut hold) = timeout(QUERY_TIMEOUT, receiver.receive()).await??;
 
-    let mut parts = query_local(history, query);
-    let (mut receiver, mut sender) = channel.split();
-    let sending = async {
-        while let Some(part) = parts.next().await {
-            match part {
-                Ok(part) => sender.send(&[&[DATA], &part[..]].concat()).await?,
-                Err(error) => {
-                    sender.send(&[&[ERROR], &serde_json::to_vec(&error)?[..]].concat()).await?;
-                    return Ok(sender.finish().await?);
-                }
-            }
+        tokio::select! {
+            sent = send_parts(sender, query_local(&history, query)) => Ok(sent?),
+            () = hold.closed() => Ok(()),
         }
-        sender.send(&[END]).await?;
-        Ok(sender.finish().await?)
+    });
+}
+
+async fn send_parts(mut sender: Sender<Many<Frame>>, mut parts: BoxStream<'static, Part>) -> Result<(), CallError> {
+    let last = loop {
+        match parts.next().await {
+            Some(Ok(part)) => sender.send(&Frame::Data(part)).await?,
+            Some(Err(error)) => break Frame::Error(error),
+            None => break Frame::End,
+        }
     };
 
-    tokio::select! {
-        sent = sending => sent,
-        // The client sends nothing more, so any result means that it has disconnected.
-        _ = receiver.receive() => Ok(()),
-    }
+    sender.send(&last).await?;
+    sender.finish().await
 }

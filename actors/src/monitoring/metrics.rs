@@ -1,4 +1,4 @@
-//! Metrics about elections, replication, disk, gossip and overlay paths, served on the API server's `/metrics`.
+//! Metrics about elections, replication, disk, liveness and overlay paths, served on the API server's `/metrics`.
 //!
 //! Gauges are read at scrape time; only events between scrapes are counted continuously. Names follow etcd's where it
 //! has an equivalent (<https://etcd.io/docs/v3.6/metrics/>). A non-voter has no API server, so use `mesh status` there.

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use self::report::serve;
+pub(crate) use self::report::register;
 use self::report::{ADDRESSES_MAX, MemberReport, REPORT_PATHS_MAX, Traffic};
 use crate::handles::{LocalNode, Members, Store};
 use crate::membership::paths;

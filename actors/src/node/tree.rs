@@ -1,7 +1,8 @@
 //! The supervision tree of the control process, as `mesh status --actors` shows it.
 //!
-//! [`start`] lists the branches. Each branch's function lists its actors, the handles that they get and the changes
-//! that wake them. The `dns` branch and the rest of `proxy` run in the data plane; see `dataplane/actors.rs`.
+//! [`start`] lists the branches. Each branch's function lists its actors, the handles that they get, the changes
+//! that wake them and their handlers of calls. The `dns` branch and the rest of `proxy` run in the data plane; see
+//! `dataplane/actors.rs`.
 
 use std::convert::identity;
 use std::sync::{Arc, Weak};
@@ -14,8 +15,7 @@ use ::kubelet::Running;
 use ::kubelet::context::KubeletContext;
 use ::kubelet::stats_collector::StatsCollector;
 use apiserver::object;
-use net_cluster::Protocol;
-use net_cluster::legacy_gossip::LegacyGossip;
+use net_cluster::PipeServer;
 use supervisor::{ActorSystem, Mailbox};
 
 use super::wake::WakeUps;
@@ -24,22 +24,21 @@ use crate::api::listener::{Acceptor, Readiness, Sharer};
 use crate::api::tls_sans;
 use crate::applications::{self, listeners};
 use crate::controllers::{self, Queues, acme, autoscaler, csr_signer, event_ttl, feed};
-use crate::dataplane::address_survey::AddressSurveyor;
+use crate::dataplane::address_survey::{self, AddressSurveyor};
 use crate::dataplane::{self, Feeder, feeder};
 use crate::handles::Reader;
-use crate::handles::threads::urgent;
 use crate::health::{self, monitor, timeline, webhook};
 use crate::images::{self, replication};
 use crate::kubelet::server::{self, KubeletServer};
 use crate::membership::feed_server::MembershipFeed;
 use crate::membership::{
-    addresses, api_access, clocks, failure_detector, gossip, join, member_record, peers, range_conflicts, reachability,
-    voters,
+    addresses, api_access, clocks, failure_detector, gossip, join, member_record, peers, ping, range_conflicts,
+    reachability, removal, settings, voters,
 };
-use crate::monitoring::{history, metrics};
+use crate::monitoring::{history, metrics, network_map};
 use crate::pki::cluster_key::{self, Keeper};
 use crate::pki::recovery_key::{self, RecoveryKeys};
-use crate::pki::{dates, token_secrets};
+use crate::pki::{dates, rotation, token_secrets};
 use crate::proxy::routes;
 use crate::store::consistency_check;
 use crate::volumes::lease::renewal::Renewer;
@@ -53,22 +52,16 @@ pub(super) const STORE: &str = "store";
 /// The branch that stops first, so that the data plane takes over new clients.
 pub(super) const API_PORT: &str = "api-port";
 
-/// The parts of the tree that calls from other members and admin commands need.
+/// The parts of the tree that the node and its admin commands need.
 pub(super) struct Started {
     pub(super) kubelet: Option<Running>,
     pub(super) keys: KeyActors,
-    pub(super) membership: MembershipActors,
     pub(super) task_runner: TaskRunner,
 }
 
 pub(super) struct KeyActors {
     pub(super) key_keeper: Mailbox<Keeper>,
     pub(super) recovery_keys: Mailbox<RecoveryKeys>,
-}
-
-pub(super) struct MembershipActors {
-    pub(super) admitter: Mailbox<join::Admitter>,
-    pub(super) feed: MembershipFeed,
 }
 
 /// Starts all actors except `store`, which has already opened the store.
@@ -84,7 +77,7 @@ pub(super) fn start(tree: &Arc<ActorSystem>, wiring: &Wiring) -> Started {
     start_proxy(&tree.branch("proxy"), wiring, &mut wake, &queues, kubelet);
 
     // The parts that support them.
-    let membership = start_membership(&tree.branch("membership"), wiring, &mut wake);
+    start_membership(&tree.branch("membership"), wiring, &mut wake);
     start_network(&tree.branch("network"), wiring);
     let keys = start_pki(&tree.branch("pki"), wiring, &mut wake);
     start_api(&tree.branch("api"), wiring, &mut wake, &keys);
@@ -96,10 +89,11 @@ pub(super) fn start(tree: &Arc<ActorSystem>, wiring: &Wiring) -> Started {
     start_chaos(&tree.branch("chaos"), wiring, Arc::downgrade(tree));
     tree.branch("node").service("wake-ups", Arc::new(wake), WakeUps::run);
 
-    Started { kubelet: running_kubelet, keys, membership, task_runner }
+    Started { kubelet: running_kubelet, keys, task_runner }
 }
 
 fn start_store(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
+    wiring.store.raft.register(wiring.endpoint.handlers());
     branch.service("compaction", wiring.store.clone(), store_lifecycle::compact);
 
     let handles = wire!(wiring, consistency_check::Handles { store, members, counts });
@@ -157,7 +151,13 @@ fn start_controllers(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) 
 
 /// Returns `None` if this node runs no pods.
 fn start_kubelet(branch: &ActorSystem, wiring: &Wiring) -> Option<Running> {
+    // A node without a runtime serves these calls too, and responds with the reason.
+    kubelet::streams::register(wiring.streams.clone(), wiring.endpoint.handlers());
+
     let container_runtime = wiring.runtime.clone()?;
+    wire!(wiring, kubelet::images::ImageServer { pulled, runtime: container_runtime.clone() })
+        .register(wiring.endpoint.handlers());
+
     let listener = server::bind(wiring.node.config.kubelet_listen);
     let address = listener.as_ref().and_then(|listener| listener.local_addr().ok());
 
@@ -231,6 +231,15 @@ fn start_proxy(
         .on_prefix(&object::prefix(&SERVICE, ""))
         .on_prefix(&object::prefix(&ENDPOINT_SLICE, ""));
 
+    wire!(wiring, routes::RouteServer { store, api, routes, gateway_evaluator: wiring.gateway_evaluator() })
+        .register(wiring.endpoint.handlers());
+    address_survey::register(
+        wiring.node.clone(),
+        wiring.members.clone(),
+        kubelet.is_some(),
+        wiring.endpoint.handlers(),
+    );
+
     // Only a node that runs pods has a data plane.
     let Some(kubelet) = kubelet else { return };
     let handles = wire!(
@@ -249,7 +258,7 @@ fn start_proxy(
     wake.add(branch.reconciler(feeder::rules(), handles, Feeder::new));
 }
 
-fn start_membership(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) -> MembershipActors {
+fn start_membership(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
     let handles = wire!(
         wiring,
         peers::Handles {
@@ -257,32 +266,50 @@ fn start_membership(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) -
             store,
             members,
             endpoint,
+            gossip,
             store_lifecycle,
             feed_sender,
             certificates: wiring.certificates()
         }
     );
-    wake.add(branch.reconciler(peers::rules(), handles, peers::Peers::new));
+    wake.add(branch.reconciler(peers::rules(), handles, peers::Peers::new))
+        .on_change(wiring.gossip.decided())
+        .on_change(wiring.gossip.informants());
+    settings::register(wiring.store.clone(), wiring.endpoint.handlers());
 
     let handles =
         wire!(wiring, voters::Handles { node, store, members, endpoint, cluster_key, auditor: wiring.auditor() });
     wake.add(branch.reconciler(voters::RULES, handles, voters::Voters::new))
         .on_change(wiring.members.liveness.live())
         .on_change(wiring.members.liveness.hung_disks.subscribe());
+    removal::register(wiring.store.clone(), wiring.call_auditor(), wiring.endpoint.handlers());
 
     let handles = (wiring.members.clone(), wiring.endpoint.clone());
     branch.service("failure-detector", handles, |(members, endpoint)| failure_detector::follow(members, endpoint));
+    failure_detector::register(wiring.members.clone(), wiring.endpoint.clone(), wiring.endpoint.handlers());
+    api_access::register(
+        wiring.store.clone(),
+        wiring.members.clone(),
+        wiring.endpoint.clone(),
+        wiring.endpoint.handlers(),
+    );
+    ping::register(wiring.store.clone(), wiring.endpoint.handlers());
 
     let handles = wire!(wiring, clocks::Handles { node, members, endpoint, problems, clock_correction_sender });
     branch.service("clocks", handles, clocks::run);
 
     let feed = MembershipFeed::new(wiring.store.clone(), wiring.members.clone());
-    branch.service("feed-server", feed.clone(), MembershipFeed::follow);
+    feed.register(wiring.endpoint.handlers());
+    branch.service("feed-server", feed, MembershipFeed::follow);
 
     let admitter = wire!(wiring, join::Admitter { store, members });
-    let admitter = branch.responder("joins", join::DEADLINE, move || admitter.clone());
+    let joins = branch.responder("joins", join::DEADLINE, move || admitter.clone());
 
-    MembershipActors { admitter, feed }
+    let admission = wire!(
+        wiring,
+        join::Admission { store, members, endpoint, cluster_key, auditor: wiring.auditor(), admitter: joins }
+    );
+    wiring.endpoint.admit(Arc::new(admission));
 }
 
 fn start_network(branch: &ActorSystem, wiring: &Wiring) {
@@ -290,17 +317,16 @@ fn start_network(branch: &ActorSystem, wiring: &Wiring) {
     branch.service("addresses", handles, addresses::run);
 
     let handles = wire!(wiring, member_record::Handles { node, store, members, endpoint });
+    addresses::record::register(handles.clone(), wiring.endpoint.handlers());
+    reachability::record::register(handles.clone(), wiring.endpoint.handlers());
+    reachability::site::register(wiring.node.clone(), wiring.members.clone(), wiring.endpoint.handlers());
     branch.service("reachability", handles, reachability::run);
 
-    let handles = wire!(wiring, gossip::Handles { node, members, endpoint, gossip });
-    branch.service("gossip", handles, gossip::run);
+    wiring.gossip.register(wiring.endpoint.handlers());
+    branch.service("chitchat", wiring.gossip.clone(), net_cluster::Gossip::run);
 
-    let handles = (wiring.cluster_id.clone(), wiring.endpoint.clone(), wiring.members.peers.clone());
-    branch.service_on(&urgent(), "legacy-gossip", handles, |(cluster_id, endpoint, peers)| {
-        let (handler, task) = LegacyGossip::new(&cluster_id, endpoint.clone(), peers);
-        endpoint.serve(Protocol::Gossip, Arc::new(handler));
-        task
-    });
+    let handles = wire!(wiring, gossip::Handles { node, store, members, endpoint, cluster_key, gossip });
+    branch.service("gossip", handles, gossip::run);
 
     let handles = (wiring.node.clone(), wiring.members.clone(), wiring.problems.clone());
     branch
@@ -310,6 +336,17 @@ fn start_network(branch: &ActorSystem, wiring: &Wiring) {
 fn start_pki(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) -> KeyActors {
     let keeper = wire!(wiring, Keeper { node, cluster_key_sender });
     let key_keeper = branch.responder("cluster-key", cluster_key::DEADLINE, move || keeper.clone());
+
+    let handlers = wiring.endpoint.handlers();
+    cluster_key::register(
+        key_keeper.clone(),
+        wiring.store.clone(),
+        wiring.cluster_key.clone(),
+        wiring.call_auditor(),
+        handlers,
+    );
+    rotation::register(wiring.api.clone(), wiring.cluster_key.clone(), handlers);
+    wiring.certificates().register(wiring.call_auditor(), handlers);
 
     let keys = wire!(wiring, RecoveryKeys { node, store, members, api, cluster_key });
     let recovery_keys = branch.responder("recovery-keys", recovery_key::DEADLINE, move || keys.clone());
@@ -341,6 +378,7 @@ fn start_api(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps, keys: &K
     wake.add(branch.reconciler(api::rules(), handles, api::Api::new))
         .on_change(wiring.members.liveness.hung_disks.subscribe());
 
+    tls_sans::register(wiring.store.clone(), wiring.api.clone(), wiring.endpoint.handlers());
     if !wiring.node.config.tls_sans.is_empty() {
         let handles = wire!(wiring, tls_sans::Handles { node, store, api, members, endpoint, problems });
         wake.add(branch.reconciler(tls_sans::RULES, handles, tls_sans::Publisher::new));
@@ -348,6 +386,14 @@ fn start_api(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps, keys: &K
 
     let handles = (wiring.node.clone(), wiring.api.clone());
     wake.add(branch.reconciler(manifests::rules(), handles, |(node, api)| manifests::Manifests::new(node, api)));
+
+    let local_api = wiring.api.clone();
+    let peers = wiring.members.peers.clone();
+    let name_of = move |id| peers.load().get(id).map(|peer| peer.name.clone());
+    api_client::Server::new(Arc::new(move || local_api.client()), Arc::new(name_of))
+        .register(wiring.endpoint.handlers());
+
+    PipeServer::register(Arc::new(wire!(wiring, api::PipeAcceptor { api, members })), wiring.endpoint.handlers());
 }
 
 fn start_api_port(branch: &ActorSystem, wiring: &Wiring) {
@@ -364,6 +410,10 @@ fn start_images(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
     wake.add(branch.reconciler(replication::rules(), wiring.images(), |handles| replication::Replication { handles }))
         .on_write(images::records::scope())
         .on_change(wiring.members.liveness.live());
+
+    replication::register(wiring.images(), wiring.endpoint.handlers());
+    images::pull::register(wiring.images(), wiring.endpoint.handlers());
+    images::layers::register(wiring.runtime.clone(), wiring.endpoint.handlers());
 }
 
 fn start_volumes(
@@ -380,6 +430,7 @@ fn start_volumes(
     let renewer =
         wire!(wiring, Renewer { node, problems, table: wiring.lease_table.clone(), client: wiring.lease_client() });
     branch.service("volume-leases", renewer, Renewer::run);
+    volumes::lease::server::register(wiring.node.clone(), wiring.store.clone(), wiring.endpoint.handlers());
 
     let volume_leases = Leases {
         table: wiring.lease_table.clone(),
@@ -389,6 +440,8 @@ fn start_volumes(
     let pods = kubelet.map(|kubelet| volumes::node::KubeletHandles::of(kubelet));
     let task_runner =
         wire!(wiring, TaskRunner { node, store, endpoint, cluster_key, volumes, kubelet: pods, leases: volume_leases });
+    task_runner.register(wiring.endpoint.handlers());
+
     let task_dispatcher = wire!(
         wiring,
         leader::Dispatcher {
@@ -421,6 +474,7 @@ fn start_volumes(
         .on_change(wiring.task_ended_sender.subscribe());
 
     branch.service("volume-trash", wiring.node.clone(), controllers::local_volumes::expire_trash);
+    wiring.volume_remover().register(wiring.endpoint.handlers());
 
     task_runner
 }
@@ -440,10 +494,12 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
     );
     branch.reconciler(monitor::rules(), handles, monitor::Monitor::new);
     branch.service("hung-disks", wiring.health(), health::hung_disks::follow);
+    health::overflow::register(wiring.problems.clone(), wiring.endpoint.handlers());
 
     branch.reconciler(health::cluster::rules(), wiring.health_scanner(), identity);
 
     branch.reconciler(applications::rules(), wiring.applications(), identity);
+    wiring.applications().register(wiring.endpoint.handlers());
 
     // The pods of a simulated node have no processes.
     if let Some(kubelet) = kubelet
@@ -494,6 +550,9 @@ fn start_monitoring(
 
     let handles = (wiring.node.clone(), wiring.store.clone(), wiring.members.clone());
     branch.service("event-history", handles, |(node, store, members)| history::record_events(node, store, members));
+
+    history::register(wiring.local_history(), wiring.endpoint.handlers());
+    network_map::register(wire!(wiring, network_map::Handles { node, members, endpoint }), wiring.endpoint.handlers());
 
     let Some(kubelet) = kubelet else { return };
     let recorder = wire!(

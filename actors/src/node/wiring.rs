@@ -16,7 +16,7 @@ use tokio::sync::watch::Sender;
 
 use crate::api::listener::ApiPort;
 use crate::applications::{ApplicationState, Applications};
-use crate::audit::Auditor;
+use crate::audit::{Auditor, CallAuditor};
 use crate::boot::Booted;
 use crate::controllers::local_volumes::VolumeRemover;
 use crate::controllers::{ClusterReader, SnapshotSources};
@@ -179,6 +179,10 @@ impl Wiring {
 
     pub(super) fn auditor(&self) -> Auditor {
         wire!(self, Auditor { node, api, cluster_key })
+    }
+
+    pub(super) fn call_auditor(&self) -> CallAuditor {
+        CallAuditor { auditor: self.auditor(), members: self.members.clone() }
     }
 
     pub(super) fn certificates(&self) -> Certificates {

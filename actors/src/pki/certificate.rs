@@ -8,28 +8,44 @@ use std::time::Duration;
 
 use api_json::Value;
 use auth::certificate::Revoked;
+use bytes::Bytes;
 use membership::{NodeId, VoterPreference, member, trust};
 use net_cluster::ca::{Ca, CaKind, Profile, San, csr, csr_fingerprint};
-use net_cluster::{Endpoint, KeyPairP256, Method, calls, key};
-use serde::de::DeserializeOwned;
+use net_cluster::rpc::{Call, Encoding, Handlers, Json, Raw};
+use net_cluster::{Endpoint, KeyPairP256, declare_calls, key};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::Unavailable;
+use crate::audit::CallAuditor;
 use crate::handles::feed::Feed;
 use crate::handles::{ClusterKey, LocalNode, Members, Store};
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
-use crate::requests::{self, RequestError};
+use crate::requests::{REQUEST_MAX, RequestError};
 
 /// Timeout for a voter to sign or verify a certificate.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A certificate or a certificate request, in DER.
+type Der = Raw<REQUEST_MAX>;
+
+declare_calls! {
+    /// Requests a certificate from the current CA for the caller's key.
+    CERTIFY = Rpc 0x02d for Members: Der => Json<SignedCertificate>;
+
+    /// Requests a serving certificate for the caller's kubelet API.
+    CERTIFY_KUBELET = Rpc 0x02e for Members: Der => Json<SignedCertificate>;
+
+    /// Requests the `UserInfo` of a client certificate that was presented to the caller, if it is accepted.
+    WHOSE = Rpc 0x02f for Members: Der => Json<Option<Value>>;
+}
+
 /// A certificate and its CA's certificate, in DER. Sent as JSON, which may gain fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SignedCertificate {
+struct SignedCertificate {
     certificate: Vec<u8>,
     authority: Vec<u8>,
 }
@@ -55,6 +71,23 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
+    /// Serves the requests of other members.
+    pub(crate) fn register(self, auditor: CallAuditor, handlers: &Handlers) {
+        handlers.unary(CERTIFY, (self.clone(), auditor.clone()), |(certificates, auditor), caller, csr| async move {
+            auditor.record(caller, "create", "nodecertificates", certificates.sign(caller, &csr)).await
+        });
+
+        handlers.unary(CERTIFY_KUBELET, (self.clone(), auditor), |(certificates, auditor), caller, csr| async move {
+            auditor.record(caller, "create", "kubeletcertificates", certificates.sign_kubelet(caller, &csr)).await
+        });
+
+        handlers.unary(
+            WHOSE,
+            self,
+            |certificates, _, der| async move { certificates.authenticate_locally(&der).await },
+        );
+    }
+
     /// Obtains a new node certificate if the cluster's node CA has changed.
     ///
     /// # Errors
@@ -70,7 +103,7 @@ impl Certificates {
         let request = csr(node.identity.key())?;
         let signed = match self.sign(node.id(), &request).await {
             Ok(signed) => signed,
-            Err(_) => self.call_voter(calls::CERTIFY, &request).await?,
+            Err(_) => self.call_voter(CERTIFY, &request).await?,
         };
         if key::of_certificate(&signed.authority) != Some(authorities.node) {
             return Err(CertificateError::UnknownCa.into());
@@ -85,14 +118,15 @@ impl Certificates {
         Ok(())
     }
 
-    async fn call_voter<T: DeserializeOwned>(&self, call: Method, request: &[u8]) -> Result<T, Error> {
+    async fn call_voter<R: Encoding>(&self, call: Call<Der, R>, request: &[u8]) -> Result<R::Message, Error> {
+        let request = Bytes::copy_from_slice(request);
         let mut last_error = Error::from(RequestError::NoVoter);
         let peers = self.members.peers.load();
 
         for voter in peers.voters().filter(|peer| peer.id != self.members.local_id) {
-            match timeout(REQUEST_TIMEOUT, requests::call(&self.endpoint, voter.id, call, request)).await {
+            match timeout(REQUEST_TIMEOUT, call.call(&self.endpoint, voter.id, &request)).await {
                 Ok(Ok(response)) => return Ok(response),
-                Ok(Err(error)) => last_error = error,
+                Ok(Err(error)) => last_error = error.into(),
                 Err(elapsed) => last_error = elapsed.into(),
             }
         }
@@ -109,13 +143,13 @@ impl Certificates {
 
         let signed = match self.sign_kubelet(self.members.local_id, &request).await {
             Ok(signed) => signed,
-            Err(_) => self.call_voter(calls::CERTIFY_KUBELET, &request).await?,
+            Err(_) => self.call_voter(CERTIFY_KUBELET, &request).await?,
         };
         Ok((vec![signed.certificate, signed.authority], key))
     }
 
     /// Signs a kubelet serving certificate for the member's recorded name and addresses. Runs on a voter.
-    pub(crate) async fn sign_kubelet(&self, id: NodeId, request: &[u8]) -> Result<SignedCertificate, Error> {
+    async fn sign_kubelet(&self, id: NodeId, request: &[u8]) -> Result<SignedCertificate, Error> {
         // The member sends its request as soon as it sees its new address recorded, possibly by another voter.
         let view = self.store.newest_view().await?;
         let cluster_key = self.cluster_key.get().ok_or(Unavailable::ClusterKey)?;
@@ -140,7 +174,7 @@ impl Certificates {
     }
 
     /// Signs a member's node certificate, only for the key that the member joined with. Runs on a voter.
-    pub(crate) async fn sign(&self, id: NodeId, request: &[u8]) -> Result<SignedCertificate, Error> {
+    async fn sign(&self, id: NodeId, request: &[u8]) -> Result<SignedCertificate, Error> {
         let view = self.store.view().await?;
         let cluster_key = self.cluster_key.get().ok_or(Unavailable::ClusterKey)?;
         let secrets = Secrets::open(&view, &cluster_key)?;
@@ -163,12 +197,12 @@ impl Certificates {
     pub(crate) async fn authenticate(&self, certificate: &[u8]) -> Result<Option<Value>, Error> {
         match self.authenticate_locally(certificate).await {
             Ok(user) => Ok(user),
-            Err(_) => self.call_voter(calls::WHOSE, certificate).await,
+            Err(_) => self.call_voter(WHOSE, certificate).await,
         }
     }
 
     /// Implements [`Self::authenticate`] on a voter, which knows the CAs and the revocations.
-    pub(crate) async fn authenticate_locally(&self, certificate: &[u8]) -> Result<Option<Value>, Error> {
+    async fn authenticate_locally(&self, certificate: &[u8]) -> Result<Option<Value>, Error> {
         let view = self.store.view().await?;
         let cluster_key = self.cluster_key.get().ok_or(Unavailable::ClusterKey)?;
 

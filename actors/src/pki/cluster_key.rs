@@ -8,17 +8,20 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use membership::keys;
+use net_cluster::rpc::{Bincode, Empty, Handlers, Nothing};
 use net_cluster::seal::SealKey;
-use net_cluster::{Dial, Endpoint, NodeId, Protocol, calls};
+use net_cluster::{Endpoint, NodeId, declare_calls};
 use store::View;
 use supervisor::{Error, Mailbox, Respond};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
+use crate::audit::CallAuditor;
 use crate::data_dir::{CLUSTER_KEY, DataDir, DataDirError, KeyBytes};
 use crate::handles::{ClusterKey, LocalNode, Members, Store};
 use crate::pki::secrets::{NEXT, Secrets};
+use crate::requests::REQUEST_MAX;
 
 /// File name of the next key.
 const SUCCESSOR: &str = "cluster.key.next";
@@ -31,6 +34,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit of a request to the [`Keeper`], which syncs up to two files.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+
+declare_calls! {
+    /// Hands the cluster key to a node that is about to become a voter. The response confirms that it is stored.
+    pub(crate) TAKE_KEY = Rpc 0x180 for Voters: Bincode<KeyBytes, REQUEST_MAX> => Empty;
+
+    /// Requests the cluster key for a voter that has lost it.
+    GIVE_KEY = Rpc 0x182 for Voters: Nothing => Bincode<KeyBytes, REQUEST_MAX>;
+}
 
 /// Why there is no usable cluster key.
 #[derive(Debug, thiserror::Error)]
@@ -94,16 +105,26 @@ impl Respond<TakeKey> for Keeper {
     }
 }
 
-/// Handles [`calls::TAKE_KEY`].
-pub(crate) async fn take_key(keeper: &Mailbox<Keeper>, key: &[u8]) -> Result<(), Error> {
-    Ok(keeper.request(TakeKey(key.try_into()?)).await??)
+/// Serves [`TAKE_KEY`] and [`GIVE_KEY`].
+pub(crate) fn register(
+    keeper: Mailbox<Keeper>,
+    store: Store,
+    cluster_key: ClusterKey,
+    auditor: CallAuditor,
+    handlers: &Handlers,
+) {
+    // The leader audits the promotion that the key is for.
+    handlers.unary(TAKE_KEY, keeper, |keeper, _, key| async move { Ok(keeper.request(TakeKey(key)).await??) });
+
+    handlers.unary(GIVE_KEY, (store, cluster_key, auditor), |(store, cluster_key, auditor), caller, ()| async move {
+        auditor.record(caller, "get", "clusterkeys", current_key(&store, &cluster_key)).await
+    });
 }
 
-/// Handles [`calls::GIVE_KEY`].
-pub(crate) async fn give_key(store: &Store, cluster_key: &ClusterKey) -> Result<Vec<u8>, Error> {
+async fn current_key(store: &Store, cluster_key: &ClusterKey) -> Result<KeyBytes, Error> {
     let held = cluster_key.get().ok_or(ClusterKeyError::Missing)?;
     let key = Secrets::key_of(&store.view().await?, &held).ok_or(ClusterKeyError::Outdated)?;
-    Ok(key.to_bytes().to_vec())
+    Ok(key.to_bytes())
 }
 
 /// Loads the cluster key and its successor from disk.
@@ -184,11 +205,7 @@ async fn fetch(members: &Members, endpoint: &Endpoint, view: &View) -> Result<Se
 }
 
 async fn fetch_from(endpoint: &Endpoint, voter: NodeId) -> Result<SealKey, Error> {
-    let mut channel = endpoint.open(voter, Protocol::Rpc, calls::GIVE_KEY).await?;
-    channel.finish().await?;
-
-    let key = channel.receive().await?.ok_or("the voter sent no key")?;
-    Ok(SealKey::from_bytes(key.as_ref().try_into()?))
+    Ok(SealKey::from_bytes(GIVE_KEY.call(endpoint, voter, &()).await?))
 }
 
 #[cfg(test)]

@@ -18,8 +18,9 @@ use auth::token::Signer;
 use futures::future::join_all;
 use membership::trust::{Authorities, Rotation, put_secret};
 use membership::{NodeId, features, keys, member, token, trust};
+use net_cluster::rpc::{Handlers, Json, Nothing};
 use net_cluster::seal::SealKey;
-use net_cluster::{Dial, Endpoint, Protocol, calls};
+use net_cluster::{Endpoint, declare_calls};
 use serde::{Deserialize, Serialize};
 use store::{Guard, Op, View};
 use supervisor::Error;
@@ -30,7 +31,6 @@ use crate::handles::{ClusterKey, LocalApi, Members, Store, unix_now};
 use crate::pki::cluster_key::SECRET;
 use crate::pki::secrets::{NAMES, NEXT, Secrets, sealed};
 use crate::pki::{Unavailable, token_secrets};
-use crate::requests::RequestError;
 
 /// Time allowed for new CAs to propagate, in seconds. API servers check every 10 s, and kubelets renew tokens and files
 /// within a minute.
@@ -252,7 +252,7 @@ fn named(what: &str, names: impl Iterator<Item = String>) -> Option<String> {
 }
 
 /// Returns whether the pod runs as one of `users` and has a container that started before its CA bundle included the
-/// new CA. Most clients read the bundle only once.
+/// new CA. Most clients read the bundle only once, and some their token too.
 fn reads_old_authority(pod: &Pod, users: &BTreeSet<&str>, started: i64) -> bool {
     let account = match pod.spec().service_account_name() {
         "" => "default",
@@ -269,14 +269,26 @@ fn reads_old_authority(pod: &Pod, users: &BTreeSet<&str>, started: i64) -> bool 
     }
 
     let bundle_updated = started + PROPAGATION_SECONDS / 2;
-    let containers = pod.status().container_statuses();
-    containers.iter().any(|container| is_before(container.state().running().started_at(), bundle_updated))
+    let mut containers = pod.status().container_statuses().iter().chain(pod.status().init_container_statuses());
+    containers.any(|container| is_before(container.state().running().started_at(), bundle_updated))
+}
+
+declare_calls! {
+    /// Requests the callee's view of the CA rotation.
+    ROTATION = Rpc 0x183 for Voters: Nothing => Json<VoterStatus>;
+}
+
+/// Serves [`ROTATION`].
+pub(crate) fn register(api: LocalApi, cluster_key: ClusterKey, handlers: &Handlers) {
+    handlers.unary(ROTATION, (api, cluster_key), |(api, cluster_key), _, ()| async move {
+        Ok(VoterStatus::local(&api, &cluster_key))
+    });
 }
 
 /// One voter's view of a rotation in progress. Sent as JSON, which may gain fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct VoterStatus {
+struct VoterStatus {
     /// Whether its disk holds the next cluster key.
     has_successor: bool,
     /// When each user last authenticated with old and with new credentials, in Unix seconds.
@@ -284,7 +296,7 @@ pub(crate) struct VoterStatus {
 }
 
 impl VoterStatus {
-    pub(crate) fn local(api: &LocalApi, cluster_key: &ClusterKey) -> Self {
+    fn local(api: &LocalApi, cluster_key: &ClusterKey) -> Self {
         let usages = api.borrow().as_ref().map(|serving| serving.server.credential_usage()).unwrap_or_default();
         Self {
             has_successor: cluster_key.borrow().as_ref().is_some_and(|key| key.successor().is_some()),
@@ -309,7 +321,7 @@ async fn query_voters(members: &Members, endpoint: &Endpoint) -> BTreeMap<NodeId
     let voters = peers.voters().filter(|peer| peer.id != members.local_id);
 
     let queries = voters.map(|voter| async {
-        let response = timeout(REQUEST_TIMEOUT, query_voter(endpoint, voter.id)).await.map_err(Error::from).flatten();
+        let response = query_voter(endpoint, voter.id).await;
         if let Err(error) = &response {
             warn!(voter = voter.name, %error, "failed to query this voter for users of the old CAs");
         }
@@ -319,11 +331,7 @@ async fn query_voters(members: &Members, endpoint: &Endpoint) -> BTreeMap<NodeId
 }
 
 async fn query_voter(endpoint: &Endpoint, voter: NodeId) -> Result<VoterStatus, Error> {
-    let mut channel = endpoint.open(voter, Protocol::Rpc, calls::ROTATION).await?;
-    channel.finish().await?;
-
-    let response = channel.receive().await?.ok_or(RequestError::NoResponse)?;
-    Ok(serde_json::from_slice(&response)?)
+    Ok(timeout(REQUEST_TIMEOUT, ROTATION.call(endpoint, voter, &())).await??)
 }
 
 async fn view_and_key(handles: &Handles) -> Result<(View, SealKey), Error> {
@@ -384,6 +392,15 @@ mod tests {
                 "{what}, without the API"
             );
         }
+    }
+
+    #[test]
+    fn sidecar_from_before_the_rotation_blocks() {
+        let pod = json!({
+            "metadata": { "namespace": "ns", "creationTimestamp": "1970-01-01T00:10:00Z" },
+            "status": { "initContainerStatuses": [{ "state": { "running": { "startedAt": "1970-01-01T00:10:01Z" } } }] },
+        });
+        assert!(reads_old_authority(&pod.into(), &BTreeSet::from(["system:serviceaccount:ns:default"]), 3600));
     }
 
     #[test]

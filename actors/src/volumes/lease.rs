@@ -9,7 +9,7 @@ mod files;
 mod gate;
 mod messages;
 pub(crate) mod renewal;
-pub(super) mod server;
+pub(crate) mod server;
 mod table;
 
 use std::collections::BTreeMap;

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use net_cluster::{Channel, Endpoint};
+use net_cluster::Endpoint;
+use net_cluster::rpc::Handlers;
 use supervisor::Error;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -20,7 +21,6 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument, Span};
 use volume_data::job::{self, Job};
-use volume_plan::deletion::Order;
 use volume_plan::survey::Survey;
 use volume_plan::{Lane, Report, Task, VolumeRef};
 use volume_tasks::Request;
@@ -31,7 +31,7 @@ pub(crate) use self::kubelet_handles::KubeletHandles;
 use super::lease::Leases;
 use super::s3::Bridge;
 use super::span;
-use super::wire::{self, Grant, PartRef, TaskRequest};
+use super::wire::{GRANT, Grant, PartRef, TaskRequest, VOLUME_TASK};
 use crate::handles::local_volumes::LocalVolumes;
 use crate::handles::{ClusterKey, LocalNode, Store};
 
@@ -63,28 +63,28 @@ pub(crate) struct TaskRunner {
 }
 
 impl TaskRunner {
-    /// Handles a voter's task.
-    pub(super) async fn serve_task(&self, mut channel: Channel) -> Result<(), Error> {
-        let request = wire::receive(&mut channel).await?;
-        let report = tokio::select! {
-            report = self.run(request) => report,
-            // The voter sends nothing more, so it has closed the stream.
-            _ = channel.receive() => return Ok(()),
-        };
+    /// Starts serving the leader's tasks and grants, and the members that have a grant.
+    pub(crate) fn register(&self, handlers: &Handlers) {
+        handlers.stream(VOLUME_TASK, self.clone(), |runner, _, mut sender, receiver| async move {
+            let (request, mut hold) = receiver.receive().await?;
 
-        wire::send(&mut channel, &report).await?;
-        Ok(channel.finish().await?)
-    }
+            tokio::select! {
+                report = runner.run(request) => Ok(sender.send(&report).await?),
+                () = hold.closed() => Ok(()),
+            }
+        });
 
-    /// Handles a voter's grant.
-    pub(super) async fn serve_grant(&self, mut channel: Channel) -> Result<(), Error> {
-        let grant = wire::receive(&mut channel).await?;
-        let granted = self.grant(grant).await;
-        wire::send(&mut channel, &granted.as_ref().err().map(ToString::to_string)).await?;
+        handlers.stream(GRANT, self.clone(), |runner, _, sender, receiver| async move {
+            let (grant, mut hold) = receiver.receive().await?;
+            let granted = runner.grant(grant).await;
+            let _open = sender.send(&granted.as_ref().err().map(ToString::to_string)).await?;
 
-        // The grant lasts until the voter closes the stream.
-        channel.receive().await?;
-        Ok(())
+            hold.closed().await;
+            Ok(())
+        });
+
+        handlers.stream(peer_store::BACKUP_STORE, self.clone(), peer_store::serve);
+        handlers.stream(transfer::RECEIVE_VOLUME, self.clone(), transfer::serve);
     }
 
     /// Gives a member access to this node's disk until the guard is dropped.
@@ -107,17 +107,11 @@ impl TaskRunner {
     }
 
     async fn try_run(&self, request: TaskRequest) -> Result<Report, Error> {
-        let TaskRequest { task, first, others, mut permit, bytes_per_second } = request;
+        let TaskRequest { task, first, others, permit, bytes_per_second } = request;
 
         // A survey is about no volume, so it must not take over any.
         if task == Task::Survey {
             return Ok(Report { survey: Some(survey(&self.node).await?), ..Report::default() });
-        }
-
-        // The only deletion that a leader of release 0.2.0 sends to other nodes is the cleanup after a move.
-        let is_old_cleanup = first.subject.volume.name.is_empty() && matches!(task, Task::Clean(..));
-        if is_old_cleanup && permit.is_none() {
-            permit = Some(Order::MoveInPreviousRelease.into());
         }
 
         self.apply_eviction_thresholds().await?;

@@ -30,7 +30,7 @@ pub(super) fn of_task(task: &Task, volume: &VolumeRef) -> Span {
 }
 
 pub(super) fn named(kind: &str, volume: &VolumeRef) -> Span {
-    // The receiver of a move knows only the handle, and a leader of release 0.2.0 sends no name.
+    // The receiver of a move knows only the handle.
     let volume = if volume.name.is_empty() { &volume.handle } else { &volume.name };
 
     // With a parent, a task that the leader runs itself would show this span twice.

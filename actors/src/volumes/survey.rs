@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use net_cluster::calls::VOLUME_TASK;
-use net_cluster::{Dial, Endpoint, NodeId, Protocol};
+use net_cluster::{Endpoint, NodeId};
 use supervisor::Error;
 use tokio::time::timeout;
+use volume_plan::Task;
 use volume_plan::survey::Survey;
-use volume_plan::{Report, Task};
 
 use super::inventory::member_id;
 use super::node;
-use super::wire::{self, PartRef, TaskRequest};
+use super::wire::{PartRef, TaskRequest, VOLUME_TASK};
 use crate::handles::{LocalNode, Members};
 
 /// A survey only lists a few directories, and `mesh volume list` waits for it.
@@ -60,10 +59,10 @@ impl SurveyClient {
             permit: None,
             bytes_per_second: 0,
         };
-        let mut channel = self.endpoint.open(id, Protocol::Rpc, VOLUME_TASK).await?;
-        wire::send(&mut channel, &request).await?;
+        let (sender, mut receiver) = VOLUME_TASK.open(&self.endpoint, id).await?;
+        let _running = sender.send(&request).await?;
 
-        let report: Report = wire::receive(&mut channel).await?;
+        let report = receiver.receive().await?;
         report.survey.ok_or_else(|| report.error.unwrap_or_default().into())
     }
 }

@@ -1,18 +1,22 @@
 //! The messages about volumes between members. **Stable format**: JSON whose fields are only added.
 
-use net_cluster::{Channel, NodeId};
-use serde::de::DeserializeOwned;
+use net_cluster::rpc::{Hold, Json, Then};
+use net_cluster::{NodeId, declare_calls};
 use serde::{Deserialize, Serialize};
-use supervisor::Error;
 use volume_data::key::RepositoryKey;
 use volume_plan::deletion::Permit;
 use volume_plan::settings::S3;
-use volume_plan::{Subject, Task};
+use volume_plan::{Report, Subject, Task};
 
 use crate::handles::local_volumes::Access;
 
-/// Maximum size of a message, in bytes. The largest is a survey, which fits 200,000 backups.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
+declare_calls! {
+    /// Runs a task on the callee's volumes. The largest report is a survey, whose frame fits 200,000 backups.
+    pub(super) VOLUME_TASK = Rpc 0x211 for Voters: Then<Json<TaskRequest>, Hold> => Json<Report>;
+
+    /// Gives a member access to the callee's disk until either side ends the call. Returns the error, if any.
+    pub(super) GRANT = Rpc 0x212 for Voters: Then<Json<Grant>, Hold> => Then<Json<Option<String>>, Hold>;
+}
 
 /// A task with everything that its node needs to run it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,16 +58,6 @@ pub(super) struct Grant {
     pub(super) access: Access,
     /// For an automatic backup, the bytes that it is expected to add.
     pub(super) automatic_bytes: Option<u64>,
-}
-
-pub(super) async fn send(channel: &mut Channel, message: &impl Serialize) -> Result<(), Error> {
-    Ok(channel.send(&serde_json::to_vec(message)?).await?)
-}
-
-pub(super) async fn receive<T: DeserializeOwned>(channel: &mut Channel) -> Result<T, Error> {
-    let frame = channel.receive_within(MESSAGE_BYTES_MAX).await?;
-    let frame = frame.ok_or("the node closed the connection; it may have restarted, or run an older release")?;
-    Ok(serde_json::from_slice(&frame)?)
 }
 
 #[cfg(test)]

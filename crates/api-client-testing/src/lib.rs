@@ -16,6 +16,7 @@ use auth::User;
 use auth::certificate::Revoked;
 use futures::future::BoxFuture;
 use net_cluster::ca::{Ca, CaKind, Profile};
+use net_cluster::rpc::Handlers;
 use net_cluster::{Caller, Channel, Dial, DialError, KeyPairP256, Method, NodeId, Protocol, Role};
 use parking_lot::Mutex;
 use rustls_pki_types::PrivatePkcs8KeyDer;
@@ -86,7 +87,7 @@ impl Cluster {
 /// Voters behind in-memory channels. `None` is a voter that is not serving the API.
 #[derive(Clone)]
 pub struct FakeVoters {
-    voters: Arc<Mutex<Vec<Server>>>,
+    voters: Arc<Mutex<Vec<Handlers>>>,
     /// The tasks of the running calls.
     exchanges: Arc<Mutex<Vec<tokio::task::JoinHandle<()>>>>,
 }
@@ -123,21 +124,21 @@ impl FakeVoters {
     }
 }
 
-/// Returns a voter's server for the calls of the node `n1`.
-fn member_server(api: Option<ApiServer>) -> Server {
+/// Returns a voter's handlers for the calls of the node `n1`.
+fn member_server(api: Option<ApiServer>) -> Handlers {
     let name_of = Arc::new(|id: NodeId| (id == NodeId(77)).then(|| "n1".to_owned()));
-    Server::new(Arc::new(move || api.as_ref().map(ApiServer::client)), name_of)
+    let handlers = Handlers::default();
+    Server::new(Arc::new(move || api.as_ref().map(ApiServer::client)), name_of).register(&handlers);
+    handlers
 }
 
 impl Dial for FakeVoters {
-    fn open(&self, to: NodeId, _: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
-        let (ours, theirs) = tokio::io::duplex(1 << 20);
-        let (our_reader, our_writer) = tokio::io::split(ours);
-        let (their_reader, their_writer) = tokio::io::split(theirs);
-        let channel = Channel::new(their_reader, their_writer);
-        let exchange =
-            self.voters.lock()[to.0 as usize].serve(Caller::Member(NodeId(77), Role::Worker), method, channel);
-        self.exchanges.lock().push(tokio::spawn(exchange));
-        Box::pin(async move { Ok(Channel::new(our_reader, our_writer)) })
+    fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
+        let caller = Caller::Member(NodeId(77), Role::Worker);
+        let call = self.voters.lock()[to.0 as usize].authorize(caller, protocol, method.number()).unwrap();
+
+        let (ours, theirs) = Channel::pair(1 << 20);
+        self.exchanges.lock().push(tokio::spawn(call.serve(theirs)));
+        Box::pin(async move { Ok(ours) })
     }
 }

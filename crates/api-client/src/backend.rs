@@ -11,16 +11,15 @@ use api_json::{Value, json};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
-use net_cluster::calls::{API_CALL, API_WATCH};
 use net_cluster::failover::Failover;
-use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
-use supervisor::Error;
+use net_cluster::rpc::CallError;
+use net_cluster::{Dial, NodeId};
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::encoded::EventCache;
 use super::projection::project;
-use super::wire::{ApiIdentity, Call, Reply, Request, WatchEvent, WireEvent};
+use super::wire::{API_CALL, API_WATCH, ApiIdentity, Call, Reply, Request, WatchEvent, WireEvent};
 
 /// Returns the local API client, or `None` while this node serves no API.
 pub type Local = Arc<dyn LocalServer>;
@@ -77,23 +76,14 @@ impl ClusterBackend {
         self.local.client(identity, &self.name)
     }
 
-    /// Tries each voter in turn until one responds.
-    async fn call_voters<T>(
-        &self,
-        method: Method,
-        call: &Call,
-        read: impl AsyncFn(Channel) -> Result<Option<T>, Error>,
-    ) -> Result<T, ApiError> {
-        let request = serde_json::to_vec(&Request::from(call)).map_err(ApiError::internal)?;
-
+    /// Tries each voter in turn until one responds. An attempt returns `None` if the voter is not serving the API.
+    async fn call_voters<T, F>(&self, attempt: impl Fn(NodeId) -> F) -> Result<T, ApiError>
+    where
+        F: Future<Output = Result<Option<T>, CallError>>,
+    {
         let mut why = String::from("no voter is known");
         for voter in self.failover.order((self.voters)()) {
-            let attempt = async {
-                let mut channel = self.dial.open(voter, Protocol::Rpc, method).await?;
-                channel.send(&request).await?;
-                read(channel).await
-            };
-            match timeout(CALL_TIMEOUT, attempt).await {
+            match timeout(CALL_TIMEOUT, attempt(voter)).await {
                 Ok(Ok(Some(response))) => return Ok(response),
                 Ok(Ok(None)) => why = format!("{voter} is not serving the API"),
                 Ok(Err(error)) => why = error.to_string(),
@@ -113,16 +103,16 @@ impl Backend for ClusterBackend {
             if let Some(client) = self.client(call.identity) {
                 return call_local(&*client, call).await;
             }
-            let read = async |mut channel: Channel| {
-                channel.finish().await?;
-                let frame = channel.receive().await?.ok_or("the voter closed the stream")?;
-                Ok(match serde_json::from_slice(&frame)? {
+
+            let request = &Request::from(&call);
+            let attempt = |voter| async move {
+                Ok(match API_CALL.call(&*self.dial, voter, request).await? {
                     Reply::Done(object) => Some(Ok(object)),
                     Reply::Refused(status) => Some(Err(ApiError::from(*status))),
                     Reply::Elsewhere => None,
                 })
             };
-            self.call_voters(API_CALL, &call, read).await?
+            self.call_voters(attempt).await?
         })
     }
 
@@ -133,23 +123,28 @@ impl Backend for ClusterBackend {
                 let feed = stream::unfold(feed, |mut feed| async move { Some((feed.next().await?, feed)) });
                 return Ok(feed.boxed());
             }
-            let read = async |mut channel: Channel| {
-                let frame = channel.receive().await?.ok_or("the voter closed the stream")?;
-                Ok(decode_events(&frame)?.map(|first| (first, channel)))
+
+            let request = &Request::from(&call);
+            let attempt = |voter| async move {
+                let (sender, mut batches) = API_WATCH.open(&*self.dial, voter).await?;
+                let hold = sender.send(request).await?;
+
+                let first = batches.receive().await?.ok_or(CallError::Closed)?.into_events()?;
+                Ok(watch_events(first).map(|first| (first, (hold, batches))))
             };
-            let (first, channel) = self.call_voters(API_WATCH, &call, read).await?;
-            let rest = stream::unfold(channel, |mut channel| async move {
-                let frame = channel.receive().await.ok()??;
-                Some((decode_events(&frame).ok()??, channel))
+
+            let (first, watch) = self.call_voters(attempt).await?;
+            let rest = stream::unfold(watch, |(hold, mut batches)| async move {
+                let events = batches.receive().await.ok()??.into_events().ok()?;
+                Some((watch_events(events)?, (hold, batches)))
             });
             Ok(stream::iter([first]).chain(rest).boxed())
         })
     }
 }
 
-/// Decodes a frame of events. Returns `None` if the voter is not serving the API.
-fn decode_events(frame: &[u8]) -> Result<Option<Vec<WatchEvent>>, Error> {
-    let wire_event: Vec<WireEvent> = serde_json::from_slice(frame)?;
+/// Returns `None` if the voter is not serving the API.
+fn watch_events(events: Vec<WireEvent>) -> Option<Vec<WatchEvent>> {
     let piece = |wire_event| match wire_event {
         WireEvent::Put(object) => Some(WatchEvent::Put(object)),
         WireEvent::Gone(object) => Some(WatchEvent::Deleted(object)),
@@ -157,7 +152,7 @@ fn decode_events(frame: &[u8]) -> Result<Option<Vec<WatchEvent>>, Error> {
         WireEvent::Failed(status) => Some(WatchEvent::Failed(ApiError::from(*status))),
         WireEvent::Elsewhere => None,
     };
-    Ok(wire_event.into_iter().map(piece).collect())
+    events.into_iter().map(piece).collect()
 }
 
 /// Executes a call through the local pipeline.

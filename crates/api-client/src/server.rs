@@ -3,20 +3,19 @@
 use std::sync::Arc;
 
 use api_common::ApiError;
+use api_common::client::LocalClient;
 use api_common::request::Change;
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use net_cluster::calls::{API_CALL, API_WATCH};
-use net_cluster::{Caller, Channel, Method, NodeId};
+use net_cluster::NodeId;
+use net_cluster::rpc::{Handlers, Hold, Json, Many, Receiver, Sender, Then};
 use supervisor::Error;
 use tokio::sync::Semaphore;
-use tracing::debug;
 
 use super::backend::{Local, LocalWatch, call_local, watch_local};
 use super::bookmarks::BookmarkFilter;
 use super::encoded::EventCache;
 use super::pace::{Pace, Pacer};
-use super::wire::{Call, REQUEST_LIMIT, Reply, Request, WireEvent};
+use super::wire::{API_CALL, API_WATCH, Call, EventBatch, Reply, RequestFrame, WireEvent};
 
 /// Maximum number of concurrent calls from all members, including watches. Enough for 3,000 nodes with about 40 watches
 /// each (kinds, and their pods' ConfigMaps and Secrets). A member that is over the limit tries another voter.
@@ -64,20 +63,10 @@ impl Server {
         }
     }
 
-    /// Returns whether this server handles `method`.
-    pub fn serves(method: Method) -> bool {
-        [API_CALL, API_WATCH].contains(&method)
-    }
-
-    /// Serves one call until it ends.
-    pub fn serve(&self, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        let server = self.clone();
-        Box::pin(async move {
-            let Ok(_permit) = server.permits.clone().try_acquire_owned() else { return };
-            if let Err(error) = server.exchange(caller, method, channel).await {
-                debug!(?caller, ?method, %error, "member API call failed");
-            }
-        })
+    /// Starts serving the members' API calls and watches.
+    pub fn register(self, handlers: &Handlers) {
+        handlers.stream(API_CALL, self.clone(), Self::serve_call);
+        handlers.stream(API_WATCH, self, Self::serve_watch);
     }
 
     /// Encodes a batch. Large batches use at most half of the cores, so that Raft is not starved when hundreds of
@@ -91,28 +80,47 @@ impl Server {
         events
     }
 
-    async fn exchange(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), Error> {
-        let Caller::Member(id, _) = caller else { return Err("only members may call the API".into()) };
-        let name = (self.name_of)(id).ok_or("the calling member is unknown to this node")?;
-        let request_bytes = channel.receive_within(REQUEST_LIMIT).await?.ok_or("no request received")?;
-        let call = Call::try_from(serde_json::from_slice::<Request>(&request_bytes)?)?;
-        let client = self.local.client(call.identity, &name);
-        match (method == API_WATCH, client) {
-            (false, client) => {
-                let reply = match client {
-                    None => Reply::Elsewhere,
-                    Some(client) => reply(Box::pin(call_local(&*client, call)).await),
-                };
-                send(&mut channel, &reply).await?;
-            }
-            (true, None) => send(&mut channel, &[WireEvent::Elsewhere]).await?,
-            (true, Some(client)) => {
-                let pace = self.pacer.register(id, &call);
-                // Boxed, so that a watch does not hold a request-sized future for its whole lifetime.
-                stream(channel, Box::pin(watch_local(&*client, call)).await, self, pace).await?;
-            }
+    async fn serve_call(
+        self,
+        caller: NodeId,
+        mut sender: Sender<Json<Reply>>,
+        mut receiver: Receiver<RequestFrame>,
+    ) -> Result<(), Error> {
+        let _permit = self.permits.try_acquire()?;
+        let call = Call::try_from(receiver.receive().await?)?;
+
+        let client = self.client(caller, &call)?;
+        let reply = match client {
+            Some(client) => reply(call_local(&*client, call).await),
+            None => Reply::Elsewhere,
+        };
+        Ok(sender.send(&reply).await?)
+    }
+
+    async fn serve_watch(
+        self,
+        caller: NodeId,
+        sender: Sender<Many<EventBatch>>,
+        receiver: Receiver<Then<RequestFrame, Hold>>,
+    ) -> Result<(), Error> {
+        let _permit = self.permits.try_acquire()?;
+        let (request, hold) = receiver.receive().await?;
+        let call = Call::try_from(request)?;
+        let Some(client) = self.client(caller, &call)? else { return reject(sender, WireEvent::Elsewhere).await };
+
+        let pace = self.pacer.register(caller, &call);
+        // Boxed, so that a watch does not hold a request-sized future for its whole lifetime.
+        let feed = Box::pin(watch_local(&*client, call)).await;
+        match feed {
+            Ok(feed) => stream(sender, hold, feed, &self, pace).await,
+            Err(error) => reject(sender, WireEvent::Failed(error.status)).await,
         }
-        Ok(())
+    }
+
+    /// Returns a client that acts as the caller, or `None` if this node is not serving the API.
+    fn client(&self, caller: NodeId, call: &Call) -> Result<Option<Box<dyn LocalClient>>, Error> {
+        let name = (self.name_of)(caller).ok_or("the calling member is unknown to this node")?;
+        Ok(self.local.client(call.identity, &name))
     }
 }
 
@@ -123,28 +131,21 @@ fn reply(result: Result<api_json::Value, ApiError>) -> Reply {
     }
 }
 
-async fn send(channel: &mut Channel, what: &(impl serde::Serialize + ?Sized)) -> Result<(), Error> {
-    channel.send(&serde_json::to_vec(what)?).await?;
-    Ok(channel.finish().await?)
+async fn reject(mut sender: Sender<Many<EventBatch>>, event: WireEvent) -> Result<(), Error> {
+    sender.send(&EventBatch::Events(vec![event])).await?;
+    Ok(sender.finish().await?)
 }
 
 /// Streams events until the caller closes its side.
 async fn stream(
-    channel: Channel,
-    feed: Result<LocalWatch, ApiError>,
+    mut sender: Sender<Many<EventBatch>>,
+    mut hold: Receiver<Hold>,
+    mut feed: LocalWatch,
     server: &Server,
     mut pace: Option<Pace<'_>>,
 ) -> Result<(), Error> {
-    let (mut receiver, mut sender) = channel.split();
-    let mut feed = match feed {
-        Ok(feed) => feed,
-        Err(error) => {
-            sender.send(&serde_json::to_vec(&[WireEvent::Failed(error.status)])?).await?;
-            return Ok(sender.finish().await?);
-        }
-    };
     // Confirm the watch immediately, however long the first events take.
-    sender.send(b"[]").await?;
+    sender.send(&EventBatch::Events(Vec::new())).await?;
 
     let mut bookmarks = BookmarkFilter::default();
     loop {
@@ -156,14 +157,14 @@ async fn stream(
         };
         let changes = tokio::select! {
             changes = next => changes,
-            _ = receiver.receive() => return Ok(()),
+            () = hold.closed() => return Ok(()),
         };
         let Some(mut changes) = changes else { return Ok(sender.finish().await?) };
         changes.retain(|change| bookmarks.admit(change));
 
         let events = server.encode_batch(&mut feed, changes).await;
         for frame in frames(&events) {
-            sender.send(&frame).await?;
+            sender.send(&EventBatch::Encoded(frame.into())).await?;
         }
     }
 }

@@ -9,6 +9,9 @@ use api_common::client::PatchType;
 use api_common::request::Verb;
 use api_json::Value;
 use auth::User;
+use bytes::Bytes;
+use net_cluster::declare_calls;
+use net_cluster::rpc::{CallError, Encoding, Hold, Json, Many, Then};
 use serde::{Deserialize, Serialize};
 
 use super::object::Object;
@@ -18,6 +21,47 @@ pub const VERSION: u32 = 1;
 
 /// Maximum request size in bytes: the largest API object plus its options.
 pub const REQUEST_LIMIT: usize = 4 << 20;
+
+declare_calls! {
+    /// Makes an API request as the caller's node.
+    pub(crate) API_CALL = Rpc 0x020 for Members: RequestFrame => Json<Reply>;
+
+    /// Watches a collection as the caller's node.
+    pub(crate) API_WATCH = Rpc 0x021 for Members: Then<RequestFrame, Hold> => Many<EventBatch>;
+}
+
+pub(crate) type RequestFrame = Json<Request, REQUEST_LIMIT>;
+
+/// A JSON array of [`WireEvent`].
+pub(crate) enum EventBatch {
+    Events(Vec<WireEvent>),
+    /// The finished array. A voter encodes each event only once for all members that watch it.
+    Encoded(Bytes),
+}
+
+impl EventBatch {
+    pub(crate) fn into_events(self) -> Result<Vec<WireEvent>, CallError> {
+        match self {
+            Self::Events(events) => Ok(events),
+            Self::Encoded(frame) => Json::<Vec<WireEvent>>::decode(frame),
+        }
+    }
+}
+
+impl Encoding for EventBatch {
+    type Message = Self;
+
+    fn encode(batch: &Self) -> Result<Bytes, CallError> {
+        match batch {
+            Self::Events(events) => Json::<Vec<WireEvent>>::encode(events),
+            Self::Encoded(frame) => Ok(frame.clone()),
+        }
+    }
+
+    fn decode(frame: Bytes) -> Result<Self, CallError> {
+        Self::Encoded(frame).into_events().map(Self::Events)
+    }
+}
 
 /// The identity with which a node calls the API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -118,7 +162,7 @@ pub struct Request {
     body: Value,
 }
 
-/// The response to [`net_cluster::calls::API_CALL`].
+/// The response to `API_CALL`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Reply {
@@ -130,7 +174,7 @@ pub enum Reply {
     Elsewhere,
 }
 
-/// One event in the response to [`net_cluster::calls::API_WATCH`].
+/// One event in the response to `API_WATCH`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WireEvent {

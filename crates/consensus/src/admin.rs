@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use net_cluster::{NodeId, Protocol, calls};
+use net_cluster::NodeId;
 
 use crate::membership::{MembershipError, Status};
+use crate::network::calls;
 use crate::network::peers::{self, CallError};
 use crate::node::{Inner, Node};
 use crate::wire::MoveRequest;
-use crate::wire::codec;
 
 /// Timeout for the leader's response: one leadership transfer, with a margin.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,9 +68,9 @@ impl Node {
 
 impl Inner {
     async fn request_transfer(&self, leader: NodeId, to: Option<NodeId>) -> Result<u64, CallError> {
-        let mut channel = peers::open(&*self.dial, leader, Protocol::Rpc, calls::MOVE, peers::OPEN_TIMEOUT).await?;
-        let request = codec::encode(&MoveRequest { to: to.map(|id| id.0) });
-        peers::unwrap_reply(&peers::exchange(&mut channel, &request).await?)
+        let channel = peers::open(&*self.dial, leader, calls::MOVE).await?;
+        let request = MoveRequest { to: to.map(|id| id.0) };
+        peers::unwrap_reply(peers::exchange(channel, &request).await?)
     }
 
     /// Transfers leadership. Runs on the leader.

@@ -32,8 +32,6 @@ pub use disk::sync::{SeededBug, Simulated, SyncMode};
 pub use elections::jitter::seed_thread;
 pub use elections::leadership::Leadership;
 pub use membership::{Follower, MembershipError, Status};
-pub use network::rpc::RpcService;
-pub use network::service::RaftService;
 pub use node::{FatalError, Node, StartError};
 pub use recover::{BackupSnapshotError, RecordedState, RecoverError, start_new_history};
 pub use rollback::PositionStore;

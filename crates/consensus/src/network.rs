@@ -1,5 +1,6 @@
 //! Calls between Raft nodes: the clients, the servers and their timeouts.
 
+pub(crate) mod calls;
 pub(crate) mod peers;
 pub(crate) mod rpc;
 pub(crate) mod sending;

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use net_cluster::{Dial, NodeId, Serve};
+use net_cluster::rpc::Handlers;
+use net_cluster::{Dial, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use parking_lot::Mutex;
@@ -33,10 +34,9 @@ use crate::heartbeat::state::HeartbeatState;
 use crate::membership::removal::Removal;
 use crate::membership::{self, MembershipError, Status};
 use crate::network::peers::Peers;
-use crate::network::rpc::RpcService;
 use crate::network::sending::SnapshotTransfers;
-use crate::network::service::RaftService;
 use crate::network::transfer::Transfers;
+use crate::network::{rpc, service};
 use crate::rollback::{DiskState, PositionTracker, reporter};
 use crate::storage::read::ReadIndex;
 use crate::timings::Timings;
@@ -262,14 +262,10 @@ impl Node {
         self.inner.id
     }
 
-    /// Returns the service for [`net_cluster::Protocol::Raft`].
-    pub fn raft_service(&self) -> Arc<dyn Serve> {
-        Arc::new(RaftService { inner: self.inner.clone(), snapshots: self.snapshots.clone() })
-    }
-
-    /// Returns the service for [`net_cluster::calls::PROPOSE`] and [`net_cluster::calls::READ_INDEX`] of [`net_cluster::Protocol::Rpc`].
-    pub fn rpc_service(&self) -> Arc<dyn Serve> {
-        Arc::new(RpcService(self.inner.clone()))
+    /// Serves other nodes' Raft calls and heartbeats, and the requests that they forward to the leader.
+    pub fn register(&self, handlers: &Handlers) {
+        service::register(&self.inner, &self.snapshots, handlers);
+        rpc::register(&self.inner, handlers);
     }
 
     /// Subscribes to leadership changes.

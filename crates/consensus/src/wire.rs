@@ -70,7 +70,7 @@ pub struct SnapshotMeta {
     pub membership: Option<Membership>,
 }
 
-/// The request of [`net_cluster::calls::APPEND`].
+/// The request of `APPEND`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendRequest {
     /// The leader's vote.
@@ -107,7 +107,7 @@ impl AppendResponse {
     }
 }
 
-/// The request of [`net_cluster::calls::VOTE`] and [`net_cluster::calls::PRE_VOTE`].
+/// The request of `VOTE` and `PRE_VOTE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteRequest {
     /// The candidate's vote.
@@ -129,7 +129,7 @@ pub struct VoteResponse {
     pub last: Option<LogId>,
 }
 
-/// The first frame of [`net_cluster::calls::SNAPSHOT`]. The content follows.
+/// The first frame of `SNAPSHOT`. The content follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotHeader {
     /// The leader's vote.
@@ -140,7 +140,7 @@ pub struct SnapshotHeader {
     pub length: u64,
 }
 
-/// The request of [`net_cluster::calls::TRANSFER`].
+/// The request of `TRANSFER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferRequest {
     /// The vote of the outgoing leader.
@@ -160,7 +160,7 @@ pub struct DurablePosition {
     pub index: u64,
 }
 
-/// The request of [`net_cluster::calls::STANDING`]. The response is the previously known [`DurablePosition`].
+/// The request of `STANDING`. The response is the previously known [`DurablePosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionReport {
     /// The caller's position.
@@ -170,7 +170,7 @@ pub struct PositionReport {
     pub rewound: bool,
 }
 
-/// The response to [`net_cluster::calls::PROPOSE`], whose request is an encoded [`store::Command`].
+/// The response to `PROPOSE`, whose request is an encoded [`store::Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeResponse {
     /// Applied at this index, with this outcome, encoded by `store::wire`.
@@ -185,7 +185,7 @@ pub enum ProposeResponse {
     Full(String),
 }
 
-/// The response to [`net_cluster::calls::READ_INDEX`], whose request is empty.
+/// The response to `READ_INDEX`, whose request is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadIndexResponse {
     /// A quorum has confirmed the leader. Read once this index is applied.
@@ -196,7 +196,7 @@ pub enum ReadIndexResponse {
     NoQuorum,
 }
 
-/// The request of [`net_cluster::calls::MOVE`]. The response is the new leader.
+/// The request of `MOVE`. The response is the new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveRequest {
     /// The new leader, or `None` for the most up-to-date voter.
@@ -210,6 +210,15 @@ pub enum Reply<T> {
     Ok(T),
     /// The error message.
     Failed(String),
+}
+
+impl<T, E: ToString> From<Result<T, E>> for Reply<T> {
+    fn from(result: Result<T, E>) -> Self {
+        match result {
+            Ok(response) => Self::Ok(response),
+            Err(error) => Self::Failed(error.to_string()),
+        }
+    }
 }
 
 #[cfg(test)]

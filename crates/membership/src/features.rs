@@ -25,11 +25,14 @@ pub const OLDEST: u32 = 1;
 /// 1. The first release.
 /// 2. Members report the level that they support.
 /// 3. The filter of former members ([`crate::former`]), worker-only join tokens, and CA rotation.
-/// 4. Non-voters may send heartbeats to voters instead of gossiping.
+/// 4. Non-voters send heartbeats to voters.
 /// 5. Relays, and members' reachability and sites.
 /// 6. Signed gossip records. Members report this level, but it is never activated.
-/// 7. Leases and replicas of local volumes. This level is also only reported.
+/// 7. Leases and replicas of local volumes, and gossip that carries the membership. This level is also only reported.
 pub const NEWEST: u32 = 7;
+
+/// The level that the previous release reports. A node that supports less cannot join.
+pub const OLDEST_PEER: u32 = 6;
 
 /// The highest level that is activated without being needed. A cluster that stays here can still be rolled back to the
 /// previous release, and admits its nodes.
@@ -38,23 +41,17 @@ pub const AUTOMATIC: u32 = 4;
 /// From this level on, every member can use relays. It is activated when a member first needs it.
 pub const RELAYS: u32 = 5;
 
-/// Members that support this level publish and forward signed gossip records.
-pub const SIGNED_GOSSIP: u32 = 6;
+/// Members that support this level gossip with this release.
+pub const GOSSIP: u32 = 7;
 
 /// Members that support this level grant and obey the leases of local volumes, and store their replicas.
 pub const VOLUME_FAILOVER: u32 = 7;
-
-/// Members that support this level wait longer for a change of the membership feed.
-pub const LONG_FEED_POLL: u32 = 6;
 
 /// Members that support this level can revoke certificates that are backdated by only five minutes.
 pub const SHORT_BACKDATE: u32 = 5;
 
 /// From this level on, every member supports members that are barred from voting, and two versions of a CA.
 pub const TRUST: u32 = 3;
-
-/// From this level on, every voter accepts heartbeats, so non-voters need not gossip.
-pub const HEARTBEATS: u32 = 4;
 
 /// Returns the active feature level.
 pub fn level(view: &View) -> u32 {
@@ -64,6 +61,12 @@ pub fn level(view: &View) -> u32 {
 /// Returns the level that each member supports. A member without an entry runs the first release or has just joined.
 pub fn known(view: &View) -> BTreeMap<NodeId, u32> {
     reported_after(view, Revision(0))
+}
+
+/// Returns whether a member supports a level, according to a list of reported levels that is sorted by ID.
+pub fn supports(reported: &[(NodeId, u32)], id: NodeId, level: u32) -> bool {
+    let index = reported.binary_search_by_key(&id, |(member, _)| *member);
+    index.is_ok_and(|index| reported[index].1 >= level)
 }
 
 /// Returns the levels reported after revision `after`.

@@ -6,6 +6,7 @@
 pub mod addresses;
 mod admit;
 pub mod consistency_check;
+pub mod decisions;
 pub mod features;
 #[cfg(test)]
 mod fixture;

@@ -19,7 +19,7 @@ const PODS_PORT: u16 = 7444;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// A random ID. Certificates and gossip carry it, so that two clusters never mix.
+    /// A random ID. Certificates carry it, so that two clusters never mix.
     pub id: String,
     /// Increased by recover and restore. Members of an older incarnation are rejected.
     pub incarnation: u64,
@@ -70,7 +70,7 @@ impl VoterPreference {
     }
 }
 
-/// A member record. It is authoritative, whereas gossip is only a hint.
+/// A member record. Only a Raft commit changes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {

@@ -42,8 +42,6 @@ pub enum Order {
     DeleteSnapshots,
     /// `--delete-volume-data`.
     DeleteNodeData,
-    /// A move under a leader of release 0.2.0, which cannot confirm the new copy.
-    MoveInPreviousRelease,
 }
 
 impl From<Order> for Permit {
@@ -55,7 +53,6 @@ impl From<Order> for Permit {
             Order::ReclaimSpace => "its volume was deleted, and the node needs the space",
             Order::DeleteSnapshots => "no VolumeSnapshot or backup is left in it",
             Order::DeleteNodeData => "the operator gave up this node's data",
-            Order::MoveInPreviousRelease => "a leader of the previous release moved it",
         };
         Self(reason.to_owned())
     }

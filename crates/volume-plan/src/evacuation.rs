@@ -37,25 +37,11 @@ impl Evacuation {
 }
 
 impl Cluster {
-    /// Returns what is left on a node. A node of release 0.2.0 sends no survey, and is assumed to have all that the
-    /// records say.
+    /// Returns what is left on a node.
     #[must_use]
-    pub fn evacuation(&self, node: &str, survey: Option<&Survey>) -> Evacuation {
+    pub fn evacuation(&self, node: &str, survey: &Survey) -> Evacuation {
         let mut evacuation = Evacuation { revision: self.revision, ..Evacuation::default() };
         self.add_volumes(node, survey, &mut evacuation);
-
-        let Some(survey) = survey else {
-            for (name, record) in &self.records {
-                let stored = record.targets.iter().filter(|target| target.location.peer() == Some(node));
-                for target in stored.filter(|target| !target.backups.is_empty()) {
-                    self.add_repository(name, target, &mut evacuation);
-                }
-            }
-
-            // Such a node waits only for the lines about volumes.
-            evacuation.volumes.append(&mut evacuation.backups);
-            return evacuation;
-        };
 
         for item in survey.items.iter().filter(|item| !item.is_empty && !item.is_deleted) {
             match self.explain(node, item) {
@@ -76,23 +62,23 @@ impl Cluster {
         evacuation
     }
 
-    fn add_volumes(&self, node: &str, survey: Option<&Survey>, evacuation: &mut Evacuation) {
+    fn add_volumes(&self, node: &str, survey: &Survey, evacuation: &mut Evacuation) {
         for (name, record) in self.records.iter().filter(|(name, _)| *name != STATE) {
             let subject = self.describe(name);
             let is_copy = |item: &Item| {
                 matches!(item.kind, Kind::Live | Kind::Detached) && !item.is_replica && item.name == record.handle
             };
-            let is_on_disk = survey.map(|survey| survey.items.iter().any(is_copy));
+            let is_on_disk = survey.items.iter().any(is_copy);
 
             if let Some(operation) = &record.operation {
-                if operation.from == node || operation.to == node || is_on_disk == Some(true) {
+                if operation.from == node || operation.to == node || is_on_disk {
                     evacuation.volumes.push(format!("{subject}: {operation}"));
                 }
                 continue;
             }
 
             let Some(volume) = self.volumes.get(name).filter(|volume| volume.node == node) else { continue };
-            let is_lost = volume.is_initialized && is_on_disk == Some(false);
+            let is_lost = volume.is_initialized && !is_on_disk;
             if !is_lost && !self.is_disposable(name) {
                 evacuation.volumes.push(format!("{subject}: on this node"));
                 evacuation.to_move.push(name.clone());
@@ -189,7 +175,7 @@ mod tests {
         let survey = survey(r#""kind": "setAside", "isDeleted": true"#);
 
         assert!(cluster().is_unexplained("c", &survey.items[0]));
-        assert!(cluster().evacuation("c", Some(&survey)).remaining().is_empty());
+        assert!(cluster().evacuation("c", &survey).remaining().is_empty());
     }
 
     #[test]
@@ -197,12 +183,12 @@ mod tests {
         let survey = survey(r#""kind": "detached", "isReplica": true"#);
         let mut cluster = cluster();
 
-        let waiting = cluster.evacuation("b", Some(&survey));
+        let waiting = cluster.evacuation("b", &survey);
         assert_eq!(waiting.remaining(), [&waiting.backups[0]]);
-        assert!(cluster.evacuation("c", Some(&survey)).errors[0].contains("does not know"));
-        assert!(cluster.evacuation("a", Some(&survey)).to_move.is_empty(), "a replica is not the volume");
+        assert!(cluster.evacuation("c", &survey).errors[0].contains("does not know"));
+        assert!(cluster.evacuation("a", &survey).to_move.is_empty(), "a replica is not the volume");
 
         cluster.nodes[0].down_for = Some(1);
-        assert!(cluster.evacuation("b", Some(&survey)).errors[0].contains("node a is down"));
+        assert!(cluster.evacuation("b", &survey).errors[0].contains("node a is down"));
     }
 }

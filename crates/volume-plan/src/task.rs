@@ -9,7 +9,6 @@ use crate::cluster::Cluster;
 use crate::deletion::Grounds;
 use crate::lease::Terms;
 use crate::record::{Backup, CleanupKind, Location, Origin, Repository, Usage};
-use crate::retention::Retention;
 use crate::survey::Survey;
 
 /// How long a backup pauses the pods at first, unless `max-pause` is set.
@@ -176,7 +175,7 @@ pub struct Subject {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct VolumeRef {
-    /// The name of its record. A leader of release 0.2.0 leaves it empty.
+    /// The name of its record.
     pub name: String,
     /// The name of its directory, or empty for the cluster's state.
     pub handle: String,
@@ -214,10 +213,6 @@ pub struct BackupOptions {
     pub uptime: Option<i64>,
     /// The least sequence number.
     pub sequence: u64,
-    /// Keeps a node of release 0.2.0 from expiring backups by itself.
-    retention: Retention,
-    /// Keeps such a node from expiring VolumeSnapshots.
-    pins: Vec<String>,
     /// How long the pods may be paused.
     pub max_pause_millis: u64,
     /// Whether that is only the default, which may be exceeded.
@@ -244,7 +239,7 @@ pub struct Report {
     pub error: Option<String>,
     /// The backups in the first part's repository, oldest first, if they could be listed.
     pub backups: Option<Vec<Backup>>,
-    /// The same for the other parts. A node of release 0.2.0 ignores those parts, and leaves this empty.
+    /// The same for the other parts.
     pub other_backups: Vec<Option<Vec<Backup>>>,
     /// The backup that was restored.
     pub restored: Option<Backup>,
@@ -333,8 +328,6 @@ impl Cluster {
                 .backups()
                 .map(|(_, backup)| backup.sequence.saturating_add(1))
                 .fold(self.revision, u64::max),
-            retention: Retention::ALL,
-            pins: self.pins(name).iter().map(|pin| pin.name.clone()).collect(),
             max_pause_millis: policy.max_pause_millis.map_or(DEFAULT_PAUSE_MILLIS, i64::unsigned_abs),
             may_pause_longer: policy.max_pause_millis.is_none(),
             needs_hook: record.last_seen.has_hook && !policy.path.is_empty(),

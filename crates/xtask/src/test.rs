@@ -76,11 +76,18 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     if options.all {
         packages::install(&[PACKAGES, TEST_PACKAGES, SLOW_PACKAGES].concat())?;
         python_client::install(&root.join("target/tools"))?;
-        Suite::build(&root)?.run(Tier::All, &options.filters)
+        Suite::build(&root)?.run(Tier::All, &options.filters)?;
+        if options.filters.is_empty() { doc_tests(&root) } else { Ok(()) }
     } else {
         packages::install(&[PACKAGES, TEST_PACKAGES].concat())?;
         Suite::build(&root)?.run(Tier::Default, &options.filters)
     }
+}
+
+/// Runs the examples in doc comments, which nextest cannot. Some check that wrong code does not compile.
+fn doc_tests(root: &Path) -> Result<()> {
+    let mut command = build::cargo(&["test", "--doc", "--workspace", "--locked", "--quiet", "--profile", "fast"]);
+    system::run(command.current_dir(root))
 }
 
 /// Upgrades a cluster from the previous release, and rolls it back.

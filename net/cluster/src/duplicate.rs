@@ -9,5 +9,6 @@ mod serve;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use challenge::{CHALLENGE, FORWARD_CHALLENGE};
 pub use search::{Duplicate, Search};
 pub(crate) use serve::Detector;

@@ -34,8 +34,10 @@ use crate::liveness::{Monitor, Pace};
 use crate::os::socket::demux::DemuxSocket;
 use crate::os::socket::udp::Udp;
 use crate::os::socket::{Adapter, Datagrams};
+use crate::outdated::OutdatedMembers;
 use crate::router::{self, Router};
-use crate::{Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol, Serve};
+use crate::rpc::{Call, End, Handlers};
+use crate::{Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol};
 
 /// How long to wait for peers to receive the close. After that, they notice the missing heartbeats.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -207,10 +209,14 @@ impl Endpoint {
         self.shared.endpoint.local_addr()
     }
 
-    /// Registers the handler for a protocol. A later handler replaces it for new streams. Use [`Endpoint::admit`] for
-    /// [`Protocol::Join`].
-    pub fn serve(&self, protocol: Protocol, handler: Arc<dyn Serve>) {
-        self.shared.acceptor.serve(protocol, handler);
+    /// Returns the registry in which each actor registers the calls that it serves.
+    pub fn handlers(&self) -> &Handlers {
+        &self.shared.acceptor.handlers
+    }
+
+    /// Starts sending heartbeats. Call it once the handlers are registered.
+    pub fn set_serving(&self) {
+        self.shared.acceptor.monitor.set_serving();
     }
 
     /// Starts serving join requests.
@@ -258,6 +264,11 @@ impl Endpoint {
         &self.shared.acceptor.monitor
     }
 
+    /// The members that this node rejects because their release is too old.
+    pub fn outdated(&self) -> &OutdatedMembers {
+        &self.shared.acceptor.monitor.outdated
+    }
+
     /// The router, which reaches members that cannot be dialed.
     pub fn router(&self) -> &Arc<Router> {
         &self.shared.router
@@ -297,8 +308,9 @@ impl Endpoint {
     ///
     /// # Errors
     /// Fails if the member is unreachable.
-    pub async fn open_unpooled(&self, to: NodeId, method: Method) -> Result<Channel, DialError> {
-        self.shared.pool.open_unpooled(to, method).await
+    pub async fn open_unpooled<Q, R>(&self, to: NodeId, call: Call<Q, R>) -> Result<End<Q, R>, DialError> {
+        let channel = self.shared.pool.open_unpooled(to, call.method).await?;
+        Ok(call.caller_end(channel))
     }
 }
 

@@ -49,14 +49,21 @@ pub const GOSSIP_RECORD: &str = concat!(
     r#"{"member":"0000000000000007","version":9,"sections":{"node":{"site":"home"}},"later":1}"#,
 );
 
-/// A gossip record that a member forwards. Returns whether it is signed with the key that it contains.
-pub fn gossip_record(bytes: &[u8]) -> bool {
+/// A stored chitchat message, whose digest has the decisions of CA 7 at version 9.
+pub const GOSSIP_SYN: &[u8] = b"\x53\xb0\0\0\x01\0\x02\0ca\x07\0\0\0\0\0\0\0\x04\0\0\0\x07\0\0\
+    \0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\0\0";
+
+/// A record or decisions that a member forwards. Returns whether it is signed with the key that it contains.
+pub fn gossip_entry(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let public_key = text.split(' ').next().and_then(|part| data_encoding::BASE64.decode(part.as_bytes()).ok());
     crate::gossip::Record::verify(&text, |_| public_key.as_deref().map(key::of_spki)).is_ok()
+        || crate::gossip::SignedDecisions::verify(&text).is_ok()
 }
 
-/// A frame on a gossip link. Returns whether it is well formed.
-pub fn gossip_frame(bytes: &[u8]) -> bool {
-    crate::gossip::wire::Frame::decode(bytes).is_ok()
+/// A chitchat message on a gossip link. Returns whether it is well formed.
+pub fn gossip_message(bytes: &[u8]) -> bool {
+    use crate::gossip::message::{Author, decode};
+
+    decode(bytes, [Author::Cluster(7)].into_iter()).is_ok()
 }

@@ -1,60 +1,89 @@
-//! Spreads what members know about themselves, without needing a voter (ADR 134).
+//! Spreads the membership, and what members know about themselves (ADR 134).
 //!
-//! Each member signs one [`Record`] of named sections, and every member holds a copy of all records. Two members that
-//! share a [`Link`] reconcile their copies with chitchat when the link opens and whenever a record changes. A link is a
-//! reliable stream, so nothing is sent in between.
-//!
-//! A record proves only who wrote it. Membership, keys and roles come from the peer table.
+//! Gossip carries two kinds of signed *entries*: one [`Record`] of each member, and the cluster's latest [`Decisions`].
+//! [`Gossip`] holds the verified ones. Its `server` runs this node's chitchat instance, which exchanges them with a few
+//! [`neighbors`] over [`Link`]s.
 
-pub mod legacy_gossip;
+mod entry;
+mod instance;
 mod link;
-mod reconcile;
+mod links;
+pub(crate) mod message;
+pub mod neighbors;
 mod record;
+mod server;
 #[cfg(test)]
 mod tests;
-pub(crate) mod transport;
-pub(crate) mod wire;
 
 use std::sync::Arc;
 
+pub(crate) use entry::SignedDecisions;
+pub use entry::{InvalidEntry, PublishError};
 use imbl::OrdMap;
 pub use link::{Link, LinkError};
+use membership::decisions::Decisions;
+pub use record::Record;
 use record::Sections;
-pub use record::{InvalidRecord, PublishError, Record};
 use serde::Serialize;
-use tokio::sync::{Semaphore, watch};
+pub use server::MEMBERS_MAX;
+use tokio::sync::watch;
 use tracing::warn;
 
-use crate::{Identity, NodeId, PeerTable};
+use crate::ca::Ca;
+use crate::{Identity, KeyFingerprint, NodeId, PeerTable};
 
 /// Maximum size of one section, in bytes of JSON.
 pub const SECTION_BYTES_MAX: usize = 4 << 10;
 
-/// Maximum messages that are processed at once. Each takes two sockets and 300 kB, and a voter has hundreds of links.
-const CONCURRENT_MESSAGES: usize = 2;
-
 /// The newest verified record of each member, including this node.
 pub type Records = OrdMap<NodeId, Arc<Record>>;
 
-/// This node's copy of the members' records.
+/// The newest verified decisions, and the CA that must have signed them.
+#[derive(Clone, Debug, Default)]
+pub struct Decided {
+    authority: Option<KeyFingerprint>,
+    latest: Option<Arc<SignedDecisions>>,
+}
+
+impl Decided {
+    /// Returns `None` until a neighbor has sent decisions. They are not saved, because the membership itself is.
+    pub fn latest(&self) -> Option<&Decisions> {
+        self.latest.as_ref().map(|signed| &signed.decisions)
+    }
+}
+
+/// This node's verified entries. They outlast its chitchat instance.
 #[derive(Debug)]
 pub struct Gossip {
     identity: Arc<Identity>,
     peers: Arc<PeerTable>,
     records: watch::Sender<Records>,
-    processing: Semaphore,
+    decided: watch::Sender<Decided>,
+    /// The neighbors that have decisions of the trusted CA, once for each link.
+    informants: watch::Sender<Vec<NodeId>>,
+    server: server::Mailbox,
 }
 
 impl Gossip {
     /// Starts from the records that [`Gossip::export`] returned before a restart. They are verified again, and those of
     /// former members are dropped.
     pub fn new(identity: Arc<Identity>, peers: Arc<PeerTable>, saved: &[String]) -> Arc<Self> {
-        let processing = Semaphore::new(CONCURRENT_MESSAGES);
-        let gossip = Self { identity, peers, records: watch::Sender::default(), processing };
+        let members = peers.load();
+        let mut records = Records::new();
+        for text in saved {
+            if let Ok(record) = Record::verify(text, |member| members.get(member).map(|peer| peer.key)) {
+                records.insert(record.member, Arc::new(record));
+            }
+        }
 
-        let verified = saved.iter().filter_map(|text| gossip.verify(text).ok());
-        gossip.records.send_replace(verified.map(|record| (record.member(), record)).collect());
-        Arc::new(gossip)
+        Arc::new(Self {
+            identity,
+            peers,
+            records: watch::Sender::new(records),
+            decided: watch::Sender::default(),
+            informants: watch::Sender::default(),
+            server: server::Mailbox::new(),
+        })
     }
 
     /// Sets one section of this node's record. Does nothing if the section is unchanged.
@@ -78,11 +107,43 @@ impl Gossip {
 
     /// Returns all records in their signed form.
     pub fn export(&self) -> Vec<String> {
-        self.records.borrow().values().map(|record| record.text().into()).collect()
+        self.records.borrow().values().map(|record| record.entry.text.to_string()).collect()
+    }
+
+    /// Sets the node CA whose decisions count, and forgets those of an earlier one.
+    pub fn trust(&self, authority: KeyFingerprint) {
+        if self.decided.borrow().authority != Some(authority) {
+            self.decided.send_replace(Decided { authority: Some(authority), latest: None });
+        }
+    }
+
+    /// Signs committed decisions and spreads them, unless newer ones are known or the CA is not the trusted one.
+    ///
+    /// # Errors
+    /// See [`PublishError`].
+    pub fn announce(&self, authority: &Ca, decisions: Decisions) -> Result<(), PublishError> {
+        self.merge_decisions(SignedDecisions::sign(authority, decisions)?);
+        Ok(())
+    }
+
+    /// Watches the cluster's decisions.
+    pub fn decided(&self) -> watch::Receiver<Decided> {
+        self.decided.subscribe()
+    }
+
+    /// Watches the neighbors that claim to have decisions which this node can verify.
+    pub fn informants(&self) -> watch::Receiver<Vec<NodeId>> {
+        self.informants.subscribe()
+    }
+
+    /// Returns whether a voter is among the [`Gossip::informants`]. Only then is silence proof that nothing changed.
+    pub fn hears_voter(&self) -> bool {
+        let informants = self.informants.borrow();
+        self.peers.load().voters().any(|voter| informants.contains(&voter.id))
     }
 
     /// Drops the records of members that are no longer in the peer table.
-    pub fn forget_former_members(&self) {
+    fn forget_former_members(&self) {
         self.records.send_if_modified(|records| {
             let peers = self.peers.load();
             let is_former = |id: &NodeId| peers.get(*id).is_none() && *id != self.identity.id();
@@ -95,25 +156,32 @@ impl Gossip {
         });
     }
 
-    fn verify(&self, text: &str) -> Result<Arc<Record>, InvalidRecord> {
-        let peers = self.peers.load();
-        Record::verify(text, |member| peers.get(member).map(|peer| peer.key)).map(Arc::new)
+    fn merge_decisions(&self, signed: SignedDecisions) {
+        self.decided.send_if_modified(|decided| {
+            let is_newer = decided.latest.as_ref().is_none_or(|stored| stored.entry.version < signed.entry.version);
+            let is_accepted = is_newer && decided.authority == Some(signed.signer);
+            if is_accepted {
+                decided.latest = Some(Arc::new(signed));
+            }
+            is_accepted
+        });
     }
 
     /// Stores a verified record, unless it is a replay.
-    fn merge(&self, record: &Arc<Record>) {
-        if record.member() == self.identity.id() {
+    fn merge_record(&self, record: Arc<Record>) {
+        let version = record.entry.version;
+        if record.member == self.identity.id() {
             // This node has lost its last version, for example in a power failure. Its current sections must win.
-            if let Err(error) = self.update_own(record.version(), |_| ()) {
+            if let Err(error) = self.update_own(version, |_| ()) {
                 warn!(%error, "failed to replace this node's outdated gossip record");
             }
             return;
         }
 
         self.records.send_if_modified(|records| {
-            let is_newer = records.get(&record.member()).is_none_or(|stored| stored.version() < record.version());
+            let is_newer = records.get(&record.member).is_none_or(|stored| stored.entry.version < version);
             if is_newer {
-                records.insert(record.member(), record.clone());
+                records.insert(record.member, record);
             }
             is_newer
         });
@@ -125,7 +193,7 @@ impl Gossip {
         let mut outcome = Ok(());
 
         self.records.send_if_modified(|records| {
-            let version = records.get(&id).map_or(0, |record| record.version());
+            let version = records.get(&id).map_or(0, |record| record.entry.version);
             let before = records.get(&id).map(|record| record.sections()).unwrap_or_default();
 
             let mut sections = before.clone();

@@ -4,7 +4,6 @@
 //! only ever dialed: the handshake proves the member's key, so a wrong hint costs one failed connection attempt.
 
 pub mod discovery;
-pub mod legacy_exchange;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,17 +27,13 @@ const PER_MEMBER: usize = 6;
 /// Minimum interval between changes to one member's hints from one source.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Where a hint came from. Each source has its own slot, so that a relayed hint cannot evict a directly observed one.
+/// Where a hint came from. Each source has its own slot, so that an announcement cannot evict an authenticated address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The member sent it in a [`legacy_exchange`].
-    Claimed,
     /// The source address of an authenticated connection from the member.
     Observed,
     /// The source address of an announcement on the local subnet.
     Announced,
-    /// Another member sent it in a [`legacy_exchange`].
-    Reported,
     /// The member's record had it before its last change. A replica that replays its log passes through old records.
     Previous,
     /// It was read from disk at startup.

@@ -17,21 +17,23 @@ use membership::ranges::host::HostNetwork;
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::admit::{finish_with, receive_pair};
 use self::token::CaHash;
-use self::wire::{Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse};
+use self::wire::{Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse, ReplyFrames, RequestFrames};
 use crate::crypto::ca::{self, CaError, is_signed_by};
 use crate::crypto::key::{self, KeyError};
 use crate::crypto::tls::{self, Credentials, Expect, TlsError};
 use crate::endpoint::connect::{Unreachable, client_config, connect, connect_any};
+use crate::endpoint::transport;
 use crate::hints::canonical;
 use crate::os::host;
 use crate::os::socket::Adapter;
+use crate::outdated::{OUTDATED_RELEASES, PREVIOUS_RELEASE, RELEASE};
 use crate::router::tcp::JoinStream;
+use crate::rpc::{CallError, End};
 use crate::{Channel, ChannelError, Identity, KeyFingerprint, Method, Protocol, Token};
 
 /// The only method of [`Protocol::Join`].
-const JOIN: Method = Method(0);
+pub(crate) const JOIN: Method = Method(0);
 
 /// Response timeout. The server decides within half of this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -102,6 +104,12 @@ pub enum JoinError {
         /// The server's CA hash.
         found: Option<CaHash>,
     },
+    /// The member at this address runs a release that is too old. The secret was not sent.
+    #[error(
+        "the member at {0} runs mesh {OUTDATED_RELEASES}, which does not work with {RELEASE}: upgrade every member to \
+         {PREVIOUS_RELEASE} first, or join with the release that the cluster runs"
+    )]
+    OutdatedCluster(SocketAddr),
     /// The cluster rejected the request.
     #[error(transparent)]
     Refused(JoinRejection),
@@ -187,6 +195,18 @@ pub async fn join(
     }
 }
 
+impl From<CallError> for JoinError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Channel(error) => Self::Broken(error),
+            CallError::Dial(_) | CallError::Closed => Self::NoResponse,
+            CallError::Malformed(_) => {
+                Self::BadResponse("it is malformed; check whether the cluster runs another version of mesh")
+            }
+        }
+    }
+}
+
 impl JoinError {
     fn voters(&self) -> Option<Vec<SocketAddr>> {
         if let Self::Refused(rejection) = self { rejection.voters() } else { None }
@@ -212,26 +232,46 @@ async fn send_request(
     request: JoinRequest,
     networks: &[HostNetwork],
 ) -> Result<Joined, JoinError> {
-    let Entry { endpoint, connection, mut details } = connect_to_cluster(credentials, token, addresses).await?;
+    let entry = connect_to_cluster(credentials, token, addresses).await?;
+
+    // An existing member starts in any case, and then reports its outdated peers.
+    if request.cluster.is_none() {
+        check_release(credentials, &entry).await?;
+    }
+
+    let Entry { endpoint, connection, mut details } = entry;
     details.networks = networks.iter().take(NETWORKS_MAX).cloned().collect();
 
     let exchange = async {
-        let mut channel = open_channel(&connection).await.map_err(ChannelError::from)?;
-        channel.send(&wire::encode_request(request)).await?;
-        finish_with(&mut channel, &details).await?;
-        receive_pair::<Barriers>(&mut channel, wire::REPLY_LIMIT).await?.ok_or(JoinError::NoResponse)
+        let channel = open_channel(&connection).await.map_err(ChannelError::from)?;
+        let stream: End<RequestFrames<JoinDetails>, ReplyFrames> = channel.typed();
+        admit::exchange(stream, &request, &details).await
     };
-    let (frame, barriers) = timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| JoinError::NoResponse)??;
+    let decision = timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| JoinError::NoResponse)??;
 
     let entry = tls::peer_key(connection.peer_identity());
     connection.close(quinn::VarInt::from_u32(0), b"thank you");
     let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
 
-    let Ok(reply) = wire::decode_reply(&frame) else {
-        return Err(JoinError::BadResponse("it is malformed; check whether the cluster runs another version of mesh"));
-    };
-    let response = reply.map_err(JoinError::Refused)?;
-    Ok(Joined { response, barriers: barriers.unwrap_or_default(), entry, dialed: details.dialed })
+    let (response, barriers) = decision.map_err(JoinError::Refused)?;
+    Ok(Joined { response, barriers, entry, dialed: details.dialed })
+}
+
+/// Fails if the member is [`crate::outdated`]. That takes a second handshake: a join response does not show the release,
+/// and by then the cluster would have a member that it cannot reach.
+async fn check_release(credentials: &Arc<Credentials>, entry: &Entry) -> Result<(), JoinError> {
+    let dialed = entry.details.dialed;
+    let key = tls::peer_key(entry.connection.peer_identity()).ok_or(JoinError::BadResponse("it has no key"))?;
+
+    let crypto = tls::monitored_client(credentials.clone(), Protocol::Rpc, Expect::Key(key))?;
+    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+    config.transport_config(transport::dialing());
+
+    match connect(&entry.endpoint, &config, entry.connection.remote_address()).await {
+        Ok(connection) if tls::is_monitored(connection.handshake_data()) => Ok(()),
+        Ok(_) => Err(JoinError::OutdatedCluster(dialed)),
+        Err(error) => Err(JoinError::Unreachable { addresses: vec![dialed], reason: error.to_string() }),
+    }
 }
 
 async fn open_channel(connection: &quinn::Connection) -> std::io::Result<Channel> {

@@ -1,7 +1,7 @@
 //! Node-to-node networking: identity, encrypted endpoints, call authorization, gossip and TCP tunnelling.
 //!
-//! Connections between nodes use QUIC with mutual TLS. Other crates see only [`Channel`], [`Dial`] and [`Serve`], which
-//! the simulator also implements. No other crate refers to quinn or chitchat.
+//! Connections between nodes use QUIC with mutual TLS. Other crates make the typed calls of [`rpc`] through [`Dial`],
+//! which the simulator also implements. No other crate refers to quinn or chitchat.
 
 mod crypto;
 pub mod duplicate;
@@ -14,9 +14,10 @@ pub mod id;
 pub mod join;
 pub mod liveness;
 mod os;
+pub mod outdated;
 pub mod peers;
 pub mod router;
-mod rpc;
+pub mod rpc;
 #[cfg(test)]
 mod testing;
 
@@ -28,7 +29,6 @@ pub use endpoint::transport::{BindError, bind};
 pub use endpoint::{Endpoint, EndpointConfig, EndpointError};
 pub use endpoint::{dial_back, pool, transport};
 pub use gossip::Gossip;
-pub use gossip::legacy_gossip;
 pub use id::{Caller, NodeId, NodeIdError, Role};
 pub use join::admit::Admission;
 pub use join::token::{Token, TokenError, TokenHash, TokenId, TokenSecret};
@@ -38,7 +38,6 @@ pub use liveness::Pace;
 pub use os::{host, icmp, socket};
 pub use peers::{Peer, PeerTable, Peers, RejectedPeer, Removed};
 pub use router::Router;
-pub use rpc::callers::allowed;
-pub use rpc::channel::{Channel, ChannelError, Dial, DialError, Method, Protocol, Serve};
+pub use rpc::channel::{Channel, ChannelError, Dial, DialError, Method, Protocol};
 pub use rpc::pipe::{AcceptStream, PipeListener, PipeServer, PipeStream};
-pub use rpc::{callers, calls, channel, codec, failover, pipe};
+pub use rpc::{callers, channel, codec, failover, pipe};

@@ -5,7 +5,6 @@
 //! idle timeout, so the [`Monitor`] also closes those that stop responding. It never dials.
 
 pub(crate) mod heartbeat;
-pub mod legacy;
 mod pace;
 mod pair;
 
@@ -23,7 +22,8 @@ use tokio::sync::watch;
 use self::heartbeat::{OpenerGuard, Openers, Purpose, ReceivedHeartbeat, Sealer, connection_id};
 use crate::endpoint::accept::code;
 use crate::endpoint::transport;
-use crate::{KeyFingerprint, NodeId, PeerTable, Peers, Protocol, Role, Router};
+use crate::outdated::OutdatedMembers;
+use crate::{KeyFingerprint, NodeId, PeerTable, Peers, Role, Router};
 
 /// In a cluster with more members than this, a non-voter's idle cost must not depend on the cluster's size.
 pub const SMALL_CLUSTER_MAX: usize = 32;
@@ -35,6 +35,7 @@ pub struct Monitor {
     table: Arc<PeerTable>,
     router: Arc<Router>,
     pub(crate) openers: Arc<Openers>,
+    pub(crate) outdated: OutdatedMembers,
     members: Mutex<BTreeMap<NodeId, MemberState>>,
     responsive: watch::Sender<BTreeSet<NodeId>>,
     is_serving: AtomicBool,
@@ -52,12 +53,10 @@ struct MemberState {
 #[derive(Debug)]
 struct MonitoredConnection {
     connection: Connection,
-    protocol: Protocol,
     /// The same at both ends.
     id: u64,
     progress: Progress,
-    is_legacy: bool,
-    sealer: Option<Arc<Sealer>>,
+    sealer: Option<Sealer>,
     _opener: Option<OpenerGuard>,
 }
 
@@ -65,6 +64,7 @@ impl Monitor {
     pub(crate) fn new(me: NodeId, table: Arc<PeerTable>, router: Arc<Router>) -> Arc<Self> {
         Arc::new(Self {
             me,
+            outdated: OutdatedMembers::new(me, table.clone()),
             table,
             router,
             openers: Arc::default(),
@@ -85,11 +85,6 @@ impl Monitor {
         self.members.lock().get(&member).filter(|state| state.is_serving).map(|state| state.pair.received_at())
     }
 
-    /// Returns whether a connection that this node dialed shows that the member runs release 0.2.0.
-    pub fn is_legacy(&self, member: NodeId) -> bool {
-        self.members.lock().get(&member).is_some_and(MemberState::is_legacy)
-    }
-
     /// Starts sending heartbeats.
     pub(crate) fn set_serving(&self) {
         self.is_serving.store(true, Ordering::Relaxed);
@@ -98,26 +93,18 @@ impl Monitor {
         }
     }
 
-    /// Monitors a connection until it closes. `legacy_sealer` makes heartbeats that release 0.2.0 understands.
-    pub(crate) fn add(
-        &self,
-        member: NodeId,
-        key: KeyFingerprint,
-        connection: &Connection,
-        protocol: Protocol,
-        legacy_sealer: Option<Arc<Sealer>>,
-    ) {
+    /// Monitors a connection until it closes.
+    pub(crate) fn add(&self, member: NodeId, key: KeyFingerprint, connection: &Connection) {
+        self.outdated.remove(member);
+
         let dialed = connection.side().is_client().then(|| connection.remote_address());
         self.router.on_connected(member, dialed);
 
-        let is_legacy = legacy::is_legacy(connection);
         let monitored = MonitoredConnection {
             connection: connection.clone(),
-            protocol,
             id: connection_id(connection),
             progress: Progress::default(),
-            is_legacy,
-            sealer: if is_legacy { legacy_sealer } else { Sealer::of(connection, Purpose::Liveness).map(Arc::new) },
+            sealer: Sealer::of(connection, Purpose::Liveness),
             _opener: self.openers.add(connection, Purpose::Liveness, key),
         };
 
@@ -127,7 +114,6 @@ impl Monitor {
         }
 
         let state = members.entry(member).or_insert_with(MemberState::new);
-        state.is_serving |= is_legacy;
         state.connections.push(monitored);
     }
 
@@ -167,9 +153,10 @@ impl Monitor {
         let peers = self.table.load();
         let socket = self.is_serving.load(Ordering::Relaxed).then_some(socket);
         let mut responsive = BTreeSet::new();
+        let reaches_voter = peers.voters().any(|voter| self.responsive.borrow().contains(&voter.id));
 
         self.members.lock().retain(|member, state| {
-            let intervals = self.intervals(&peers, *member, state.is_legacy());
+            let intervals = self.intervals(&peers, *member, reaches_voter);
             let is_responsive = state.poll(intervals, socket, now);
             if state.is_stalled() {
                 self.router.suspect(*member);
@@ -187,24 +174,21 @@ impl Monitor {
         });
     }
 
-    fn intervals(&self, peers: &Peers, member: NodeId, is_legacy: bool) -> Intervals {
+    fn intervals(&self, peers: &Peers, member: NodeId, reaches_voter: bool) -> Intervals {
         let is_voter = |id| peers.get(id).is_some_and(|peer| peer.role == Role::Voter);
         let outgoing = Direction { from_voter: is_voter(self.me), to_voter: is_voter(member) };
         let incoming = Direction { from_voter: outgoing.to_voter, to_voter: outgoing.from_voter };
 
-        let pace = if is_legacy { legacy::PACE } else { self.router.pace(member) };
+        let pace = self.router.pace(member);
         let is_large = peers.count() > SMALL_CLUSTER_MAX;
-        Intervals { outgoing: outgoing.interval(pace, is_large), incoming: incoming.interval(pace, is_large) }
+        let interval = |direction: Direction| direction.interval(pace, is_large, reaches_voter);
+        Intervals { outgoing: interval(outgoing), incoming: interval(incoming) }
     }
 }
 
 impl MemberState {
     fn new() -> Self {
         Self { pair: Pair::new(Instant::now()), connections: Vec::new(), is_serving: false }
-    }
-
-    fn is_legacy(&self) -> bool {
-        self.connections.iter().any(|monitored| monitored.is_legacy)
     }
 
     fn is_stalled(&self) -> bool {
@@ -236,12 +220,7 @@ impl MemberState {
 
     /// Uses the connection that worked most recently, whose keys and address the peer is most likely to have.
     fn send_heartbeat(&self, socket: &dyn AsyncUdpSocket, digest: Digest) {
-        let ranked = self.connections.iter().filter_map(|monitored| {
-            let rank = if monitored.is_legacy { legacy::heartbeat_rank(monitored.protocol)? } else { 0 };
-            Some((monitored, rank))
-        });
-
-        if let Some((monitored, _)) = ranked.min_by_key(|(monitored, rank)| (*rank, monitored.progress.idle))
+        if let Some(monitored) = self.connections.iter().min_by_key(|monitored| monitored.progress.idle)
             && let Some(sealer) = &monitored.sealer
         {
             sealer.send(socket, &monitored.connection, digest.0);
@@ -251,9 +230,7 @@ impl MemberState {
 
 impl MonitoredConnection {
     fn check(&mut self, wants_probe: bool) {
-        let needs_keep_alive = self.is_legacy && legacy::needs_keep_alive(&self.progress);
-
-        match self.progress.decide(wants_probe || needs_keep_alive, self.connection.rtt()) {
+        match self.progress.decide(wants_probe, self.connection.rtt()) {
             Verdict::Keep => {}
             Verdict::Probe => transport::probe(&self.connection),
             Verdict::Close => self.connection.close(code::TIMEOUT, b"no response"),

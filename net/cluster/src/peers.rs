@@ -118,14 +118,6 @@ impl Peers {
         })
     }
 
-    /// The members that `before` does not have.
-    pub(crate) fn added_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
-        before.members.diff(&self.members).filter_map(|change| match change {
-            DiffItem::Add(id, _) => Some(*id),
-            _ => None,
-        })
-    }
-
     /// Returns a snapshot without members, which has this one's removals and those in `removed`.
     fn with_only_removals(&self, removed: &[Removed]) -> Self {
         let mut next =

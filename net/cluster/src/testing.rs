@@ -4,14 +4,13 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::crypto::ca::{Ca, CaKind, Profile};
+use crate::rpc::{Call, Callers, Many, Raw};
 use crate::{
-    Caller, Channel, ChannelError, Dial, Endpoint, EndpointConfig, Identity, Method, NodeId, Peer, PeerTable, Protocol,
-    Removed, Role, Serve, bind,
+    ChannelError, Dial, Endpoint, EndpointConfig, Identity, Method, NodeId, Peer, PeerTable, Protocol, Removed, Role,
+    bind,
 };
 
 /// A generous timeout, for a loaded machine.
@@ -147,19 +146,22 @@ impl TcpOnly {
     }
 }
 
-/// Echoes each frame with its method and caller.
-pub(crate) struct Echo;
+/// Serves calls that echo each frame with their number and caller. Those from 0x100 are only for voters.
+pub(crate) fn serve_echo(endpoint: &Endpoint, protocol: Protocol) {
+    for number in [0, 1, 7, 0x100, 0x200] {
+        let callers = if number < 0x100 { Callers::Members } else { Callers::Voters };
+        let call = Call::<Many<Raw>, Many<Raw>>::declared("ECHO", protocol, number, callers);
 
-impl Serve for Echo {
-    fn serve(self: Arc<Self>, caller: Caller, method: Method, mut channel: Channel) -> BoxFuture<'static, ()> {
-        async move {
-            while let Ok(Some(frame)) = channel.receive().await {
-                let text = format!("{} {} {caller:?}", String::from_utf8_lossy(&frame), method.0);
-                if channel.send(text.as_bytes()).await.is_err() {
-                    return;
-                }
+        endpoint.handlers().stream(call, number, |number, caller, mut sender, mut receiver| async move {
+            while let Some(frame) = receiver.receive().await? {
+                let text = format!("{} {number} {caller}", String::from_utf8_lossy(&frame));
+                sender.send(&text.into()).await?;
             }
-        }
-        .boxed()
+            Ok(())
+        });
+    }
+
+    if protocol == Protocol::Rpc {
+        endpoint.set_serving();
     }
 }

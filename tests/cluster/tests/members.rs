@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use cluster::{Cluster, Launch, Node, Program, eventually, named, step};
 use serde_json::Value;
 
-/// How long gossip may take to propagate on a busy machine.
-const GOSSIP_LIMIT: Duration = Duration::from_secs(30);
+/// How long the members may take to notice a change on a busy machine.
+const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 
 /// The suffixes of data directory copies, taken when the cluster has one member and three.
 const ALONE: &str = "alone";
@@ -24,7 +24,7 @@ fn cluster_continues_after_only_voter_leaves() {
     let voter = cluster.leader().unwrap();
     cluster.nodes[voter].command("leave --no-drain").run().unwrap().prints(&["has left the cluster"]).unwrap();
     let left = cluster.nodes.remove(1 - voter);
-    eventually("the remaining node is the only voter", GOSSIP_LIMIT, || {
+    eventually("the remaining node is the only voter", SETTLE_LIMIT, || {
         ensure!(named(&left.status()?, "voter") == [left.name.as_str()], "it is not the only voter");
         Ok(())
     })
@@ -40,7 +40,7 @@ fn cluster_grows_to_three_voters_and_survives_restart() {
     cluster.grow().unwrap();
     step("two nodes are one voter and one standby", || {
         cluster.settle()?;
-        cluster::eventually("a standby", GOSSIP_LIMIT, || check(&cluster, &["n1"], &["n2"]))
+        cluster::eventually("a standby", SETTLE_LIMIT, || check(&cluster, &["n1"], &["n2"]))
     });
     step("the standby serves the API", || api_responds(&cluster, 1));
     step("the standby forwards commands to the voter, and makes no unauthorized requests to it", || {
@@ -55,7 +55,7 @@ fn cluster_grows_to_three_voters_and_survives_restart() {
         check(&cluster, &["n1", "n2", "n3"], &[])
     });
     step("the human-readable status agrees", || {
-        cluster::eventually("gossip from all", GOSSIP_LIMIT, || human_readable_status(&cluster.nodes[1]))
+        cluster::eventually("heartbeats from all", SETTLE_LIMIT, || human_readable_status(&cluster.nodes[1]))
     });
     step("each node serves the API", || (0..3).try_for_each(|node| api_responds(&cluster, node)));
     step("joining again is a no-op and is reported as such", || join_again(&mut cluster));
@@ -160,7 +160,7 @@ fn move_leader(cluster: &Cluster) -> Result<()> {
         result["leader"] == to.name.as_str() && result["former"] == cluster.nodes[former].name.as_str(),
         "{output}"
     );
-    cluster::eventually("the new leader", GOSSIP_LIMIT, || {
+    cluster::eventually("the new leader", SETTLE_LIMIT, || {
         ensure!(cluster.nodes[cluster.leader()?].name == to.name, "another node is the leader");
         Ok(())
     })?;
@@ -196,7 +196,7 @@ fn rolled_back_disk(cluster: &mut Cluster) -> Result<()> {
             "",
             &["created"],
         )?;
-        cluster::eventually("the log position is recorded", GOSSIP_LIMIT, || {
+        cluster::eventually("the log position is recorded", SETTLE_LIMIT, || {
             ensure!(positions() != before, "the record has not changed");
             Ok(())
         })?;
@@ -205,7 +205,7 @@ fn rolled_back_disk(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes[node].stop()?;
     copy(&dir.with_extension(TOGETHER), &dir)?;
     cluster.nodes[node].launch(Launch::Up, "")?;
-    cluster::eventually("the node is promoted", GOSSIP_LIMIT, || {
+    cluster::eventually("the node is promoted", SETTLE_LIMIT, || {
         let log = cluster.nodes[node].log();
         let parts = ["disk was rolled back to an older state", "disk is up to date again"];
         ensure!(parts.iter().all(|part| log.contains(part)), "{log}");

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Config, Follower, Node, Status};
+use net_cluster::rpc::Handlers;
 use net_cluster::{NodeId, Pace};
 use store::{Freshness, Storage};
 use tokio::time::sleep;
@@ -83,7 +84,9 @@ pub(crate) async fn run_machine(world: Arc<World>, number: u64) -> io::Result<()
         tokio::spawn(final_read(world.clone(), number, node.clone()));
     }
     tokio::spawn(check_invariants(world.clone(), number, node.clone()));
-    let served = serve(id, node.raft_service(), node.rpc_service(), world.network_faults.clone(), world.wire.clone());
+    let handlers = Arc::new(Handlers::default());
+    node.register(&handlers);
+    let served = serve(id, handlers, world.network_faults.clone(), world.wire.clone());
     tokio::select! {
         biased;
         broken = node.broken() => world.report_raft_stopped(number, &broken.to_string()).await,

@@ -9,7 +9,8 @@ use std::io::{self, Cursor};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Pace, Protocol, Role, Serve};
+use net_cluster::rpc::Handlers;
+use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Pace, Protocol, Role};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
@@ -59,14 +60,14 @@ impl SimDial {
             self.connected.lock().insert(there, life);
         }
         let (reader, mut writer) = self.wire.open(here, there);
-        writer.write_all(&self.preamble(protocol as u8, method, to)).await?;
+        writer.write_all(&self.preamble(protocol as u8, method.number(), to)).await?;
         Ok(Channel::new(reader, writer))
     }
 
-    fn preamble(&self, protocol: u8, method: Method, to: NodeId) -> [u8; PREAMBLE] {
+    fn preamble(&self, protocol: u8, method: u16, to: NodeId) -> [u8; PREAMBLE] {
         let mut preamble = [0; PREAMBLE];
         preamble[0] = protocol;
-        preamble[1..3].copy_from_slice(&method.0.to_le_bytes());
+        preamble[1..3].copy_from_slice(&method.to_le_bytes());
         preamble[3..11].copy_from_slice(&self.from.0.to_le_bytes());
         preamble[11..].copy_from_slice(&to.0.to_le_bytes());
         preamble
@@ -86,7 +87,7 @@ impl Dial for SimDial {
         // A datagram is lost on a broken link, whereas a stream is retransmitted.
         if self.wire.is_healthy(here, there) {
             let (_, mut writer) = self.wire.open(here, there);
-            let preamble = self.preamble(HEARTBEAT, Method(0), to);
+            let preamble = self.preamble(HEARTBEAT, 0, to);
             tokio::spawn(async move { writer.write_all(&[&preamble[..], &payload.to_le_bytes()].concat()).await });
         }
         true
@@ -113,18 +114,13 @@ impl Dial for SimDial {
 }
 
 /// Serves this node's callers until it crashes. A call to one of the machine's former identities is closed.
-pub(crate) async fn serve(
-    id: NodeId,
-    raft: Arc<dyn Serve>,
-    rpc: Arc<dyn Serve>,
-    network_faults: NetworkFaults,
-    wire: Wire,
-) {
+pub(crate) async fn serve(id: NodeId, handlers: Arc<Handlers>, network_faults: NetworkFaults, wire: Wire) {
     let mut streams = wire.listen(machine_of(id));
     while let Some(stream) = streams.recv().await {
-        let (raft, rpc, network_faults) = (raft.clone(), rpc.clone(), network_faults.clone());
+        let handlers = handlers.clone();
+        let network_faults = network_faults.clone();
         tokio::spawn(async move {
-            let _ = handle(stream, id, raft, rpc, network_faults).await; // A broken stream is the caller's problem.
+            let _ = handle(stream, id, handlers, network_faults).await; // A broken stream is the caller's problem.
         });
     }
 }
@@ -132,8 +128,7 @@ pub(crate) async fn serve(
 async fn handle(
     (mut inner, mut writer): (Reader, Writer),
     id: NodeId,
-    raft: Arc<dyn Serve>,
-    rpc: Arc<dyn Serve>,
+    handlers: Arc<Handlers>,
     network_faults: NetworkFaults,
 ) -> io::Result<()> {
     let mut preamble = [0; PREAMBLE];
@@ -141,30 +136,31 @@ async fn handle(
     if preamble[0] == HANDSHAKE {
         return writer.write_u8(HANDSHAKE).await;
     }
-    let method = Method(u16::from_le_bytes([preamble[1], preamble[2]]));
+    let method = u16::from_le_bytes([preamble[1], preamble[2]]);
     let node = |bytes: &[u8]| NodeId(bytes.iter().rev().fold(0, |id, byte| id << 8 | u64::from(*byte)));
     let from = node(&preamble[3..11]);
     if node(&preamble[11..]) != id || writer.wire.refuses(from) {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
+    let caller = Caller::Member(from, Role::Voter);
     if preamble[0] == HEARTBEAT {
-        raft.on_heartbeat(from, inner.read_u64_le().await?);
+        handlers.on_heartbeat(caller, Protocol::Raft, inner.read_u64_le().await?);
         return Ok(());
     }
     let is_raft = preamble[0] == Protocol::Raft as u8;
-    let service = if is_raft { raft } else { rpc };
+    let protocol = if is_raft { Protocol::Raft } else { Protocol::Rpc };
     trace::record("call", preamble);
     // Duplicate only Raft calls, which must tolerate it. The guarantee that a rejected proposal is never applied relies
     // on at-most-once delivery.
     let repeats = network_faults.duplicate_delay().filter(|_| is_raft);
     let copied = repeats.map(|_| Recording::default());
-    let caller = || Caller::Member(from, Role::Voter);
+    let authorize = || handlers.authorize(caller, protocol, method).map_err(io::Error::other);
     let reader = FaultyReader { inner, network_faults, recording: copied.clone() };
-    service.clone().serve(caller(), method, Channel::new(reader, writer)).await;
+    authorize()?.serve(Channel::new(reader, writer)).await;
     if let (Some(late), Some(copied)) = (repeats, copied) {
         sleep(late).await;
         let again = Cursor::new(std::mem::take(&mut *copied.lock()));
-        service.serve(caller(), method, Channel::new(again, tokio::io::sink())).await; // The response is discarded.
+        authorize()?.serve(Channel::new(again, tokio::io::sink())).await; // The response is discarded.
     }
     Ok(())
 }

@@ -135,3 +135,17 @@ fn missed_update_requires_full_feed() {
     assert_eq!(world.updated(&lost), None);
     assert_eq!(world.updated(&Feed { incarnation: 1, ..known }), None, "different incarnation");
 }
+
+#[test]
+fn settings_hash_covers_everything_but_the_roster() {
+    let mut world = bootstrapped();
+    let before = world.feed();
+    world.join(6);
+    world.apply(remove(&a_member(2), RequestId(0)));
+
+    assert_eq!(before.with_roster(world.feed().roster()), world.feed());
+    assert_eq!(before.settings_hash(), world.feed().settings_hash());
+
+    world.write(vec![put(keys::ROTATION.into(), &Rotation { started_at: 1 })]);
+    assert_ne!(before.settings_hash(), world.feed().settings_hash());
+}

@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::applications;
-use crate::handles::problems::{Problem, Severity};
+use crate::handles::problems::{LedgerEntries, Problem, Severity};
 
 /// The size of an [`Excerpt`] in bytes, which leaves room for the rest of its gossip section.
 const BYTES_MAX: usize = SECTION_BYTES_MAX - 100;
@@ -69,6 +69,14 @@ pub(super) struct Excerpt {
 }
 
 impl Ledger {
+    pub(super) fn of_entries(entries: LedgerEntries) -> Self {
+        Self(entries.into_iter().map(|(id, version)| (ProblemId(id), version)).collect())
+    }
+
+    pub(super) fn entries(&self) -> LedgerEntries {
+        self.0.iter().map(|(id, version)| (id.0.clone(), *version)).collect()
+    }
+
     /// Returns whether the problem's beginning was sent, and its end was not.
     pub(super) fn is_open(&self, id: &ProblemId) -> bool {
         self.0.get(id).is_some_and(|version| is_beginning(*version))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::{FutureExt, stream};
-use net_cluster::DialError;
+use net_cluster::{Channel, DialError, Method, Protocol, Role};
 use parking_lot::Mutex;
 
 use super::*;
@@ -38,9 +38,19 @@ struct World {
 struct Caller(Arc<World>, NodeId);
 
 impl Dial for Caller {
-    fn open(&self, to: NodeId, _: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
-        let (ours, theirs) = local_channel();
-        tokio::spawn(self.0.clone().serve(self.1, to, method, theirs));
+    fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
+        let (behavior, _) = self.0.members[&to];
+        let caller = net_cluster::Caller::Member(self.1, Role::Worker);
+        let call = self.0.handlers(to).authorize(caller, protocol, method.number()).unwrap();
+
+        let (ours, theirs) = Channel::pair(1 << 10);
+        tokio::spawn(async move {
+            match behavior {
+                Behavior::Old => {}
+                Behavior::Frozen => future::pending().await,
+                _ => call.serve(theirs).await,
+            }
+        });
         future::ready(Ok(ours)).boxed()
     }
 }
@@ -59,42 +69,43 @@ impl World {
         Arc::new(Self { members: members.collect(), ..Self::default() })
     }
 
-    async fn serve(
-        self: Arc<Self>,
-        from: NodeId,
-        to: NodeId,
-        method: Method,
-        mut channel: Channel,
-    ) -> Result<(), Error> {
-        let (behavior, tracker) = self.members[&to];
-        match (behavior, method) {
-            (Behavior::Old, _) => return Ok(()),
-            (Behavior::Frozen, _) => future::pending().await,
-            (Behavior::Withholding, CLAIM_LAYER) => {
-                transfer::send(&mut channel, &()).await?;
+    fn handlers(self: &Arc<Self>, member: NodeId) -> Handlers {
+        let (behavior, tracker) = self.members[&member];
+        let handlers = Handlers::default();
+
+        if behavior == Behavior::Withholding {
+            handlers.stream(CLAIM_LAYER, (), |(), _, sender, receiver| async move {
+                let _open = (sender.send(&()).await?, receiver);
                 future::pending().await
-            }
-            (_, CLAIM_LAYER) => return tracker.serve(from, channel).await,
-            _ => drop(transfer::receive::<Digest>(&mut channel).await?),
+            });
+        } else {
+            tracker.register(&handlers);
         }
+
+        handlers.unary(FIND_LAYER, self.clone(), move |world, _, _| future::ok(world.layer(member).is_some()));
+        handlers.stream(READ_LAYER, self.clone(), move |world, _, mut sender, mut receiver| async move {
+            receiver.receive().await?;
+            let Some(mut layer) = world.layer(member) else { return Ok(()) };
+            while let Some(frame) = layer.next().await {
+                sender.send(&frame?).await?;
+            }
+            Ok(())
+        });
+        handlers
+    }
+
+    fn layer(&self, member: NodeId) -> Option<BlobStream> {
+        let (behavior, _) = self.members[&member];
         let byte = || Ok(Bytes::from_static(b"x"));
-        let layer = match behavior {
+        match behavior {
             Behavior::Lying => Some(stream::repeat_with(byte).take(LAYER.len()).boxed()),
             Behavior::Flooding => Some(stream::repeat_with(byte).boxed()),
             Behavior::Slow => {
                 // awaited: time is paused, and this delay simulates a slow sender.
                 Some(stream::repeat(()).then(move |()| sleep(Duration::from_secs(1)).map(move |()| byte())).boxed())
             }
-            _ => self.holders.lock().contains(&to).then(|| frames(Duration::from_millis(10))),
-        };
-        if method == FIND_LAYER {
-            return transfer::finish(&mut channel, &layer.is_some()).await;
+            _ => self.holders.lock().contains(&member).then(|| frames(Duration::from_millis(10))),
         }
-        let mut layer = layer.unwrap_or_else(|| stream::empty().boxed());
-        while let Some(frame) = layer.next().await {
-            channel.send(&frame?).await?;
-        }
-        Ok(())
     }
 
     /// Fetches the layer on one member. Its download from the registry sends a frame each `interval`.

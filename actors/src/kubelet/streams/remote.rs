@@ -6,13 +6,15 @@ use apiserver::streams::{Command, Duplex, Exit, LogOptions, PodTarget, Process, 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
-use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
+use net_cluster::rpc::{Call, End, Receiver, Sender};
+use net_cluster::{Dial, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::wire::{FRAME_BYTES_MAX, FrameType, StreamRequest, StreamResponse};
+use super::wire::{
+    ATTACH, EXEC, FRAME_BYTES_MAX, Input, Inputs, LOGS, Output, Outputs, PORT_FORWARD, Request, Response, StreamRequest,
+};
 
 /// Timeout for the node's response, including starting a command.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,26 +25,22 @@ const STREAM_BYTES: usize = 64 << 10;
 /// Queued terminal resizes.
 const SIZES_MAX: usize = 4;
 
-/// Sends a request and returns the channel that carries the stream.
-async fn open_stream(
+/// Sends a request and returns the stream that follows the response.
+async fn open_stream<Sent, Received>(
     dial: &impl Dial,
     node: NodeId,
-    method: Method,
+    call: Call<Request<Sent>, Response<Received>>,
     request: StreamRequest,
-) -> Result<Channel, StreamError> {
+) -> Result<End<Sent, Received>, StreamError> {
     let name = request.target.node.clone();
     let unreachable = |error: &dyn std::fmt::Display| StreamError::Unreachable(format!("node {name:?}: {error}"));
 
     let exchange = async {
-        let opened = dial.open(node, Protocol::Rpc, method).await;
-        let mut channel = opened.map_err(|error| unreachable(&error))?;
-        let request = serde_json::to_vec(&request).map_err(|error| unreachable(&error))?;
-        channel.send(&request).await.map_err(|error| unreachable(&error))?;
+        let (sender, receiver) = call.open(dial, node).await.map_err(|error| unreachable(&error))?;
+        let sender = sender.send(&request).await.map_err(|error| unreachable(&error))?;
 
-        let response = channel.receive().await.map_err(|error| unreachable(&error))?;
-        let response = response.ok_or_else(|| unreachable(&"it does not serve streams"))?;
-        let response: StreamResponse = serde_json::from_slice(&response).map_err(|error| unreachable(&error))?;
-        response.map(|()| channel)
+        let (response, receiver) = receiver.receive().await.map_err(|error| unreachable(&error))?;
+        response.map(|()| (sender, receiver))
     };
 
     let result = timeout(RESPONSE_TIMEOUT, exchange).await;
@@ -57,12 +55,11 @@ pub(super) async fn logs(
     options: &LogOptions,
 ) -> Result<BoxStream<'static, Bytes>, StreamError> {
     let request = StreamRequest { target: target.clone(), log: options.clone(), ..StreamRequest::default() };
-    let channel = open_stream(dial, node, LOGS, request).await?;
+    let log = open_stream(dial, node, LOGS, request).await?;
 
-    // Keep both directions open: the node stops when our side closes.
-    Ok(stream::unfold(channel, |mut channel| async move {
-        let part = channel.receive_within(FRAME_BYTES_MAX).await.ok().flatten()?;
-        Some((part, channel))
+    Ok(stream::unfold(log, |(hold, mut parts)| async move {
+        let part = parts.receive().await.ok().flatten()?;
+        Some((part, (hold, parts)))
     })
     .boxed())
 }
@@ -95,19 +92,19 @@ pub(super) async fn port_forward(
     port: u16,
 ) -> Result<Box<dyn Duplex>, StreamError> {
     let request = StreamRequest { target: target.clone(), port, ..StreamRequest::default() };
-    let (reader, writer) = open_stream(dial, node, PORT_FORWARD, request).await?.into_raw();
-    Ok(Box::new(tokio::io::join(reader, writer)))
+    let (sender, receiver) = open_stream(dial, node, PORT_FORWARD, request).await?;
+    Ok(Box::new(tokio::io::join(receiver.into_reader(), sender.into_writer())))
 }
 
 async fn run(
     dial: &impl Dial,
     node: NodeId,
-    method: Method,
+    call: Call<Request<Inputs>, Response<Outputs>>,
     target: &PodTarget,
     command: &Command,
 ) -> Result<Process, StreamError> {
     let request = StreamRequest { target: target.clone(), command: command.clone(), ..StreamRequest::default() };
-    let channel = open_stream(dial, node, method, request).await?;
+    let (sender, receiver) = open_stream(dial, node, call, request).await?;
 
     let (stdin, input) = tokio::io::duplex(STREAM_BYTES);
     let (stdout, output) = tokio::io::duplex(STREAM_BYTES);
@@ -116,7 +113,6 @@ async fn run(
     let (mut exit_sender, exit) = oneshot::channel();
     let (stdin, input) = if command.stdin { (Some(stdin), Some(input)) } else { (None, None) };
 
-    let (receiver, sender) = channel.split();
     tokio::spawn(async move {
         let sending = send(sender, input, sizes);
         tokio::select! {
@@ -142,7 +138,7 @@ fn connection_lost() -> Exit {
 
 /// Sends stdin and resizes until the node stops accepting them. The end of stdin is sent as a frame, and the channel
 /// stays open.
-async fn send(mut to: net_cluster::channel::Sender, mut input: Option<DuplexStream>, mut sizes: mpsc::Receiver<Size>) {
+async fn send(mut to: Sender<Inputs>, mut input: Option<DuplexStream>, mut sizes: mpsc::Receiver<Size>) {
     // The frame's type takes one byte.
     let mut buffer = vec![0; FRAME_BYTES_MAX - 1];
 
@@ -152,9 +148,9 @@ async fn send(mut to: net_cluster::channel::Sender, mut input: Option<DuplexStre
                 if read == 0 {
                     input = None;
                 }
-                FrameType::Stdin.frame(&buffer[..read])
+                Input::Stdin(Bytes::copy_from_slice(&buffer[..read]))
             }
-            Some(size) = sizes.recv() => FrameType::Resize.frame(&serde_json::to_vec(&size).unwrap_or_default()),
+            Some(size) = sizes.recv() => Input::Resize(size),
         };
 
         if to.send(&frame).await.is_err() {
@@ -172,14 +168,14 @@ async fn read(input: &mut Option<DuplexStream>, buffer: &mut [u8]) -> usize {
     }
 }
 
-async fn receive(mut from: net_cluster::channel::Receiver, mut output: DuplexStream, mut errors: DuplexStream) -> Exit {
+async fn receive(mut from: Receiver<Outputs>, mut output: DuplexStream, mut errors: DuplexStream) -> Exit {
     while let Ok(Some(frame)) = from.receive().await {
         // Ignore write errors from a reader that has gone away.
-        match FrameType::of(&frame) {
-            Some((FrameType::Stdout, bytes)) => drop(output.write_all(bytes).await),
-            Some((FrameType::Stderr, bytes)) => drop(errors.write_all(bytes).await),
-            Some((FrameType::Exit, exit)) => return serde_json::from_slice(exit).unwrap_or_else(|_| connection_lost()),
-            _ => {}
+        match frame {
+            Output::Stdout(bytes) => drop(output.write_all(&bytes).await),
+            Output::Stderr(bytes) => drop(errors.write_all(&bytes).await),
+            Output::Exit(exit) => return exit,
+            Output::Unknown => {}
         }
     }
     connection_lost()

@@ -1,17 +1,21 @@
 //! Serves other nodes' requests for the streams of this node's pods.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::streams::{Exit, Process, Size, StreamError};
+use apiserver::streams::{Process, StreamError};
+use bytes::Bytes;
 use futures::StreamExt;
-use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
-use net_cluster::{Channel, Method};
+use futures::stream::BoxStream;
+use net_cluster::rpc::{Handlers, Hold, Receiver, Sender};
 use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::wire::{FRAME_BYTES_MAX, FrameType, MAX_REQUEST_BYTES, StreamRequest, StreamResponse};
+use super::wire::{
+    ATTACH, EXEC, FRAME_BYTES_MAX, Input, Inputs, LOGS, LogFrames, Output, Outputs, PORT_FORWARD, Response,
+};
 use crate::handles::pod_streams::LocalStreams;
 
 /// Timeout for receiving the request.
@@ -20,61 +24,54 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Frames queued for sending.
 const QUEUE: usize = 4;
 
-/// Serves one stream request to completion.
-///
-/// # Errors
-/// Fails if the channel fails or carries no valid request.
-pub(crate) async fn serve(local: &LocalStreams, method: Method, mut channel: Channel) -> Result<(), Error> {
-    let request = timeout(REQUEST_TIMEOUT, channel.receive_within(MAX_REQUEST_BYTES)).await??;
-    let request: StreamRequest = serde_json::from_slice(&request.ok_or("no request received")?)?;
-    let StreamRequest { target, log, command, port } = &request;
+pub(crate) fn register(local: Arc<LocalStreams>, handlers: &Handlers) {
+    handlers.stream(LOGS, local.clone(), |local, _, sender, receiver| async move {
+        let (request, hold) = timeout(REQUEST_TIMEOUT, receiver.receive()).await??;
+        let (log, sender) = respond(sender, local.logs(&request.target, &request.log).await).await?;
+        send_log(sender, hold, log).await
+    });
 
-    match method {
-        LOGS => match local.logs(target, log).await {
-            Ok(log) => send_log(accept(channel).await?, log).await,
-            Err(error) => reject(channel, error).await,
-        },
-        EXEC | ATTACH => {
-            let started = match method {
-                EXEC => local.exec(target, command).await,
-                _ => local.attach(target, command).await,
-            };
-            match started {
-                Ok(process) => relay(accept(channel).await?, process).await,
-                Err(error) => reject(channel, error).await,
-            }
-        }
-        PORT_FORWARD => match local.port_forward(target, *port).await {
-            Ok(mut connection) => {
-                let (reader, writer) = accept(channel).await?.into_raw();
-                let mut raw = tokio::io::join(reader, writer);
-                tokio::io::copy_bidirectional(&mut raw, &mut connection).await?;
-                Ok(())
-            }
-            Err(error) => reject(channel, error).await,
-        },
-        _ => Err("no such stream".into()),
-    }
+    handlers.stream(EXEC, local.clone(), |local, _, sender, receiver| async move {
+        let (request, receiver) = timeout(REQUEST_TIMEOUT, receiver.receive()).await??;
+        let (process, sender) = respond(sender, local.exec(&request.target, &request.command).await).await?;
+        relay(sender, receiver, process).await
+    });
+
+    handlers.stream(ATTACH, local.clone(), |local, _, sender, receiver| async move {
+        let (request, receiver) = timeout(REQUEST_TIMEOUT, receiver.receive()).await??;
+        let (process, sender) = respond(sender, local.attach(&request.target, &request.command).await).await?;
+        relay(sender, receiver, process).await
+    });
+
+    handlers.stream(PORT_FORWARD, local, |local, _, sender, receiver| async move {
+        let (request, receiver) = timeout(REQUEST_TIMEOUT, receiver.receive()).await??;
+        let (mut connection, sender) = respond(sender, local.port_forward(&request.target, request.port).await).await?;
+
+        let mut tunnel = tokio::io::join(receiver.into_reader(), sender.into_writer());
+        tokio::io::copy_bidirectional(&mut tunnel, &mut connection).await?;
+        Ok(())
+    });
 }
 
-async fn accept(mut channel: Channel) -> Result<Channel, Error> {
-    let response: StreamResponse = Ok(());
-    channel.send(&serde_json::to_vec(&response)?).await?;
-    Ok(channel)
+/// Reports to the caller whether the stream has started, and fails if it has not.
+async fn respond<T, Rest>(
+    sender: Sender<Response<Rest>>,
+    started: Result<T, StreamError>,
+) -> Result<(T, Sender<Rest>), Error> {
+    let response = started.as_ref().map(drop).map_err(StreamError::clone);
+    let sender = sender.send(&response).await?;
+    Ok((started?, sender))
 }
 
-async fn reject(mut channel: Channel, error: StreamError) -> Result<(), Error> {
-    let response: StreamResponse = Err(error);
-    channel.send(&serde_json::to_vec(&response)?).await?;
-    Ok(channel.finish().await?)
-}
-
-async fn send_log(channel: Channel, mut log: futures::stream::BoxStream<'static, bytes::Bytes>) -> Result<(), Error> {
-    let (mut receiver, mut sender) = channel.split();
+async fn send_log(
+    mut sender: Sender<LogFrames>,
+    mut hold: Receiver<Hold>,
+    mut log: BoxStream<'static, Bytes>,
+) -> Result<(), Error> {
     let sending = async {
         while let Some(part) = log.next().await {
             for frame in part.chunks(FRAME_BYTES_MAX) {
-                sender.send(frame).await?;
+                sender.send(&part.slice_ref(frame)).await?;
             }
         }
         Ok(sender.finish().await?)
@@ -82,21 +79,19 @@ async fn send_log(channel: Channel, mut log: futures::stream::BoxStream<'static,
 
     tokio::select! {
         sent = sending => sent,
-        // The client sends nothing more, so any result means that it has disconnected.
-        _ = receiver.receive() => Ok(()),
+        () = hold.closed() => Ok(()),
     }
 }
 
 /// Relays a command's streams until it exits or the client disconnects.
-async fn relay(channel: Channel, process: Process) -> Result<(), Error> {
+async fn relay(mut sender: Sender<Outputs>, mut receiver: Receiver<Inputs>, process: Process) -> Result<(), Error> {
     let Process { mut stdin, stdout, stderr, resize, exit } = process;
-    let (mut receiver, mut sender) = channel.split();
-    let (frames, mut queue) = mpsc::channel::<Vec<u8>>(QUEUE);
+    let (frames, mut queue) = mpsc::channel(QUEUE);
 
     let running = async {
         let (_, _, exit) =
-            tokio::join!(copy(FrameType::Stdout, stdout, &frames), copy(FrameType::Stderr, stderr, &frames), exit);
-        let _ = frames.send(FrameType::Exit.frame(&serde_json::to_vec::<Exit>(&exit).unwrap_or_default())).await;
+            tokio::join!(copy(Output::Stdout, stdout, &frames), copy(Output::Stderr, stderr, &frames), exit);
+        let _ = frames.send(Output::Exit(exit)).await;
         drop(frames);
     };
 
@@ -109,25 +104,24 @@ async fn relay(channel: Channel, process: Process) -> Result<(), Error> {
 
     let receiving = async {
         while let Some(frame) = receiver.receive().await? {
-            match FrameType::of(&frame) {
-                Some((FrameType::Stdin, [])) => {
+            match frame {
+                Input::Stdin(bytes) if bytes.is_empty() => {
                     if let Some(mut input) = stdin.take() {
                         let _ = input.shutdown().await;
                     }
                 }
-                Some((FrameType::Stdin, bytes)) => {
+                Input::Stdin(bytes) => {
                     let Some(input) = &mut stdin else { continue };
                     // A process that has closed its stdin may still produce output.
-                    if input.write_all(bytes).await.is_err() || input.flush().await.is_err() {
+                    if input.write_all(&bytes).await.is_err() || input.flush().await.is_err() {
                         stdin = None;
                     }
                 }
-                Some((FrameType::Resize, size)) => {
-                    let size: Size = serde_json::from_slice(size)?;
+                Input::Resize(size) => {
                     // If the queue is full, drop this resize. Another one will follow.
                     let _ = resize.try_send(size);
                 }
-                _ => {}
+                Input::Unknown => {}
             }
         }
         Ok::<_, Error>(())
@@ -139,7 +133,11 @@ async fn relay(channel: Channel, process: Process) -> Result<(), Error> {
     }
 }
 
-async fn copy(frame_type: FrameType, from: Option<Box<dyn AsyncRead + Send + Unpin>>, frames: &mpsc::Sender<Vec<u8>>) {
+async fn copy(
+    frame: fn(Bytes) -> Output,
+    from: Option<Box<dyn AsyncRead + Send + Unpin>>,
+    frames: &mpsc::Sender<Output>,
+) {
     let Some(mut from) = from else { return };
     let mut buffer = vec![0; FRAME_BYTES_MAX];
 
@@ -147,7 +145,7 @@ async fn copy(frame_type: FrameType, from: Option<Box<dyn AsyncRead + Send + Unp
         match from.read(&mut buffer).await {
             Ok(0) | Err(_) => return,
             Ok(read) => {
-                if frames.send(frame_type.frame(&buffer[..read])).await.is_err() {
+                if frames.send(frame(Bytes::copy_from_slice(&buffer[..read]))).await.is_err() {
                     return;
                 }
             }

@@ -1,21 +1,39 @@
 //! The protocol by which API servers request pod streams from nodes: one JSON request frame, one JSON response frame,
 //! and then the stream. Fields may be added.
 
-use std::ops::RangeInclusive;
-
-use apiserver::streams::{Command, LogOptions, PodTarget, StreamError};
+use apiserver::streams::{Command, Exit, LogOptions, PodTarget, Size, StreamError};
+use bytes::Bytes;
+use net_cluster::declare_calls;
+use net_cluster::rpc::{CallError, Encoding, Hold, Json, Many, Raw, Then, Tunnel};
 use serde::{Deserialize, Serialize};
 
-/// The RPC methods of this protocol.
-pub(crate) const METHODS: RangeInclusive<u16> = 0x200..=0x203;
-
 /// Maximum request size in bytes. A command may be as long as the system allows, with 128 KiB per argument.
-pub(super) const MAX_REQUEST_BYTES: usize = 2 << 20;
+const MAX_REQUEST_BYTES: usize = 2 << 20;
 
 /// Maximum size of a stream frame, in bytes.
 pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// A stream request. The method determines which fields apply.
+declare_calls! {
+    /// Reads a container's log.
+    pub(super) LOGS = Rpc 0x200 for Voters: Request<Hold> => Response<LogFrames>;
+
+    /// Runs a command in a container.
+    pub(super) EXEC = Rpc 0x201 for Voters: Request<Inputs> => Response<Outputs>;
+
+    /// Attaches to a container's main process.
+    pub(super) ATTACH = Rpc 0x202 for Voters: Request<Inputs> => Response<Outputs>;
+
+    /// Connects to a pod's port.
+    pub(super) PORT_FORWARD = Rpc 0x203 for Voters: Request<Tunnel> => Response<Tunnel>;
+}
+
+pub(super) type Request<Rest> = Then<Json<StreamRequest, MAX_REQUEST_BYTES>, Rest>;
+pub(super) type Response<Rest> = Then<Json<StreamResponse>, Rest>;
+pub(super) type LogFrames = Many<Raw<FRAME_BYTES_MAX>>;
+pub(super) type Inputs = Many<Input>;
+pub(super) type Outputs = Many<Output>;
+
+/// A stream request. The call determines which fields apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct StreamRequest {
@@ -29,34 +47,76 @@ pub(super) struct StreamRequest {
 /// The response. On success, the stream follows.
 pub(super) type StreamResponse = Result<(), StreamError>;
 
-/// The type of an exec or attach frame. The numbers match the channels of the Kubernetes streaming protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FrameType {
-    /// Standard input. An empty frame closes it.
-    Stdin,
-    /// Standard output.
-    Stdout,
-    /// Standard error.
-    Stderr,
-    /// An `Exit`, as JSON. This is the last frame.
-    Exit,
-    /// A `Size`, as JSON.
-    Resize,
+// The first byte of an exec or attach frame. The numbers match the channels of the Kubernetes streaming protocol.
+const STDIN: u8 = 0;
+const STDOUT: u8 = 1;
+const STDERR: u8 = 2;
+const EXIT: u8 = 3;
+const RESIZE: u8 = 4;
+
+/// A frame to a process.
+pub(super) enum Input {
+    /// Empty content closes standard input.
+    Stdin(Bytes),
+    Resize(Size),
+    /// A frame of a later release, which is skipped.
+    Unknown,
 }
 
-impl FrameType {
-    const ALL: [Self; 5] = [Self::Stdin, Self::Stdout, Self::Stderr, Self::Exit, Self::Resize];
+impl Encoding for Input {
+    type Message = Self;
 
-    /// Encodes a frame of this type.
-    pub(super) fn frame(self, bytes: &[u8]) -> Vec<u8> {
-        [&[self as u8], bytes].concat()
+    fn encode(input: &Self) -> Result<Bytes, CallError> {
+        Ok(match input {
+            Self::Stdin(bytes) => frame(STDIN, bytes),
+            Self::Resize(size) => frame(RESIZE, &Json::<Size>::encode(size)?),
+            Self::Unknown => Bytes::new(),
+        })
     }
 
-    /// Splits a frame into its type and payload.
-    pub(super) fn of(frame: &[u8]) -> Option<(Self, &[u8])> {
-        let (number, bytes) = frame.split_first()?;
-        Some((*Self::ALL.get(usize::from(*number))?, bytes))
+    fn decode(frame: Bytes) -> Result<Self, CallError> {
+        Ok(match frame.first() {
+            Some(&STDIN) => Self::Stdin(frame.slice(1..)),
+            Some(&RESIZE) => Self::Resize(Json::<Size>::decode(frame.slice(1..))?),
+            _ => Self::Unknown,
+        })
     }
+}
+
+/// A frame from a process.
+pub(super) enum Output {
+    Stdout(Bytes),
+    Stderr(Bytes),
+    /// The last frame.
+    Exit(Exit),
+    /// A frame of a later release, which is skipped.
+    Unknown,
+}
+
+impl Encoding for Output {
+    type Message = Self;
+
+    fn encode(output: &Self) -> Result<Bytes, CallError> {
+        Ok(match output {
+            Self::Stdout(bytes) => frame(STDOUT, bytes),
+            Self::Stderr(bytes) => frame(STDERR, bytes),
+            Self::Exit(exit) => frame(EXIT, &Json::<Exit>::encode(exit)?),
+            Self::Unknown => Bytes::new(),
+        })
+    }
+
+    fn decode(frame: Bytes) -> Result<Self, CallError> {
+        Ok(match frame.first() {
+            Some(&STDOUT) => Self::Stdout(frame.slice(1..)),
+            Some(&STDERR) => Self::Stderr(frame.slice(1..)),
+            Some(&EXIT) => Self::Exit(Json::<Exit>::decode(frame.slice(1..))?),
+            _ => Self::Unknown,
+        })
+    }
+}
+
+fn frame(frame_type: u8, content: &[u8]) -> Bytes {
+    [&[frame_type], content].concat().into()
 }
 
 #[cfg(test)]
@@ -80,11 +140,11 @@ mod tests {
 
     #[test]
     fn frame_type_numbers_are_stable() {
-        for (number, part) in FrameType::ALL.into_iter().enumerate() {
-            assert_eq!(usize::from(part.frame(b"x")[0]), number);
-            assert_eq!(FrameType::of(&part.frame(b"x")), Some((part, &b"x"[..])));
+        assert_eq!([STDIN, STDOUT, STDERR, EXIT, RESIZE], [0, 1, 2, 3, 4]);
+
+        for unknown in [Bytes::from_static(&[9, 1]), Bytes::new()] {
+            assert!(matches!(Input::decode(unknown.clone()), Ok(Input::Unknown)));
+            assert!(matches!(Output::decode(unknown), Ok(Output::Unknown)));
         }
-        assert_eq!(FrameType::of(&[9, 1]), None);
-        assert_eq!(FrameType::of(&[]), None);
     }
 }

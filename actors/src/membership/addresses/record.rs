@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use membership::addresses::{self, AddressError, Addresses};
 use membership::{Member, NodeId, keys, member};
-use net_cluster::calls::{ANNOUNCE, SET_ADDRESSES};
+use net_cluster::declare_calls;
+use net_cluster::rpc::{Empty, Handlers, Json};
 use store::{Freshness, Storage};
 use supervisor::Error;
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use tracing::{debug, info, warn};
 use super::OwnAddresses;
 use crate::membership::duplicate;
 use crate::membership::member_record::{self, Handles, RecordError};
-use crate::requests::{self, RequestError};
+use crate::requests::{REQUEST_MAX, RequestError};
 
 /// How long one voter may take to verify the addresses and commit the record.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +36,15 @@ const RECORD_SETTLE: Duration = Duration::from_millis(500);
 const RESPONSE_MAX: usize = 4 << 10;
 
 /// The response to [`SET_ADDRESSES`]. The error is the voter's reason for rejecting the addresses.
-pub(crate) type SetAddressesResponse = Result<(), String>;
+type SetAddressesResponse = Result<(), String>;
+
+declare_calls! {
+    /// Records the addresses of the caller's endpoints.
+    SET_ADDRESSES = Rpc 0x019 for Members: Json<Addresses, REQUEST_MAX> => Json<SetAddressesResponse, RESPONSE_MAX>;
+
+    /// Records the addresses of the caller's overlay endpoint. Only release 0.3.0 makes this call.
+    ANNOUNCE = Rpc 0x012 for Members: Json<Vec<SocketAddr>, REQUEST_MAX> => Empty;
+}
 
 /// Updates this node's record whenever it differs from the node's addresses.
 pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch::Receiver<OwnAddresses>) {
@@ -66,7 +75,7 @@ pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch:
             continue;
         }
 
-        match request(&handles, &state).await {
+        match request(&handles, &state.current).await {
             Ok(Ok(())) => {
                 info!(addresses = ?state.current, "recorded this node's addresses");
                 failures = 0;
@@ -90,7 +99,7 @@ pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch:
 }
 
 /// Tries the voters in turn, this node first and unreachable ones last, until one of them accepts.
-async fn request(handles: &Handles, addresses: &OwnAddresses) -> Result<SetAddressesResponse, Error> {
+async fn request(handles: &Handles, addresses: &Addresses) -> Result<SetAddressesResponse, Error> {
     let mut last = Err(RequestError::NoVoter.into());
 
     for voter in member_record::voters_to_try(&handles.members, &handles.endpoint) {
@@ -105,45 +114,34 @@ async fn request(handles: &Handles, addresses: &OwnAddresses) -> Result<SetAddre
     last
 }
 
-async fn request_from(
-    handles: &Handles,
-    voter: NodeId,
-    addresses: &OwnAddresses,
-) -> Result<SetAddressesResponse, Error> {
-    let OwnAddresses { current, recorded } = addresses;
+async fn request_from(handles: &Handles, voter: NodeId, current: &Addresses) -> Result<SetAddressesResponse, Error> {
     if voter == handles.members.local_id {
         return set(handles, voter, current.clone()).await;
     }
 
-    // Every node that runs pods adds its overlay address after joining. Voters of the previous release know that call too.
-    let only_pods = current.control == recorded.control && current.api == recorded.api;
-    let mut channel = if only_pods {
-        requests::send(&handles.endpoint, voter, ANNOUNCE, &serde_json::to_vec(&current.pods)?).await?
-    } else {
-        requests::send(&handles.endpoint, voter, SET_ADDRESSES, &serde_json::to_vec(current)?).await?
-    };
+    Ok(SET_ADDRESSES.call(&handles.endpoint, voter, current).await?)
+}
 
-    let response = channel.receive_within(RESPONSE_MAX).await?.ok_or("the voter did not record them")?;
-    Ok(if only_pods { Ok(()) } else { serde_json::from_slice(&response)? })
+/// Serves [`SET_ADDRESSES`] and [`ANNOUNCE`].
+pub(crate) fn register(handles: Handles, handlers: &Handlers) {
+    handlers.unary(SET_ADDRESSES, handles.clone(), |handles, caller, addresses| async move {
+        set(&handles, caller, addresses).await
+    });
+
+    handlers.unary(ANNOUNCE, handles, |handles, caller, pods| async move {
+        Ok(update(&handles, caller, |recorded| Addresses { pods, ..recorded }).await??)
+    });
 }
 
 /// Handles [`SET_ADDRESSES`] on a voter.
 ///
 /// # Errors
 /// If there is no quorum, or `id` is not a member.
-pub(crate) async fn set(handles: &Handles, id: NodeId, requested: Addresses) -> Result<SetAddressesResponse, Error> {
+async fn set(handles: &Handles, id: NodeId, requested: Addresses) -> Result<SetAddressesResponse, Error> {
     if requested.control.is_empty() {
         return Ok(Err("a member needs a control address".into()));
     }
     update(handles, id, |_| requested).await
-}
-
-/// Handles [`ANNOUNCE`] on a voter.
-///
-/// # Errors
-/// As [`set`], or if the addresses are rejected.
-pub(crate) async fn set_pods(handles: &Handles, id: NodeId, pods: Vec<SocketAddr>) -> Result<(), Error> {
-    Ok(update(handles, id, |recorded| Addresses { pods, ..recorded }).await??)
 }
 
 async fn update(

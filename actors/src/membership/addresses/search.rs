@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
-use super::{Handles, OwnAddresses, legacy_hints};
+use super::{Handles, OwnAddresses};
 use crate::handles::Members;
 
 /// How long a majority must be unreachable before the search begins. A node that starts needs about a second.
@@ -48,7 +48,7 @@ async fn search_while_lost(handles: &Handles, discovery: &Discovery, mut address
         let delay = if has_moved { Duration::ZERO } else { GRACE };
 
         tokio::select! {
-            () = search(handles, discovery, &state.current.control, delay), if was_lost => {}
+            () = search(discovery, &state.current.control, delay), if was_lost => {}
             _ = live.wait_for(|live| is_lost(live) != was_lost) => {}
             Ok(()) = addresses.changed() => {}
         }
@@ -62,13 +62,12 @@ fn reaches_majority(members: &Members, live: &BTreeSet<NodeId>) -> bool {
 }
 
 /// Announces this node on its subnet until it is dropped.
-async fn search(handles: &Handles, discovery: &Discovery, addresses: &[SocketAddr], delay: Duration) {
+async fn search(discovery: &Discovery, addresses: &[SocketAddr], delay: Duration) {
     sleep(delay).await;
 
     let mut pause = PAUSE_FIRST;
     loop {
         discovery.announce(addresses);
-        legacy_hints::query(&handles.members, &handles.endpoint, addresses).await;
 
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
@@ -84,7 +83,7 @@ async fn report_moves(handles: &Handles, mut addresses: watch::Receiver<OwnAddre
 
         let report = async {
             let dependants = dependants(&handles.members).into_iter();
-            let reports: Vec<_> = dependants.map(|id| report_move(handles, id, &current.control).boxed()).collect();
+            let reports: Vec<_> = dependants.map(|id| report_move(handles, id).boxed()).collect();
             futures::stream::iter(reports).buffer_unordered(CONCURRENCY).count().await;
             std::future::pending().await
         };
@@ -107,23 +106,19 @@ fn dependants(members: &Members) -> Vec<NodeId> {
 }
 
 /// Tries twice. A member that is unreachable now learns the address from this node's next connection to it.
-async fn report_move(handles: &Handles, member: NodeId, addresses: &[SocketAddr]) {
-    if contact(handles, member, addresses).await.is_ok() {
+async fn report_move(handles: &Handles, member: NodeId) {
+    if contact(handles, member).await.is_ok() {
         return;
     }
 
     // QUIC connections follow this node to its new address. If one did not, the peer has probably moved too.
     handles.endpoint.disconnect_except(member, &[]);
-    if let Err(error) = contact(handles, member, addresses).await {
+    if let Err(error) = contact(handles, member).await {
         debug!(%member, %error, "failed to report this node's new address");
     }
 }
 
-async fn contact(handles: &Handles, member: NodeId, addresses: &[SocketAddr]) -> Result<(), Error> {
-    if legacy_hints::is_needed_by(&handles.members, member) {
-        return Ok(legacy_hints::report_move(&handles.endpoint, member, addresses).await?);
-    }
-
+async fn contact(handles: &Handles, member: NodeId) -> Result<(), Error> {
     let link = timeout(CONTACT_TIMEOUT, Link::connect(handles.gossip.clone(), &handles.endpoint, member)).await??;
     Ok(timeout(LINK_TIME, link.run()).await.unwrap_or(Ok(()))?)
 }

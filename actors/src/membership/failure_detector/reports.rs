@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use net_cluster::calls::UNREACHABLE_MEMBERS;
-use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
+use net_cluster::rpc::{Bincode, Handlers, Hold, Json, Many, Receiver, Sender, Then};
+use net_cluster::{Endpoint, NodeId, declare_calls};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::sync::watch;
@@ -12,11 +12,10 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::legacy;
 use crate::handles::Members;
 
-/// The request for all future reports. Release 0.2.0 sends an empty frame for each report instead.
-const SUBSCRIBE: &[u8] = &[1];
+/// The request for all future reports.
+const SUBSCRIBE: u8 = 1;
 
 /// Maximum request size, in bytes.
 const REQUEST_MAX: usize = 1 << 10;
@@ -27,11 +26,24 @@ const LARGE_CLUSTER_PAUSE: Duration = Duration::from_secs(4);
 /// Pause before a failed stream is opened again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Sent as JSON, which may gain fields. An empty frame means no change.
+type Subscription = Then<Bincode<u8, REQUEST_MAX>, Hold>;
+
+declare_calls! {
+    /// Subscribes to the callee's list of unreachable members.
+    UNREACHABLE_MEMBERS = Rpc 0x014 for Members: Subscription => Many<Json<Report>>;
+}
+
+/// Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Report {
     #[serde(rename = "silent")]
     unreachable: BTreeSet<NodeId>,
+}
+
+impl Report {
+    fn of(members: &Members, live: &BTreeSet<NodeId>) -> Self {
+        Self { unreachable: members.peers.load().ids().filter(|id| !live.contains(id)).collect() }
+    }
 }
 
 /// The unreachable members according to each voter.
@@ -47,7 +59,7 @@ pub(super) struct Subscriptions {
 
 impl Subscriptions {
     /// Subscribes to exactly these voters.
-    pub(super) fn set(&mut self, members: &Members, endpoint: &Endpoint, voters: &BTreeSet<NodeId>) {
+    pub(super) fn set(&mut self, endpoint: &Endpoint, voters: &BTreeSet<NodeId>) {
         self.tasks.retain(|voter, _| voters.contains(voter));
         self.reports.send_if_modified(|reports| {
             let before = reports.len();
@@ -58,103 +70,64 @@ impl Subscriptions {
         for voter in voters {
             let task = self.tasks.entry(*voter).or_default();
             if task.is_empty() {
-                task.spawn(follow(members.clone(), endpoint.clone(), *voter, self.reports.clone()));
+                task.spawn(follow(endpoint.clone(), *voter, self.reports.clone()));
             }
         }
     }
 }
 
-async fn follow(members: Members, endpoint: Endpoint, voter: NodeId, reports: watch::Sender<Reports>) {
+async fn follow(endpoint: Endpoint, voter: NodeId, reports: watch::Sender<Reports>) {
     loop {
-        if let Err(error) = subscribe(&members, &endpoint, voter, &reports).await {
+        if let Err(error) = subscribe(&endpoint, voter, &reports).await {
             debug!(%voter, %error, "lost a voter's reports of unreachable members");
         }
         sleep(RETRY_PAUSE).await;
     }
 }
 
-async fn subscribe(
-    members: &Members,
-    endpoint: &Endpoint,
-    voter: NodeId,
-    reports: &watch::Sender<Reports>,
-) -> Result<(), Error> {
-    let (mut responses, mut requests) = endpoint.open(voter, Protocol::Rpc, UNREACHABLE_MEMBERS).await?.split();
-    requests.send(SUBSCRIBE).await?;
+async fn subscribe(endpoint: &Endpoint, voter: NodeId, reports: &watch::Sender<Reports>) -> Result<(), Error> {
+    let (sender, mut receiver) = UNREACHABLE_MEMBERS.open(endpoint, voter).await?;
+    let _subscription = sender.send(&SUBSCRIBE).await?;
 
-    let receive = async {
-        while let Some(frame) = responses.receive().await? {
-            if !frame.is_empty() {
-                let report: Report = serde_json::from_slice(&frame)?;
-                reports.send_modify(|reports| drop(reports.insert(voter, report.unreachable)));
-            }
-        }
-        Ok(())
-    };
-
-    tokio::select! {
-        outcome = receive => outcome,
-        Err(error) = legacy::poll(members, endpoint, voter, &mut requests) => Err(error),
-    }
-}
-
-/// Handles [`UNREACHABLE_MEMBERS`].
-pub(crate) async fn serve(members: &Members, mut channel: Channel) -> Result<(), Error> {
-    let mut reporter =
-        Reporter { members, live: members.liveness.live(), peer_changes: members.peers.changes(), sent: None };
-
-    while let Some(request) = channel.receive_within(REQUEST_MAX).await? {
-        if request == SUBSCRIBE {
-            return reporter.push(channel).await;
-        }
-        channel.send(&reporter.next_frame()?.unwrap_or_default()).await?;
+    while let Some(report) = receiver.receive().await? {
+        reports.send_modify(|reports| drop(reports.insert(voter, report.unreachable)));
     }
     Ok(())
 }
 
-/// The voter's side of one stream.
-struct Reporter<'a> {
-    members: &'a Members,
-    live: watch::Receiver<BTreeSet<NodeId>>,
-    peer_changes: watch::Receiver<u64>,
-    sent: Option<Report>,
+/// Serves [`UNREACHABLE_MEMBERS`].
+pub(super) fn register(members: Members, handlers: &Handlers) {
+    handlers.stream(UNREACHABLE_MEMBERS, members, |members, _, sender, receiver| serve(members, sender, receiver));
 }
 
-impl Reporter<'_> {
-    async fn push(mut self, mut channel: Channel) -> Result<(), Error> {
-        loop {
-            if let Some(frame) = self.next_frame()? {
-                channel.send(&frame).await?;
-            }
-            if super::is_large(&self.members.peers.load()) {
-                sleep(LARGE_CLUSTER_PAUSE).await;
-            }
+async fn serve(
+    members: Members,
+    mut sender: Sender<Many<Json<Report>>>,
+    receiver: Receiver<Subscription>,
+) -> Result<(), Error> {
+    let (_, mut subscription) = receiver.receive().await?;
 
-            tokio::select! {
-                changed = self.live.changed() => changed?,
-                changed = self.peer_changes.changed() => changed?,
-                // A subscriber sends nothing more, so this is the end of the stream.
-                _ = channel.receive_within(REQUEST_MAX) => return Ok(()),
-            }
-            // Waiting for the change has marked it as seen.
-            self.live.mark_changed();
-        }
-    }
+    let mut live = members.liveness.live();
+    let mut peer_changes = members.peers.changes();
+    let mut sent = None;
 
-    /// Returns the encoded report, unless the caller already has it.
-    fn next_frame(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        if self.sent.is_some() && !self.live.has_changed()? && !self.peer_changes.has_changed()? {
-            return Ok(None);
+    loop {
+        peer_changes.mark_unchanged();
+        let report = Report::of(&members, &live.borrow_and_update());
+        if sent.as_ref() != Some(&report) {
+            sender.send(&report).await?;
+            sent = Some(report);
         }
 
-        self.peer_changes.mark_unchanged();
-        let live = self.live.borrow_and_update();
-        let report = Report { unreachable: self.members.peers.load().ids().filter(|id| !live.contains(id)).collect() };
-        if self.sent.as_ref() == Some(&report) {
-            return Ok(None);
+        if super::is_large(&members.peers.load()) {
+            sleep(LARGE_CLUSTER_PAUSE).await;
         }
 
-        Ok(Some(serde_json::to_vec(self.sent.insert(report))?))
+        tokio::select! {
+            changed = live.changed() => changed?,
+            changed = peer_changes.changed() => changed?,
+            () = subscription.closed() => return Ok(()),
+        }
     }
 }
 

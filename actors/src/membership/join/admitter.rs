@@ -72,7 +72,7 @@ impl Respond<Admit> for Admitter {
 
         check_saved_labels(&view, &member)?;
         let feed = self.members.feed_of(&view).ok_or(BUSY)?;
-        let networks = arrival.details.as_ref().map_or(&[][..], |details| &details.networks);
+        let networks = &arrival.details.networks;
         ranges::check(&feed.reserved_ranges(), &dns_addresses(&cluster), &member.addresses, networks)?;
 
         arrival::record(&view, &mut command, &member, &arrival, lacking_relays.is_empty().then_some(entry));

@@ -8,7 +8,6 @@ use store::{Command, Guard, Revision, View};
 
 /// Returns what keeps members from dialing the joining node, if its request shows anything.
 pub(super) fn barrier(request: &JoinRequest, arrival: &Arrival) -> Option<Barrier> {
-    let details = arrival.details.as_ref()?;
     let observed = arrival.from.ip();
 
     // On one machine, a forwarder or an overloaded member can have the same effects.
@@ -22,14 +21,14 @@ pub(super) fn barrier(request: &JoinRequest, arrival: &Arrival) -> Option<Barrie
     // The operator may have advertised the address that the NAT maps.
     let is_advertised =
         request.addresses.iter().any(|address| address.ip() == observed || address.ip().is_unspecified());
-    let is_translated = details.source.is_some_and(|source| source != observed) && !is_advertised;
+    let is_translated = arrival.details.source.is_some_and(|source| source != observed) && !is_advertised;
     is_translated.then_some(Barrier::Nat)
 }
 
 /// Adds to the command that admits `joiner`: its feature level, the public address of the member `entry` that it
 /// dialed, and the feature level that those need. `entry` is `None` while some member does not support relays.
 pub(super) fn record(view: &View, command: &mut Command, joiner: &Member, arrival: &Arrival, entry: Option<NodeId>) {
-    let Some(details) = &arrival.details else { return };
+    let details = &arrival.details;
     command.ops.push(features::report(joiner.id, details.features));
 
     // Only a node that could become a voter is trusted to name an address that all members will dial.
@@ -77,12 +76,12 @@ mod tests {
         ];
         for (advertised, source, seen, over_tcp, expected) in rows {
             let at = |ip: &str| std::net::SocketAddr::new(ip.parse().unwrap(), 7443);
-            let details = Some(JoinDetails {
-                features: 5,
+            let details = JoinDetails {
+                features: features::NEWEST,
                 dialed: at("203.0.113.1"),
                 source: Some(at(source).ip()),
                 networks: Vec::new(),
-            });
+            };
             let arrival = Arrival { key: KeyFingerprint([2; 32]), from: at(seen), over_tcp, details };
             assert_eq!(
                 barrier(&JoinRequest::new(&token, "n", vec![at(advertised)]), &arrival),

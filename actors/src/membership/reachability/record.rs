@@ -6,14 +6,15 @@ use std::time::Duration;
 use membership::addresses::AddressPolicy;
 use membership::reachability::{Reachability, is_private};
 use membership::{Member, NodeId, Role, features, keys, member, sites};
-use net_cluster::calls::SET_REACHABILITY;
+use net_cluster::declare_calls;
+use net_cluster::rpc::{Handlers, Json};
 use store::{Command, Freshness, Storage};
 use supervisor::Error;
 use tokio::time::timeout;
 
 use crate::handles::request_id;
 use crate::membership::member_record::{self, Handles, RecordError};
-use crate::requests;
+use crate::requests::REQUEST_MAX;
 
 /// How long one voter may take to verify the addresses and commit the record.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
@@ -22,12 +23,17 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 const RESPONSE_MAX: usize = 16 << 10;
 
 /// The response to [`SET_REACHABILITY`]. The error is the voter's reason for rejecting the request.
-pub(crate) type Response = Result<(), String>;
+type Response = Result<(), String>;
+
+declare_calls! {
+    /// Records how the caller is connected.
+    SET_REACHABILITY = Rpc 0x01c for Members: Json<Reachability, REQUEST_MAX> => Json<Response, RESPONSE_MAX>;
+}
 
 /// Why no voter recorded this node's reachability.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotRecorded {
-    #[error("no voter responds, or they run an older release")]
+    #[error("no voter responds")]
     NoResponse,
     /// The reason from a voter's [`Response`].
     #[error("{0}")]
@@ -55,17 +61,21 @@ async fn request_from(handles: &Handles, voter: NodeId, reachability: &Reachabil
         return set(handles, voter, reachability.clone()).await;
     }
 
-    let request = serde_json::to_vec(reachability)?;
-    let mut channel = requests::send(&handles.endpoint, voter, SET_REACHABILITY, &request).await?;
-    let response = channel.receive_within(RESPONSE_MAX).await?.unwrap_or_default();
-    Ok(serde_json::from_slice(&response)?)
+    Ok(SET_REACHABILITY.call(&handles.endpoint, voter, reachability).await?)
+}
+
+/// Serves [`SET_REACHABILITY`].
+pub(crate) fn register(handles: Handles, handlers: &Handlers) {
+    handlers.unary(SET_REACHABILITY, handles, |handles, caller, requested| async move {
+        set(&handles, caller, requested).await
+    });
 }
 
 /// Handles [`SET_REACHABILITY`] on a voter.
 ///
 /// # Errors
 /// If there is no quorum, or `id` is not a member.
-pub(crate) async fn set(handles: &Handles, id: NodeId, requested: Reachability) -> Result<Response, Error> {
+async fn set(handles: &Handles, id: NodeId, requested: Reachability) -> Result<Response, Error> {
     let view = handles.store.raft.read(Freshness::Linearizable).await?;
     let (before, unchanged) = member_record::read(&view, id)?;
 

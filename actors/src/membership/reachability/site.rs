@@ -7,9 +7,9 @@ use futures::future::join_all;
 use membership::Member;
 use membership::reachability::{Layout, Reachability, is_private};
 use membership::sites::{self, Distance, SiteChooser};
-use net_cluster::calls::SITE;
 use net_cluster::router::{Via, is_on_link};
-use net_cluster::{Dial, Endpoint, Protocol};
+use net_cluster::rpc::{Handlers, Json, Nothing};
+use net_cluster::{Endpoint, declare_calls};
 use tokio::time::{Instant, timeout};
 
 use super::location::Location;
@@ -31,6 +31,11 @@ const ANCHOR_DOWN_AFTER: Duration = Duration::from_secs(30);
 
 /// Largest response to [`SITE`], in bytes.
 const RESPONSE_MAX: usize = 4 << 10;
+
+declare_calls! {
+    /// Requests how the callee is connected according to its record, unless it has moved since.
+    SITE = Rpc 0x03f for Members: Nothing => Json<Option<Reachability>, RESPONSE_MAX>;
+}
 
 /// Returns the members to measure. While the cluster starts, all count as live.
 pub(super) fn anchors<'a>(members: &Members, feed: &'a Feed, local: &Member) -> Vec<&'a Member> {
@@ -93,8 +98,13 @@ impl SiteDetector {
     }
 }
 
-/// Handles [`SITE`]: returns this node's record, unless the machine has moved since it was written.
-pub(crate) fn current_record(node: &LocalNode, members: &Members) -> Option<Reachability> {
+/// Serves [`SITE`].
+pub(crate) fn register(node: LocalNode, members: Members, handlers: &Handlers) {
+    handlers.unary(SITE, (node, members), |(node, members), _, ()| async move { Ok(current_record(&node, &members)) });
+}
+
+/// Returns this node's record, unless the machine has moved since it was written.
+fn current_record(node: &LocalNode, members: &Members) -> Option<Reachability> {
     let feed = members.feed.get()?;
     let local = feed.member(members.local_id)?;
 
@@ -104,21 +114,8 @@ pub(crate) fn current_record(node: &LocalNode, members: &Members) -> Option<Reac
 
 /// Returns whether a member is still where this node's copy of its record says.
 async fn confirms_record(endpoint: &Endpoint, anchor: &Member) -> bool {
-    let call = async {
-        let mut channel = endpoint.open(anchor.id, Protocol::Rpc, SITE).await.ok()?;
-        let response = async {
-            channel.finish().await.ok()?;
-            channel.receive_within(RESPONSE_MAX).await.ok()?
-        };
-
-        match response.await {
-            Some(json) => serde_json::from_slice::<Option<Reachability>>(&json).ok()?,
-            // A release without this call closes the stream.
-            None => Some(anchor.reachability.clone()),
-        }
-    };
-
-    timeout(PING_TIMEOUT, call).await.ok().flatten().as_ref() == Some(&anchor.reachability)
+    let response = timeout(PING_TIMEOUT, SITE.call(endpoint, anchor.id, &())).await;
+    matches!(response, Ok(Ok(Some(record))) if record == anchor.reachability)
 }
 
 /// Returns whether an anchor of another site is on this node's LAN. After a move, the path to it is relayed at first.

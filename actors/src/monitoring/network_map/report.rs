@@ -1,16 +1,15 @@
-//! One member's part of the network map, and the calls that carry it. **Stable wire format**: JSON, which may gain
-//! fields. It holds no text, so a member cannot write into the map.
+//! One member's part of the network map, and the calls that carry it. **Stable wire format.** It holds no text, so
+//! a member cannot write into the map.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use membership::NodeId;
-use net_cluster::calls::{NETWORK_REPORT, PATHS};
 use net_cluster::router::{Path, Via};
-use net_cluster::{Channel, Dial, Endpoint, Method, Protocol};
+use net_cluster::rpc::{Bincode, Handlers, Json, Nothing};
+use net_cluster::{Endpoint, declare_calls};
 use net_pod::dataplane::wire::NetworkView;
 use net_pod::dataplane::{self, DataplaneCommand, Report};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
@@ -33,6 +32,14 @@ pub(super) const ADDRESSES_MAX: usize = 256;
 
 /// Maximum size of a report, in bytes.
 const REPORT_BYTES_MAX: usize = 256 << 10;
+
+declare_calls! {
+    /// Returns the callee's control and pod paths to other members.
+    PATHS = Rpc 0x230 for Voters: Nothing => Json<Vec<ReportedPath>, REPORT_BYTES_MAX>;
+
+    /// Returns the callee's paths, and the addresses that it announces.
+    NETWORK_REPORT = Rpc 0x231 for Voters: Nothing => Bincode<MemberReport, REPORT_BYTES_MAX>;
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -69,32 +76,17 @@ pub(super) async fn request(handles: &Handles, member: NodeId) -> Result<MemberR
         return Ok(local_report(handles).await);
     }
 
-    if let Ok(report) = call(&handles.endpoint, member, NETWORK_REPORT).await {
+    if let Ok(report) = NETWORK_REPORT.call(&handles.endpoint, member, &()).await {
         return Ok(report);
     }
 
     // 0.3.0 knows only the older call.
-    Ok(MemberReport { paths: call(&handles.endpoint, member, PATHS).await?, dataplane: None })
+    Ok(MemberReport { paths: PATHS.call(&handles.endpoint, member, &()).await?, dataplane: None })
 }
 
-async fn call<T: DeserializeOwned>(endpoint: &Endpoint, member: NodeId, method: Method) -> Result<T, Error> {
-    let mut channel = endpoint.open(member, Protocol::Rpc, method).await?;
-    channel.finish().await?;
-
-    let response = channel.receive_within(REPORT_BYTES_MAX).await?.ok_or("the member closed the stream")?;
-    Ok(serde_json::from_slice(&response)?)
-}
-
-/// Handles [`NETWORK_REPORT`] and [`PATHS`].
-///
-/// # Errors
-/// Fails if the channel fails.
-pub(crate) async fn serve(handles: &Handles, method: Method, mut channel: Channel) -> Result<(), Error> {
-    let report = local_report(handles).await;
-    let json = if method == PATHS { serde_json::to_vec(&report.paths) } else { serde_json::to_vec(&report) };
-
-    channel.send(&json?).await?;
-    Ok(channel.finish().await?)
+pub(crate) fn register(handles: Handles, handlers: &Handlers) {
+    handlers.unary(PATHS, handles.clone(), |handles, _, ()| async move { Ok(local_paths(&handles).await) });
+    handlers.unary(NETWORK_REPORT, handles, |handles, _, ()| async move { Ok(local_report(&handles).await) });
 }
 
 async fn local_report(handles: &Handles) -> MemberReport {

@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::NodeId;
-use net_cluster::calls::ROUTES;
-use net_cluster::{Dial, Endpoint, Protocol};
+use net_cluster::Endpoint;
 use supervisor::Error;
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::RoutesSender;
-use super::wire::RouteUpdate;
+use super::wire::{ROUTES, RoutesRequest};
 use crate::handles::{Members, Published};
 
 /// Timeout for each step of the initial sync.
@@ -35,15 +34,15 @@ impl Follower {
     }
 
     async fn follow_voter(&self, voter: NodeId, routes: &RoutesSender) -> Result<(), Error> {
-        let mut channel = timeout(SYNC_TIMEOUT, self.endpoint.open(voter, Protocol::Rpc, ROUTES)).await??;
-        channel.send(b"{}").await?;
+        let (sender, mut updates) = timeout(SYNC_TIMEOUT, ROUTES.open(&self.endpoint, voter)).await??;
+        let _subscription = sender.send(&RoutesRequest {}).await?;
 
         let mut published = Published::new();
         let mut synced = false;
         loop {
-            let frame =
-                if synced { channel.receive().await? } else { timeout(SYNC_TIMEOUT, channel.receive()).await?? };
-            let update: RouteUpdate = serde_json::from_slice(&frame.ok_or("the voter closed the stream")?)?;
+            let update =
+                if synced { updates.receive().await? } else { timeout(SYNC_TIMEOUT, updates.receive()).await?? };
+            let update = update.ok_or("the voter closed the stream")?;
 
             synced = update.apply(&mut published);
             if synced {

@@ -1,11 +1,11 @@
-//! The response stream of [`net_cluster::calls::ROUTES`] on `mesh/rpc/1`: JSON frames of [`RouteUpdate`], which may gain
-//! fields. Unknown kinds from later releases are skipped.
+//! Streams routes from a voter to the other nodes. Unknown kinds from later releases are skipped.
 
 use std::sync::Arc;
 
 use ingress_routes::gateway::GatewayEvaluator;
 use membership::member;
-use net_cluster::{Caller, Channel};
+use net_cluster::rpc::{Handlers, Hold, Json, Many, Receiver, Sender, Then};
+use net_cluster::{NodeId, declare_calls};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,17 @@ const KINDS: &[(&str, ObjectKind)] = &[
     ("certificate", ObjectKind::Certificate),
     ("clusterPolicy", ObjectKind::ClusterPolicy),
 ];
+
+declare_calls! {
+    /// Subscribes to the state that ingress proxies need.
+    pub(super) ROUTES = Rpc 0x040 for Members: Subscription => Updates;
+}
+
+type Subscription = Then<Json<RoutesRequest, MAX_REQUEST_BYTES>, Hold>;
+type Updates = Many<Json<RouteUpdate>>;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct RoutesRequest {}
 
 /// A batch of changes.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,19 +66,26 @@ pub(crate) struct RouteServer {
 }
 
 impl RouteServer {
+    pub(crate) fn register(self, handlers: &Handlers) {
+        handlers.stream(ROUTES, self, Self::serve);
+    }
+
     /// Streams the full configuration and then its changes to a node, until either side closes. A worker that may not
     /// serve ingress gets no routes and no keys.
     ///
     /// # Errors
     /// Fails if this node does not serve the API or the channel fails.
-    pub(crate) async fn serve(&self, caller: Caller, mut channel: Channel) -> Result<(), Error> {
-        let Caller::Member(id, _) = caller else { return Err("the caller is not a member".into()) };
+    async fn serve(
+        self,
+        id: NodeId,
+        mut sender: Sender<Updates>,
+        receiver: Receiver<Subscription>,
+    ) -> Result<(), Error> {
         if self.api.borrow().is_none() {
             return Err("this node does not serve the API".into());
         }
 
-        channel.receive_within(MAX_REQUEST_BYTES).await?.ok_or("no request received")?;
-        let (mut receiver, mut sender) = channel.split();
+        let (RoutesRequest {}, mut subscription) = receiver.receive().await?;
 
         let mut routes = self.routes.subscribe();
         let mut excluded = self.gateway_evaluator.subscribe();
@@ -79,14 +97,14 @@ impl RouteServer {
             let newest = if workers::may_serve(&view, &member) { newest } else { Arc::new(without_ingress(&newest)) };
 
             for update in differences(&sent, &newest) {
-                sender.send(&serde_json::to_vec(&update)?).await?;
+                sender.send(&update).await?;
             }
             sent = newest;
 
             tokio::select! {
                 changed = routes.changed() => changed?,
                 changed = excluded.changed() => changed?,
-                _ = receiver.receive() => return Ok(()),
+                () = subscription.closed() => return Ok(()),
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use apiserver::AuditAction;
 use futures::future::select_all;
-use net_cluster::calls::{GRANT, VOLUME_TASK};
-use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
+use net_cluster::rpc::{End, Hold};
+use net_cluster::{Endpoint, NodeId};
 use supervisor::{Error, Mailbox};
 use tokio_util::sync::DropGuard;
 use volume_plan::deletion::{Grounds, Permit};
@@ -17,7 +17,7 @@ use crate::handles::local_volumes::Access;
 use crate::pki::recovery_key::{self, RecoveryKeys};
 use crate::volumes::inventory::member_id;
 use crate::volumes::node::TaskRunner;
-use crate::volumes::wire::{self, Grant, PartRef, RepositoryRef, TaskRequest};
+use crate::volumes::wire::{GRANT, Grant, PartRef, RepositoryRef, TaskRequest, VOLUME_TASK};
 
 /// Runs assignments. Dropping a future stops its task.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub(crate) struct Dispatcher {
 #[derive(Default)]
 struct Grants {
     local: Vec<DropGuard>,
-    remote: Vec<Channel>,
+    remote: Vec<End<Hold, Hold>>,
 }
 
 impl Grants {
@@ -45,8 +45,8 @@ impl Grants {
         }
 
         let mut closures = Vec::new();
-        for stream in &mut self.remote {
-            closures.push(Box::pin(stream.receive()));
+        for (_, receiver) in &mut self.remote {
+            closures.push(Box::pin(receiver.closed()));
         }
         let _ = select_all(closures).await;
     }
@@ -140,12 +140,14 @@ impl Dispatcher {
             if peer == self.members.local_id {
                 grants.local.push(self.task_runner.grant(grant).await?);
             } else {
-                let mut stream = self.endpoint.open(peer, Protocol::Rpc, GRANT).await?;
-                wire::send(&mut stream, &grant).await?;
-                if let Some(rejection) = wire::receive::<Option<String>>(&mut stream).await? {
+                let (sender, receiver) = GRANT.open(&self.endpoint, peer).await?;
+                let sender = sender.send(&grant).await?;
+
+                let (rejection, receiver) = receiver.receive().await?;
+                if let Some(rejection) = rejection {
                     return Err(rejection.into());
                 }
-                grants.remote.push(stream);
+                grants.remote.push((sender, receiver));
             }
         }
         Ok(grants)
@@ -178,9 +180,9 @@ impl Dispatcher {
             return Ok(self.task_runner.run(request).await);
         }
 
-        let mut channel = self.endpoint.open(node, Protocol::Rpc, VOLUME_TASK).await?;
-        wire::send(&mut channel, &request).await?;
-        wire::receive(&mut channel).await
+        let (sender, mut receiver) = VOLUME_TASK.open(&self.endpoint, node).await?;
+        let _running = sender.send(&request).await?;
+        Ok(receiver.receive().await?)
     }
 }
 

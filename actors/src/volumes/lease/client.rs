@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join_all, select_ok};
-use net_cluster::calls::{VOLUME_LEASE, WITNESS_LEASE};
-use net_cluster::{Dial, Endpoint, NodeId, Protocol};
+use net_cluster::{Endpoint, NodeId};
 use supervisor::Error;
 use tokio::time::{sleep, timeout};
 
-use super::messages::{LeaseRefs, Purpose, Rulings, VoterRequest, WitnessGrants};
+use super::messages::{LeaseRefs, Purpose, Rulings, VOLUME_LEASE, VoterRequest, WITNESS_LEASE, WitnessGrants};
 use super::server;
 use crate::handles::{Members, Store};
 use crate::volumes::inventory::member_id;
-use crate::volumes::wire;
 
 /// The timeout for all voters together, and for a witness. The shortest lease has time for several rounds of both.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -57,9 +55,7 @@ impl LeaseClient {
             return server::decide(&self.store, voter, request).await;
         }
 
-        let mut channel = self.endpoint.open(voter, Protocol::Rpc, VOLUME_LEASE).await?;
-        wire::send(&mut channel, request).await?;
-        Ok(wire::receive::<Result<Rulings, String>>(&mut channel).await??)
+        Ok(VOLUME_LEASE.call(&self.endpoint, voter, request).await??)
     }
 
     /// Calls each lease's witness. One that does not respond grants nothing.
@@ -81,11 +77,9 @@ impl LeaseClient {
 
     async fn call_witness(&self, witness: &str, leases: &LeaseRefs) -> Result<WitnessGrants, Error> {
         let id = member_id(&self.members, witness)?;
-        let mut channel = self.endpoint.open(id, Protocol::Rpc, WITNESS_LEASE).await?;
-        wire::send(&mut channel, leases).await?;
+        let mut grants = WITNESS_LEASE.call(&self.endpoint, id, leases).await?;
 
         // A member cannot renew a lease that has another witness.
-        let mut grants: WitnessGrants = wire::receive(&mut channel).await?;
         grants.retain(|handle| leases.contains_key(handle));
         Ok(grants)
     }

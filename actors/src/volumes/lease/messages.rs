@@ -1,9 +1,19 @@
-//! The messages about leases between members. **Stable format**: JSON whose fields are only added.
+//! The calls about leases between members. **Stable wire format.**
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use net_cluster::declare_calls;
+use net_cluster::rpc::Bincode;
 use serde::{Deserialize, Serialize};
 use volume_plan::lease::{Terms, Verdict};
+
+declare_calls! {
+    /// Renews or suspends the leases of the caller's volumes at a voter.
+    pub(super) VOLUME_LEASE = Rpc 0x03b for Members: Bincode<VoterRequest> => Bincode<Result<Rulings, String>>;
+
+    /// Renews leases at the node that has the volumes' replicas.
+    pub(super) WITNESS_LEASE = Rpc 0x03c for Members: Bincode<LeaseRefs> => Bincode<WitnessGrants>;
+}
 
 /// A lease as its node had it when it sent a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]

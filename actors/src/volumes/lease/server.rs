@@ -6,28 +6,27 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api_views::PersistentVolume;
 use apiserver::object;
 use membership::member;
-use net_cluster::{Channel, NodeId};
+use net_cluster::NodeId;
+use net_cluster::rpc::Handlers;
 use store::{Freshness, Storage, View};
 use supervisor::Error;
 use tokio::task::spawn_blocking;
 use volume_plan::{Record, StoredRecord, lease};
 
-use super::messages::{LeaseRefs, Purpose, Ruling, Rulings, VoterRequest, WitnessGrants};
+use super::messages::{LeaseRefs, Purpose, Ruling, Rulings, VOLUME_LEASE, VoterRequest, WITNESS_LEASE, WitnessGrants};
 use crate::handles::{LocalNode, Store, WriteRejected};
 use crate::volumes::inventory::node_of;
+use crate::volumes::node;
 use crate::volumes::records::{self, Writer};
-use crate::volumes::{node, wire};
 
 /// How often a suspension is tried. The leader writes a record only every few seconds, so conflicts rarely repeat.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Handles `VOLUME_LEASE`.
-pub(in crate::volumes) async fn serve_voter(store: &Store, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
-    let request = wire::receive(&mut channel).await?;
-    let response = decide(store, caller, &request).await.map_err(|error| error.to_string());
-
-    wire::send(&mut channel, &response).await?;
-    Ok(channel.finish().await?)
+pub(crate) fn register(node: LocalNode, store: Store, handlers: &Handlers) {
+    handlers.unary(VOLUME_LEASE, store, |store, caller, request| async move {
+        Ok(decide(&store, caller, &request).await.map_err(|error| error.to_string()))
+    });
+    handlers.unary(WITNESS_LEASE, node, |node, _, leases| witness(node, leases));
 }
 
 /// Decides the request of any member, including this node.
@@ -92,11 +91,9 @@ fn lost_names(view: &View, leases: &LeaseRefs) -> Result<BTreeMap<String, String
     Ok(names)
 }
 
-/// Handles `WITNESS_LEASE`.
-pub(in crate::volumes) async fn serve_witness(node: &LocalNode, mut channel: Channel) -> Result<(), Error> {
-    let mut leases: LeaseRefs = wire::receive(&mut channel).await?;
-
-    let disk = node::disk(node);
+/// Grants the leases that this node still witnesses.
+async fn witness(node: LocalNode, mut leases: LeaseRefs) -> Result<WitnessGrants, Error> {
+    let disk = node::disk(&node);
     let grants: WitnessGrants = spawn_blocking(move || {
         leases.retain(|handle, held| {
             let witnessed = disk.volume(handle).and_then(|dir| dir.witnessed_lease());
@@ -106,6 +103,5 @@ pub(in crate::volumes) async fn serve_witness(node: &LocalNode, mut channel: Cha
     })
     .await?;
 
-    wire::send(&mut channel, &grants).await?;
-    Ok(channel.finish().await?)
+    Ok(grants)
 }

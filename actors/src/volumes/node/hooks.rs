@@ -14,7 +14,6 @@ use apiserver::ApiError;
 use auth::backup_hook::{self, CONTAINER};
 pub(super) use auth::backup_hook::{POST, PRE};
 use container_runtime::{Container, ContainerState, RuntimeError};
-use http::StatusCode;
 use kubelet::prober::{ExecError, ExecOutput, Prober};
 use tokio::time::timeout;
 use tracing::warn;
@@ -150,9 +149,7 @@ impl Hook<'_> {
             Err(_) => ApiError::unavailable("no voter responded"),
         };
 
-        // A voter of release 0.2.0 records the report as a forbidden exec.
-        let is_older_voter = error.code() == StatusCode::FORBIDDEN;
-        if self.annotation == PRE && !is_older_voter {
+        if self.annotation == PRE {
             return Err(HookError::NotAudited(error));
         }
 

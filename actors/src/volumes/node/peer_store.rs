@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net_cluster::calls::BACKUP_STORE;
-use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
+use net_cluster::rpc::{Encoding, Json, Many, Raw, Receiver, Sender, Then};
+use net_cluster::{Endpoint, NodeId, declare_calls};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::task::spawn_blocking;
@@ -18,20 +18,30 @@ use volume_data::Store;
 use volume_data::store::FILE_BYTES_MAX;
 use volume_tasks::Share;
 
-use super::{Worker, disk};
+use super::{TaskRunner, Worker, disk};
 use crate::handles::LocalNode;
 use crate::handles::local_volumes::{Access, Granted, LocalVolumes};
 use crate::volumes::s3::Bridge;
-use crate::volumes::wire::{self, Grant};
+use crate::volumes::wire::Grant;
 
 const FRAME_BYTES: usize = 256 << 10;
 
 /// The timeout for one call. A pack takes this long at 14 KiB/s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 
+declare_calls! {
+    /// Accesses a repository that the leader has granted to the caller.
+    pub(super) BACKUP_STORE = Rpc 0x038 for Members: RequestFrames => ResponseFrames;
+}
+
+/// The header has the repository's path.
+type RequestFrames = Then<Json<(String, Call)>, Content>;
+type ResponseFrames = Then<Json<Response>, Content>;
+type Content = Many<Raw<FRAME_BYTES>>;
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum Call {
+pub(super) enum Call {
     List(String),
     Read(String, Option<Range<u64>>),
     /// A path and the length of the content that follows.
@@ -42,7 +52,7 @@ enum Call {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum Response {
+pub(super) enum Response {
     /// The length of the content that follows.
     Done(usize),
     NotFound,
@@ -68,21 +78,20 @@ pub(super) async fn prepare(node: &LocalNode, grant: &Grant) -> Result<Option<Sh
     Ok(spawn_blocking(preparing).await??)
 }
 
-pub(in crate::volumes) async fn serve(
-    node: &LocalNode,
-    volumes: &LocalVolumes,
+pub(super) async fn serve(
+    runner: TaskRunner,
     caller: NodeId,
-    mut channel: Channel,
+    sender: Sender<ResponseFrames>,
+    receiver: Receiver<RequestFrames>,
 ) -> Result<(), Error> {
-    let (path, call): (String, Call) = wire::receive(&mut channel).await?;
-    let Some(Granted { share, .. }) = granted(volumes, caller, &path, &call) else {
-        wire::send(&mut channel, &Response::Failed("it restarted, or the leader changed".into())).await?;
-        return Ok(channel.finish().await?);
+    let ((path, call), mut receiver) = receiver.receive().await?;
+    let Some(Granted { share, .. }) = granted(&runner.volumes, caller, &path, &call) else {
+        return send(sender, &Response::Failed("it restarted, or the leader changed".into()), &Bytes::new()).await;
     };
 
     let length = if let Call::Write(_, length) = call { length } else { 0 };
-    let content = timeout(CALL_TIMEOUT, receive_content(&mut channel, length)).await??;
-    let disk = disk(node);
+    let content = timeout(CALL_TIMEOUT, receive_content(&mut receiver, length)).await??;
+    let disk = disk(&runner.node);
     let store = disk.repository(&path)?;
 
     let result = spawn_blocking(move || match call {
@@ -103,7 +112,7 @@ pub(in crate::volumes) async fn serve(
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Response::NotFound, Bytes::new()),
         Err(error) => (Response::Failed(error.to_string()), Bytes::new()),
     };
-    timeout(CALL_TIMEOUT, send(&mut channel, &response, &content)).await?
+    timeout(CALL_TIMEOUT, send(sender, &response, &content)).await?
 }
 
 fn granted(volumes: &LocalVolumes, caller: NodeId, path: &str, call: &Call) -> Option<Granted> {
@@ -115,23 +124,30 @@ fn granted(volumes: &LocalVolumes, caller: NodeId, path: &str, call: &Call) -> O
     }
 }
 
-async fn send(channel: &mut Channel, header: &impl Serialize, content: &[u8]) -> Result<(), Error> {
-    wire::send(channel, header).await?;
+async fn send<E: Encoding>(
+    sender: Sender<Then<E, Content>>,
+    header: &E::Message,
+    content: &Bytes,
+) -> Result<(), Error> {
+    let mut sender = sender.send(header).await?;
     for frame in content.chunks(FRAME_BYTES) {
-        channel.send(frame).await?;
+        sender.send(&content.slice_ref(frame)).await?;
     }
-    Ok(channel.finish().await?)
+    Ok(sender.finish().await?)
 }
 
-async fn receive_content(channel: &mut Channel, length: usize) -> Result<Bytes, Error> {
+async fn receive_content(receiver: &mut Receiver<Content>, length: usize) -> Result<Bytes, Error> {
     if length > FILE_BYTES_MAX {
         return Err(format!("{length} bytes exceed the limit for a repository's file").into());
     }
 
     let mut content = Vec::with_capacity(length);
     while content.len() < length {
-        let frame = channel.receive_within(length - content.len()).await?;
-        content.extend(frame.ok_or("the connection closed during a transfer")?);
+        let frame = receiver.receive().await?.ok_or("the connection closed during a transfer")?;
+        if frame.len() > length - content.len() {
+            return Err(format!("the content is longer than the announced {length} bytes").into());
+        }
+        content.extend_from_slice(&frame);
     }
     Ok(content.into())
 }
@@ -154,7 +170,7 @@ struct Remote {
 }
 
 impl Remote {
-    fn call(&self, call: Call, content: &[u8]) -> io::Result<Bytes> {
+    fn call(&self, call: Call, content: &Bytes) -> io::Result<Bytes> {
         self.bridge.block_on(async {
             let response = timeout(CALL_TIMEOUT, self.exchange(call, content)).await;
             match response.unwrap_or_else(|_| Err("it did not respond".into())) {
@@ -166,15 +182,15 @@ impl Remote {
     }
 
     /// Returns the content of the response, or `None` if the file does not exist.
-    async fn exchange(&self, call: Call, content: &[u8]) -> Result<Option<Bytes>, Error> {
-        let mut channel = self.endpoint.open(self.peer, Protocol::Rpc, BACKUP_STORE).await?;
+    async fn exchange(&self, call: Call, content: &Bytes) -> Result<Option<Bytes>, Error> {
+        let (sender, receiver) = BACKUP_STORE.open(&self.endpoint, self.peer).await?;
 
         // A node that rejects a write stops reading it, and its response says why.
-        let sent = send(&mut channel, &(&self.path, call), content).await;
-        let response = wire::receive(&mut channel).await.map_err(|error| sent.err().unwrap_or(error))?;
+        let sent = send(sender, &(self.path.clone(), call), content).await;
+        let (response, mut receiver) = receiver.receive().await.map_err(|error| sent.err().unwrap_or(error.into()))?;
 
         match response {
-            Response::Done(length) => receive_content(&mut channel, length).await.map(Some),
+            Response::Done(length) => receive_content(&mut receiver, length).await.map(Some),
             Response::NotFound => Ok(None),
             Response::Failed(why) => Err(why.into()),
         }
@@ -183,11 +199,11 @@ impl Remote {
 
 impl Store for Remote {
     fn list(&self, directory: &str) -> io::Result<Vec<(String, u64)>> {
-        Ok(serde_json::from_slice(&self.call(Call::List(directory.to_owned()), &[])?)?)
+        Ok(serde_json::from_slice(&self.call(Call::List(directory.to_owned()), &Bytes::new())?)?)
     }
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
-        self.call(Call::Read(path.to_owned(), range), &[])
+        self.call(Call::Read(path.to_owned(), range), &Bytes::new())
     }
 
     fn write(&self, path: &str, content: Bytes) -> io::Result<()> {
@@ -195,10 +211,10 @@ impl Store for Remote {
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        self.call(Call::Remove(path.to_owned()), &[]).map(drop)
+        self.call(Call::Remove(path.to_owned()), &Bytes::new()).map(drop)
     }
 
     fn destroy(&self) -> io::Result<()> {
-        self.call(Call::Destroy, &[]).map(drop)
+        self.call(Call::Destroy, &Bytes::new()).map(drop)
     }
 }

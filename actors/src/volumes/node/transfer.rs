@@ -2,8 +2,8 @@
 
 use std::io::{self, Read, Write};
 
-use net_cluster::calls::RECEIVE_VOLUME;
-use net_cluster::{Channel, Dial, NodeId, Protocol};
+use net_cluster::rpc::{CallError, End, Json, Receiver, Sender, Then, Tunnel};
+use net_cluster::{NodeId, declare_calls};
 use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,12 @@ use super::{TaskRunner, Worker};
 use crate::handles::local_volumes::Access;
 use crate::volumes::s3::Bridge;
 use crate::volumes::span;
-use crate::volumes::wire::{self, PartRef};
+use crate::volumes::wire::PartRef;
+
+declare_calls! {
+    /// Sends one pass or refresh that the leader has granted. The `volume-data` crate defines the tunnelled protocol.
+    pub(super) RECEIVE_VOLUME = Rpc 0x039 for Members: Then<Json<Access>, Tunnel> => Tunnel;
+}
 
 impl Worker {
     /// Returns the bytes of content that the pass sent.
@@ -37,30 +42,37 @@ impl Worker {
         replica::send(originals, pause, from, to, &self.job)
     }
 
-    fn connect(&self, access: &Access) -> io::Result<Channel> {
-        let receiver = self.parts[0].peer.ok_or_else(|| io::Error::other("the task names no receiver"))?;
+    fn connect(&self, access: &Access) -> io::Result<End<Tunnel, Tunnel>> {
+        let peer = self.parts[0].peer.ok_or_else(|| io::Error::other("the task names no receiver"))?;
 
         let opening = async {
-            let mut channel = self.runner.endpoint.open(receiver, Protocol::Rpc, RECEIVE_VOLUME).await?;
-            wire::send(&mut channel, &access).await.map(|()| channel)
+            let (sender, receiver) = RECEIVE_VOLUME.open(&self.runner.endpoint, peer).await?;
+            Ok::<_, CallError>((sender.send(access).await?, receiver))
         };
         self.bridge.block_on(async { opening.await.map_err(io::Error::other) })
     }
 }
 
 /// Receives one pass or refresh from a member that the leader has named.
-pub(in crate::volumes) async fn serve(runner: &TaskRunner, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
-    let access = wire::receive(&mut channel).await?;
+pub(super) async fn serve(
+    runner: TaskRunner,
+    caller: NodeId,
+    sender: Sender<Tunnel>,
+    receiver: Receiver<Then<Json<Access>, Tunnel>>,
+) -> Result<(), Error> {
+    let (access, receiver) = receiver.receive().await?;
+    let tunnel = (sender, receiver);
+
     let revoked = runner.volumes.granted(caller, &access).ok_or("the leader has not granted this transfer")?.revoked;
     if let Access::Replicas(volumes) = access {
-        return receive_refresh(runner, volumes, revoked, channel).await;
+        return receive_refresh(&runner, volumes, revoked, tunnel).await;
     }
 
     let Access::Volume { handle, operation, is_limited } = access else { return Err("not a volume".into()) };
 
     let dir = super::disk(&runner.node).volume(&handle)?;
     let receive = move |worker: &Worker| {
-        let (from, to) = streams(channel, &worker.bridge);
+        let (from, to) = streams(tunnel, &worker.bridge);
         transfer::receive(dir.incoming(operation, is_limited), from, to, || dir.mark_complete(operation))
     };
 
@@ -76,7 +88,7 @@ async fn receive_refresh(
     runner: &TaskRunner,
     volumes: Vec<VolumeRef>,
     revoked: CancellationToken,
-    channel: Channel,
+    tunnel: End<Tunnel, Tunnel>,
 ) -> Result<(), Error> {
     let first = volumes.first().ok_or("the refresh names no volume")?;
     let capture = first.revision;
@@ -87,7 +99,7 @@ async fn receive_refresh(
 
     let receive = move |worker: &Worker| {
         let replicas = volume_tasks::open_replicas(&super::disk(&worker.runner.node), &volumes);
-        let (from, to) = streams(channel, &worker.bridge);
+        let (from, to) = streams(tunnel, &worker.bridge);
         replica::receive(replicas, capture, from, to)
     };
     Ok(Worker::spawn(runner.clone(), parts, &[Lane::Replica], Job::default(), revoked, receive)
@@ -95,12 +107,13 @@ async fn receive_refresh(
         .await?)
 }
 
-fn streams(channel: Channel, bridge: &Bridge) -> (impl Read + use<>, impl Write + use<>) {
-    let (from, to) = channel.into_raw();
-    (Blocking { stream: from, bridge: bridge.clone() }, Blocking { stream: to, bridge: bridge.clone() })
+fn streams((sender, receiver): End<Tunnel, Tunnel>, bridge: &Bridge) -> (impl Read + use<>, impl Write + use<>) {
+    let from = Blocking { stream: receiver.into_reader(), bridge: bridge.clone() };
+    let to = Blocking { stream: sender.into_writer(), bridge: bridge.clone() };
+    (from, to)
 }
 
-/// One direction of a channel, for a blocking job.
+/// One direction of a tunnel, for a blocking job.
 struct Blocking<T> {
     stream: T,
     bridge: Bridge,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use net_cluster::calls::EVACUATE;
-use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
+use net_cluster::rpc::{Handlers, Json};
+use net_cluster::{Endpoint, NodeId, declare_calls};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
@@ -20,14 +20,19 @@ use crate::data_dir::DataDirError;
 use crate::handles::{ClusterKey, WriteRejected};
 use crate::pki::recovery_key;
 use crate::volumes::inventory::{Inventory, InventoryReader, LEAVING_TIMEOUT};
+use crate::volumes::node;
 use crate::volumes::records::{self, Departures};
-use crate::volumes::{node, wire};
 
 /// The timeout for one voter.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Seconds after which a leaving node's mark is written again, well before it lapses.
 const MARK_RENEWAL: u64 = LEAVING_TIMEOUT / 4;
+
+declare_calls! {
+    /// Returns the data that only the caller has, and can start moving it to other nodes.
+    EVACUATE = Rpc 0x03a for Members: Json<Call> => Json<Result<Evacuation, String>>;
+}
 
 /// What a leaving node requests. It is sent as JSON, which may gain fields.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -45,8 +50,7 @@ pub struct Request {
 struct Call {
     #[serde(flatten)]
     request: Request,
-    /// A node of release 0.2.0 sends none.
-    survey: Option<Survey>,
+    survey: Survey,
 }
 
 /// Evacuates this node and, on a voter, handles the requests of other leaving nodes.
@@ -79,9 +83,9 @@ impl Evacuator {
         let mut survey = self.survey().await?;
 
         loop {
-            let evacuation = match self.call_voter(&Call { request, survey: Some(survey.clone()) }).await {
+            let evacuation = match self.call_voter(&Call { request, survey: survey.clone() }).await {
                 Ok(evacuation) => evacuation,
-                // Voters on release 0.1.0 cannot respond, and need not if there is nothing to lose.
+                // No voter needs to respond if there is nothing to lose.
                 Err(_) if survey.items.is_empty() => return Ok(Evacuation::default()),
                 Err(error) => return Err(format!("cannot check this node's volumes: {error}").into()),
             };
@@ -134,11 +138,7 @@ impl Evacuator {
 
         let mut last_error = Error::from("no voter is known");
         for voter in voters {
-            let calling = async {
-                let mut channel = self.endpoint.open(voter, Protocol::Rpc, EVACUATE).await?;
-                wire::send(&mut channel, call).await?;
-                Ok(wire::receive::<Result<Evacuation, String>>(&mut channel).await??)
-            };
+            let calling = async { Ok(EVACUATE.call(&self.endpoint, voter, call).await??) };
 
             match timeout(TIMEOUT, calling).await.unwrap_or_else(|_| Err("no voter responded".into())) {
                 Ok(evacuation) => return Ok(evacuation),
@@ -149,13 +149,10 @@ impl Evacuator {
         Err(last_error)
     }
 
-    /// Handles a member's request about its own data.
-    pub(in crate::volumes) async fn serve(&self, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
-        let call = wire::receive(&mut channel).await?;
-        let response = self.evacuate(caller, &call).await.map_err(|error| error.to_string());
-
-        wire::send(&mut channel, &response).await?;
-        Ok(channel.finish().await?)
+    pub(crate) fn register(self, handlers: &Handlers) {
+        handlers.unary(EVACUATE, self, |evacuator, caller, call| async move {
+            Ok(evacuator.evacuate(caller, &call).await.map_err(|error| error.to_string()))
+        });
     }
 
     async fn evacuate(&self, id: NodeId, call: &Call) -> Result<Evacuation, Error> {
@@ -165,7 +162,7 @@ impl Evacuator {
         let Request { move_since, hands_over, force } = call.request;
 
         let inventory = load(reader).await?;
-        let mut evacuation = inventory.cluster.evacuation(&node, call.survey.as_ref());
+        let mut evacuation = inventory.cluster.evacuation(&node, &call.survey);
         evacuation.stored_keys = recovery_key::stored_fingerprints(&self.cluster_key, &inventory.view);
         if !evacuation.errors.is_empty() || evacuation.remaining().is_empty() {
             return Ok(evacuation);

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt, stream};
-use net_cluster::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls, channel};
+use net_cluster::rpc::{self, Call, Encoding, End};
+use net_cluster::{Dial, DialError, NodeId};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -19,17 +20,15 @@ use openraft::raft::{
     VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::disk::snapshot::SnapshotData;
 use crate::elections::votes::Ballots;
 use crate::heartbeat::state::HeartbeatState;
+use crate::network::calls;
 use crate::network::sending::SnapshotTransfers;
 use crate::network::transfer::{LARGE_BYTES, STALL_LIMIT, Transfers};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
-use crate::wire::codec::{self, DecodeError};
 use crate::wire::convert;
 use crate::wire::{self, Reply};
 
@@ -54,14 +53,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) enum CallError {
     #[error("failed to open a channel")]
     Dial(#[from] DialError),
-    #[error("channel failed")]
-    Channel(#[from] ChannelError),
-    #[error("the peer closed the channel without a response")]
-    NoResponse,
+    #[error(transparent)]
+    Stream(#[from] rpc::CallError),
     #[error("no response within {0:?}")]
     TimedOut(Duration),
-    #[error("failed to decode the response")]
-    Decode(#[from] DecodeError),
     #[error("peer failed: {0}")]
     Remote(String),
     #[error("an earlier vote request is still unanswered")]
@@ -113,48 +108,52 @@ where
     }
 }
 
-/// Opens a channel with a timeout.
-pub(crate) async fn open(
-    dial: &dyn Dial,
-    to: NodeId,
-    protocol: Protocol,
-    method: Method,
-    limit: Duration,
-) -> Result<Channel, CallError> {
-    within(limit, dial.open(to, protocol, method)).await
+/// Opens a channel within [`OPEN_TIMEOUT`]. If that fails, the peer has received nothing.
+pub(crate) async fn open<Q, R>(dial: &dyn Dial, to: NodeId, call: Call<Q, R>) -> Result<End<Q, R>, CallError> {
+    within(OPEN_TIMEOUT, call.open(dial, to)).await
 }
 
-/// Sends one frame and waits for one in response.
-pub(crate) async fn exchange(channel: &mut Channel, request: &[u8]) -> Result<bytes::Bytes, CallError> {
-    channel.send(request).await?;
-    channel.finish().await?;
-    channel.receive().await?.ok_or(CallError::NoResponse)
+/// Sends the request on an open channel, and waits for the response.
+pub(crate) async fn exchange<Q: Encoding, R: Encoding>(
+    (mut sender, mut receiver): End<Q, R>,
+    request: &Q::Message,
+) -> Result<R::Message, CallError> {
+    sender.send(request).await?;
+    Ok(receiver.receive().await?)
 }
 
 impl Peer {
-    async fn call<Q: Serialize, A: DeserializeOwned>(
+    async fn call<Q: Encoding, R: Encoding<Message = Reply<A>>, A>(
         &self,
-        method: Method,
-        request: &Q,
+        call: Call<Q, R>,
+        request: &Q::Message,
         limit: Duration,
     ) -> Result<A, CallError> {
-        let call = async {
-            let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, method, limit).await?;
-            let reply = exchange(&mut channel, &codec::encode(request)).await?;
-            unwrap_reply(&reply)
-        };
-        within(limit, call).await
+        unwrap_reply(within(limit, call.call(&*self.shared.dial, self.id, request)).await?)
+    }
+
+    /// Sends one append request on a channel of its own.
+    async fn append_once(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, CallError> {
+        let (mut sender, mut receiver) = calls::APPEND.open(&*self.shared.dial, self.id).await?;
+        sender.send(&convert::append_to_wire(request)).await?;
+        sender.finish().await?;
+
+        let reply = receiver.receive().await?.ok_or(rpc::CallError::Closed)?;
+        Ok(unwrap_reply(reply)?.into())
     }
 
     /// Returns the idle append channel, or opens a new one.
-    async fn append_channel(&self) -> Result<(channel::Receiver, channel::Sender), RPCError<TypeConfig>> {
+    async fn append_channel(&self) -> Result<append::Channel, RPCError<TypeConfig>> {
         let idle_channel = self.idle_channel.lock().take();
-        if let Some(halves) = idle_channel {
-            return Ok(halves);
+        if let Some(channel) = idle_channel {
+            return Ok(channel);
         }
 
-        match open(&*self.shared.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_TIMEOUT).await {
-            Ok(channel) => Ok(channel.split()),
+        match open(&*self.shared.dial, self.id, calls::APPEND).await {
+            Ok(channel) => Ok(channel),
             Err(error) => {
                 sleep(RETRY_PAUSE).await;
                 Err(unreachable_peer(error))
@@ -178,10 +177,8 @@ impl Peer {
             entries: Vec::new(),
             leader_commit: request.leader_commit,
         };
-        let reply: wire::AppendResponse =
-            self.call(calls::APPEND, &convert::append_to_wire(probe), STALL_LIMIT).await.ok()?;
 
-        match AppendResult::<TypeConfig>::from(reply) {
+        match within(STALL_LIMIT, self.append_once(probe)).await.ok()? {
             Ok(Some(stored)) if stored == last => Some(last),
             _ => None,
         }
@@ -195,17 +192,16 @@ impl Peer {
         snapshot: SnapshotData,
         limit: Duration,
     ) -> Result<wire::Vote, CallError> {
-        let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, calls::SNAPSHOT, OPEN_TIMEOUT).await?;
-        channel.send(&codec::encode(&header)).await?;
+        let (sender, mut receiver) = open(&*self.shared.dial, self.id, calls::SNAPSHOT).await?;
+        let mut sender = sender.send(&header).await?;
 
         let mut pieces = snapshot.pieces();
         while let Some(piece) = pieces.next().await {
-            within(CHUNK_TIMEOUT, channel.send(&piece?)).await?;
+            within(CHUNK_TIMEOUT, sender.send(&piece?)).await?;
         }
-        channel.finish().await?;
+        sender.finish().await?;
 
-        let reply = within(limit, channel.receive()).await?;
-        unwrap_reply(&reply.ok_or(CallError::NoResponse)?)
+        unwrap_reply(within(limit, receiver.receive()).await?)
     }
 }
 
@@ -216,9 +212,9 @@ fn command_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// Decodes a response frame.
-pub(crate) fn unwrap_reply<A: DeserializeOwned>(frame: &[u8]) -> Result<A, CallError> {
-    match codec::decode::<Reply<A>>(frame)? {
+/// Returns the response, or the peer's error.
+pub(crate) fn unwrap_reply<A>(reply: Reply<A>) -> Result<A, CallError> {
+    match reply {
         Reply::Ok(reply) => Ok(reply),
         Reply::Failed(reason) => Err(CallError::Remote(reason)),
     }
@@ -259,10 +255,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let request = convert::append_to_wire(request);
-        let reply: wire::AppendResponse =
-            self.call(calls::APPEND, &request, option.soft_ttl()).await.map_err(unreachable_peer)?;
-        Ok(reply.into())
+        within(option.soft_ttl(), self.append_once(request)).await.map_err(unreachable_peer)
     }
 
     fn stream_append<'s, S>(
@@ -295,11 +288,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             // A stream must not be polled again once it has ended.
             let rest = input.take(if has_ended { 0 } else { usize::MAX });
             let requests = stream::iter(first).chain(rest);
-            let (receiver, sender) = self.append_channel().await?;
+            let channel = self.append_channel().await?;
 
             let follower = self.id;
             let heartbeats = self.shared.heartbeats.clone();
-            let responses = append::responses(self, requests, receiver, sender).map(move |response| {
+            let responses = append::responses(self, requests, channel).map(move |response| {
                 if let Ok(wire::AppendResponse::Pulsed(_)) = response {
                     heartbeats.confirm(follower);
                 }
@@ -316,7 +309,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(request);
         let _pending = self.shared.ballots.request_vote(self.id);
-        let reply = self.call::<_, wire::VoteResponse>(calls::VOTE, &request, option.soft_ttl()).await;
+        let reply = self.call(calls::VOTE, &request, option.soft_ttl()).await;
         reply.map(Into::into).map_err(unreachable_peer)
     }
 
@@ -332,7 +325,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
         let request = wire::VoteRequest::from(request);
         let sent = Instant::now();
-        let reply = self.call::<_, wire::VoteResponse>(calls::PRE_VOTE, &request, PRE_VOTE_TIMEOUT).await;
+        let reply = self.call(calls::PRE_VOTE, &request, PRE_VOTE_TIMEOUT).await;
         let mut response: VoteResponse<TypeConfig> = reply.map_err(unreachable_peer)?.into();
 
         let leader_is_back = heartbeats.last_received() > Some(sent);
@@ -373,7 +366,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::TransferRequest::from(request);
-        self.call::<_, ()>(calls::TRANSFER, &request, option.soft_ttl()).await.map_err(unreachable_peer)?;
+        self.call(calls::TRANSFER, &request, option.soft_ttl()).await.map_err(unreachable_peer)?;
         Ok(Ok(()))
     }
 }

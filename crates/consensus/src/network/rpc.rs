@@ -1,73 +1,39 @@
-//! Serves the proposals and read index requests that other nodes forward to the leader.
+//! Serves the requests that other voters forward to the leader.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Serve, calls};
-use tracing::debug;
+use net_cluster::NodeId;
+use net_cluster::rpc::{HandlerError, Handlers};
 
-use crate::network::transfer::Meter;
+use crate::network::calls;
+use crate::network::service::register_unary;
 use crate::node::Inner;
-use crate::wire::codec;
-use crate::wire::{MoveRequest, ProposeResponse, Reply};
+use crate::types::Proposal;
+use crate::wire::{MoveRequest, ProposeResponse, ReadIndexResponse, Reply};
 
-/// How long a client may stall before its request is complete.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Serves [`calls::PROPOSE`], [`calls::READ_INDEX`] and [`calls::MOVE`] of [`net_cluster::Protocol::Rpc`].
-pub struct RpcService(pub(crate) Arc<Inner>);
-
-impl Serve for RpcService {
-    fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            if let Err(error) = self.handle(caller, method, channel).await {
-                debug!(%error, ?caller, ?method, "call failed");
-            }
-        })
-    }
+pub(crate) fn register(inner: &Arc<Inner>, handlers: &Handlers) {
+    register_unary(handlers, calls::PROPOSE, inner, propose);
+    register_unary(handlers, calls::READ_INDEX, inner, read_index);
+    register_unary(handlers, calls::MOVE, inner, resign);
 }
 
-impl RpcService {
-    async fn propose(&self, command: Bytes) -> ProposeResponse {
-        // Decode the command before it enters the log, where it would make every node fail.
-        match store::wire::decode_command(&command) {
-            Ok(_) => self.0.propose_forwarded(command).await.into(),
-            Err(error) => ProposeResponse::Refused(error.to_string()),
-        }
+async fn propose(inner: Arc<Inner>, _: NodeId, Proposal(command): Proposal) -> Result<ProposeResponse, HandlerError> {
+    let _activity = inner.activity.begin();
+
+    // Decode the command before it enters the log, where it would make every node fail.
+    if let Err(error) = store::wire::decode_command(&command) {
+        return Ok(ProposeResponse::Refused(error.to_string()));
     }
+    Ok(inner.propose_forwarded(command).await.into())
+}
 
-    async fn resign(&self, request: &[u8]) -> Reply<u64> {
-        let Ok(MoveRequest { to }) = codec::decode(request) else {
-            return Reply::Failed("failed to decode the request".into());
-        };
+async fn read_index(inner: Arc<Inner>, _: NodeId, (): ()) -> Result<ReadIndexResponse, HandlerError> {
+    let _activity = inner.activity.begin();
+    Ok(inner.read_index_here().await)
+}
 
-        match self.0.resign(to.map(NodeId)).await {
-            Ok(leader) => Reply::Ok(leader.0),
-            Err(error) => Reply::Failed(error.to_string()),
-        }
-    }
-
-    async fn handle(&self, caller: Caller, method: Method, channel: Channel) -> Result<(), ChannelError> {
-        if caller == Caller::Anonymous {
-            return Ok(());
-        }
-
-        let (mut channel, meter) = Meter::attach(channel, || ());
-        let Some(Ok(Some(request))) = meter.unless_stalled(STALL_TIMEOUT, channel.receive()).await else {
-            return Ok(());
-        };
-
-        let _activity = self.0.activity.begin();
-        let response = match method {
-            calls::PROPOSE => codec::encode(&self.propose(request).await),
-            calls::READ_INDEX => codec::encode(&self.0.read_index_here().await),
-            calls::MOVE => codec::encode(&self.resign(&request).await),
-            _ => return Ok(()),
-        };
-
-        channel.send(&response).await?;
-        channel.finish().await
-    }
+async fn resign(inner: Arc<Inner>, _: NodeId, request: MoveRequest) -> Result<Reply<u64>, HandlerError> {
+    let _activity = inner.activity.begin();
+    let leader = inner.resign(request.to.map(NodeId)).await;
+    Ok(leader.map(|leader| leader.0).into())
 }

@@ -1,223 +1,220 @@
 //! Serves other nodes' Raft calls on [`net_cluster::Protocol::Raft`].
 //!
-//! In addition to the caller table in `net`, a caller must be in this Raft group or have a role that can be. It may act
-//! only for itself: a vote or append in another node's name is rejected.
+//! A caller may act only for itself: a vote or append in another node's name is rejected.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
-use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Role, Serve, calls, channel};
+use net_cluster::rpc::{Call, CallError, Encoding, HandlerError, Handlers, Receiver, Sender};
+use net_cluster::{NodeId, Protocol};
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use serde::Serialize;
-use tokio::time::timeout;
 use tracing::debug;
 
 use crate::disk::snapshot::{SnapshotData, Snapshots};
+use crate::network::calls::{self, Fallible};
 use crate::network::transfer::Meter;
 use crate::node::Inner;
 use crate::types::TypeConfig;
-use crate::wire::codec::{self, DecodeError};
 use crate::wire::convert::{self, InvalidMembership};
 use crate::wire::{self, Reply};
 
-/// Timeout for receiving the request of a unary call.
+/// How long a caller may stall before its request is complete.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the sender of a snapshot may stall.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Serves the Raft calls of other nodes.
-pub struct RaftService {
-    pub(crate) inner: Arc<Inner>,
-    pub(crate) snapshots: Snapshots,
-}
+const MAY_NOT_VOTE: &str = "this node's disk may have been rolled back, so it does not vote";
 
 /// The reason why a call was not served.
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
-    #[error("the caller is not in this Raft group")]
-    NotInGroup,
     #[error("request made in the name of {0}")]
     WrongSender(NodeId),
-    #[error("this node's disk may have been rolled back, so it does not vote")]
-    MayNotVote,
-    #[error("method {0:?} is unknown")]
-    Method(Method),
     #[error("timed out waiting for the request")]
     TimedOut,
-    #[error("channel failed")]
-    Channel(#[from] ChannelError),
-    #[error("failed to decode the request")]
-    Decode(#[from] DecodeError),
+    #[error(transparent)]
+    Call(#[from] CallError),
     #[error("invalid request: {0}")]
     Invalid(InvalidMembership),
-    #[error("failed to store the snapshot")]
-    Snapshot(#[from] std::io::Error),
 }
 
-impl Serve for RaftService {
-    fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            if let Err(error) = self.handle(caller, method, channel).await {
-                debug!(%error, ?caller, ?method, "Raft call failed");
-            }
-        })
-    }
+type Served<T> = Result<Reply<T>, HandlerError>;
 
-    /// Handles a heartbeat datagram, whose payload is the sender's term.
-    fn on_heartbeat(&self, from: NodeId, term: u64) {
-        let followed = wire::Vote::from(self.inner.raft.server_metrics().borrow_watched().vote);
-        if followed == (wire::Vote { term, node: from.0, committed: true }) {
-            self.inner.contact.record();
-            self.inner.heartbeats.on_datagram(term);
-        }
+pub(crate) fn register(inner: &Arc<Inner>, snapshots: &Snapshots, handlers: &Handlers) {
+    handlers.stream(calls::APPEND, inner.clone(), append);
+    handlers.stream(calls::SNAPSHOT, (inner.clone(), snapshots.clone()), snapshot);
+    register_unary(handlers, calls::VOTE, inner, vote);
+    register_unary(handlers, calls::PRE_VOTE, inner, pre_vote);
+    register_unary(handlers, calls::TRANSFER, inner, transfer_leader);
+    register_unary(handlers, calls::STANDING, inner, position_report);
+
+    let inner = inner.clone();
+    handlers.heartbeats(Protocol::Raft, move |from, term| on_heartbeat(&inner, from, term));
+}
+
+/// Like [`Handlers::unary`], but gives up on a request that stalls. A large proposal may take any time while it moves.
+pub(super) fn register_unary<Q: Encoding, R: Encoding, F>(
+    handlers: &Handlers,
+    call: Call<Q, R>,
+    inner: &Arc<Inner>,
+    handler: fn(Arc<Inner>, NodeId, Q::Message) -> F,
+) where
+    F: Future<Output = Result<R::Message, HandlerError>> + Send + 'static,
+{
+    handlers.stream(
+        call,
+        inner.clone(),
+        move |inner, caller, mut sender: Sender<R>, receiver: Receiver<Q>| async move {
+            let (mut receiver, meter) = Meter::attach(receiver, || ());
+            let request =
+                meter.unless_stalled(REQUEST_TIMEOUT, receiver.receive()).await.ok_or(ServeError::TimedOut)??;
+
+            let response = handler(inner, caller, request).await?;
+            Ok(sender.send(&response).await?)
+        },
+    );
+}
+
+/// Handles a heartbeat datagram, whose payload is the sender's term.
+fn on_heartbeat(inner: &Inner, from: NodeId, term: u64) {
+    let followed = wire::Vote::from(inner.raft.server_metrics().borrow_watched().vote);
+    if followed == (wire::Vote { term, node: from.0, committed: true }) {
+        inner.contact.record();
+        inner.heartbeats.on_datagram(term);
     }
 }
 
-impl RaftService {
-    async fn handle(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), ServeError> {
-        let caller = self.admit(caller)?;
-        match method {
-            calls::APPEND => self.append(caller, channel).await,
-            calls::STANDING => self.position_report(caller, channel).await,
-            calls::VOTE | calls::PRE_VOTE | calls::TRANSFER if !self.inner.positions.may_vote() => {
-                respond(&mut channel, Err::<(), _>(ServeError::MayNotVote)).await
-            }
-            calls::VOTE | calls::PRE_VOTE => self.vote(caller, method, channel).await,
-            calls::SNAPSHOT => self.snapshot(caller, channel).await,
-            calls::TRANSFER => self.transfer_leader(caller, channel).await,
-            unknown => Err(ServeError::Method(unknown)),
-        }
+async fn position_report(
+    inner: Arc<Inner>,
+    caller: NodeId,
+    report: wire::PositionReport,
+) -> Served<wire::DurablePosition> {
+    // A node that has just started may have lost entries or the commit index. An RPC repairs both.
+    if report.position.index == 0 {
+        inner.heartbeats.revoke(caller);
     }
 
-    async fn position_report(&self, caller: NodeId, mut channel: Channel) -> Result<(), ServeError> {
-        let report: wire::PositionReport = request(&mut channel).await?;
+    Ok(Reply::Ok(inner.positions.on_report(caller, report)))
+}
 
-        // A node that has just started may have lost entries or the commit index. An RPC repairs both.
-        if report.position.index == 0 {
-            self.inner.heartbeats.revoke(caller);
-        }
-
-        let remembered = self.inner.positions.on_report(caller, report);
-        respond(&mut channel, Ok::<_, Infallible>(remembered)).await
+async fn vote(inner: Arc<Inner>, caller: NodeId, request: wire::VoteRequest) -> Served<wire::VoteResponse> {
+    check_sender(caller, request.vote.node)?;
+    if !inner.positions.may_vote() {
+        return Ok(Reply::Failed(MAY_NOT_VOTE.into()));
     }
 
-    async fn vote(&self, caller: NodeId, method: Method, mut channel: Channel) -> Result<(), ServeError> {
-        let request: wire::VoteRequest = request(&mut channel).await?;
-        check_sender(caller, request.vote.node)?;
+    Ok(inner.handle_vote(request).await.map(wire::VoteResponse::from).into())
+}
 
-        let response = match method {
-            calls::VOTE => self.inner.handle_vote(request).await,
-            _ => self.inner.handle_pre_vote(request).await,
+async fn pre_vote(inner: Arc<Inner>, caller: NodeId, request: wire::VoteRequest) -> Served<wire::VoteResponse> {
+    check_sender(caller, request.vote.node)?;
+    if !inner.positions.may_vote() {
+        return Ok(Reply::Failed(MAY_NOT_VOTE.into()));
+    }
+
+    Ok(inner.handle_pre_vote(request).await.map(wire::VoteResponse::from).into())
+}
+
+async fn transfer_leader(inner: Arc<Inner>, caller: NodeId, request: wire::TransferRequest) -> Served<()> {
+    check_sender(caller, request.from.node)?;
+    if !inner.positions.may_vote() {
+        return Ok(Reply::Failed(MAY_NOT_VOTE.into()));
+    }
+
+    match inner.raft.handle_transfer_leader(request.into()).await {
+        Ok(response) => Ok(response.into()),
+        Err(fatal) => Ok(Reply::Failed(fatal.to_string())),
+    }
+}
+
+/// Counts each part of a large frame from the leader as a heartbeat, since real ones may be queued behind it.
+fn meter_leader<F>(inner: Arc<Inner>, caller: NodeId, receiver: Receiver<F>) -> (Receiver<F>, Meter) {
+    Meter::attach(receiver, move || {
+        // A node without disk space discards what it receives, which is no progress.
+        if inner.leadership.borrow().leader == Some(caller) && !inner.log.is_exhausted() {
+            inner.contact.record();
+            inner.transfers.record_received();
+        }
+    })
+}
+
+async fn append(
+    inner: Arc<Inner>,
+    caller: NodeId,
+    mut sender: Sender<calls::AppendResponses>,
+    receiver: Receiver<calls::AppendRequests>,
+) -> Result<(), HandlerError> {
+    let (mut receiver, _) = meter_leader(inner.clone(), caller, receiver);
+
+    // A leader's heartbeats use their own channel, and do not count as activity.
+    let first = loop {
+        let Some(request) = next_append(caller, &mut receiver).await? else { return Ok(sender.finish().await?) };
+        inner.contact.record();
+        if !request.entries.is_empty() {
+            break request;
+        }
+
+        let term = request.vote.leader_id.term;
+        let response = inner.raft.append_entries(request).await.map(wire::AppendResponse::from);
+        let receives_datagrams = inner.heartbeats.is_receiving_from(term);
+        let response = if receives_datagrams { response.map(wire::AppendResponse::pulsed) } else { response };
+        sender.send(&response.into()).await?;
+    };
+
+    let requests = Replication { inner: inner.clone(), caller, first: Some(first), receiver };
+    let mut responses = Box::pin(inner.raft.stream_append(Box::pin(requests.into_stream())));
+    while let Some(response) = responses.next().await {
+        sender.send(&response.map(wire::AppendResponse::from).into()).await?;
+    }
+    Ok(sender.finish().await?)
+}
+
+async fn snapshot(
+    (inner, snapshots): (Arc<Inner>, Snapshots),
+    caller: NodeId,
+    mut sender: Sender<Fallible<wire::Vote>>,
+    receiver: Receiver<calls::SnapshotFrames>,
+) -> Result<(), HandlerError> {
+    let (receiver, meter) = meter_leader(inner.clone(), caller, receiver);
+    let (header, mut pieces) =
+        meter.unless_stalled(REQUEST_TIMEOUT, receiver.receive()).await.ok_or(ServeError::TimedOut)??;
+    check_sender(caller, header.vote.node)?;
+    let meta = convert::meta_from_wire(header.meta.clone()).map_err(ServeError::Invalid)?;
+
+    let mut incoming = snapshots.receive(&header)?;
+    loop {
+        let received = meter.unless_stalled(STALL_TIMEOUT, pieces.receive()).await.ok_or(ServeError::TimedOut)?;
+        let Some(piece) = received? else { break };
+        inner.contact.record();
+
+        let write = move |_: &Snapshots| {
+            incoming.write(&piece)?;
+            Ok(incoming)
         };
-        respond(&mut channel, response.map(wire::VoteResponse::from)).await
+        incoming = snapshots.blocking(write).await?;
     }
 
-    async fn transfer_leader(&self, caller: NodeId, mut channel: Channel) -> Result<(), ServeError> {
-        let request: wire::TransferRequest = request(&mut channel).await?;
-        check_sender(caller, request.from.node)?;
-
-        match self.inner.raft.handle_transfer_leader(request.into()).await {
-            Ok(response) => respond(&mut channel, response).await,
-            Err(fatal) => respond(&mut channel, Err::<(), _>(fatal)).await,
-        }
-    }
-
-    /// Checks that the caller may make Raft calls. The role in the replicated membership counts too, because a new
-    /// standby has no Raft membership yet and a voter that was down for long has an outdated one.
-    fn admit(&self, caller: Caller) -> Result<NodeId, ServeError> {
-        let is_in_group = |id: NodeId| {
-            let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
-            metrics.membership_config.get_node(&id).is_some()
-        };
-
-        match caller {
-            Caller::Member(id, Role::Voter | Role::Standby) => Ok(id),
-            Caller::Member(id, Role::Worker) if is_in_group(id) => Ok(id),
-            Caller::Member(..) | Caller::Anonymous => Err(ServeError::NotInGroup),
-        }
-    }
-
-    /// Counts each part of a large frame from the leader as a heartbeat, since real ones may be queued behind it.
-    fn meter(&self, caller: NodeId, channel: Channel) -> (Channel, Meter) {
-        let inner = self.inner.clone();
-        Meter::attach(channel, move || {
-            // A node without disk space discards what it receives, which is no progress.
-            if inner.leadership.borrow().leader == Some(caller) && !inner.log.is_exhausted() {
-                inner.contact.record();
-                inner.transfers.record_received();
-            }
-        })
-    }
-
-    async fn append(&self, caller: NodeId, channel: Channel) -> Result<(), ServeError> {
-        let (channel, _) = self.meter(caller, channel);
-        let (mut receiver, mut sender) = channel.split();
-
-        // A leader's heartbeats use their own channel, and get a response without waiting for pending disk writes.
-        let first = loop {
-            let Some(request) = next_append(caller, &mut receiver).await? else { return Ok(sender.finish().await?) };
-            self.inner.contact.record();
-            if !request.entries.is_empty() {
-                break request;
-            }
-
-            let term = request.vote.leader_id.term;
-            let response = self.inner.raft.append_entries(request).await.map(wire::AppendResponse::from);
-            let receives_datagrams = self.inner.heartbeats.is_receiving_from(term);
-            let response = if receives_datagrams { response.map(wire::AppendResponse::pulsed) } else { response };
-            sender.send(&reply(response)).await?;
-        };
-
-        let requests = AppendRequests { inner: self.inner.clone(), caller, first: Some(first), receiver };
-        let mut responses = Box::pin(self.inner.raft.stream_append(Box::pin(requests.into_stream())));
-        while let Some(response) = responses.next().await {
-            sender.send(&reply(response.map(wire::AppendResponse::from))).await?;
-        }
-        Ok(sender.finish().await?)
-    }
-
-    async fn snapshot(&self, caller: NodeId, channel: Channel) -> Result<(), ServeError> {
-        let (mut channel, meter) = self.meter(caller, channel);
-        let header: wire::SnapshotHeader = request(&mut channel).await?;
-        check_sender(caller, header.vote.node)?;
-        let meta = convert::meta_from_wire(header.meta.clone()).map_err(ServeError::Invalid)?;
-
-        let mut incoming = self.snapshots.receive(&header)?;
-        loop {
-            let received = meter.unless_stalled(STALL_TIMEOUT, channel.receive()).await.ok_or(ServeError::TimedOut)?;
-            let Some(piece) = received? else { break };
-            self.inner.contact.record();
-
-            let write = move |_: &Snapshots| {
-                incoming.write(&piece)?;
-                Ok(incoming)
-            };
-            incoming = self.snapshots.blocking(write).await?;
-        }
-
-        let snapshot = self.snapshots.blocking(|_| incoming.finish()).await?;
-        let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
-        let response = self.inner.raft.install_full_snapshot(header.vote.into(), snapshot).await;
-        respond(&mut channel, response.map(|response| wire::Vote::from(response.vote))).await
-    }
+    let snapshot = snapshots.blocking(|_| incoming.finish()).await?;
+    let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
+    let response = inner.raft.install_full_snapshot(header.vote.into(), snapshot).await;
+    let vote = response.map(|response| wire::Vote::from(response.vote));
+    Ok(sender.send(&vote.into()).await?)
 }
 
 /// The requests on a leader's replication channel.
-struct AppendRequests {
+struct Replication {
     inner: Arc<Inner>,
     caller: NodeId,
     /// The request that has already been read from `receiver`.
     first: Option<AppendEntriesRequest<TypeConfig>>,
-    receiver: channel::Receiver,
+    receiver: Receiver<calls::AppendRequests>,
 }
 
-impl AppendRequests {
+impl Replication {
     fn into_stream(self) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
         futures::stream::unfold(self, |mut requests| async move {
             let request = requests.next().await?;
@@ -254,27 +251,9 @@ fn check_sender(caller: NodeId, named: u64) -> Result<(), ServeError> {
 
 async fn next_append(
     caller: NodeId,
-    receiver: &mut channel::Receiver,
+    receiver: &mut Receiver<calls::AppendRequests>,
 ) -> Result<Option<AppendEntriesRequest<TypeConfig>>, ServeError> {
-    let Some(frame) = receiver.receive().await? else { return Ok(None) };
-    let request: wire::AppendRequest = codec::decode(&frame)?;
+    let Some(request) = receiver.receive().await? else { return Ok(None) };
     check_sender(caller, request.vote.node)?;
     convert::append_from_wire(request).map(Some).map_err(ServeError::Invalid)
-}
-
-async fn request<Q: serde::de::DeserializeOwned>(channel: &mut Channel) -> Result<Q, ServeError> {
-    let frame = timeout(REQUEST_TIMEOUT, channel.receive()).await.map_err(|_| ServeError::TimedOut)??;
-    Ok(codec::decode(&frame.ok_or(ServeError::TimedOut)?)?)
-}
-
-fn reply<A: Serialize, E: ToString>(response: Result<A, E>) -> bytes::Bytes {
-    codec::encode(&match response {
-        Ok(response) => Reply::Ok(response),
-        Err(error) => Reply::Failed(error.to_string()),
-    })
-}
-
-async fn respond<A: Serialize, E: ToString>(channel: &mut Channel, response: Result<A, E>) -> Result<(), ServeError> {
-    channel.send(&reply(response)).await?;
-    Ok(channel.finish().await?)
 }

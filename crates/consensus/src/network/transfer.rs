@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use net_cluster::{Channel, NodeId};
+use net_cluster::NodeId;
+use net_cluster::rpc::Receiver;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -134,11 +135,14 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// `on_partial` is called whenever a read leaves a frame incomplete.
-    pub(crate) fn attach(channel: Channel, on_partial: impl Fn() + Send + Sync + Unpin + 'static) -> (Channel, Self) {
-        let (reader, writer) = channel.into_raw();
+    pub(crate) fn attach<F>(
+        receiver: Receiver<F>,
+        on_partial: impl Fn() + Send + Sync + Unpin + 'static,
+    ) -> (Receiver<F>, Self) {
         let last_read = Arc::new(Mutex::new(Instant::now()));
-        let reader = MeteredReader { reader, last_read: last_read.clone(), on_partial };
-        (Channel::new(reader, writer), Self { last_read })
+        let receiver =
+            receiver.map_reader(|reader| Box::new(MeteredReader { reader, last_read: last_read.clone(), on_partial }));
+        (receiver, Self { last_read })
     }
 
     /// Runs `receive`, and gives up once no byte has arrived for `limit`.
@@ -186,11 +190,13 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
+    use crate::network::calls::PROPOSE;
 
     /// Receives a frame of ten bytes, of which `sent` arrive, one a second.
     async fn receive_trickle(sent: u8) -> Option<usize> {
         let (near, mut far) = tokio::io::duplex(64);
-        let (mut channel, meter) = Meter::attach(Channel::new(near, tokio::io::sink()), || ());
+        let (_, (_, receiver)) = PROPOSE.pair();
+        let (mut receiver, meter) = Meter::attach(receiver.map_reader(|_| Box::new(near)), || ());
         tokio::spawn(async move {
             far.write_all(&10_u32.to_le_bytes()).await.unwrap();
             let mut ticks = tokio::time::interval(Duration::from_secs(1));
@@ -200,8 +206,8 @@ mod tests {
             }
             std::future::pending::<()>().await;
         });
-        let frame = meter.unless_stalled(Duration::from_secs(3), channel.receive()).await?;
-        Some(frame.unwrap().unwrap().len())
+        let frame = meter.unless_stalled(Duration::from_secs(3), receiver.receive()).await?;
+        Some(frame.unwrap().0.len())
     }
 
     #[tokio::test(start_paused = true)]

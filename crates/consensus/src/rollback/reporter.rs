@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net_cluster::{NodeId, Protocol, calls};
+use net_cluster::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -14,10 +14,10 @@ use tracing::{debug, info, warn};
 use super::{DiskState, save, verify, verify_lost_log};
 use crate::disk::log::LogStore;
 use crate::disk::snapshot::Snapshots;
+use crate::network::calls;
 use crate::network::peers::{self, CallError};
 use crate::node::{Inner, elect_the_only_voter};
 use crate::types::Membership;
-use crate::wire::codec;
 use crate::wire::{DurablePosition, PositionReport};
 
 /// Interval for reporting a changed position. Promises made within this time before a rollback point may go unnoticed.
@@ -180,7 +180,7 @@ impl PositionReporter {
     /// Sends a report to each of these peers, unless a call to it is still in flight.
     fn start_calls(&mut self, peer_ids: BTreeSet<NodeId>) {
         let rewound = matches!(self.inner.positions.disk_state(), DiskState::RolledBack(_));
-        let request = codec::encode(&PositionReport { position: self.position, rewound });
+        let request = PositionReport { position: self.position, rewound };
 
         for id in peer_ids {
             if self.calling.contains_key(&id) {
@@ -190,7 +190,6 @@ impl PositionReporter {
                 .insert(id, SentReport { position: self.position, could_vote: self.inner.positions.may_vote() });
 
             let inner = self.inner.clone();
-            let request = request.clone();
             self.calls.spawn(async move { (id, call(&inner, id, &request).await) });
         }
     }
@@ -270,15 +269,15 @@ pub(crate) fn witnesses(inner: &Inner) -> BTreeSet<NodeId> {
     all
 }
 
-async fn call(inner: &Inner, to: NodeId, request: &[u8]) -> Result<DurablePosition, CallError> {
-    let mut channel = peers::open(&*inner.dial, to, Protocol::Raft, calls::STANDING, peers::OPEN_TIMEOUT).await?;
+async fn call(inner: &Inner, to: NodeId, request: &PositionReport) -> Result<DurablePosition, CallError> {
+    let channel = peers::open(&*inner.dial, to, calls::STANDING).await?;
 
     let sent = Instant::now();
-    let reply = peers::within(RESPONSE_TIMEOUT, peers::exchange(&mut channel, request)).await?;
+    let reply = peers::within(RESPONSE_TIMEOUT, peers::exchange(channel, request)).await?;
 
     // The peer replies from memory, so this is the network's round trip, queueing included.
     inner.timers.record_round_trip(to, sent.elapsed());
-    peers::unwrap_reply(&reply)
+    peers::unwrap_reply(reply)
 }
 
 impl Inner {

@@ -8,18 +8,17 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net_cluster::{NodeId, Protocol, calls};
+use net_cluster::NodeId;
 use openraft::errors::{ClientWriteError, RaftError};
 use store::{Command, Outcome, WriteError};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::elections::leadership;
-use crate::network::peers;
+use crate::network::{calls, peers};
 use crate::node::Inner;
 use crate::storage::limits;
 use crate::types::Proposal;
 use crate::wire::ProposeResponse;
-use crate::wire::codec;
 
 /// Delay before a retry if the leader has not changed.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -215,7 +214,7 @@ impl Inner {
 
         let open = async {
             let window = self.transfers.admit(bytes.len()).await;
-            let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::PROPOSE, peers::OPEN_TIMEOUT).await;
+            let opened = peers::open(&*self.dial, leader, calls::PROPOSE).await;
             (window, opened)
         };
         let (_window, opened) = tokio::select! {
@@ -223,14 +222,15 @@ impl Inner {
             () = &mut replaced => return Attempt::NotLeader(self.leadership.borrow().leader),
             opened = open => opened,
         };
-        let Ok(mut channel) = opened else { return Attempt::NotLeader(None) }; // Nothing was sent.
+        let Ok(channel) = opened else { return Attempt::NotLeader(None) }; // Nothing was sent.
 
+        let proposal = Proposal(bytes.clone());
         let reply = tokio::select! {
-            reply = self.transfers.upload(bytes.len(), peers::exchange(&mut channel, bytes)) => reply,
+            reply = self.transfers.upload(bytes.len(), peers::exchange(channel, &proposal)) => reply,
             () = replaced => return Attempt::Unknown(format!("{leader} is no longer the leader")),
         };
 
-        match reply.and_then(|frame| Ok(codec::decode::<ProposeResponse>(&frame)?)) {
+        match reply {
             Ok(response) => Attempt::from(response),
             Err(error) => Attempt::Unknown(error.to_string()),
         }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use net_cluster::{NodeId, Protocol, calls};
+use net_cluster::NodeId;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
@@ -15,10 +15,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::elections::leadership;
-use crate::network::peers;
+use crate::network::{calls, peers};
 use crate::node::Inner;
 use crate::wire::ReadIndexResponse;
-use crate::wire::codec;
 
 /// Maximum readers waiting for a round. Further ones are rejected, since they would time out anyway.
 const WAITING_LIMIT: usize = 100_000;
@@ -144,9 +143,7 @@ impl Inner {
     }
 
     async fn request_read_index(&self, leader: NodeId) -> Option<ReadIndexResponse> {
-        let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::READ_INDEX, peers::OPEN_TIMEOUT).await;
-        let mut channel = opened.ok()?;
-        let frame = peers::exchange(&mut channel, &[]).await.ok()?;
-        codec::decode(&frame).ok()
+        let channel = peers::open(&*self.dial, leader, calls::READ_INDEX).await.ok()?;
+        peers::exchange(channel, &()).await.ok()
     }
 }

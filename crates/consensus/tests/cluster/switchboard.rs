@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Pace, Protocol, Role, Serve};
+use net_cluster::rpc::Handlers;
+use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Pace, Protocol, Role};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, DuplexStream, ReadBuf, ReadHalf};
 use tokio::sync::watch;
@@ -16,12 +17,10 @@ use tokio::sync::watch;
 /// Buffer size of each direction of a channel.
 const PIPE: usize = 1 << 20;
 
-type Services = BTreeMap<(NodeId, u8), Arc<dyn Serve>>;
-
 /// Connects the nodes that are plugged in.
 #[derive(Clone, Default)]
 pub(crate) struct Switchboard {
-    services: Arc<Mutex<Services>>,
+    handlers: Arc<Mutex<BTreeMap<NodeId, Arc<Handlers>>>>,
     plugged: watch::Sender<BTreeSet<NodeId>>,
     /// Number of heartbeat datagrams delivered.
     pub(crate) heartbeats: Arc<AtomicUsize>,
@@ -39,15 +38,16 @@ struct Line {
 
 impl Switchboard {
     pub(crate) fn plug(&self, node: &consensus::Node) {
-        let mut services = self.services.lock();
-        services.insert((node.id(), Protocol::Raft as u8), node.raft_service());
-        services.insert((node.id(), Protocol::Rpc as u8), node.rpc_service());
+        let handlers = Handlers::default();
+        node.register(&handlers);
+
+        self.handlers.lock().insert(node.id(), Arc::new(handlers));
         self.plugged.send_modify(|ids| _ = ids.insert(node.id()));
     }
 
     /// Makes a node unreachable and aborts its open channels.
     pub(crate) fn unplug(&self, id: NodeId) {
-        self.services.lock().retain(|(of, _), _| *of != id);
+        self.handlers.lock().remove(&id);
         self.plugged.send_modify(|ids| _ = ids.remove(&id));
     }
 
@@ -79,37 +79,43 @@ impl AsyncRead for CountingReader {
     }
 }
 
+impl Line {
+    /// Returns the handlers of `to`, if both nodes are plugged in.
+    fn reach(&self, to: NodeId) -> Option<Arc<Handlers>> {
+        let handlers = self.board.handlers.lock();
+        handlers.get(&to).filter(|_| handlers.contains_key(&self.from)).cloned()
+    }
+
+    fn caller(&self) -> Caller {
+        Caller::Member(self.from, Role::Voter)
+    }
+}
+
 impl Dial for Line {
     fn pace(&self, _: NodeId) -> Pace {
         if self.board.is_distant.load(Ordering::Relaxed) { Pace::Distant } else { Pace::Local }
     }
 
     fn send_heartbeat(&self, to: NodeId, protocol: Protocol, payload: u64) -> bool {
-        let services = self.board.services.lock();
-        let plugged = services.contains_key(&(self.from, protocol as u8));
-        let service = services.get(&(to, protocol as u8)).filter(|_| plugged).cloned();
-        drop(services);
-        service.is_some_and(|service| {
-            service.on_heartbeat(self.from, payload);
+        self.reach(to).is_some_and(|handlers| {
+            handlers.on_heartbeat(self.caller(), protocol, payload);
             self.board.heartbeats.fetch_add(1, Ordering::Relaxed);
             true
         })
     }
 
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
-        let service = {
-            let services = self.board.services.lock();
-            // An unplugged node cannot reach any other.
-            let plugged = services.contains_key(&(self.from, protocol as u8));
-            services.get(&(to, protocol as u8)).filter(|_| plugged).cloned()
-        };
+        let handlers = self.reach(to);
         let (from, mut plugged) = (self.from, self.board.plugged.subscribe());
         Box::pin(async move {
-            let service = service.ok_or(DialError::Unknown(to))?;
+            let handlers = handlers.ok_or(DialError::Unknown(to))?;
+            let call =
+                handlers.authorize(self.caller(), protocol, method.number()).expect("voters may make every call");
+
             let (here, there) = tokio::io::duplex(PIPE);
             let (reader, writer) = tokio::io::split(there);
             let reader = CountingReader { reader, count: self.board.requests.clone(), is_waiting: true };
-            let served = service.serve(Caller::Member(from, Role::Voter), method, Channel::new(reader, writer));
+            let served = call.serve(Channel::new(reader, writer));
             tokio::spawn(async move {
                 tokio::select! {
                     () = served => {}

@@ -36,7 +36,7 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// How long a member must be unreachable to count as down. Gossip takes about two seconds to notice, so the total is
+/// How long a member must be unreachable to count as down. Missing heartbeats show in about two seconds, so the total is
 /// under 5 s.
 const MEMBER_GRACE: SignedDuration = SignedDuration::from_secs(2);
 

@@ -39,7 +39,6 @@ pub(super) async fn of(node: &Node) -> ActorTree {
 async fn query_dataplane(state_dir: &Path) -> Result<Vec<Observation>> {
     let mut link = net_pod::dataplane::connect(state_dir, actors::dataplane::build()).await?;
 
-    // A data plane of release 0.2.0 closes the connection.
     let response = link.request(DataplaneCommand::ObserveActors).await;
     match response.with_context(|| format!("the data plane of build {} did not list its actors", link.build))? {
         Report::Actors(json) => Ok(serde_json::from_slice(&json)?),
@@ -54,15 +53,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn older_data_plane_is_reported_by_its_build() {
+    async fn failing_data_plane_is_reported_by_its_build() {
         let dir = tempfile::tempdir().unwrap();
         let listener = DataplaneListener::open(dir.path()).unwrap();
-        let older_data_plane = async {
-            let (mut commands, _reports) = listener.accept().await.unwrap().handshake("0.2.0").await.unwrap();
+        let failing_data_plane = async {
+            let (mut commands, _reports) = listener.accept().await.unwrap().handshake("0.3.0").await.unwrap();
             commands.next().await.unwrap();
         };
 
-        let (result, ()) = tokio::join!(query_dataplane(dir.path()), older_data_plane);
-        assert_eq!(result.unwrap_err().to_string(), "the data plane of build 0.2.0 did not list its actors");
+        let (result, ()) = tokio::join!(query_dataplane(dir.path()), failing_data_plane);
+        assert_eq!(result.unwrap_err().to_string(), "the data plane of build 0.3.0 did not list its actors");
     }
 }

@@ -7,7 +7,9 @@ use actors::Node;
 use actors::store::backup::Backup;
 use anyhow::{Result, anyhow};
 use api_json::Value;
+use bytes::Bytes;
 use net_cluster::Channel;
+use net_cluster::rpc::{Many, Raw, Sender};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::info;
@@ -24,6 +26,23 @@ const FRAME_BYTES: usize = 1 << 20;
 /// How long a client may take to accept one frame. A stalled client holds a thread and an old copy of the state.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The recipient of an archive: a client, or a member that forwards it.
+pub(super) trait FrameSink {
+    fn send_frame(&mut self, frame: &[u8]) -> impl Future<Output = Result<()>> + Send;
+}
+
+impl FrameSink for Channel {
+    async fn send_frame(&mut self, frame: &[u8]) -> Result<()> {
+        Ok(self.send(frame).await?)
+    }
+}
+
+impl FrameSink for Sender<Many<Raw>> {
+    async fn send_frame(&mut self, frame: &[u8]) -> Result<()> {
+        Ok(self.send(&Bytes::copy_from_slice(frame)).await?)
+    }
+}
+
 /// Takes a backup, and returns it with the response that precedes its archive.
 pub(super) async fn take(node: &Node) -> Result<(Value, Backup)> {
     let backup = Backup::take(&node.local, &node.store, &node.cluster_key).await?;
@@ -34,7 +53,7 @@ pub(super) async fn take(node: &Node) -> Result<(Value, Backup)> {
 }
 
 /// Sends the archive. On failure the final empty frame is missing.
-pub(super) async fn send(backup: Backup, channel: &mut Channel) -> Result<()> {
+pub(super) async fn send(backup: Backup, sink: &mut impl FrameSink) -> Result<()> {
     info!(revision = backup.header().revision, "taking a backup");
     let (sender, mut pieces) = mpsc::channel(BUFFERED_CHUNKS);
     // Encoding is CPU-bound, so keep it off the threads that serve clients.
@@ -48,9 +67,9 @@ pub(super) async fn send(backup: Backup, channel: &mut Channel) -> Result<()> {
     });
     while let Some(piece) = pieces.recv().await {
         for frame in piece?.chunks(FRAME_BYTES) {
-            timeout(FRAME_TIMEOUT, channel.send(frame)).await??;
+            timeout(FRAME_TIMEOUT, sink.send_frame(frame)).await??;
         }
     }
     encoder.await.map_err(|error| anyhow!(error))?;
-    Ok(channel.send(b"").await?)
+    sink.send_frame(b"").await
 }

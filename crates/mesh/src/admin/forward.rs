@@ -1,7 +1,7 @@
 //! Forwards a cluster command from a member's socket to a voter, and serves it there (ADR 147).
 //!
 //! The member sends an [`Account`], and the voter responds with a [`Verdict`]. Only then does the member send the
-//! request. It can therefore skip a voter that is down or too old, and never runs a command twice.
+//! request. It can therefore skip a voter that is down or busy, and never runs a command twice.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,28 +12,40 @@ use actors::membership::removal::RemoveError;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver::AuditAction;
 use auth::User;
-use bytes::Bytes;
-use futures::future::BoxFuture;
 use http::StatusCode;
 use membership::member::VoterPreference;
 use membership::{Member, NodeId, Role, member};
-use net_cluster::{Channel, Dial, Method, Protocol, Serve, calls};
-use serde::de::DeserializeOwned;
+use net_cluster::rpc::{CallError, End, Json, Many, Raw, Receiver, Sender, Then};
+use net_cluster::{Channel, declare_calls};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tracing::debug;
 
 use super::access::Access;
 use super::caller::Caller;
 use super::dispatch::{self, Reply};
-use super::{COMMANDS_MAX, REQUEST_BYTES_MAX, REQUEST_TIMEOUT, Request};
+use super::{AdminResponse, COMMANDS_MAX, REQUEST_BYTES_MAX, REQUEST_TIMEOUT, Request, backup};
 
 /// How long one voter may take to accept a command. Five voters must fit into the CLI's minute.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of an encoded [`Account`], in bytes.
 const ACCOUNT_BYTES_MAX: usize = 1 << 10;
+
+declare_calls! {
+    /// Runs a command on a voter, which accepts it only if the caller may become a voter itself.
+    ADMIN = Rpc 0x060 for Members: MemberFrames => VoterFrames;
+}
+
+type MemberFrames = Then<Json<Account, ACCOUNT_BYTES_MAX>, RequestFrame>;
+type RequestFrame = Json<Request, REQUEST_BYTES_MAX>;
+
+type VoterFrames = Then<Json<Verdict, REQUEST_BYTES_MAX>, ReplyFrames>;
+type ReplyFrames = Then<Json<AdminResponse>, ArchiveFrames>;
+type ArchiveFrames = Many<Raw>;
+
+/// The member's end of the stream after the verdict.
+type CommandStream = End<RequestFrame, ReplyFrames>;
 
 /// The local account that ran a command. It is empty if the command is not audited. **Stable wire format.**
 #[derive(Serialize, Deserialize)]
@@ -64,15 +76,15 @@ pub(super) async fn relay(node: &Node, request: &Request, user: &User, client: &
         Err(error) => return Reply::failure(&error).send(client).await,
     };
 
-    client.send(&response).await?;
+    client.send(&serde_json::to_vec(&response)?).await?;
     while let Some(frame) = voter.receive().await? {
         client.send(&frame).await?;
     }
     Ok(client.finish().await?)
 }
 
-/// Returns the response, and the channel on which a backup follows it.
-async fn send(node: &Node, request: &Request, user: &User) -> Result<(Bytes, Channel)> {
+/// Returns the response, and the stream on which a backup follows it.
+async fn send(node: &Node, request: &Request, user: &User) -> Result<(AdminResponse, Receiver<ArchiveFrames>)> {
     let mut voters = node.members.nearest_voters(&node.endpoint);
     if let Request::Remove { node: removed, .. } = request {
         let is_removed = |id: NodeId| name_of(node, id) == *removed || id.to_string() == *removed;
@@ -83,22 +95,21 @@ async fn send(node: &Node, request: &Request, user: &User) -> Result<(Bytes, Cha
     }
 
     let account = Account { name: user.name.trim_start_matches(LOCAL_USER_PREFIX).to_owned(), uid: user.uid.clone() };
-    let mut channel = open_first(node, &voters, &account).await?;
-    channel.send(&serde_json::to_vec(request)?).await?;
-    channel.finish().await?;
+    let (mut sender, receiver) = open_first(node, &voters, &account).await?;
+    sender.send(request).await?;
 
-    let Ok(Some(response)) = channel.receive().await else {
-        bail!("the connection to the cluster broke, and the command may have taken effect");
-    };
-    Ok((response, channel))
+    receiver
+        .receive()
+        .await
+        .map_err(|_| anyhow!("the connection to the cluster broke, and the command may have taken effect"))
 }
 
-/// Returns a channel to the first voter that accepts a command.
-async fn open_first(node: &Node, voters: &[NodeId], account: &Account) -> Result<Channel> {
+/// Returns a stream to the first voter that accepts a command.
+async fn open_first(node: &Node, voters: &[NodeId], account: &Account) -> Result<CommandStream> {
     let mut failures = Vec::new();
     for &voter in voters {
         let cause = match timeout(VERDICT_TIMEOUT, open(node, voter, account)).await {
-            Ok(Ok((Verdict::Accepted, channel))) => return Ok(channel),
+            Ok(Ok((Verdict::Accepted, stream))) => return Ok(stream),
             Ok(Ok((Verdict::Denied(message), _))) => bail!(message),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no response".to_owned(),
@@ -109,29 +120,30 @@ async fn open_first(node: &Node, voters: &[NodeId], account: &Account) -> Result
     bail!("no voter accepted the command ({}); see `mesh status`", failures.join("; "))
 }
 
-async fn open(node: &Node, voter: NodeId, account: &Account) -> Result<(Verdict, Channel)> {
-    let mut channel = node.endpoint.open(voter, Protocol::Rpc, calls::ADMIN).await?;
+async fn open(node: &Node, voter: NodeId, account: &Account) -> Result<(Verdict, CommandStream)> {
+    let (sender, receiver) = ADMIN.open(&node.endpoint, voter).await?;
     let exchange = async {
-        channel.send(&serde_json::to_vec(account)?).await?;
-        receive(&mut channel, REQUEST_BYTES_MAX).await
+        let sender = sender.send(account).await?;
+        let (verdict, receiver) = receiver.receive().await?;
+        Ok::<_, CallError>((verdict, (sender, receiver)))
     };
 
-    let verdict = exchange.await.context("it is restarting or busy, or runs an older release and needs an upgrade")?;
-    Ok((verdict, channel))
+    exchange.await.context("it is restarting or busy")
 }
 
 fn name_of(node: &Node, id: NodeId) -> String {
     node.members.peers.load().get(id).map_or_else(|| id.to_string(), |peer| peer.name.clone())
 }
 
-async fn receive<T: DeserializeOwned>(channel: &mut Channel, limit: usize) -> Result<T> {
-    let frame = channel.receive_within(limit).await?.context("the connection was closed")?;
-    Ok(serde_json::from_slice(&frame)?)
-}
-
 /// Starts serving the commands that other members forward.
 pub(super) fn install(node: &Arc<Node>) {
-    node.set_admin_service(Arc::new(Service { node: Arc::downgrade(node), permits: Semaphore::new(COMMANDS_MAX) }));
+    let service = Arc::new(Service { node: Arc::downgrade(node), permits: Semaphore::new(COMMANDS_MAX) });
+
+    node.endpoint.handlers().stream(ADMIN, service, |service, caller, sender, receiver| async move {
+        // A connection that closes must not stop a change before its audit event.
+        let task = tokio::spawn(async move { service.serve(caller, sender, receiver).await });
+        Ok(task.await??)
+    });
 }
 
 struct Service {
@@ -140,44 +152,35 @@ struct Service {
     permits: Semaphore,
 }
 
-impl Serve for Service {
-    fn serve(self: Arc<Self>, caller: net_cluster::Caller, _: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let net_cluster::Caller::Member(id, _) = caller else { return };
-
-            // A connection that closes must not stop a change before its audit event.
-            let task = tokio::spawn(async move { self.serve_member(id, channel).await });
-            if let Ok(Err(error)) = task.await {
-                debug!(%error, member = %id, "failed to serve a forwarded command");
-            }
-        })
-    }
-}
-
 impl Service {
-    async fn serve_member(&self, id: NodeId, mut channel: Channel) -> Result<()> {
+    async fn serve(&self, id: NodeId, sender: Sender<VoterFrames>, receiver: Receiver<MemberFrames>) -> Result<()> {
         let node = self.node.upgrade().context("the node is stopping")?;
-        let account: Account = timeout(REQUEST_TIMEOUT, receive(&mut channel, ACCOUNT_BYTES_MAX)).await??;
+        let (account, mut receiver) = timeout(REQUEST_TIMEOUT, receiver.receive()).await??;
         ensure!(is_voter(&node).await, "this node is not a voter");
 
         let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
         let member = member::member(&view, id).context("the caller is not a member")?;
         if let Some(reason) = denial(&member) {
-            return deny(&node, &member.name, reason, channel).await;
+            return deny(&node, &member.name, reason, sender).await;
         }
 
         let _permit = self.permits.try_acquire()?;
-        channel.send(&serde_json::to_vec(&Verdict::Accepted)?).await?;
+        let sender = sender.send(&Verdict::Accepted).await?;
 
         // The prefix is added here, so that a member cannot pass for an API user in the audit log.
         let user = User { name: format!("{LOCAL_USER_PREFIX}{}", account.name), uid: account.uid, ..User::default() };
         let caller = Caller { user, forwarder: Some(member), ..Caller::default() };
 
-        let reply = match timeout(REQUEST_TIMEOUT, receive(&mut channel, REQUEST_BYTES_MAX)).await? {
+        let reply = match timeout(REQUEST_TIMEOUT, receiver.receive()).await? {
             Ok(request) if Access::of(&request).needs_voter() => dispatch::execute(&node, &request, &caller).await,
             _ => Reply::failure(&anyhow!("node {} does not know this command: upgrade it", node.local.name)),
         };
-        reply.send(&mut channel).await
+
+        let mut sender = sender.send(&reply.response).await?;
+        if let Some(archive) = reply.archive {
+            backup::send(archive, &mut sender).await?;
+        }
+        Ok(sender.finish().await?)
     }
 }
 
@@ -190,11 +193,11 @@ fn denial(member: &Member) -> Option<&'static str> {
     }
 }
 
-async fn deny(node: &Node, name: &str, reason: &str, mut channel: Channel) -> Result<()> {
+async fn deny(node: &Node, name: &str, reason: &str, sender: Sender<VoterFrames>) -> Result<()> {
     let action = AuditAction::new("forward", "commands", "").by(User::node(name));
     node.auditor.record(action.with_status(StatusCode::FORBIDDEN)).await;
 
     let message = format!("node {name} {reason}, so it cannot administer the cluster: pass --kubeconfig FILE");
-    channel.send(&serde_json::to_vec(&Verdict::Denied(message))?).await?;
-    Ok(channel.finish().await?)
+    let mut sender = sender.send(&Verdict::Denied(message)).await?;
+    Ok(sender.finish().await?)
 }

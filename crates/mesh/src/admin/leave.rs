@@ -9,7 +9,7 @@ use actors::membership::removal;
 use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use membership::Role;
-use net_cluster::{Dial, Protocol};
+use net_cluster::rpc::CallError;
 use tokio::time::timeout;
 
 use super::volumes;
@@ -78,14 +78,11 @@ pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
 }
 
 async fn request_leave(node: &Node, voter: net_cluster::NodeId) -> Result<()> {
-    let mut channel = node.endpoint.open(voter, Protocol::Rpc, net_cluster::calls::LEAVE).await?;
-    channel.send(b"").await?;
-    channel.finish().await?;
-    match channel.receive().await? {
-        Some(_) => Ok(()),
-        None => bail!(
+    match removal::LEAVE.call(&node.endpoint, voter, &()).await {
+        Err(CallError::Closed) => bail!(
             "{voter} recorded the request, but the set of voters cannot change now; this node will be removed as \
          soon as it can"
         ),
+        outcome => Ok(outcome?),
     }
 }

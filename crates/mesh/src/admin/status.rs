@@ -1,4 +1,4 @@
-//! Collects the output of `mesh status` from Raft, the membership feed and gossip.
+//! Collects the output of `mesh status` from Raft, the membership feed and the failure detector.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -86,7 +86,7 @@ pub(crate) struct MemberStatus {
     pub(crate) id: NodeId,
     /// Voter, standby or worker.
     pub(crate) role: Role,
-    /// Whether the member is reachable, according to gossip.
+    /// Whether the member is reachable, according to the failure detector.
     #[serde(rename = "heard")]
     pub(crate) reachable: bool,
     /// Replication lag in log entries. Only the leader knows it.

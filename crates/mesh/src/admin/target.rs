@@ -119,8 +119,8 @@ impl Target {
             return Ok(remote.server.clone());
         }
 
-        // The stable address may not work from here. Release 0.2.0 rejects this request, and has no such address.
-        let server = self.call::<NodeInfo>(&Request::NodeInfo).await.ok().map(|node| node.api_url);
+        // The stable address may not work from here.
+        let server = Some(self.call::<NodeInfo>(&Request::NodeInfo).await?.api_url);
         let request = Request::KubeconfigFor { server, user: None, groups: Vec::new(), ttl_seconds: Some(ttl_seconds) };
 
         let text: String = self.call(&request).await?;

@@ -197,14 +197,7 @@ pub(crate) async fn adopt_backups(args: &ClusterArgs) -> Result<()> {
 
 async fn list(args: &ClusterArgs) -> Result<()> {
     let target = Target::select(&args.at).await?;
-    let listing = match target.call::<Listing>(&Request::ListVolumes).await {
-        Ok(listing) => listing,
-        // The node may still be running release 0.2.0.
-        Err(error) => Listing {
-            volumes: call(&target, Selector::All, Action::List).await?,
-            warnings: vec![format!("the nodes' disks were not checked: {error:#}")],
-        },
-    };
+    let listing: Listing = target.call(&Request::ListVolumes).await?;
 
     for warning in &listing.warnings {
         eprintln!("warning: {}", printable(warning));

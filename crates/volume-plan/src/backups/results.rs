@@ -32,9 +32,7 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
     }
 
     if let Task::Backup { pin, .. } = &assignment.task {
-        // A node of release 0.2.0 backs up only the first volume.
-        let count = if report.error.is_some() { assignment.parts.len() } else { 1 + report.other_backups.len() };
-        for part in assignment.parts.iter().take(count) {
+        for part in &assignment.parts {
             record_backup(cluster, part, pin.is_some(), report, changes);
         }
         return;

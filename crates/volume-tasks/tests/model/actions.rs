@@ -160,7 +160,7 @@ impl World {
         let machine = nodes[index].name.clone();
         let disk = self.disk(&machine);
 
-        let left = self.state.cluster.evacuation(&machine, Some(&disk.survey().unwrap()));
+        let left = self.state.cluster.evacuation(&machine, &disk.survey().unwrap());
         if !left.errors.is_empty() || nodes.len() == 1 {
             self.state.cluster.nodes[index].is_leaving = false;
             return;

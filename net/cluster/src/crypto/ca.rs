@@ -187,6 +187,10 @@ impl Ca {
         Ok(Self { kind, certificate, fingerprint, issuer })
     }
 
+    pub(crate) fn key(&self) -> &KeyPair {
+        self.issuer.key()
+    }
+
     /// Returns the kind of CA.
     pub fn kind(&self) -> CaKind {
         self.kind

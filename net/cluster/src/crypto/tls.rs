@@ -31,23 +31,15 @@ use crate::{KeyFingerprint, KeyPairP256, Protocol};
 /// Sent as the SNI because TLS needs one. No certificate is checked against it.
 pub const SERVER_NAME: &str = "node.mesh.internal";
 
-/// The ALPN ID of each protocol. Add a protocol's next version above its current one.
-const ALPN: &[(Protocol, &[u8])] = &[
-    (Protocol::Join, b"mesh/join/1"),
-    (Protocol::Raft, b"mesh/raft/1"),
-    (Protocol::Rpc, b"mesh/rpc/1"),
-    (Protocol::Gossip, b"mesh/gossip/1"),
-    (Protocol::Pipe, b"mesh/pipe/1"),
-    (Protocol::Pods, b"mesh/pods/1"),
-    (Protocol::Link, b"mesh/link/1"),
-];
+/// The ALPN IDs of connections for a single exchange. Add a protocol's next version above its current one.
+const ALPN: &[(Protocol, &[u8])] =
+    &[(Protocol::Join, b"mesh/join/1"), (Protocol::Rpc, b"mesh/rpc/1"), (Protocol::Link, b"mesh/link/1")];
 
-/// Version 2 has the calls of version 1, but one [`crate::liveness`] signal replaces keep-alives and the idle timeout.
-/// Only pooled connections and tunnels offer it.
+/// The ALPN IDs of pooled connections and tunnels, where one [`crate::liveness`] signal replaces keep-alives and the idle
+/// timeout. A pooled RPC connection also offers version 1, to recognize an [`crate::outdated`] member.
 const MONITORED_ALPN: &[(Protocol, &[u8])] = &[
     (Protocol::Raft, b"mesh/raft/2"),
     (Protocol::Rpc, b"mesh/rpc/2"),
-    (Protocol::Gossip, b"mesh/gossip/2"),
     (Protocol::Pipe, b"mesh/pipe/2"),
     (Protocol::Pods, b"mesh/pods/2"),
 ];
@@ -59,8 +51,7 @@ fn alpn_ids(protocols: &[Protocol]) -> Vec<Vec<u8>> {
 }
 
 /// The protocols of the control endpoint.
-pub(crate) const CONTROL: &[Protocol] =
-    &[Protocol::Join, Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe];
+pub(crate) const CONTROL: &[Protocol] = &[Protocol::Join, Protocol::Raft, Protocol::Rpc, Protocol::Pipe];
 
 /// The protocols of the overlay endpoint.
 pub const PODS: &[Protocol] = &[Protocol::Pods];
@@ -321,7 +312,7 @@ pub(crate) fn negotiated_protocol(handshake: Option<Box<dyn Any>>) -> Option<Pro
 }
 
 /// Returns whether both ends of a completed handshake monitor the connection.
-pub fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
+pub(crate) fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
     let agreed = handshake.and_then(|data| data.downcast::<HandshakeData>().ok()?.protocol);
     agreed.is_some_and(|agreed| MONITORED_ALPN.iter().any(|(_, alpn)| *alpn == agreed))
 }

@@ -1,17 +1,33 @@
 //! The challenge and its response. **Stable wire format:** a random nonce, and an HMAC-SHA256 tag.
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use quinn::Connection;
 use ring::hmac;
 
 use crate::crypto::key::sha256;
-use crate::{Channel, Identity, Method};
+use crate::rpc::{Bincode, Call, CallError, Raw};
+use crate::{Channel, ChannelError, Identity, declare_calls};
 
 /// Maximum size of a challenge or a response, in bytes.
-pub(super) const FRAME_MAX: usize = 256;
+const FRAME_MAX: usize = 256;
 
 /// The random content of a challenge.
-pub(super) type Nonce = [u8; 32];
+pub(crate) type Nonce = [u8; 32];
+
+/// The tag of a response. Only holders of the key can interpret it.
+pub(crate) type Tag = Raw<FRAME_MAX>;
+
+declare_calls! {
+    /// Requests a tag that proves the callee's key, and shows whether the callee issued the nonce.
+    pub(crate) CHALLENGE = Rpc 0x01e for Members: NonceFrame => Tag;
+
+    /// Requests the tag of the machine that the callee reaches under the caller's ID.
+    pub(crate) FORWARD_CHALLENGE = Rpc 0x01f for Members: NonceFrame => Tag;
+}
+
+/// Encodes a [`Nonce`] as its bytes.
+pub(crate) type NonceFrame = Bincode<Nonce, FRAME_MAX>;
 
 /// The holder of the key that responded to a challenge. The values are part of the tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,14 +74,20 @@ fn message(responder: Responder, nonce: &[u8]) -> Vec<u8> {
     [&[responder as u8], nonce].concat()
 }
 
-/// Sends a challenge, and returns the channel on which the response arrives.
-pub(super) async fn send(connection: &Connection, method: Method, nonce: &[u8]) -> Option<Channel> {
-    let (mut writer, reader) = connection.open_bi().await.ok()?;
-    writer.write_all(&method.0.to_le_bytes()).await.ok()?;
+/// Sends a challenge on a connection outside the pool, and returns the tag.
+pub(super) async fn send(
+    connection: &Connection,
+    call: Call<NonceFrame, Tag>,
+    nonce: &Nonce,
+) -> Result<Bytes, CallError> {
+    let open = async {
+        let (mut writer, reader) = connection.open_bi().await?;
+        writer.write_all(&call.method.0.to_le_bytes()).await?;
+        Ok(Channel::new(reader, writer))
+    };
+    let (mut sender, mut receiver) = call.caller_end(open.await.map_err(ChannelError::Broken)?);
 
-    // A release without the call may have stopped reading already. Any other failure also fails the next read.
-    let mut channel = Channel::new(reader, writer);
-    let _ = channel.send(nonce).await;
-    let _ = channel.finish().await;
-    Some(channel)
+    // The callee may have stopped reading already. Any other failure also fails the read.
+    let _ = sender.send(nonce).await;
+    receiver.receive().await
 }

@@ -15,13 +15,13 @@ use quinn::Connection;
 use tokio::time::timeout;
 
 use super::Detector;
-use super::challenge::{self, FRAME_MAX, Nonce, Responder};
+use super::challenge::{self, CHALLENGE, FORWARD_CHALLENGE, Nonce, Responder};
 use crate::crypto::tls::Expect;
 use crate::endpoint::connect::{client_config, connect_any};
 use crate::join::{client_endpoint, connect_over_tcp};
 use crate::os::host;
 use crate::router::Topology;
-use crate::rpc::calls::{CHALLENGE, FORWARD_CHALLENGE};
+use crate::rpc::CallError;
 use crate::{KeyFingerprint, Peer, Protocol, Role};
 
 /// Maximum number of witnesses. One that responds is enough, and the rest stand in for those that are down.
@@ -113,12 +113,12 @@ impl Detector {
 
     async fn challenge_address(&self, address: SocketAddr, nonce: Nonce) -> Option<Finding> {
         let connection = self.connect(self.key, &[address], false).await?;
-        let mut channel = challenge::send(&connection, CHALLENGE, &nonce).await?;
 
-        let responder = match channel.receive_within(FRAME_MAX).await.ok()? {
-            Some(tag) => self.challenger.verify(&nonce, &tag)?,
-            // The handshake proved the key, and a release that lacks the call is not this process.
-            None => Responder::Other,
+        let responder = match challenge::send(&connection, CHALLENGE, &nonce).await {
+            Ok(tag) => self.challenger.verify(&nonce, &tag)?,
+            // The handshake proved the key, and this process would have responded.
+            Err(CallError::Closed) => Responder::Other,
+            Err(_) => return None,
         };
 
         // Finding this process confirms nothing: a copy may have recorded another address while this node was down.
@@ -133,8 +133,7 @@ impl Detector {
         nonce: Nonce,
     ) -> Option<Finding> {
         let connection = self.connect(witness.key, &addresses, tries_tcp).await?;
-        let mut channel = challenge::send(&connection, FORWARD_CHALLENGE, &nonce).await?;
-        let tag = channel.receive_within(FRAME_MAX).await.ok()??;
+        let tag = challenge::send(&connection, FORWARD_CHALLENGE, &nonce).await.ok()?;
 
         Some(match self.challenger.verify(&nonce, &tag)? {
             Responder::Issuer => Finding::Confirmed,

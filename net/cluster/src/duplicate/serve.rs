@@ -3,14 +3,16 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::challenge::{self, Challenger, FRAME_MAX};
+use super::FORWARD_CHALLENGE;
+use super::challenge::{self, CHALLENGE, Challenger, NonceFrame, Tag};
 use crate::crypto::tls::Credentials;
 use crate::endpoint::pool::Pool;
-use crate::rpc::calls::CHALLENGE;
 use crate::rpc::limit::PerKeyLimit;
-use crate::{Channel, Identity, KeyFingerprint, NodeId, PeerTable};
+use crate::rpc::{End, Handlers};
+use crate::{Identity, KeyFingerprint, NodeId, PeerTable};
 
 /// Maximum challenges of one member that are forwarded at once. Several copies may start together.
 const FORWARDS_PER_MEMBER: usize = 8;
@@ -29,7 +31,7 @@ pub(crate) struct Detector {
     pub(super) searching: tokio::sync::Mutex<()>,
     /// Weak, because the pool's socket owns the acceptor, which owns this detector.
     pool: OnceLock<Weak<Pool>>,
-    forwards: Arc<PerKeyLimit>,
+    forwards: Arc<PerKeyLimit<NodeId>>,
 }
 
 impl Detector {
@@ -51,30 +53,38 @@ impl Detector {
         self.pool.get_or_init(|| Arc::downgrade(pool));
     }
 
-    /// Handles [`CHALLENGE`]. It always responds, because an empty stream identifies a process of an older release.
-    pub(crate) async fn respond(&self, mut channel: Channel) {
-        let nonce = channel.receive_within(FRAME_MAX).await.ok().flatten().unwrap_or_default();
-        if channel.send(self.challenger.respond(&nonce).as_ref()).await.is_ok() {
-            let _ = channel.finish().await;
-        }
+    pub(crate) fn register(self: &Arc<Self>, handlers: &Handlers) {
+        handlers.stream(CHALLENGE, self.clone(), |detector, _, sender, receiver| async move {
+            detector.respond((sender, receiver)).await;
+            Ok(())
+        });
+
+        handlers.stream(FORWARD_CHALLENGE, self.clone(), |detector, caller, sender, receiver| async move {
+            detector.forward(caller, (sender, receiver)).await;
+            Ok(())
+        });
     }
 
-    /// Handles [`crate::rpc::calls::FORWARD_CHALLENGE`]. The caller names no address, so it cannot aim this node at a
+    /// Handles [`CHALLENGE`]. It always responds, because an empty stream counts as another holder.
+    async fn respond(&self, (mut sender, mut receiver): End<Tag, NonceFrame>) {
+        let nonce = receiver.receive().await.unwrap_or_default();
+        let tag = self.challenger.respond(&nonce);
+        let _ = sender.send(&Bytes::copy_from_slice(tag.as_ref())).await;
+    }
+
+    /// Handles [`FORWARD_CHALLENGE`]. The caller names no address, so it cannot aim this node at a
     /// third party.
-    pub(crate) async fn forward(&self, caller: NodeId, key: KeyFingerprint, mut channel: Channel) {
-        let Some(_permit) = self.forwards.take(key) else { return };
+    async fn forward(&self, caller: NodeId, (mut sender, mut receiver): End<Tag, NonceFrame>) {
+        let Some(_permit) = self.forwards.take(caller) else { return };
         let Some(pool) = self.pool.get().and_then(Weak::upgrade) else { return };
 
         let exchange = async {
-            let nonce = channel.receive_within(FRAME_MAX).await.ok()??;
+            let nonce = receiver.receive().await.ok()?;
 
             // A pooled connection may lead to the process that ran before the caller restarted.
             let connection = pool.connect_unpooled(caller).await?;
-            let mut holder = challenge::send(&connection, CHALLENGE, &nonce).await?;
-            let tag = holder.receive_within(FRAME_MAX).await.ok()??;
-
-            channel.send(&tag).await.ok()?;
-            channel.finish().await.ok()
+            let tag = challenge::send(&connection, CHALLENGE, &nonce).await.ok()?;
+            sender.send(&tag).await.ok()
         };
 
         // After any failure the stream ends empty, which means that no holder was reached.

@@ -1,12 +1,9 @@
-//! Accepts connections: completes handshakes, authorizes each connection and stream against the peer and caller tables,
-//! and dispatches them to handlers.
+//! Accepts connections: completes handshakes, authorizes each connection and stream, and passes streams to handlers.
 
-use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -14,18 +11,19 @@ use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
 use crate::crypto::tls::{self, Credentials};
-use crate::duplicate::Detector;
+use crate::duplicate::{CHALLENGE, Detector, FORWARD_CHALLENGE};
 use crate::endpoint::dial_back::DialBack;
 use crate::endpoint::transport::{CONNECTION_WINDOW, INITIAL_STREAMS, STREAMS};
 use crate::hints::{Hints, Source};
-use crate::join::admit::{self, Admission, Arrival};
+use crate::join::JOIN;
+use crate::join::admit::{self, Admission, FORWARD_JOIN};
 use crate::liveness::Monitor;
 use crate::liveness::heartbeat::Purpose;
 use crate::router::{Router, Via};
-use crate::rpc::callers::{allowed, may_connect};
-use crate::rpc::calls::{CHALLENGE, DIAL_BACK, FORWARD_CHALLENGE, FORWARD_JOIN};
+use crate::rpc::callers::may_connect;
 use crate::rpc::limit::PerKeyLimit;
-use crate::{Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, Serve};
+use crate::rpc::{Handlers, Rejection};
+use crate::{Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, outdated};
 
 /// Maximum concurrent handshakes. Each costs tens of KiB and a signature. Large enough for 200 nodes that reconnect at
 /// once.
@@ -56,9 +54,9 @@ const EXCHANGE_GRACE: Duration = Duration::from_secs(5);
 pub(crate) mod code {
     use quinn::VarInt;
 
-    /// Denied by the caller table.
+    /// The caller's role does not allow the connection or call.
     pub(super) const REFUSED: VarInt = VarInt::from_u32(1);
-    /// No handler is registered yet.
+    /// No handler is registered.
     pub(super) const NOT_SERVED: VarInt = VarInt::from_u32(2);
     /// Timed out.
     pub(crate) const TIMEOUT: VarInt = VarInt::from_u32(3);
@@ -66,6 +64,8 @@ pub(crate) mod code {
     pub(super) const BUSY: VarInt = VarInt::from_u32(4);
     /// The caller was permanently removed from the cluster.
     pub(crate) const REMOVED: VarInt = VarInt::from_u32(5);
+    /// The peer's release is too old.
+    pub(crate) const OUTDATED: VarInt = VarInt::from_u32(6);
 }
 
 /// Accepts incoming connections and dispatches their streams.
@@ -73,10 +73,9 @@ pub(crate) struct Acceptor {
     table: Arc<PeerTable>,
     hints: Arc<Hints>,
     router: Arc<Router>,
-    dial_back: DialBack,
-    pub(crate) duplicates: Detector,
+    pub(crate) duplicates: Arc<Detector>,
     credentials: Arc<Credentials>,
-    handlers: ArcSwap<HashMap<Protocol, Arc<dyn Serve>>>,
+    pub(crate) handlers: Handlers,
     admission: ArcSwapOption<admit::Gate>,
     handshakes: Arc<Semaphore>,
     join_permits: Arc<Semaphore>,
@@ -95,14 +94,18 @@ impl Acceptor {
         duplicates: Detector,
         monitor: Arc<Monitor>,
     ) -> Self {
+        let handlers = Handlers::default();
+        let duplicates = Arc::new(duplicates);
+        duplicates.register(&handlers);
+        DialBack::new(router.clone(), credentials.clone()).register(table.clone(), &handlers);
+
         Self {
             duplicates,
             table,
             hints,
-            dial_back: DialBack::new(router.clone(), credentials.clone()),
             router,
             credentials,
-            handlers: ArcSwap::default(),
+            handlers,
             admission: ArcSwapOption::empty(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES)),
             join_permits: Arc::new(Semaphore::new(JOIN_CONNECTIONS)),
@@ -112,20 +115,14 @@ impl Acceptor {
         }
     }
 
-    pub(crate) fn serve(&self, protocol: Protocol, handler: Arc<dyn Serve>) {
-        self.handlers.rcu(|handlers| {
-            let mut handlers = HashMap::clone(handlers);
-            handlers.insert(protocol, handler.clone());
-            handlers
-        });
-
-        if protocol == Protocol::Rpc {
-            self.monitor.set_serving();
-        }
-    }
-
     pub(crate) fn admit(&self, admission: Arc<dyn Admission>) {
-        self.admission.store(Some(Arc::new(admit::Gate::new(admission, self.table.clone()))));
+        let gate = Arc::new(admit::Gate::new(admission, self.table.clone()));
+        self.admission.store(Some(gate.clone()));
+
+        self.handlers.stream(FORWARD_JOIN, gate, |gate, caller, sender, receiver| async move {
+            gate.handle_forwarded((sender, receiver), caller).await;
+            Ok(())
+        });
     }
 
     /// Passes a member's heartbeat to the monitor, and to its protocol's handler if the member may use that protocol.
@@ -136,11 +133,8 @@ impl Acceptor {
 
         self.monitor.on_heartbeat_received(node, &heartbeat);
 
-        if let Purpose::Protocol(protocol) = heartbeat.purpose
-            && may_connect(protocol, caller)
-            && let Some(handler) = self.handlers.load().get(&protocol)
-        {
-            handler.on_heartbeat(node, heartbeat.payload);
+        if let Purpose::Protocol(protocol) = heartbeat.purpose {
+            self.handlers.on_heartbeat(caller, protocol, heartbeat.payload);
         }
     }
 
@@ -216,8 +210,8 @@ impl Acceptor {
         let served = timeout(JOIN_TIMEOUT, async {
             let Ok((writer, mut reader)) = connection.accept_bi().await else { return };
             let method = read_method(&mut reader).await;
-            if method.is_some_and(|method| allowed(Protocol::Join, method, Caller::Anonymous)) {
-                gate.handle(Channel::new(reader, writer), Arrival { key, from, over_tcp, details: None }).await;
+            if method == Some(JOIN) {
+                gate.handle(Channel::new(reader, writer), key, from, over_tcp).await;
             }
             connection.closed().await;
         });
@@ -243,7 +237,7 @@ impl Acceptor {
 
             let is_first_authorization = granted_streams == 0;
             if is_first_authorization {
-                self.on_authorized(&connection, protocol, key, caller);
+                self.on_authorized(&connection, key, caller);
             }
 
             let limit = stream_limit(exchanges.len());
@@ -257,8 +251,7 @@ impl Acceptor {
                 _ = changes.changed() => {}
                 stream = connection.accept_bi() => match stream {
                     Ok((writer, reader)) => {
-                        let address = connection.remote_address();
-                        exchanges.spawn(self.clone().exchange(protocol, key, address, writer, reader));
+                        exchanges.spawn(self.clone().exchange(protocol, key, connection.clone(), writer, reader));
                     }
                     Err(reason) => {
                         debug!(?caller, ?protocol, %reason, "connection closed");
@@ -297,67 +290,55 @@ impl Acceptor {
     }
 
     /// Widens a member's receive window, and starts monitoring its connection.
-    fn on_authorized(&self, connection: &Connection, protocol: Protocol, key: KeyFingerprint, caller: Caller) {
+    fn on_authorized(&self, connection: &Connection, key: KeyFingerprint, caller: Caller) {
         connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
 
         if let Caller::Member(id, _) = caller
             && tls::is_monitored(connection.handshake_data())
         {
-            self.monitor.add(id, key, connection, protocol, None);
+            self.monitor.add(id, key, connection);
         }
     }
 
-    /// Authorizes one stream and serves it. The endpoint handles a few calls itself.
+    /// Authorizes one stream and serves it.
     async fn exchange(
         self: Arc<Self>,
         protocol: Protocol,
         key: KeyFingerprint,
-        address: SocketAddr,
+        connection: Connection,
         writer: SendStream,
         mut reader: RecvStream,
     ) {
+        let address = connection.remote_address();
         let Some(method) = read_method(&mut reader).await else { return reject_stream(writer, reader, code::TIMEOUT) };
         let caller = self.table.load().caller(&key);
-        if !allowed(protocol, method, caller) {
-            warn!(%address, ?protocol, method = method.0, ?caller, "call rejected");
-            return reject_stream(writer, reader, code::REFUSED);
+
+        // Challenges come from temporary sockets, and an upgraded member sends them before it opens a pooled connection.
+        let is_challenge = protocol == Protocol::Rpc && [CHALLENGE.method, FORWARD_CHALLENGE.method].contains(&method);
+        if !is_challenge && let Caller::Member(id, _) = caller {
+            // Each connection yields one hint.
+            if reader.id().index() == 0 {
+                self.hints.add(id, Source::Observed, &[address]);
+            }
+            if self.monitor.outdated.current().contains(&id) {
+                return close_outdated(&connection);
+            }
         }
 
-        let is_call = |call: Method| protocol == Protocol::Rpc && method == call;
-        if is_call(CHALLENGE) {
-            return self.duplicates.respond(Channel::new(reader, writer)).await;
-        }
-        if is_call(FORWARD_CHALLENGE)
-            && let Caller::Member(id, _) = caller
-        {
-            return self.duplicates.forward(id, key, Channel::new(reader, writer)).await;
-        }
-
-        // Each connection yields one hint. Challenges yield none, because they come from temporary sockets.
-        if let Caller::Member(id, _) = caller
-            && reader.id().index() == 0
-        {
-            self.hints.add(id, Source::Observed, &[address]);
-        }
-
-        if is_call(FORWARD_JOIN)
-            && let Caller::Member(id, _) = caller
-        {
-            let Some(gate) = self.admission.load_full() else { return reject_stream(writer, reader, code::NOT_SERVED) };
-            return gate.handle_forwarded(Channel::new(reader, writer), id).await;
-        }
-
-        // The only call that depends on the caller's address.
-        if is_call(DIAL_BACK)
-            && let Caller::Member(id, _) = caller
-        {
-            let Some(peer) = self.table.load().get(id).cloned() else { return };
-            return self.dial_back.serve(&peer, address, Channel::new(reader, writer)).await;
-        }
-
-        match self.handlers.load().get(&protocol).cloned() {
-            Some(handler) => handler.serve(caller, method, Channel::new(reader, writer)).await,
-            None => reject_stream(writer, reader, code::NOT_SERVED),
+        match self.handlers.authorize(caller, protocol, method.0) {
+            Ok(call) => {
+                let mut channel = Channel::new(reader, writer);
+                channel.remote_address = Some(address);
+                call.serve(channel).await;
+            }
+            Err(Rejection::Denied(method)) => {
+                warn!(%address, ?protocol, method, ?caller, "call rejected");
+                reject_stream(writer, reader, code::REFUSED);
+            }
+            Err(Rejection::NotServed) => {
+                debug!(?protocol, method = method.0, ?caller, "call has no handler");
+                reject_stream(writer, reader, code::NOT_SERVED);
+            }
         }
     }
 }
@@ -366,6 +347,12 @@ impl Acceptor {
 fn stream_limit(in_use: usize) -> u32 {
     let in_use = u32::try_from(in_use).unwrap_or(STREAMS);
     in_use.saturating_mul(2).next_power_of_two().clamp(INITIAL_STREAMS, STREAMS)
+}
+
+/// Closes a connection with a reason that is worded for the outdated member's log.
+pub(super) fn close_outdated(connection: &Connection) {
+    let reason = format!("{}: {}", outdated::cause("this node"), outdated::suggested_fix("this node"));
+    connection.close(code::OUTDATED, reason.as_bytes());
 }
 
 fn reject_stream(mut writer: SendStream, mut reader: RecvStream, code: VarInt) {

@@ -1,4 +1,4 @@
-//! The [`DIAL_BACK`] call: a member asks another to dial it from a new port, which shows whether it is open.
+//! The `DIAL_BACK` call: a member asks another to dial it from a new port, which shows whether it is open.
 //!
 //! The caller names no address. The callee dials only the source of the call and the caller's private addresses, so
 //! the call cannot be aimed at a third party.
@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use membership::reachability::is_private;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -16,9 +16,9 @@ use crate::crypto::tls::{Credentials, Expect};
 use crate::endpoint::connect::{client_config, connect};
 use crate::join::client_endpoint;
 use crate::router::{Router, Via, is_on_link};
-use crate::rpc::calls::DIAL_BACK;
 use crate::rpc::limit::PerKeyLimit;
-use crate::{Channel, Dial, Endpoint, NodeId, Peer, Protocol};
+use crate::rpc::{End, Handlers, Json, Nothing};
+use crate::{Channel, Endpoint, NodeId, Peer, PeerTable, Protocol, declare_calls};
 
 /// How long a call may take: its own dial, and the callee's.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
@@ -28,6 +28,13 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Maximum size of the response, in bytes.
 const RESPONSE_MAX: usize = 4 << 10;
+
+type Response = Json<Outcome, RESPONSE_MAX>;
+
+declare_calls! {
+    /// Requests that the callee dials the caller.
+    pub(crate) DIAL_BACK = Rpc 0x01b for Members: Nothing => Response;
+}
 
 /// The response. It is encoded as JSON so that fields can be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,16 +48,9 @@ pub struct Outcome {
     pub reached: Vec<SocketAddr>,
 }
 
-/// Asks a member to dial this node. Returns `None` if it does not respond, or runs a release without the call.
+/// Asks a member to dial this node. Returns `None` if it does not respond.
 pub async fn call(endpoint: &Endpoint, to: NodeId) -> Option<Outcome> {
-    let exchange = async {
-        let mut channel = endpoint.open(to, Protocol::Rpc, DIAL_BACK).await.ok()?;
-        channel.finish().await.ok()?;
-
-        let response = channel.receive_within(RESPONSE_MAX).await.ok()??;
-        serde_json::from_slice(&response).ok()
-    };
-    timeout(CALL_TIMEOUT, exchange).await.ok().flatten()
+    timeout(CALL_TIMEOUT, DIAL_BACK.call(endpoint, to, &())).await.ok()?.ok()
 }
 
 /// Serves the call.
@@ -66,18 +66,31 @@ impl DialBack {
     }
 
     /// Handles a call that arrived from the endpoint's address `from`.
-    pub(crate) async fn serve(&self, caller: &Peer, from: SocketAddr, mut channel: Channel) {
+    async fn serve(&self, caller: &Peer, from: SocketAddr, (mut sender, _receiver): End<Response, Nothing>) {
         let Some(_permit) = self.callers.take(caller.key) else { return };
         let Some(outcome) = self.dial(caller, from).await else { return };
-
-        if let Ok(response) = serde_json::to_vec(&outcome)
-            && channel.send(&response).await.is_ok()
-        {
-            let _ = channel.finish().await;
-        }
+        let _ = sender.send(&outcome).await;
 
         // The permit is still held, which limits the caller's rate.
         sleep(INTERVAL).await;
+    }
+
+    pub(crate) fn register(self, peers: Arc<PeerTable>, handlers: &Handlers) {
+        let dial_back = Arc::new(self);
+
+        // This is the only call that depends on the caller's address.
+        let serve = move |caller: NodeId, channel: Channel| -> BoxFuture<'static, _> {
+            let dial_back = dial_back.clone();
+            let peer = peers.load().get(caller).cloned();
+
+            Box::pin(async move {
+                if let Some((peer, from)) = peer.zip(channel.remote_address) {
+                    dial_back.serve(&peer, from, DIAL_BACK.callee_end(channel)).await;
+                }
+                Ok(())
+            })
+        };
+        handlers.insert(DIAL_BACK, Arc::new(serve));
     }
 
     async fn dial(&self, caller: &Peer, from: SocketAddr) -> Option<Outcome> {

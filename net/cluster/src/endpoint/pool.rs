@@ -16,13 +16,13 @@ use tokio::time::{Instant, timeout};
 pub use super::connect::{ConnectError, Unreachable, connect_any, race};
 use super::connect::{client_config, connect, connect_member};
 use crate::crypto::tls::{self, Credentials, Expect};
-use crate::endpoint::accept::code;
+use crate::endpoint::accept::{close_outdated, code};
 use crate::endpoint::transport;
 use crate::hints::{Hints, canonical};
 use crate::liveness::Monitor;
 use crate::liveness::heartbeat::{Purpose, Sealer};
 use crate::router::{Router, is_virtual};
-use crate::{Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role};
+use crate::{Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role, outdated};
 
 /// Minimum interval between verifications of one member's addresses, which the member chooses freely.
 const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
@@ -278,9 +278,15 @@ impl Pool {
                 .await
                 .map_err(|error| unreachable(id, error))?;
 
+            if !tls::is_monitored(connection.handshake_data()) {
+                monitor.outdated.insert(&peer);
+                close_outdated(&connection);
+                return Err(unreachable(id, outdated::cause(&peer.name)));
+            }
+
             let sealer = Sealer::of(&connection, Purpose::Protocol(protocol));
             let heartbeats = if protocol.has_heartbeats() { sealer.map(Arc::new) } else { None };
-            monitor.add(id, peer.key, &connection, protocol, heartbeats.clone());
+            monitor.add(id, peer.key, &connection);
 
             let closed = connection.clone();
             tokio::spawn(async move {

@@ -6,12 +6,12 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::testing::{Echo, Node, authority, introduce, voters, with_timeout};
+use crate::testing::{Node, authority, introduce, serve_echo, voters, with_timeout};
 use crate::{Peer, Role};
 
 fn serve_all(node: &Node) {
-    for protocol in [Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe] {
-        node.endpoint.serve(protocol, Arc::new(Echo));
+    for protocol in [Protocol::Raft, Protocol::Rpc, Protocol::Pipe] {
+        serve_echo(&node.endpoint, protocol);
     }
 }
 
@@ -22,29 +22,19 @@ async fn pinned_peers_call_each_other() {
     for (from, to) in [(0, 1), (1, 0)] {
         let (from, to) = (&nodes[from], &nodes[to]);
         let response = with_timeout(from.call(to.id(), Protocol::Raft, 7)).await.unwrap();
-        assert_eq!(response, format!("hello 7 Member({}, Voter)", from.id()));
+        assert_eq!(response, format!("hello 7 {}", from.id()));
     }
     with_timeout(nodes[0].endpoint.close()).await;
-}
-
-/// Responds like [`Echo`] and forwards received heartbeats.
-struct HeartbeatRecorder(mpsc::Sender<(NodeId, u64)>);
-
-impl Serve for HeartbeatRecorder {
-    fn serve(self: Arc<Self>, caller: crate::Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        Arc::new(Echo).serve(caller, method, channel)
-    }
-
-    fn on_heartbeat(&self, from: NodeId, payload: u64) {
-        self.0.try_send((from, payload)).unwrap();
-    }
 }
 
 #[tokio::test]
 async fn heartbeats_need_an_open_connection() {
     let nodes = voters(&authority(), 2);
     let (heartbeat_tx, mut heartbeat_rx) = mpsc::channel(2);
-    nodes[1].endpoint.serve(Protocol::Raft, Arc::new(HeartbeatRecorder(heartbeat_tx)));
+    serve_echo(&nodes[1].endpoint, Protocol::Raft);
+    let record = move |from, payload| heartbeat_tx.try_send((from, payload)).unwrap();
+    nodes[1].endpoint.handlers().heartbeats(Protocol::Raft, record);
+
     let (from, to) = (&nodes[0], nodes[1].id());
     assert!(!from.endpoint.send_heartbeat(to, Protocol::Raft, 1), "there is no connection yet");
     with_timeout(from.call(to, Protocol::Raft, 7)).await.unwrap();
@@ -63,7 +53,7 @@ async fn one_connection_makes_both_ends_responsive() {
     for (node, peer) in [(&nodes[0], nodes[1].id()), (&nodes[1], nodes[0].id())] {
         let monitor = node.endpoint.liveness();
         with_timeout(monitor.responsive().wait_for(|members| members.contains(&peer))).await.unwrap();
-        assert!(!monitor.is_legacy(peer));
+        assert!(node.endpoint.outdated().current().is_empty());
     }
 }
 
@@ -100,7 +90,7 @@ async fn rejects_unknown_key_on_all_protocols() {
     serve_all(&nodes[0]);
     // This node knows the member and has a certificate from the same CA, but is not a member.
     nodes[1].peers.replace(vec![nodes[0].peer(Role::Voter)], &[]);
-    for protocol in [Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe] {
+    for protocol in [Protocol::Raft, Protocol::Rpc, Protocol::Pipe] {
         assert!(with_timeout(nodes[1].call(nodes[0].id(), protocol, 0)).await.is_err(), "{protocol:?}");
     }
 }
@@ -118,7 +108,7 @@ async fn rejects_server_with_wrong_key() {
 }
 
 #[tokio::test]
-async fn caller_table_is_enforced_per_role() {
+async fn declared_callers_are_enforced_per_role() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
     for (role, protocol, method, expect) in [

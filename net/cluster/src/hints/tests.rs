@@ -3,14 +3,10 @@
 use std::net::UdpSocket;
 use std::time::SystemTime;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
-
-use super::legacy_exchange::{self, HintRequest};
 use super::*;
 use crate::crypto::ca::Ca;
-use crate::testing::{Echo, Node, authority, introduce, voters, with_timeout};
-use crate::{Caller, Channel, Endpoint, KeyFingerprint, Method, Peer, Protocol, Role, Serve};
+use crate::testing::{Node, authority, introduce, serve_echo, voters, with_timeout};
+use crate::{KeyFingerprint, Peer, Protocol, Role};
 
 const MEMBER: NodeId = NodeId(2);
 
@@ -49,8 +45,8 @@ fn ignores_invalid_addresses() {
     ];
     for (voter, hint, expected) in rows {
         let hints = table(voter);
-        hints.add(MEMBER, Source::Claimed, &addresses(&[hint]));
-        hints.add(NodeId(99), Source::Claimed, &addresses(&[hint]));
+        hints.add(MEMBER, Source::Observed, &addresses(&[hint]));
+        hints.add(NodeId(99), Source::Observed, &addresses(&[hint]));
         assert_eq!(hints.of(MEMBER), addresses(expected.as_slice()), "{hint} with a voter at {voter}");
         assert_eq!(hints.of(NodeId(99)), [], "not a member");
     }
@@ -59,12 +55,12 @@ fn ignores_invalid_addresses() {
 #[tokio::test(start_paused = true)]
 async fn hints_are_bounded_and_rate_limited_per_source() {
     let hints = table("10.0.0.1:1");
-    hints.add(MEMBER, Source::Claimed, &addresses(&["10.1.0.1:1"]));
-    hints.add(MEMBER, Source::Reported, &addresses(&["10.2.0.1:1", "10.2.0.2:1", "10.2.0.3:1"]));
-    hints.add(MEMBER, Source::Reported, &addresses(&["10.3.0.1:1"]));
+    hints.add(MEMBER, Source::Observed, &addresses(&["10.1.0.1:1"]));
+    hints.add(MEMBER, Source::Announced, &addresses(&["10.2.0.1:1", "10.2.0.2:1", "10.2.0.3:1"]));
+    hints.add(MEMBER, Source::Announced, &addresses(&["10.3.0.1:1"]));
     assert_eq!(hints.of(MEMBER), addresses(&["10.2.0.1:1", "10.2.0.2:1", "10.1.0.1:1"]));
     tokio::time::advance(CHANGE_INTERVAL).await;
-    hints.add(MEMBER, Source::Reported, &addresses(&["10.3.0.1:1"]));
+    hints.add(MEMBER, Source::Announced, &addresses(&["10.3.0.1:1"]));
     assert_eq!(hints.of(MEMBER), addresses(&["10.3.0.1:1", "10.1.0.1:1"]));
     hints.peers.replace(Vec::new(), &[]);
     hints.sweep();
@@ -87,18 +83,9 @@ fn published_addresses_are_validated_and_outlast_other_hints() {
     assert_eq!(hints.of(MEMBER), addresses(&["10.1.0.1:1"]));
 }
 
-struct ServeHints(Endpoint);
-
-impl Serve for ServeHints {
-    fn serve(self: Arc<Self>, caller: Caller, _: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        let Caller::Member(from, _) = caller else { panic!("only members get here") };
-        async move { legacy_exchange::serve(&self.0, from, channel).await.unwrap() }.boxed()
-    }
-}
-
 fn serve(node: &Node) {
-    node.endpoint.serve(Protocol::Raft, Arc::new(Echo));
-    node.endpoint.serve(Protocol::Rpc, Arc::new(ServeHints(node.endpoint.clone())));
+    serve_echo(&node.endpoint, Protocol::Raft);
+    serve_echo(&node.endpoint, Protocol::Rpc);
 }
 
 /// Starts the same member on another port with its previous peer table. The old endpoint keeps running.
@@ -129,17 +116,6 @@ async fn a_member_is_dialed_where_its_last_connection_came_from() {
 }
 
 #[tokio::test]
-async fn one_unmoved_member_reconnects_the_others() {
-    let (nodes, _dead) = with_stale_records(&authority(), 3, 1);
-    for (node, other) in [(&nodes[1], &nodes[2]), (&nodes[2], &nodes[1])] {
-        let request = HintRequest { addresses: vec![node.address], moved: true, wanted: vec![other.id()] };
-        with_timeout(legacy_exchange::call(&node.endpoint, nodes[0].id(), &request)).await.unwrap();
-    }
-    with_timeout(nodes[2].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
-    with_timeout(nodes[1].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap();
-}
-
-#[tokio::test]
 async fn hint_with_wrong_key_is_never_used() {
     let (nodes, _dead) = with_stale_records(&authority(), 3, 2);
     nodes[0].endpoint.hints().set_published(nodes[2].id(), &[nodes[1].address]);
@@ -153,7 +129,7 @@ async fn hint_with_wrong_key_is_never_used() {
 async fn a_changed_record_replaces_connections_to_the_old_address_and_clears_hints() {
     let ca = authority();
     let nodes = voters(&ca, 2);
-    nodes[1].endpoint.serve(Protocol::Pipe, Arc::new(Echo));
+    serve_echo(&nodes[1].endpoint, Protocol::Pipe);
     with_timeout(nodes[0].call(nodes[1].id(), Protocol::Pipe, 0)).await.unwrap();
     let new = moved(&ca, &nodes[1]);
     let mut changes = nodes[0].endpoint.hints().changes();
@@ -163,7 +139,7 @@ async fn a_changed_record_replaces_connections_to_the_old_address_and_clears_hin
     // The old endpoint still responds, and must not win the next dial on a busy machine.
     let dead = UdpSocket::bind("127.0.0.1:0").unwrap();
     nodes[0].endpoint.hints().clear(new.id());
-    nodes[0].endpoint.hints().add(new.id(), Source::Reported, &[dead.local_addr().unwrap()]);
+    nodes[0].endpoint.hints().add(new.id(), Source::Announced, &[dead.local_addr().unwrap()]);
     // Only the new endpoint does not serve this protocol.
     assert!(with_timeout(nodes[0].call(new.id(), Protocol::Pipe, 0)).await.is_err());
     assert_eq!(nodes[0].endpoint.hints().of(new.id()), []);

@@ -4,18 +4,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use serde::de::DeserializeOwned;
+use membership::features;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::crypto::ca::csr_fingerprint;
-use crate::join::wire::{self, Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse, WIRE};
-use crate::rpc::calls::FORWARD_JOIN;
-use crate::{Channel, ChannelError, Dial, KeyFingerprint, NodeId, PeerTable, Protocol};
+use crate::join::wire::{
+    Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse, ReplyFrames, RequestFrame, RequestFrames, WIRE,
+};
+use crate::outdated::{self, RELEASE};
+use crate::rpc::{CallError, Encoding, End, Receiver, Sender, Then};
+use crate::{Channel, Dial, KeyFingerprint, NodeId, PeerTable, declare_calls};
 
 /// Maximum concurrent join decisions. Each makes a few writes to the store. Other requests queue.
 const JOINS: usize = 32;
@@ -38,6 +40,11 @@ const ADDRESSES_LIMIT: usize = 16;
 /// Maximum labels per node.
 const LABELS_LIMIT: usize = 64;
 
+declare_calls! {
+    /// Passes a join request that the caller received to a voter.
+    pub(crate) FORWARD_JOIN = Rpc 0x01d for Members: RequestFrames<Arrival> => ReplyFrames;
+}
+
 /// How a join request arrived. A member that forwards the request sends this along as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -48,8 +55,8 @@ pub struct Arrival {
     pub from: SocketAddr,
     /// Whether the node had to use TCP.
     pub over_tcp: bool,
-    /// Absent if the node runs an older release.
-    pub details: Option<JoinDetails>,
+    /// What the node reported about itself.
+    pub details: JoinDetails,
 }
 
 /// The decision about a join request.
@@ -77,52 +84,39 @@ impl Gate {
     }
 
     /// Reads one request and sends the response.
-    pub(crate) async fn handle(&self, mut channel: Channel, mut arrival: Arrival) {
-        match receive_pair(&mut channel, wire::REQUEST_LIMIT).await {
-            Ok(Some((frame, details))) => {
-                arrival.details = details;
-                self.respond(channel, &frame, arrival, None).await;
-            }
-            Ok(None) => {}
-            Err(error) => warn!(from = %arrival.from, %error, "cannot read join request"),
-        }
+    pub(crate) async fn handle(&self, channel: Channel, key: KeyFingerprint, from: SocketAddr, over_tcp: bool) {
+        let (sender, receiver): End<ReplyFrames, RequestFrames<JoinDetails>> = channel.typed();
+
+        let decision = match receive_request(receiver).await {
+            Ok((request, details)) => self.decide(request, Arrival { key, from, over_tcp, details }, None).await,
+            // Release 0.1.0 sends no details.
+            Err(CallError::Closed) => Err(outdated_joiner()),
+            Err(CallError::Malformed(_)) => Err(JoinRejection::Invalid(
+                "the join request is malformed; check whether the joining node runs another version of mesh".into(),
+            )),
+            Err(error) => return warn!(%from, %error, "cannot read join request"),
+        };
+        send_decision(sender, key, from, decision).await;
     }
 
     /// Handles [`FORWARD_JOIN`].
-    pub(crate) async fn handle_forwarded(&self, mut channel: Channel, entry: NodeId) {
-        if let Ok(Some((frame, Some(arrival)))) = receive_pair(&mut channel, wire::REQUEST_LIMIT).await {
-            self.respond(channel, &frame, arrival, Some(entry)).await;
-        }
-    }
+    pub(crate) async fn handle_forwarded(
+        &self,
+        (sender, receiver): End<ReplyFrames, RequestFrames<Arrival>>,
+        entry: NodeId,
+    ) {
+        let Ok((request, arrival)) = receive_request(receiver).await else { return };
 
-    async fn respond(&self, mut channel: Channel, frame: &[u8], arrival: Arrival, entry: Option<NodeId>) {
         let Arrival { key, from, .. } = arrival;
-        let (reply, barriers) = match self.decide(frame, arrival, entry).await {
-            Ok((response, barriers)) => (Ok(response), barriers),
-            Err(rejection) => (Err(rejection), Barriers::new()),
-        };
-
-        match &reply {
-            Ok(response) => info!(%from, %key, already = response.already, "node joined"),
-            Err(rejection) => info!(%from, %key, reason = %rejection, "join request rejected"),
-        }
-
-        if let Err(error) = channel.send(&wire::encode_reply(reply)).await {
-            warn!(%from, %error, "cannot send join response");
-        }
-
-        // An older release has closed the connection by now.
-        let _ = finish_with(&mut channel, &barriers).await;
+        send_decision(sender, key, from, self.decide(request, arrival, Some(entry)).await).await;
     }
 
-    async fn decide(&self, frame: &[u8], arrival: Arrival, entry: Option<NodeId>) -> Decision {
-        let key = arrival.key;
-        let request = wire::decode_request(frame).map_err(|_| {
-            JoinRejection::Invalid(
-                "the join request is malformed; check whether the joining node runs another version of mesh".into(),
-            )
-        })?;
+    async fn decide(&self, request: JoinRequest, arrival: Arrival, entry: Option<NodeId>) -> Decision {
+        if arrival.details.features < features::OLDEST_PEER {
+            return Err(outdated_joiner());
+        }
 
+        let key = arrival.key;
         check(&request, key)?;
         if self.table.load().is_removed(request.node, &key) {
             return Err(JoinRejection::Removed(request.node));
@@ -134,33 +128,54 @@ impl Gate {
     }
 }
 
+async fn receive_request<Details: Encoding>(
+    receiver: Receiver<Then<RequestFrame, Details>>,
+) -> Result<(JoinRequest, Details::Message), CallError> {
+    let (request, mut receiver) = receiver.receive().await?;
+    Ok((request, receiver.receive().await?))
+}
+
+async fn send_decision(sender: Sender<ReplyFrames>, key: KeyFingerprint, from: SocketAddr, decision: Decision) {
+    let (reply, barriers) = match decision {
+        Ok((response, barriers)) => (Ok(response), barriers),
+        Err(rejection) => (Err(rejection), Barriers::new()),
+    };
+
+    match &reply {
+        Ok(response) => info!(%from, %key, already = response.already, "node joined"),
+        Err(rejection) => info!(%from, %key, reason = %rejection, "join request rejected"),
+    }
+
+    let send = async { sender.send(&reply).await?.send(&barriers).await };
+    if let Err(error) = send.await {
+        warn!(%from, %error, "cannot send join response");
+    }
+}
+
+/// Every release prints the text of this variant, and could not decode a new one.
+fn outdated_joiner() -> JoinRejection {
+    let cause = outdated::cause("the joining node");
+    JoinRejection::Invalid(format!("{cause}: install {RELEASE} on it, and run the same command again"))
+}
+
 /// Passes a join request to a voter, which the joining node may be unable to reach. Returns `None` if the voter does
-/// not respond, as one of an older release does not.
+/// not respond.
 pub async fn forward(dial: &dyn Dial, voter: NodeId, request: JoinRequest, arrival: &Arrival) -> Option<Decision> {
-    let mut channel = dial.open(voter, Protocol::Rpc, FORWARD_JOIN).await.ok()?;
-    channel.send(&wire::encode_request(request)).await.ok()?;
-    finish_with(&mut channel, arrival).await.ok()?;
-
-    let (frame, barriers) = receive_pair(&mut channel, wire::REPLY_LIMIT).await.ok()??;
-    let reply = wire::decode_reply(&frame).ok()?;
-    Some(reply.map(|response| (response, barriers.unwrap_or_default())))
+    let stream = FORWARD_JOIN.open(dial, voter).await.ok()?;
+    exchange(stream, &request, arrival).await.ok()
 }
 
-/// Sends the JSON frame that follows a request or response, and ends the stream.
-pub(crate) async fn finish_with(channel: &mut Channel, details: &impl Serialize) -> Result<(), ChannelError> {
-    channel.send(&serde_json::to_vec(details).unwrap_or_default()).await?;
-    channel.finish().await
-}
+/// Sends a request with its details, and returns the decision.
+pub(crate) async fn exchange<Details: Encoding>(
+    (sender, receiver): End<Then<RequestFrame, Details>, ReplyFrames>,
+    request: &JoinRequest,
+    details: &Details::Message,
+) -> Result<Decision, CallError> {
+    sender.send(request).await?.send(details).await?;
 
-/// Receives a request or response, and the JSON frame after it if there is a valid one.
-pub(crate) async fn receive_pair<T: DeserializeOwned>(
-    channel: &mut Channel,
-    limit: usize,
-) -> Result<Option<(Bytes, Option<T>)>, ChannelError> {
-    let Some(first) = channel.receive_within(limit).await? else { return Ok(None) };
-    let second = channel.receive_within(limit).await?;
-    let details = second.and_then(|json| serde_json::from_slice(&json).ok());
-    Ok(Some((first, details)))
+    let (reply, mut receiver) = receiver.receive().await?;
+    let barriers = receiver.receive().await?;
+    Ok(reply.map(|response| (response, barriers)))
 }
 
 /// Runs the checks that do not depend on cluster state.

@@ -156,6 +156,30 @@ async fn each_rejection_suggests_a_fix() {
 }
 
 #[tokio::test]
+async fn admits_only_the_previous_release_or_later() {
+    for (release, level, is_admitted) in [("0.1.0", None, false), ("0.2.0", Some(5), false), ("0.3.0", Some(6), true)] {
+        let lab = lab(vec![]);
+        let key = lab.joiner.key();
+        let credentials = Credentials::new(vec![ca::self_signed(key, SystemTime::now()).unwrap()], key).unwrap();
+        let entry = connect_to_cluster(&credentials, &lab.token, &[lab.server.address]).await.unwrap();
+
+        let request = JoinRequest { csr: ca::csr(key).unwrap(), ..request(&lab.token) };
+        let mut channel = open_channel(&entry.connection).await.unwrap();
+        channel.send(&wire::encode_request(request)).await.unwrap();
+        if let Some(features) = level {
+            let details = JoinDetails { features, ..entry.details.clone() };
+            channel.send(&serde_json::to_vec(&details).unwrap()).await.unwrap();
+        }
+        channel.finish().await.unwrap();
+
+        let reply = wire::decode_reply(&with_timeout(channel.receive()).await.unwrap().unwrap()).unwrap();
+        let is_explained = matches!(&reply, Err(JoinRejection::Invalid(text)) if text.contains("0.2.0 or earlier"));
+        assert_eq!(is_explained, !is_admitted, "{release}: {reply:?}");
+        assert_eq!(lab.fake.calls.load(Ordering::SeqCst), usize::from(is_admitted), "{release}");
+    }
+}
+
+#[tokio::test]
 async fn retries_when_cluster_is_busy() {
     let lab = lab(vec![JoinRejection::Busy { retry_after_ms: 1 }]);
     lab.join().await.unwrap();

@@ -4,13 +4,14 @@
 //! version from garbage. The connection's ALPN gives the version of this exchange, and [`WireRange`] that of all other
 //! messages.
 //!
-//! The request may be followed by a frame with [`JoinDetails`], and the response by one with [`Barriers`]. Both are
-//! JSON, and older releases ignore them.
+//! The request is followed by a frame with [`JoinDetails`], and the response by one with [`Barriers`]. Both are
+//! JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use bytes::Bytes;
 use membership::ranges::host::HostNetwork;
 use membership::reachability::Reachability;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::join::token::{Token, TokenId, TokenSecret};
 use crate::peers::{Peer, Removed};
 use crate::rpc::codec::{self, Malformed};
+use crate::rpc::{CallError, Encoding, Json, Then};
 use crate::{KeyFingerprint, NodeId};
 
 /// The wire versions that this binary supports: its own and the previous one.
@@ -219,8 +221,8 @@ pub enum JoinRejection {
     },
 }
 
-/// The prefix of a non-voter's rejection, which is followed by the voters' addresses. **Never change it.** Current
-/// clients parse it to follow the redirect, and those of the first release print it.
+/// The prefix of a non-voter's rejection, which is followed by the voters' addresses. **Never change it.** Clients
+/// parse it to follow the redirect.
 const REDIRECT_PREFIX: &str = "this node is no voter; join through one of ";
 
 impl JoinRejection {
@@ -266,6 +268,44 @@ pub(crate) fn decode_reply(bytes: &[u8]) -> Result<Result<JoinResponse, JoinReje
     let ReplyWire::V1(reply) = codec::decode::<_, REPLY_LIMIT>(bytes)?;
     Ok(reply)
 }
+
+/// The encoding of the request.
+pub(crate) struct RequestFrame;
+
+impl Encoding for RequestFrame {
+    type Message = JoinRequest;
+    const LIMIT: usize = REQUEST_LIMIT;
+
+    fn encode(request: &JoinRequest) -> Result<Bytes, CallError> {
+        Ok(encode_request(request.clone()).into())
+    }
+
+    fn decode(frame: Bytes) -> Result<JoinRequest, CallError> {
+        decode_request(&frame).map_err(CallError::malformed)
+    }
+}
+
+/// The encoding of the response.
+pub(crate) struct ReplyFrame;
+
+impl Encoding for ReplyFrame {
+    type Message = Result<JoinResponse, JoinRejection>;
+    const LIMIT: usize = REPLY_LIMIT;
+
+    fn encode(reply: &Self::Message) -> Result<Bytes, CallError> {
+        Ok(encode_reply(reply.clone()).into())
+    }
+
+    fn decode(frame: Bytes) -> Result<Self::Message, CallError> {
+        decode_reply(&frame).map_err(CallError::malformed)
+    }
+}
+
+/// The frames of a request: the request itself, and then `Details`.
+pub(crate) type RequestFrames<Details> = Then<RequestFrame, Json<Details, REQUEST_LIMIT>>;
+
+/// The frames of a response.
+pub(crate) type ReplyFrames = Then<ReplyFrame, Json<Barriers, REPLY_LIMIT>>;
 
 /// [`Peer`] and [`Removed`] encode a key fingerprint as its 32 bytes.
 const _: () = assert!(size_of::<KeyFingerprint>() == 32);

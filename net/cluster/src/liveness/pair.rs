@@ -14,6 +14,9 @@ const LARGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Heartbeat interval between sites, and wherever the receiver makes no urgent decision about the sender.
 const SLOW_INTERVAL: Duration = Duration::from_secs(3);
 
+/// Heartbeat interval between non-voters while a voter tells them who is reachable. Each has a few gossip neighbors.
+const NEIGHBOR_INTERVAL: Duration = Duration::from_secs(15);
+
 /// Other traffic replaces heartbeats for at most this long, because only heartbeats carry the digest.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -35,9 +38,10 @@ pub(super) struct Direction {
 
 impl Direction {
     /// Returns the interval between heartbeats.
-    pub(super) fn interval(self, pace: Pace, is_large_cluster: bool) -> Duration {
+    pub(super) fn interval(self, pace: Pace, is_large_cluster: bool, reaches_voter: bool) -> Duration {
         match pace {
             Pace::Metered => Pace::METERED_INTERVAL,
+            _ if reaches_voter && !self.from_voter && !self.to_voter => NEIGHBOR_INTERVAL,
             Pace::Distant => SLOW_INTERVAL,
             Pace::Local => match (self.from_voter, self.to_voter) {
                 (false, false) => SLOW_INTERVAL,

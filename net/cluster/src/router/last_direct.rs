@@ -33,11 +33,6 @@ impl Router {
         });
     }
 
-    /// Returns the relays that this node prefers, or none if it needs none.
-    pub fn preferred_relays(&self) -> Vec<NodeId> {
-        self.topology.load().relays_of(self.me).into_iter().take(super::maintain::RELAYS).collect()
-    }
-
     /// Records a link's working path if it is direct.
     pub(super) fn remember_direct(&self, peer: NodeId, working: Option<Via>) {
         let Some(Via::Direct(address)) = working else { return };

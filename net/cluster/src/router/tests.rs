@@ -6,7 +6,7 @@ mod internet;
 use internet::{Internet, Nat};
 
 use super::*;
-use crate::testing::{Echo, Node, TcpOnly, authority, certificate, introduce, with_timeout};
+use crate::testing::{Node, TcpOnly, authority, certificate, introduce, serve_echo, with_timeout};
 use crate::{Channel, Dial, Endpoint, EndpointConfig, Method, Role};
 
 /// Starts one member for each entry: on the internet, or in the numbered site behind its NAT. Open members relay.
@@ -18,7 +18,7 @@ fn cluster(internet: &Arc<Internet>, places: &[Option<(u8, Nat)>]) -> Vec<Node> 
         let authority = ca.certificate().to_vec();
         let config = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
         let endpoint = Endpoint::start_over(config, internet.host(*place)).unwrap();
-        endpoint.serve(Protocol::Rpc, Arc::new(Echo));
+        serve_echo(&endpoint, Protocol::Rpc);
         Node { identity, address: endpoint.local_address().unwrap(), endpoint, peers }
     };
     let nodes: Vec<Node> = places.iter().map(start).collect();
@@ -185,7 +185,7 @@ async fn uses_tcp_if_udp_gets_no_response() {
         let closed = nodes[1..].iter().map(|node| crate::Peer { addresses: Vec::new(), ..node.peer(Role::Voter) });
         node.peers.replace(closed.chain([relay]).collect(), &[]);
         node.endpoint.router().set_topology(topology(&nodes, &[false, true, true]));
-        node.endpoint.serve(Protocol::Rpc, Arc::new(Echo));
+        serve_echo(&node.endpoint, Protocol::Rpc);
     }
     // On loopback the first dial may time out while TCP comes up, so wait for the link first.
     let router = nodes[1].endpoint.router();
@@ -206,7 +206,7 @@ async fn open_member_that_loses_udp_reaches_a_relay_over_tcp() {
     let nodes = [(); 2].map(|()| Node::start(&ca));
     let [relay, caller] = &nodes;
     relay.endpoint.router().listen(Audience::Members);
-    relay.endpoint.serve(Protocol::Rpc, Arc::new(Echo));
+    serve_echo(&relay.endpoint, Protocol::Rpc);
     let blocked = TcpOnly::start(relay.address);
     let unreachable = crate::Peer { addresses: Vec::new(), ..caller.peer(Role::Voter) };
     relay.peers.replace(vec![relay.peer(Role::Voter), unreachable], &[]);

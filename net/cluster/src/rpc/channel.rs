@@ -1,16 +1,15 @@
-//! Framed byte channels between nodes. Every exchange uses them, over QUIC or in the simulator.
+//! Framed byte channels. They carry the typed calls over QUIC or in the simulator, and messages on local sockets.
 //!
-//! A frame is a little-endian `u32` length followed by that many bytes. A unary call is one frame in each direction.
+//! A frame is a little-endian `u32` length followed by that many bytes.
 
 use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::{Caller, NodeId, Pace};
+use crate::{NodeId, Pace};
 
 /// Maximum frame size in bytes. Fits a full batch of log entries. Larger payloads are sent in chunks.
 pub const FRAME_LIMIT: usize = 16 << 20;
@@ -22,19 +21,17 @@ const PREFIX_BYTES: usize = size_of::<u32>();
 const WRITE_BYTES: usize = 64 << 10;
 
 /// The purpose of a connection. Each has its own ALPN, so a caller is authorized before any data is read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Protocol {
     /// `mesh/join/1`: joining the cluster. The only protocol open to non-members.
     Join,
-    /// `mesh/raft/1`: Raft, between nodes that store the log.
+    /// `mesh/raft/2`: Raft, between nodes that store the log.
     Raft,
-    /// `mesh/rpc/1`: queries and proposals to the quorum.
+    /// `mesh/rpc/2`: queries and proposals to the quorum.
     Rpc,
-    /// `mesh/gossip/1`: liveness, for members of release 0.2.0.
-    Gossip,
-    /// `mesh/pipe/1`: raw TCP bytes to an API server.
+    /// `mesh/pipe/2`: raw TCP bytes to an API server.
     Pipe,
-    /// `mesh/pods/1`: pod packets as datagrams, between dedicated overlay endpoints.
+    /// `mesh/pods/2`: pod packets as datagrams, between dedicated overlay endpoints.
     Pods,
     /// `mesh/link/1`: the handshakes and TCP connections of the [`crate::router`]. It has no calls.
     Link,
@@ -43,20 +40,18 @@ pub enum Protocol {
 impl Protocol {
     /// Returns whether heartbeat datagrams are sent alongside this protocol's connections.
     pub(crate) fn has_heartbeats(self) -> bool {
-        matches!(self, Self::Raft | Self::Rpc | Self::Gossip)
+        self == Self::Raft
     }
 }
 
-/// Identifies a call within a [`Protocol`]. The numbers are part of the wire format and never change meaning.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Method(pub u16);
+/// Identifies a call within a [`Protocol`]. Other crates cannot create one, so they can only make declared calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Method(pub(crate) u16);
 
-impl std::fmt::Debug for Method {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match crate::rpc::calls::name(*self) {
-            Some(name) => f.write_str(name),
-            None => write!(f, "Method({:#x})", self.0),
-        }
+impl Method {
+    /// Returns the number that a transport sends at the start of a stream.
+    pub fn number(self) -> u16 {
+        self.0
     }
 }
 
@@ -64,6 +59,8 @@ impl std::fmt::Debug for Method {
 pub struct Channel {
     reader: Box<dyn AsyncRead + Send + Sync + Unpin>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
+    /// The address that an incoming QUIC stream comes from.
+    pub(crate) remote_address: Option<SocketAddr>,
 }
 
 impl std::fmt::Debug for Channel {
@@ -89,7 +86,14 @@ impl Channel {
         reader: impl AsyncRead + Send + Sync + Unpin + 'static,
         writer: impl AsyncWrite + Send + Sync + Unpin + 'static,
     ) -> Self {
-        Self { reader: Box::new(reader), writer: Box::new(writer) }
+        Self { reader: Box::new(reader), writer: Box::new(writer), remote_address: None }
+    }
+
+    /// Returns both ends of a channel within this process. Each direction buffers `buffer_bytes`.
+    pub fn pair(buffer_bytes: usize) -> (Self, Self) {
+        let (left_reader, right_writer) = tokio::io::duplex(buffer_bytes);
+        let (right_reader, left_writer) = tokio::io::duplex(buffer_bytes);
+        (Self::new(left_reader, left_writer), Self::new(right_reader, right_writer))
     }
 
     /// Sends one frame.
@@ -128,18 +132,13 @@ impl Channel {
     pub fn split(self) -> (Receiver, Sender) {
         (Receiver(self.reader), Sender(self.writer))
     }
-
-    /// Returns the underlying byte streams, for tunnelling.
-    pub fn into_raw(self) -> (Box<dyn AsyncRead + Send + Sync + Unpin>, Box<dyn AsyncWrite + Send + Sync + Unpin>) {
-        (self.reader, self.writer)
-    }
 }
 
 /// The receiving half of a [`Channel`].
-pub struct Receiver(Box<dyn AsyncRead + Send + Sync + Unpin>);
+pub struct Receiver(pub(super) Box<dyn AsyncRead + Send + Sync + Unpin>);
 
 /// The sending half of a [`Channel`].
-pub struct Sender(Box<dyn AsyncWrite + Send + Sync + Unpin>);
+pub struct Sender(pub(super) Box<dyn AsyncWrite + Send + Sync + Unpin>);
 
 impl Receiver {
     /// See [`Channel::receive`].
@@ -243,7 +242,7 @@ pub enum DialError {
     },
 }
 
-/// Opens channels to members over pooled connections.
+/// The transport of calls. Clients pass it to a [`Call`](super::Call).
 pub trait Dial: Send + Sync + 'static {
     /// Opens a channel to a member and sends the method. The peer authorizes this node before it reads further.
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>>;
@@ -258,13 +257,4 @@ pub trait Dial: Send + Sync + 'static {
     fn pace(&self, _to: NodeId) -> Pace {
         Pace::Local
     }
-}
-
-/// Serves the channels of one [`Protocol`] for callers that the caller table allows.
-pub trait Serve: Send + Sync + 'static {
-    /// Runs one exchange to completion.
-    fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()>;
-
-    /// Handles a member's heartbeat. Each is delivered at most once and never after a newer one. Must not block.
-    fn on_heartbeat(&self, _from: NodeId, _payload: u64) {}
 }

@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Join, ReadBuf, copy_bidirectional_with_sizes, join,
@@ -21,10 +20,13 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::rpc::failover::Failover;
-use crate::{Caller, Channel, Dial, Method, NodeId, Protocol, Serve};
+use crate::rpc::{End, HandlerError, Handlers, Receiver, Sender, Tunnel};
+use crate::{Dial, NodeId, declare_calls};
 
-/// The only method of [`Protocol::Pipe`].
-const PIPE: Method = Method(0);
+declare_calls! {
+    /// Carries a client's connection to the callee's API server, which authenticates the user inside it.
+    PIPE = Pipe 0x000 for Members: Tunnel => Tunnel;
+}
 
 /// The byte with which a voter acknowledges a new stream.
 const READY: u8 = 1;
@@ -114,8 +116,8 @@ impl PipeListener {
     }
 
     async fn connect_to(&self, voter: NodeId) -> io::Result<PipeStream> {
-        let channel = self.dial.open(voter, Protocol::Pipe, PIPE).await.map_err(io::Error::other)?;
-        let mut stream = PipeStream::new(channel);
+        let end = PIPE.open(&*self.dial, voter).await.map_err(io::Error::other)?;
+        let mut stream = PipeStream::new(end);
         match stream.read_u8().await? {
             READY => Ok(stream),
             other => Err(io::Error::other(format!("received {other}, expected {READY}"))),
@@ -133,9 +135,8 @@ impl fmt::Debug for PipeStream {
 }
 
 impl PipeStream {
-    fn new(channel: Channel) -> Self {
-        let (reader, writer) = channel.into_raw();
-        Self(join(reader, writer))
+    fn new((sender, receiver): End<Tunnel, Tunnel>) -> Self {
+        Self(join(receiver.into_reader(), sender.into_writer()))
     }
 }
 
@@ -170,7 +171,7 @@ pub trait AcceptStream: Send + Sync + 'static {
     fn accept(&self, from: NodeId, stream: PipeStream) -> BoxFuture<'static, ()>;
 }
 
-/// The voter's side: serves [`Protocol::Pipe`].
+/// The voter's side of forwarded connections.
 pub struct PipeServer {
     acceptor: Arc<dyn AcceptStream>,
     slots: Semaphore,
@@ -183,29 +184,29 @@ impl fmt::Debug for PipeServer {
 }
 
 impl PipeServer {
-    /// Creates a server that passes every tunnelled connection to `acceptor`.
-    pub fn new(acceptor: Arc<dyn AcceptStream>) -> Arc<Self> {
-        Arc::new(Self { acceptor, slots: Semaphore::new(SERVED) })
+    /// Starts passing every tunnelled connection to `acceptor`.
+    pub fn register(acceptor: Arc<dyn AcceptStream>, handlers: &Handlers) {
+        handlers.stream(PIPE, Arc::new(Self { acceptor, slots: Semaphore::new(SERVED) }), Self::serve);
     }
-}
 
-impl Serve for PipeServer {
-    fn serve(self: Arc<Self>, caller: Caller, _: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        async move {
-            let Caller::Member(from, _) = caller else { return };
-
-            // At the limit, close the stream without acknowledging it. The other side tries the next voter.
-            let Ok(_slot) = self.slots.try_acquire() else { return };
-            if !self.acceptor.is_open() {
-                return;
-            }
-
-            let mut stream = PipeStream::new(channel);
-            if stream.write_u8(READY).await.is_ok() && stream.flush().await.is_ok() {
-                self.acceptor.accept(from, stream).await;
-            }
+    async fn serve(
+        self: Arc<Self>,
+        from: NodeId,
+        sender: Sender<Tunnel>,
+        receiver: Receiver<Tunnel>,
+    ) -> Result<(), HandlerError> {
+        // At the limit, close the stream without acknowledging it. The other side tries the next voter.
+        let _slot = self.slots.try_acquire()?;
+        if !self.acceptor.is_open() {
+            return Ok(());
         }
-        .boxed()
+
+        let mut stream = PipeStream::new((sender, receiver));
+        stream.write_u8(READY).await?;
+        stream.flush().await?;
+
+        self.acceptor.accept(from, stream).await;
+        Ok(())
     }
 }
 

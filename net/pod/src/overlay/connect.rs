@@ -161,8 +161,8 @@ impl Engine {
         let own = self.greeting(slot, tunnel);
 
         // This node now sends on the new tunnel, and the peer drops its QUIC datagrams until a greeting arrives. One lost
-        // packet must not interrupt traffic at a key rotation. Release 0.2.0 would count the copy as a rejected packet.
-        let copies = if own.agree(theirs).uses_quic && theirs.is_extended { 2 } else { 1 };
+        // packet must not interrupt traffic at a key rotation.
+        let copies = if own.agree(theirs).uses_quic { 2 } else { 1 };
         tunnel.send_greeting(own, copies);
 
         tunnel.agree(own, theirs, self.packets_per_key);
@@ -221,7 +221,7 @@ impl Engine {
     async fn wait_for_close(&self, slot: &Slot, tunnel: &Tunnel) -> Duration {
         let reason = tokio::select! {
             reason = tunnel.closed() => reason,
-            () = self.heartbeat_until_dead(slot, tunnel.is_legacy()) => {
+            () = self.heartbeat_until_dead(slot) => {
                 tunnel.close(code::HEARTBEAT_TIMEOUT, "heartbeat timeout");
                 ConnectionError::TimedOut
             }

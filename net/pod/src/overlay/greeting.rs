@@ -7,7 +7,7 @@
 //! | 1 | The newest layout of Mesh's own format that the sender accepts for pod packets, or zero for QUIC only |
 //! | 3 | The key ID |
 //! | 2 | The pod MTU |
-//! | 1 | Flags, which are zero up to release 0.2.0 |
+//! | 1 | Flags |
 //!
 //! Zeros pad it to the expected path MTU. Each side starts using a tunnel once it receives the greeting. That proves that
 //! the peer authorized it and that the path carries packets of that size.
@@ -37,6 +37,7 @@ pub(super) struct Greeting {
     pub(super) key_id: u32,
     pub(super) mtu: u16,
     /// Whether the sender accepts ChaCha20, partial checksums in QUIC datagrams, and heartbeats and probes beside them.
+    /// False only if it could not export a key for the tunnel.
     pub(super) is_extended: bool,
     pub(super) cipher: Cipher,
 }
@@ -86,12 +87,11 @@ impl Greeting {
 
     /// Either end can require QUIC, and either can request ChaCha20.
     pub(super) fn agree(self, other: Self) -> Agreement {
-        let uses_quic = self.requires_quic || other.requires_quic;
         if !self.is_extended || !other.is_extended {
-            let cipher = if uses_quic { None } else { Some(Cipher::Aes) };
-            return Agreement { uses_quic, allows_partial: false, cipher };
+            return Agreement { uses_quic: true, allows_partial: false, cipher: None };
         }
 
+        let uses_quic = self.requires_quic || other.requires_quic;
         let cipher = if self.cipher == Cipher::ChaCha20 { self.cipher } else { other.cipher };
         Agreement { uses_quic, allows_partial: true, cipher: Some(cipher) }
     }
@@ -101,7 +101,7 @@ impl Greeting {
 mod tests {
     use super::*;
 
-    const NEW: Greeting = Greeting {
+    const GSO: Greeting = Greeting {
         instance: 7,
         requires_quic: false,
         key_id: 0x12_3456,
@@ -109,16 +109,14 @@ mod tests {
         is_extended: true,
         cipher: Cipher::Aes,
     };
-    const QUIC: Greeting = Greeting { requires_quic: true, ..NEW };
-    const NO_AES: Greeting = Greeting { cipher: Cipher::ChaCha20, ..NEW };
-    const OLD: Greeting = Greeting { is_extended: false, ..NEW };
-    const OLD_QUIC: Greeting = Greeting { requires_quic: true, key_id: 0, mtu: 0, ..OLD };
+    const QUIC: Greeting = Greeting { requires_quic: true, ..GSO };
+    const NO_AES: Greeting = Greeting { cipher: Cipher::ChaCha20, ..GSO };
+    const KEYLESS: Greeting = Greeting { requires_quic: true, key_id: 0, mtu: 0, is_extended: false, ..GSO };
 
     #[test]
     fn matches_stored_samples() {
         let samples = [
-            (OLD, b"\0\0\0\0\0\0\0\0\x07\x01\x12\x34\x56\x05\x80\0\0"),
-            (OLD_QUIC, b"\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\0"),
+            (KEYLESS, b"\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\0"),
             (QUIC, b"\0\0\0\0\0\0\0\0\x07\0\x12\x34\x56\x05\x80\x01\0"),
             (NO_AES, b"\0\0\0\0\0\0\0\0\x07\x01\x12\x34\x56\x05\x80\x03\0"),
         ];
@@ -128,20 +126,19 @@ mod tests {
         }
 
         let later_layout_and_flags = b"\0\0\0\0\0\0\0\0\x07\x02\x12\x34\x56\x05\x80\xf1";
-        assert_eq!(Greeting::read(later_layout_and_flags), Some(NEW));
+        assert_eq!(Greeting::read(later_layout_and_flags), Some(GSO));
         assert_eq!(Greeting::read(&[0x45; 20]), None);
     }
 
     #[test]
     fn both_ends_reach_the_same_agreement() {
         let rows = [
-            (NEW, NEW, false, Some(Cipher::Aes)),
-            (NEW, QUIC, true, Some(Cipher::Aes)),
-            (NO_AES, NEW, false, Some(Cipher::ChaCha20)),
+            (GSO, GSO, false, Some(Cipher::Aes)),
+            (GSO, QUIC, true, Some(Cipher::Aes)),
+            (NO_AES, GSO, false, Some(Cipher::ChaCha20)),
             (NO_AES, QUIC, true, Some(Cipher::ChaCha20)),
-            (NO_AES, OLD, false, Some(Cipher::Aes)),
-            (QUIC, OLD, true, None),
-            (NEW, OLD_QUIC, true, None),
+            (QUIC, KEYLESS, true, None),
+            (GSO, KEYLESS, true, None),
         ];
         for (own, theirs, uses_quic, cipher) in rows {
             let expected = Agreement { uses_quic, allows_partial: theirs.is_extended, cipher };

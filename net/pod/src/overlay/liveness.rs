@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net_cluster::cipher::{Kind, OVERHEAD};
-use net_cluster::liveness::legacy;
 use net_cluster::{Pace, Router};
 use tokio::time::{Instant, sleep};
 
@@ -43,12 +42,12 @@ const DEAD_AFTER: Duration = Duration::from_millis(1750);
 
 impl Engine {
     /// Sends heartbeats to a peer, and returns when the peer is dead.
-    pub(super) async fn heartbeat_until_dead(&self, slot: &Slot, is_legacy: bool) {
+    pub(super) async fn heartbeat_until_dead(&self, slot: &Slot) {
         let mut sent_at = Instant::now();
         loop {
             clock::tick(TICK).await;
             let Some(tunnel) = slot.open_tunnel() else { continue };
-            let pace = if is_legacy { legacy::PACE } else { self.router.pace(slot.id) };
+            let pace = self.router.pace(slot.id);
             let now = Instant::now();
 
             if slot.take_sent() {

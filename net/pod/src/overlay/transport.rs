@@ -52,7 +52,7 @@ pub(super) const MIN_UDP_PAYLOAD: u16 = 1200;
 const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
 
 /// Returns the settings for pod packets of up to `mtu` bytes. Quinn starts at the full size, and the tunnel keeps its
-/// packets within the path MTU. Quinn's own discovery matters only for older peers, which do not answer probes.
+/// packets within the path MTU. Quinn's own discovery matters only for a tunnel without exported keys, which has no probes.
 pub(super) fn config(mtu: u16) -> Arc<TransportConfig> {
     let payload = udp_payload_size(mtu);
 

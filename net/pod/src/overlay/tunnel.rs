@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use net_cluster::{cipher, tls};
+use net_cluster::cipher;
 use quinn::{ConnectionError, VarInt};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -153,11 +153,6 @@ impl Tunnel {
 
     pub(super) fn round_trip(&self) -> Duration {
         self.connection.inspect(quinn_proto::Connection::rtt)
-    }
-
-    /// Returns whether the peer runs release 0.2.0 or earlier.
-    pub(super) fn is_legacy(&self) -> bool {
-        !tls::is_monitored(self.connection.inspect(|quic| quic.crypto_session().handshake_data()))
     }
 
     /// Returns whether the connection is not known to be closed.

@@ -98,15 +98,15 @@ pub(super) const ANNOUNCEMENT: Target = Target {
 /// Signed gossip records, which any member can forward.
 pub(super) const GOSSIP_RECORD: Target = Target {
     name: "gossip record",
-    run: |bytes| _ = net_cluster::fuzz::gossip_record(bytes),
+    run: |bytes| _ = net_cluster::fuzz::gossip_entry(bytes),
     seeds: || vec![net_cluster::fuzz::GOSSIP_RECORD.into()],
 };
 
 /// The frames of a gossip link.
 pub(super) const GOSSIP_FRAME: Target = Target {
     name: "gossip frame",
-    run: |bytes| _ = net_cluster::fuzz::gossip_frame(bytes),
-    seeds: || vec![vec![0, 1, 1, 2, 3, 4, 5, 6, 7, 8], vec![1], vec![2, 1, 7, 1, 9]],
+    run: |bytes| _ = net_cluster::fuzz::gossip_message(bytes),
+    seeds: || vec![net_cluster::fuzz::GOSSIP_SYN.into(), vec![0x53, 0xb0, 0, 1, 0, 0, 2, 1, 0, 2, 0]],
 };
 
 /// The router's datagrams and TCP frames, which any host can send to either port.

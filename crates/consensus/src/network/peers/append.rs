@@ -6,20 +6,24 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use net_cluster::{NodeId, channel};
+use net_cluster::NodeId;
+use net_cluster::rpc::{End, Receiver, Sender};
 use openraft::errors::RPCError;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CallError, Peer, RETRY_PAUSE, broken, unwrap_reply};
+use super::{CallError, Peer, RETRY_PAUSE, broken, command_bytes, unwrap_reply};
+use crate::network::calls::{AppendRequests, AppendResponses};
 use crate::network::transfer::{LARGE_BYTES, REPORT_PERIOD, STALL_LIMIT, Transfers};
 use crate::types::TypeConfig;
-use crate::wire::{self, codec, convert};
+use crate::wire::{self, convert};
+
+pub(super) type Channel = End<AppendRequests, AppendResponses>;
 
 /// The reusable channel of a stream that ended with every response received.
-pub(super) type IdleChannel = Arc<Mutex<Option<(channel::Receiver, channel::Sender)>>>;
+pub(super) type IdleChannel = Arc<Mutex<Option<Channel>>>;
 
 /// The outstanding requests, oldest first.
 type InFlight = Arc<Mutex<VecDeque<SentRequest>>>;
@@ -36,8 +40,7 @@ type AppendResult = Result<wire::AppendResponse, RPCError<TypeConfig>>;
 pub(super) fn responses<S>(
     peer: &Peer,
     input: S,
-    receiver: channel::Receiver,
-    sender: channel::Sender,
+    (sender, receiver): Channel,
 ) -> impl Stream<Item = AppendResult> + Send + use<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -58,10 +61,10 @@ where
 
 /// The sending task, which is aborted with the response stream.
 struct Pump {
-    task: JoinHandle<Option<channel::Sender>>,
+    task: JoinHandle<Option<Sender<AppendRequests>>>,
     ended: bool,
     /// Set once everything has been sent.
-    sender: Option<channel::Sender>,
+    sender: Option<Sender<AppendRequests>>,
 }
 
 impl Pump {
@@ -81,13 +84,13 @@ impl Drop for Pump {
 /// Sends all requests and returns the sender. Returns `None` if the channel failed, which the receiving half also sees.
 async fn pump(
     mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-    mut sender: channel::Sender,
+    mut sender: Sender<AppendRequests>,
     in_flight: InFlight,
-) -> Option<channel::Sender> {
+) -> Option<Sender<AppendRequests>> {
     while let Some(request) = input.next().await {
-        let frame = codec::encode(&convert::append_to_wire(request));
-        in_flight.lock().push_back(SentRequest { sent: Instant::now(), bytes: frame.len() });
-        sender.send(&frame).await.ok()?;
+        let bytes = request.entries.iter().map(command_bytes).sum();
+        in_flight.lock().push_back(SentRequest { sent: Instant::now(), bytes });
+        sender.send(&convert::append_to_wire(request)).await.ok()?;
     }
     Some(sender)
 }
@@ -95,7 +98,7 @@ async fn pump(
 struct Exchange {
     follower: NodeId,
     transfers: Arc<Transfers>,
-    receiver: channel::Receiver,
+    receiver: Receiver<AppendResponses>,
     in_flight: InFlight,
     pump: Pump,
     idle_channel: IdleChannel,
@@ -155,13 +158,13 @@ impl Exchange {
         let Some(frame) = frame else { return Ok(None) };
         in_flight.lock().pop_front();
         transfers.record_reply(*follower);
-        unwrap_reply(&frame).map(Some)
+        unwrap_reply(frame).map(Some)
     }
 
     /// Saves the channel for the next stream, unless requests are still outstanding.
     fn save_channel(mut self) {
         let reusable = match self.pump.sender.take() {
-            Some(sender) if self.in_flight.lock().is_empty() => Some((self.receiver, sender)),
+            Some(sender) if self.in_flight.lock().is_empty() => Some((sender, self.receiver)),
             _ => None,
         };
         *self.idle_channel.lock() = reusable;

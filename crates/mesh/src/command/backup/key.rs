@@ -51,10 +51,8 @@ pub(crate) async fn run(args: &KeyArgs) -> Result<()> {
         (None, None) => print_key(&target.call::<String>(&Request::RecoveryKey).await?),
     }
 
-    // A node that still runs release 0.2.0 has no generations, and rejects the request.
-    if let Ok(generations) = call(target, KeyRequest::List).await {
-        print_generations(&generations);
-    }
+    let generations = call(target, KeyRequest::List).await?;
+    print_generations(&generations);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::testing::{Echo, Node, authority, certificate, introduce, with_timeout};
+use crate::testing::{Node, authority, certificate, introduce, serve_echo, with_timeout};
 use crate::{Endpoint, EndpointConfig, Identity, PeerTable, Protocol, Role};
 
 /// Queue length per endpoint. Further datagrams are dropped.
@@ -82,7 +82,7 @@ async fn endpoint_works_over_lossy_custom_transport() {
     let nodes = [node("10.0.0.1:7443"), node("10.0.0.2:7443")];
     introduce(&[&nodes[0], &nodes[1]], &[]);
     assert_eq!(nodes[0].peer(Role::Voter).addresses, ["10.0.0.1:7443".parse().unwrap()]);
-    nodes[1].endpoint.serve(Protocol::Raft, Arc::new(Echo));
+    serve_echo(&nodes[1].endpoint, Protocol::Raft);
     for _ in 0..50 {
         with_timeout(nodes[0].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
     }

@@ -1,5 +1,7 @@
 //! Tests forwarding from a worker to a voter over real TCP and QUIC, including half-close and failover.
 
+use futures::FutureExt;
+
 use super::*;
 use crate::Role;
 use crate::testing::{Node, authority, with_timeout};
@@ -46,7 +48,7 @@ async fn lab(serving: &[(usize, &'static str)]) -> Lab {
     };
     [&worker, &voters[0], &voters[1]].iter().for_each(|node| assert!(node.peers.replace(members(), &[]).is_empty()));
     for (index, name) in serving {
-        voters[*index].endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(Repeat(name))));
+        PipeServer::register(Arc::new(Repeat(name)), voters[*index].endpoint.handlers());
     }
     let order: Vec<NodeId> = voters.iter().map(Node::id).collect();
     let pipes = PipeListener::new(Arc::new(worker.endpoint.clone()), move || order.clone());
