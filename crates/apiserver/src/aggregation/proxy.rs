@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use api::status::Status;
 use auth::user::ANONYMOUS;
 use go_compat::url::{AsciiSet, escape_with, escaping_all_except};
 use http::{HeaderMap, HeaderName, Response, StatusCode, Version, header};
@@ -46,6 +47,8 @@ pub(crate) async fn handle(
     *request.headers_mut() = with_identity(forwarded.for_server(&remote.host()), user);
     let connection = remote.connect(shared).await.map_err(dial::unreachable)?;
     let mut response = proxy::send(shared, connection, request, permit).await?;
+    reject_redirect(&response)?;
+
     let fields = std::mem::take(response.headers_mut());
     let (status, upgrades) = (response.status(), response.status() == StatusCode::SWITCHING_PROTOCOLS);
     let headers = proxy::headers::for_client(fields, upgrades, str::to_owned);
@@ -58,6 +61,16 @@ pub(crate) async fn handle(
     *client_response.status_mut() = status;
     *client_response.headers_mut() = headers;
     Ok(client_response)
+}
+
+/// A client would follow an extension server's redirect, and might send its credentials along (CVE-2022-3172).
+fn reject_redirect<B>(response: &Response<B>) -> Result<(), ApiError> {
+    if response.status().is_redirection() && response.headers().contains_key(header::LOCATION) {
+        let message = "the extension API server responded with a redirect, which is not permitted";
+        return Err(Status::failure(502, "BadGateway", message, None).into());
+    }
+
+    Ok(())
 }
 
 /// Replaces any identity headers from the client with those of `user`.
@@ -94,6 +107,17 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
+
+    #[test]
+    fn redirects_do_not_reach_the_client() {
+        let cases =
+            [(302, "location", Some(502)), (307, "location", Some(502)), (304, "etag", None), (201, "location", None)];
+
+        for (status, header, expected) in cases {
+            let response = Response::builder().status(status).header(header, "/elsewhere").body(()).unwrap();
+            assert_eq!(reject_redirect(&response).err().map(|error| error.code()), expected, "{status}");
+        }
+    }
 
     #[test]
     fn strips_forged_identity_headers() {
