@@ -8,7 +8,7 @@ mod flow_control;
 mod impersonation;
 mod timeout;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use auth::Attributes;
@@ -52,7 +52,8 @@ pub(crate) async fn run(
     route: &mut Route,
     trail: &mut AuditTrail,
 ) -> Result<Accepted, Rejection> {
-    let authenticated = authentication::user(shared, session, head).await;
+    let stale_token = OnceLock::new();
+    let authenticated = authentication::user(shared, session, head, &stale_token).await;
     if let Some(credential) = audit::sign_in::credential(session, head) {
         Box::pin(audit::sign_in::record(shared, session, credential, authenticated.as_deref())).await;
     }
@@ -76,6 +77,9 @@ pub(crate) async fn run(
     }
     let destination = &route.destination;
     *trail = audit::begin(shared, session, head, &destination.attributes(&caller, head)).await;
+    if let Some(stale) = stale_token.get() {
+        stale.annotate(trail);
+    }
     trail.record(Stage::RequestReceived);
     let user = impersonation::apply(shared, caller.clone(), head, destination).await.map_err(Rejection::Denied)?;
     if !Arc::ptr_eq(&user, &caller) {

@@ -30,6 +30,7 @@ pub mod reviews;
 mod scale;
 pub(crate) mod token_last_used;
 pub mod token_request;
+pub(crate) mod token_use;
 pub(crate) mod update;
 mod upsert;
 pub mod watch;

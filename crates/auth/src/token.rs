@@ -6,6 +6,7 @@
 pub mod bound;
 pub mod cache;
 pub mod claims;
+pub mod extension;
 pub mod key;
 mod provider;
 pub mod request;

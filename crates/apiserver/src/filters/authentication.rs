@@ -8,7 +8,7 @@ mod external_token;
 mod service_account;
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use auth::certificate::Certificate;
 use auth::user::CertificateError;
@@ -22,6 +22,7 @@ use crate::request::User;
 use crate::request::head::{self, Head, Session, TOKEN_PROTOCOL};
 use crate::state::ServerState;
 use crate::status::ApiError;
+use crate::verbs::token_use::StaleToken;
 
 /// The authenticators, in the order in which they are tried. To add one, add a file beside them and an entry here.
 const AUTHENTICATORS: &[Authenticator] = &[
@@ -43,20 +44,27 @@ struct Credentials<'a> {
     /// The bearer token, from the `Authorization` header or a WebSocket subprotocol.
     token: Option<&'a str>,
     head: &'a Head,
+    /// An output for the audit record, which begins only after authentication.
+    stale_token: &'a OnceLock<StaleToken>,
 }
 
 /// Returns the user from the first authenticator that accepts the request.
 ///
 /// # Errors
 /// 401 if no authenticator accepts it, and 403 for a cross-site request without a token.
-pub(super) async fn user(shared: &Arc<ServerState>, session: &Session, head: &Head) -> Result<Arc<User>, ApiError> {
+pub(super) async fn user(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &Head,
+    stale_token: &OnceLock<StaleToken>,
+) -> Result<Arc<User>, ApiError> {
     let token = bearer(head)?;
     let is_cross_site = session.certificate.is_some() && origin::is_cross_site(&head.method, &head.uri, &head.headers);
     if is_cross_site && token.is_none() {
         return Err(api::status::Status::failure(403, "Forbidden", origin::DENIED, None).into());
     }
     let certificate = session.certificate.as_ref().filter(|_| !is_cross_site);
-    let credentials = Credentials { certificate, token: token.as_deref(), head };
+    let credentials = Credentials { certificate, token: token.as_deref(), head, stale_token };
     for authenticate in AUTHENTICATORS {
         if let Some(user) = authenticate(shared, &credentials).await? {
             return Ok(user);

@@ -120,6 +120,8 @@ pub struct Metrics {
     watches: Gauge,
     in_flight: Family<InFlightLabels, Gauge>,
     evaluations: Family<EvaluationLabels, Counter>,
+    pub(crate) valid_tokens: Counter,
+    pub(crate) stale_tokens: Counter,
     /// One gauge for each entry of [`LEVEL_GAUGES`].
     levels: [Family<[(&'static str, String); 1], Gauge>; 3],
 }
@@ -189,6 +191,16 @@ impl Default for Metrics {
             registry.register(gauge.name, gauge.help, family.clone());
             family
         });
+
+        let valid_tokens = Counter::default();
+        let stale_tokens = Counter::default();
+        registry.register(
+            "serviceaccount_valid_tokens",
+            "Uses of pods' tokens in their first hour",
+            valid_tokens.clone(),
+        );
+        registry.register("serviceaccount_stale_tokens", "Uses of pods' tokens after that hour", stale_tokens.clone());
+
         Self {
             registry: Mutex::new(registry),
             requests,
@@ -197,6 +209,8 @@ impl Default for Metrics {
             watches,
             in_flight,
             evaluations,
+            valid_tokens,
+            stale_tokens,
             levels,
         }
     }

@@ -11,7 +11,7 @@ use api_json::{Value, json};
 use auth::{User, review};
 use store::Freshness;
 
-use super::{managed_fields, token_last_used};
+use super::{managed_fields, token_use};
 use crate::request::options::WriteOptions;
 use crate::request::{Object, Reply, Request, decode};
 use crate::state::ServerState;
@@ -92,7 +92,10 @@ async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> R
     let found = shared.tokens.user(&view, &bearer, &requested, request.now);
     Ok(match found {
         Ok((user, claims)) => {
-            token_last_used::record_last_used(shared, &view, &claims, request.now);
+            if let Some(stale) = token_use::record(shared, &view, &bearer, &claims, request.now) {
+                stale.annotate(&request.audit);
+            }
+
             let accepted: &[String] = if requested.is_empty() { shared.tokens.audiences() } else { &requested };
             let audiences: Vec<String> = claims.aud.iter().filter(|a| accepted.contains(a)).cloned().collect();
             review::token(object, Ok((&user, &audiences)))

@@ -19,6 +19,7 @@ use crate::object;
 use crate::request::options::WriteOptions;
 use crate::request::{Object, Reply, Request, decode};
 use crate::state::ServerState;
+use crate::state::access::hardening;
 use crate::status::ApiError;
 
 /// The default lifetime of a token.
@@ -45,7 +46,14 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     )
     .await?;
     let mut spec = read_request(&token_request, shared.tokens.audiences());
-    spec.seconds = spec.seconds.min(i64::try_from(shared.config.max_token_seconds).unwrap_or(i64::MAX));
+
+    let max_seconds = i64::try_from(shared.config.max_token_seconds).unwrap_or(i64::MAX);
+    if spec.seconds > max_seconds {
+        let warning = format!("requested expiration of {} seconds shortened to {max_seconds} seconds", spec.seconds);
+        request.warnings.add([warning]);
+        spec.seconds = max_seconds;
+    }
+
     let token = mint(shared, &request, &view, &account, &mut spec)?;
     token_request["spec"]["expirationSeconds"] = json!(spec.seconds);
     token_request["status"] =
@@ -111,7 +119,14 @@ fn mint(
         node = stored(view, "nodes", "", host).ok().filter(|_| kind == "Pod").map(|n| reference_to(&n));
     }
     let id = uuid::Uuid::new_v4().to_string();
-    let claims = spec.claims(&target.namespace, reference_to(account), node, &id, request.now.as_second());
+    let mut claims = spec.claims(&target.namespace, reference_to(account), node, &id, request.now.as_second());
+
+    // The CIS benchmark forbids the extension.
+    if !hardening::is_on(view) {
+        claims.extend_if_pod_default(shared.tokens.audiences());
+    }
+
+    request.audit.annotate("authentication.kubernetes.io/issued-credential-id", || format!("JTI={id}"));
     shared.tokens.mint(&claims).map_err(ApiError::internal)
 }
 

@@ -44,6 +44,9 @@ pub struct Bound {
     pub secret: Option<Reference>,
     /// The ServiceAccount.
     pub serviceaccount: Reference,
+    /// When an [extended](super::extension) token would have expired, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnafter: Option<i64>,
 }
 
 /// A reference by name and UID, so that a new object with the same name does not match.

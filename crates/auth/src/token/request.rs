@@ -84,6 +84,7 @@ impl TokenSpec {
                 pod: bound("Pod"),
                 secret: bound("Secret"),
                 serviceaccount: account,
+                warnafter: None,
             },
         }
     }

@@ -183,3 +183,34 @@ fn last_use_is_recorded_once_a_day() {
     check("2027-01-01", None);
     assert_eq!(secret::last_used_update(&json!({}), now).as_deref(), Some("2026-12-31"));
 }
+
+#[test]
+fn only_the_default_token_of_a_pod_outlives_its_hour() {
+    let signer = signer();
+    let verifier = signer.verifier(&[], &["api"]).unwrap();
+    let api_audiences = ["api".to_owned(), "alias".to_owned()];
+
+    let cases: [(&str, i64, &[&str], bool); 7] = [
+        ("Pod", 3607, &[], true),
+        ("Pod", 3607, &["api"], true),
+        ("Pod", 3607, &["api", "vault"], false),
+        ("Pod", 3600, &[], false),
+        ("Pod", 3608, &[], false),
+        ("Secret", 3607, &[], false),
+        ("Node", 3607, &[], false),
+    ];
+    for (kind, seconds, audiences, is_extended) in cases {
+        let bound = json!({ "kind": kind, "name": "a" });
+        let request =
+            json!({ "spec": { "audiences": audiences, "expirationSeconds": seconds, "boundObjectRef": bound } });
+        let mut claims = read_request(&request, &api_audiences).claims("ns", named("sa", "su"), None, "", NOW);
+        claims.extend_if_pod_default(&api_audiences);
+
+        let token = signer.mint(&claims).unwrap();
+        let staleness =
+            |age| verifier.verify(&token, &[], NOW + age).ok().map(|claims| claims.seconds_stale(NOW + age));
+        assert_eq!(staleness(3000), Some(None), "{request}");
+        assert_eq!(staleness(7200), is_extended.then_some(Some(3593)), "{request}");
+        assert_eq!(staleness(366 * 24 * 3600), None, "{request}");
+    }
+}

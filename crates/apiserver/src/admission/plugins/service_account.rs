@@ -6,6 +6,7 @@ use api::status::{GroupResource, Status};
 use api::{meta, names};
 use api_json::{Value, json};
 use api_views::{Container, Pod, ServiceAccount};
+use auth::token::extension::POD_TOKEN_SECONDS;
 use store::View;
 
 use super::pod::{Guards, forbidden, push, read};
@@ -19,10 +20,6 @@ const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Name prefix of the token volume.
 const TOKEN_VOLUME: &str = "kube-api-access-";
-
-/// Token lifetime in seconds. Upstream uses this odd value for compatibility with clients that predate projected
-/// tokens.
-const TOKEN_SECONDS: i64 = 3607;
 
 pub(super) fn service_account(view: &View, pod: &mut Pod) -> Guards {
     if meta::annotation(pod.as_value(), MIRROR).is_some() {
@@ -123,7 +120,7 @@ fn token_volume(name: &str) -> Value {
         "projected": {
             "defaultMode": 0o644,
             "sources": [
-                { "serviceAccountToken": { "expirationSeconds": TOKEN_SECONDS, "path": "token" } },
+                { "serviceAccountToken": { "expirationSeconds": POD_TOKEN_SECONDS, "path": "token" } },
                 { "configMap": { "items": [{ "key": "ca.crt", "path": "ca.crt" }], "name": "kube-root-ca.crt" } },
                 { "downwardAPI": { "items": [{ "fieldRef": namespace, "path": "namespace" }] } },
             ],

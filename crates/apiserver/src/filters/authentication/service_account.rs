@@ -1,6 +1,6 @@
 //! Authenticates ServiceAccount bearer tokens.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use auth::token::VerifyError;
 use futures::future::BoxFuture;
@@ -12,7 +12,7 @@ use crate::credentials::tokens::TokenError;
 use crate::request::User;
 use crate::state::ServerState;
 use crate::status::ApiError;
-use crate::verbs::token_last_used;
+use crate::verbs::token_use::{self, StaleToken};
 
 /// Accepts a valid ServiceAccount token, and leaves any other token to the next authenticator.
 pub(super) fn authenticate<'a>(
@@ -21,21 +21,26 @@ pub(super) fn authenticate<'a>(
 ) -> BoxFuture<'a, Outcome> {
     Box::pin(async move {
         let Some(token) = credentials.token else { return Ok(None) };
-        Ok(of_token(shared, token).await?.map(Arc::new))
+        Ok(of_token(shared, token, credentials.stale_token).await?.map(Arc::new))
     })
 }
 
 /// Validates a token against local state first. If that fails, retries with a linearizable read, because the token may
 /// be bound to a newer object.
-async fn of_token(shared: &Arc<ServerState>, token: &str) -> Result<Option<User>, ApiError> {
+async fn of_token(
+    shared: &Arc<ServerState>,
+    token: &str,
+    stale_token: &OnceLock<StaleToken>,
+) -> Result<Option<User>, ApiError> {
     let now = clock::now();
     let mut failure = None;
     for freshness in [Freshness::Any, Freshness::Linearizable] {
         let view = shared.storage.read(freshness).await?;
         match shared.tokens.user(&view, token, &[], now) {
             Ok((user, claims)) => {
-                token_last_used::record_last_used(shared, &view, &claims, now);
-                shared.trust.record_use(&user.name, !shared.tokens.is_signed_by_current_key(token), now.as_second());
+                if let Some(stale) = token_use::record(shared, &view, token, &claims, now) {
+                    stale_token.get_or_init(|| stale);
+                }
                 return Ok(Some(user));
             }
             Err(error @ TokenError::Token(_)) => {
