@@ -139,7 +139,7 @@ impl Api {
 
         self.start(&view, &secrets)?;
         self.audit_spooled().await;
-        self.bootstrap(&secrets).await?;
+        self.bootstrap(&view, &secrets).await?;
         Ok(Next::Done)
     }
 
@@ -203,14 +203,14 @@ impl Api {
     }
 
     /// Creates the objects that every cluster must have. Runs on the leader once per term, and again when the CAs
-    /// change.
-    async fn bootstrap(&self, secrets: &Secrets) -> Result<(), Error> {
+    /// change. In between, only restores deleted system objects.
+    async fn bootstrap(&self, view: &View, secrets: &Secrets) -> Result<(), Error> {
         let Some(term) = self.handles.store.leading() else { return Ok(()) };
         let Some(serving) = self.serving() else { return Ok(()) };
 
         let desired = Bootstrap { term, ca_bundle: secrets.api_authority_pem() };
         if self.last_bootstrap.lock().as_ref() == Some(&desired) {
-            return Ok(());
+            return Ok(serving.server.restore_system_objects(view, &desired.ca_bundle).await?);
         }
 
         serving.server.bootstrap(&desired.ca_bundle).await?;

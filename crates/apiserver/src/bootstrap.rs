@@ -6,6 +6,7 @@
 //! runs are safe.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use api::kinds::api_service::{self, API_SERVICE};
 use api::kinds::config_map::CONFIG_MAP;
@@ -14,6 +15,7 @@ use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::{self, INGRESS_CLASS};
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::priority_class::{self, PRIORITY_CLASS};
+use api::kinds::runtime_class::RUNTIME_CLASS;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::kinds::service_cidr::SERVICE_CIDR;
 use api::kinds::storage_class::{self, STORAGE_CLASS};
@@ -23,6 +25,8 @@ use api_json::{Value, json};
 use auth::User;
 use auth::bootstrap::Change;
 use futures::future::try_join_all;
+use store::{Key, View};
+use tracing::warn;
 
 use crate::client::{Client, PatchType};
 use crate::credentials::secrets::FrontProxy;
@@ -42,22 +46,29 @@ pub const FRONT_PROXY_USER: &str = "front-proxy-client";
 /// The ConfigMap that records when tracking of legacy ServiceAccount tokens began.
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 
+/// The ConfigMap from which extension servers read the CAs.
+const AUTHENTICATION: &str = "extension-apiserver-authentication";
+
+/// The RuntimeClasses that manifests for k3s rely on. Each has the handler of the same name.
+const RUNTIME_CLASSES: [&str; 10] =
+    ["crun", "lunatic", "nvidia", "nvidia-experimental", "slight", "spin", "wasmedge", "wasmer", "wasmtime", "wws"];
+
+/// The store keys of the objects that [`ApiServer::restore_system_objects`] recreates.
+static SYSTEM_KEYS: LazyLock<Vec<Key>> = LazyLock::new(system_keys);
+
 impl ApiServer {
     /// Creates the default objects that are missing.
     ///
     /// # Errors
     /// The first API error, except for conflicts with existing objects.
     pub async fn bootstrap(&self, client_ca_pem: &str) -> Result<(), ApiError> {
-        let client = self.client().as_user(User::new("system:apiserver", &["system:masters"]), "mesh");
+        let client = self.bootstrap_client();
         let changes = missing_roles(&client).await?;
         // Controllers act on namespaces and aggregated roles, so create the controllers' permissions first.
         for rank in 0..NAMESPACED {
             apply_rank(&client, &changes, rank).await?;
         }
-        for name in NAMESPACES {
-            let namespace = json!({ "metadata": { "name": name } });
-            ensure(&client, &NAMESPACE, "", name, namespace).await?;
-        }
+        namespaces(&client).await?;
         apply_rank(&client, &changes, NAMESPACED).await?;
         for (name, value, description) in priority_class::SYSTEM {
             let class = json!({ "metadata": { "name": name }, "value": value, "description": description });
@@ -71,17 +82,86 @@ impl ApiServer {
                 .await?;
         }
         service_ranges(&client, &self.config().service_ranges).await?;
-        let since = json!({ "metadata": { "name": TRACKING }, "data": { "since": clock::now().strftime("%Y-%m-%d").to_string() } });
-        ensure(&client, &CONFIG_MAP, "kube-system", TRACKING, since).await?;
-        api_services(&client).await?;
-        flow_control_defaults(&client).await?;
-        publish_cas(&client, client_ca_pem, self.front_proxy().as_deref()).await
+
+        // An upgraded cluster may have a policy or webhook that rejects them, and works without them.
+        if let Err(error) = runtime_classes(&client).await {
+            warn!(%error, "cannot create the default RuntimeClasses; the next leader tries again");
+        }
+
+        self.system_objects(&client, client_ca_pem).await
     }
+
+    /// Recreates the deleted objects that kube-apiserver also maintains while it runs. Does nothing if `view` has them all.
+    ///
+    /// # Errors
+    /// See [`Self::bootstrap`].
+    pub async fn restore_system_objects(&self, view: &View, client_ca_pem: &str) -> Result<(), ApiError> {
+        if SYSTEM_KEYS.iter().all(|key| view.get(key).is_some()) {
+            return Ok(());
+        }
+
+        let client = self.bootstrap_client();
+        namespaces(&client).await?;
+        self.system_objects(&client, client_ca_pem).await
+    }
+
+    async fn system_objects(&self, client: &Client, client_ca_pem: &str) -> Result<(), ApiError> {
+        let today = clock::now().strftime("%Y-%m-%d").to_string();
+        let tracking = json!({ "metadata": { "name": TRACKING }, "data": { "since": today } });
+        ensure(client, &CONFIG_MAP, "kube-system", TRACKING, tracking).await?;
+
+        api_services(client).await?;
+        flow_control_defaults(client).await?;
+        publish_cas(client, client_ca_pem, self.front_proxy().as_deref()).await
+    }
+
+    fn bootstrap_client(&self) -> Client {
+        self.client().as_user(User::new("system:apiserver", &["system:masters"]), "mesh")
+    }
+}
+
+fn system_keys() -> Vec<Key> {
+    let mut keys = Vec::from(NAMESPACES.map(|name| object::key(&NAMESPACE, "", name)));
+    keys.extend([TRACKING, AUTHENTICATION].map(|name| object::key(&CONFIG_MAP, "kube-system", name)));
+
+    for group in GROUPS.iter().filter(|group| group.name != API_SERVICE.group) {
+        let names = group.versions.iter().map(|version| api_service::name_of(group.name, version));
+        keys.extend(names.map(|name| object::key(&API_SERVICE, "", &name)));
+    }
+
+    keys.extend(flow_control_objects().map(|(kind, default)| object::key(kind, "", meta::name(&default))));
+    keys
+}
+
+async fn namespaces(client: &Client) -> Result<(), ApiError> {
+    for name in NAMESPACES {
+        ensure(client, &NAMESPACE, "", name, json!({ "metadata": { "name": name } })).await?;
+    }
+
+    Ok(())
+}
+
+/// Creates [`RUNTIME_CLASSES`] only once, so that a user can delete one to make way for a chart's own.
+async fn runtime_classes(client: &Client) -> Result<(), ApiError> {
+    const CREATED_ANNOTATION: &str = "mesh.dev/runtime-classes";
+
+    let system = client.get(&NAMESPACE, "", "kube-system").await?;
+    if meta::annotation(&system, CREATED_ANNOTATION).is_some() {
+        return Ok(());
+    }
+
+    let creations = RUNTIME_CLASSES.map(|name| {
+        let class = json!({ "metadata": { "name": name }, "handler": name });
+        ensure(client, &RUNTIME_CLASS, "", name, class)
+    });
+    try_join_all(creations).await?;
+
+    let created = json!({ "metadata": { "annotations": { CREATED_ANNOTATION: "created" } } });
+    client.patch(&NAMESPACE, "", "kube-system", "", &created, PatchType::MergePatch).await.map(drop)
 }
 
 /// Publishes the client CA and the front proxy CA, which extension servers use to authenticate requests.
 async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy>) -> Result<(), ApiError> {
-    const NAME: &str = "extension-apiserver-authentication";
     let mut data = json!({ "client-ca-file": pem });
     if let Some(own) = front_proxy {
         data["requestheader-client-ca-file"] = own.authority_pem.as_str().into();
@@ -95,9 +175,9 @@ async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy
             data[field] = json!([header]).to_string().into();
         }
     }
-    let object = json!({ "metadata": { "name": NAME }, "data": data });
-    ensure(client, &CONFIG_MAP, "kube-system", NAME, object).await?;
-    let mut object = client.get(&CONFIG_MAP, "kube-system", NAME).await?;
+    let object = json!({ "metadata": { "name": AUTHENTICATION }, "data": data });
+    ensure(client, &CONFIG_MAP, "kube-system", AUTHENTICATION, object).await?;
+    let mut object = client.get(&CONFIG_MAP, "kube-system", AUTHENTICATION).await?;
     let before = object.clone();
     // Keep keys that others have added.
     data.as_object().into_iter().flatten().for_each(|(field, value)| object["data"][field] = value.clone());
@@ -127,11 +207,15 @@ async fn api_services(client: &Client) -> Result<(), ApiError> {
     .map(drop)
 }
 
-/// Creates the default FlowSchemas and PriorityLevelConfigurations.
-async fn flow_control_defaults(client: &Client) -> Result<(), ApiError> {
+fn flow_control_objects() -> impl Iterator<Item = (&'static Kind, Value)> {
     let levels = flow_control::defaults::levels().map(|level| (&PRIORITY_LEVEL_CONFIGURATION, level));
     let schemas = flow_control::defaults::schemas().map(|schema| (&FLOW_SCHEMA, schema));
-    try_join_all(levels.chain(schemas).map(|(kind, object)| async move {
+    levels.chain(schemas)
+}
+
+/// Creates the default FlowSchemas and PriorityLevelConfigurations.
+async fn flow_control_defaults(client: &Client) -> Result<(), ApiError> {
+    try_join_all(flow_control_objects().map(|(kind, object)| async move {
         let name = meta::name(&object).to_owned();
         ensure(client, kind, "", &name, object).await
     }))

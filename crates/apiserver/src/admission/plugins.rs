@@ -231,6 +231,7 @@ pub(super) static PLUGINS: &[Plugin] = &[
         name: "Priority",
         hooks: &[
             Mutate(&POD, |_, view, pod| priority::priority(view, Pod::of_mut(pod))),
+            Delete(Only(&PRIORITY_CLASS), |_, old| unguarded(priority::check_delete(PriorityClass::of(old)))),
             Create(Only(&PRIORITY_CLASS), |cx, new| {
                 unguarded(priority::check_single_default(cx.view, PriorityClass::of(new)))
             }),

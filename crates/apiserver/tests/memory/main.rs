@@ -4,6 +4,7 @@
 
 mod bounds;
 mod cluster;
+mod defaults;
 mod device_claims;
 mod evictions;
 mod exposure;

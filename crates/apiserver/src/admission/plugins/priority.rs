@@ -1,6 +1,6 @@
-//! Priority: resolves the PriorityClass of a new pod, and allows only one default class.
+//! Priority: resolves the PriorityClass of a new pod, allows only one default class, and protects the system classes.
 
-use api::kinds::priority_class::PRIORITY_CLASS;
+use api::kinds::priority_class::{PRIORITY_CLASS, SYSTEM};
 use api_views::{Pod, PriorityClass};
 use store::View;
 
@@ -75,4 +75,18 @@ pub(super) fn check_single_default(view: &View, class: &PriorityClass) -> Result
 
     let why = format!("PriorityClass {current_name} is already marked as default. Only one default can exist");
     Err(ApiError::forbidden(&PRIORITY_CLASS, class.metadata().name(), why))
+}
+
+/// Rejects the deletion of a system class, without which no critical pod could be created.
+pub(super) fn check_delete(class: &PriorityClass) -> Result<(), ApiError> {
+    let name = class.metadata().name();
+    if SYSTEM.iter().any(|(system_name, ..)| *system_name == name) {
+        return Err(ApiError::forbidden(
+            &PRIORITY_CLASS,
+            name,
+            "this is a system priority class and cannot be deleted",
+        ));
+    }
+
+    Ok(())
 }

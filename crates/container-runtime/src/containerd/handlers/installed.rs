@@ -15,8 +15,14 @@ use parking_lot::{Mutex, MutexGuard};
 use super::RuntimeHandler;
 
 /// Runc-compatible OCI runtimes, by the handler name that RuntimeClasses commonly use.
-const RUNC_COMPATIBLE: [(&str, &str); 4] =
-    [("crun", "crun"), ("krun", "krun"), ("nvidia", "nvidia-container-runtime"), ("youki", "youki")];
+const RUNC_COMPATIBLE: [(&str, &str); 6] = [
+    ("crun", "crun"),
+    ("krun", "krun"),
+    ("nvidia", "nvidia-container-runtime"),
+    ("nvidia-cdi", "nvidia-container-runtime.cdi"),
+    ("nvidia-experimental", "nvidia-container-runtime-experimental"),
+    ("youki", "youki"),
+];
 
 /// Directories searched in addition to `PATH`, because containerd's `PATH` may be longer.
 const STANDARD_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
