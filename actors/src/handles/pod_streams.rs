@@ -135,7 +135,7 @@ impl LocalStreams {
     pub(crate) async fn exec(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         let container = self.running(target).await?;
         let Command { command, stdin, tty, .. } = command.clone();
-        let spec = ExecSpec { command, stdin, tty };
+        let spec = ExecSpec { command, stdin, tty, outlives_caller: true };
         Ok(process(self.runtime()?.exec(&container.id, &spec).await.map_err(failed)?))
     }
 

@@ -128,6 +128,8 @@ struct Shared {
     operations: KeyedMutex,
     /// Whether this process has started, or has removed a container, since the last search for leaks.
     may_have_leaks: AtomicBool,
+    /// The directories of the commands that an earlier process started, until they are adopted.
+    orphaned_execs: Mutex<Vec<String>>,
     /// The containers that have received their stop signal.
     signalled: Mutex<HashSet<ContainerId>>,
     /// Serializes the allocation of SELinux levels.
@@ -171,6 +173,9 @@ impl Containerd {
             .map_err(RuntimeError::host(format!("create {}", config.state.display())))?;
 
         let cgroups = Cgroups::detect();
+        let orphaned_execs = leaks::names(&config.state.join(streams::exec::ROOT));
+        let orphaned_execs = orphaned_execs.map_err(RuntimeError::host("list the streams of earlier commands"))?;
+
         let shared = Shared {
             channel: channel(config.socket.clone()),
             host: Host::read().map_err(RuntimeError::host("read the host's capabilities and limits"))?,
@@ -180,6 +185,7 @@ impl Containerd {
             shims: ShimGroups::default(),
             operations: KeyedMutex::default(),
             may_have_leaks: AtomicBool::new(true),
+            orphaned_execs: Mutex::new(orphaned_execs),
             signalled: Mutex::default(),
             selinux_levels: tokio::sync::Mutex::default(),
             images: Mutex::default(),

@@ -5,9 +5,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::RuntimeError;
 
-/// A running command. Dropping `exit` before it completes kills the command.
+/// A running command. Dropping `exit` before it completes kills the command, unless it
+/// [outlives its caller](crate::ExecSpec::outlives_caller).
 pub struct Exec {
-    /// Standard input, if requested. Shutting it down or dropping it sends EOF.
+    /// Standard input, if requested. Shutting it down or dropping it sends EOF, except to a terminal.
     pub stdin: Option<Box<dyn AsyncWrite + Send + Unpin>>,
     /// Standard output, or all output with a terminal.
     pub stdout: Box<dyn AsyncRead + Send + Unpin>,

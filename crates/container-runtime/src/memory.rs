@@ -443,7 +443,7 @@ impl ContainerRuntime for MemoryRuntime {
 
         // Its startup output was printed before the attach.
         let program = FakeProgram { prints: String::new(), ..program };
-        let echoing = run(program, &ExecSpec { stdin, tty: true, command: Vec::new() });
+        let echoing = run(program, &ExecSpec { stdin, tty: true, ..ExecSpec::default() });
         let Exec { exit: input_ended, .. } = echoing;
 
         let (on_detach, detached) = oneshot::channel();

@@ -308,4 +308,6 @@ pub struct ExecSpec {
     pub tty: bool,
     /// Whether the caller writes to stdin.
     pub stdin: bool,
+    /// Whether the command keeps running if the caller leaves, as for `kubectl exec`. Otherwise it is killed.
+    pub outlives_caller: bool,
 }

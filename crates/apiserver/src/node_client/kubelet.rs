@@ -87,7 +87,7 @@ pub enum Exit {
     Failed(String),
 }
 
-/// A running command. Dropping `exit` before it resolves abandons the command.
+/// A running command. It keeps running if this is dropped.
 pub struct Process {
     /// The command's stdin.
     pub stdin: Option<Box<dyn AsyncWrite + Send + Unpin>>,

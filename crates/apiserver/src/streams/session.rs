@@ -25,6 +25,10 @@ pub(super) const RESIZE: u8 = 4;
 /// Message queue length in each direction.
 pub(super) const QUEUE: usize = 4;
 
+/// How long a client has to close the connection after the exit status. The sockets can still hold megabytes for a slow
+/// reader, whose next ping to a closed socket would reset the connection and discard them.
+pub(super) const LINGER: Duration = Duration::from_secs(300);
+
 /// Maximum output bytes per message.
 const READ_BYTES: usize = 32 << 10;
 

@@ -62,6 +62,7 @@ impl Containerd {
         })
         .await?;
         let records = self.list_records(Vec::new()).await?;
+        self.adopt_execs();
 
         // One kind of leak that cannot be removed must not hold back the others.
         let tasks = self.collect_tasks(&streams, &records).await;
@@ -128,7 +129,7 @@ fn has_exited(record: &Record) -> bool {
 }
 
 /// Lists a directory that may not exist yet.
-fn names(dir: &Path) -> io::Result<Vec<String>> {
+pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         result => result?,

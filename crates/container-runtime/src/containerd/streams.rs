@@ -2,5 +2,6 @@
 
 pub(super) mod attach;
 pub(super) mod exec;
+mod output;
 pub(super) mod stdin;
 pub(super) mod stdio;

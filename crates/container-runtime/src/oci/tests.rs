@@ -212,7 +212,9 @@ fn image_overrides_and_unsets_default_variables() {
     let generated = with_env(&["HOSTNAME=0.0.0.0", "TERM=dumb", "PATH", "BARE", ""]);
     assert_eq!(generated["process"]["env"], json!(["TERM=dumb", "HOSTNAME=0.0.0.0"]));
 
-    let shell = exec(&generated, &ExecSpec { command: strings(&["sh"]), tty: true, stdin: true }).unwrap();
+    let shell =
+        exec(&generated, &ExecSpec { command: strings(&["sh"]), tty: true, stdin: true, outlives_caller: true })
+            .unwrap();
     assert_eq!(shell["env"], json!(["TERM=xterm", "HOSTNAME=0.0.0.0"]));
 }
 

@@ -3,6 +3,7 @@
 //! The real tests need root, containerd, runc and busybox, which `cargo xtask test` installs. Without them, only the
 //! fake runtime is tested and a notice is printed.
 
+mod detached;
 mod environment;
 mod fixture;
 mod host_check;

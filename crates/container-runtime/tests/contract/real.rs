@@ -198,7 +198,11 @@ async fn exec_gets_a_real_terminal() {
     let pod = pod(&host, "terminal").await;
     let id = pod.run(&pod.spec("web", &["/bin/sleep", "60"])).await;
     let command = ["/bin/sh", "-c", "test -t 0 && test -t 1 && echo it is"].map(str::to_owned).to_vec();
-    let mut shell = pod.runtime.exec(&id, &ExecSpec { command, tty: true, stdin: true }).await.expect("runs");
+    let mut shell = pod
+        .runtime
+        .exec(&id, &ExecSpec { command, tty: true, stdin: true, outlives_caller: true })
+        .await
+        .expect("runs");
     shell.control.resize(container_runtime::TerminalSize { width: 80, height: 25 }).await.expect("resizes");
     let mut output = String::new();
     shell.stdout.read_to_string(&mut output).await.expect("reads");

@@ -254,7 +254,8 @@ async fn commands_run_in_containers(runtime: &Runtime) {
     let mut output = String::new();
     hello.stdout.read_to_string(&mut output).await.expect("reads");
     assert_eq!((output.as_str(), hello.exit.await.expect("ends")), ("hello\n", 4));
-    let mut cat = runtime.exec(&id, &ExecSpec { command: command(CAT), stdin: true, tty: false }).await.expect("runs");
+    let mut cat =
+        runtime.exec(&id, &ExecSpec { command: command(CAT), stdin: true, ..ExecSpec::default() }).await.expect("runs");
     let mut input = cat.stdin.take().expect("stdin");
     // More data than the stream buffers hold.
     let text = "0123456789abcdef".repeat(32 * 1024);

@@ -3,12 +3,12 @@
 use std::io;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use crate::node_client::kubelet::Command;
-use crate::streams::session::{ERROR, ExitFormat, Incoming, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT};
+use crate::streams::session::{ERROR, ExitFormat, Incoming, LINGER, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT};
 use crate::streams::upgrade::UNNAMED;
 use crate::streams::websocket::{CLOSE_TIMEOUT, Message, NORMAL, Reader, Writer, numbered};
 
@@ -79,24 +79,24 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
                         if let Some(encoded) = ending.write(&status) {
                             writer.numbered(ERROR, &encoded, is_text).await?;
                         }
-                        return writer.close(NORMAL).await;
+                        break;
                     }
-                    None => return writer.close(NORMAL).await,
+                    None => break,
                 },
             }
         }
+        writer.close(NORMAL).await?;
+
+        // The client's close frame ends `reading`. A client that sends none waits for the end of the stream instead.
+        sleep(CLOSE_TIMEOUT).await;
+        writer.0.shutdown().await?;
+        sleep(LINGER).await;
+        Ok(())
     };
-    tokio::pin!(reading);
-    tokio::pin!(writing);
     tokio::select! {
-        read = &mut reading => drop(read?),
-        written = &mut writing => {
-            written?;
-            // Wait for the client's close frame, because closing first could discard what was sent.
-            let _ = timeout(CLOSE_TIMEOUT, reading).await;
-        }
+        read = reading => read.map(drop),
+        written = writing => written,
     }
-    Ok(())
 }
 
 /// Returns the first stream that the client reads.
@@ -122,6 +122,7 @@ fn incoming(data: &Bytes, is_text: bool) -> Option<Incoming> {
 mod tests {
     use api::status::Status;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -197,5 +198,16 @@ mod tests {
             tokio::spawn(serve(server, protocol, &COMMAND, input, output));
             assert_eq!(timeout(CLOSE_TIMEOUT, client.read_u8()).await.is_ok(), gets_message, "{protocol}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_waits_for_a_slow_reader() {
+        let (server, _client) = duplex(1 << 16);
+        let (input, _from) = mpsc::channel(QUEUE);
+        let (_, ended_output) = mpsc::channel(QUEUE);
+        let mut serving = tokio::spawn(serve(server, V5, &COMMAND, input, ended_output));
+
+        assert!(timeout(std::time::Duration::from_secs(60), &mut serving).await.is_err());
+        assert!(timeout(LINGER, serving).await.is_ok());
     }
 }

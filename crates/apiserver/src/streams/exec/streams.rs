@@ -9,10 +9,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::node_client::kubelet::Command;
-use crate::streams::session::{ERROR, ExitFormat, Incoming, Outgoing, STDERR, STDOUT};
+use crate::streams::session::{ERROR, ExitFormat, Incoming, LINGER, Outgoing, STDERR, STDOUT};
 use crate::streams::spdy;
 use crate::streams::upgrade::UNNAMED;
-use crate::streams::websocket::CLOSE_TIMEOUT;
 
 /// Only version 4 reports the exit as a Status.
 const V4: &str = "v4.channel.k8s.io";
@@ -91,7 +90,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     // The client closes once it has read everything.
     drop(input);
     drop(streams);
-    timeout(CLOSE_TIMEOUT, connection).await.unwrap_or(Ok(()))
+    timeout(LINGER, connection).await.unwrap_or(Ok(()))
 }
 
 /// Returns the streams that the client must open.

@@ -1,9 +1,7 @@
 //! Executes commands in running containers. Their stdio uses FIFOs that containerd's shim also opens.
 
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -11,19 +9,24 @@ use async_trait::async_trait;
 use containerd_client::services::v1::{
     CloseIoRequest, DeleteProcessRequest, ExecProcessRequest, KillRequest, ResizePtyRequest, StartRequest, WaitRequest,
 };
+use futures::future::{OptionFuture, join, join_all};
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 use prost_types::Any;
-use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
+use tokio::io::DuplexStream;
 use tokio::net::unix::pipe;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::output;
 use super::stdin::Stdin;
 use crate::containerd::Containerd;
 use crate::containerd::sandbox::blocking;
 use crate::containerd::tasks::is_gone;
 use crate::{ContainerId, Exec, ExecControl, ExecSpec, RuntimeError, TerminalSize, oci};
+
+/// The directory in the state directory that has a directory of FIFOs for each command.
+pub(crate) const ROOT: &str = "exec";
 
 /// The type URL of a process spec.
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
@@ -31,7 +34,7 @@ const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Pr
 /// The size of the stdin buffer, in bytes.
 const STDIN_BYTES: usize = 64 * 1024;
 
-/// How long an exited command's output is kept for a slow reader.
+/// How long a background process can keep the output of an exited probe or hook open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Distinguishes commands that start at the same instant.
@@ -52,16 +55,26 @@ impl Containerd {
         let process_spec = oci::exec(&crate::containerd::stored_spec(&record), spec)?;
 
         let unique = format!("{}-{}", clock::now().as_nanosecond(), SEQUENCE.fetch_add(1, Ordering::Relaxed));
-        let dir = self.shared.config.state.join("exec").join(&unique);
-        let process =
-            Process { containerd: self.clone(), container: id.to_string(), id: format!("exec-{unique}"), dir };
+        let process = Process::new(self, &format!("{unique}.{id}"));
+        let spec = spec.clone();
 
-        match process.start(spec, process_spec.to_string().into_bytes()).await {
-            Ok(streams) => Ok(process.watch(streams)),
-            Err(error) => {
-                process.clean().await;
-                Err(error)
+        // A caller that leaves during the start must not leave a process that nothing waits for.
+        let starting = tokio::spawn(async move {
+            match process.start(&spec, process_spec.to_string().into_bytes()).await {
+                Ok(streams) => Ok(process.watch(&spec, streams)),
+                Err(error) => {
+                    process.clean().await;
+                    Err(error)
+                }
             }
+        });
+        starting.await.map_err(RuntimeError::host("start a command"))?
+    }
+
+    /// Takes over the commands that were running when this process started.
+    pub(crate) fn adopt_execs(&self) {
+        for dir_name in self.shared.orphaned_execs.lock().drain(..) {
+            tokio::spawn(Process::new(self, &dir_name).adopt());
         }
     }
 }
@@ -74,6 +87,18 @@ struct Streams {
 }
 
 impl Process {
+    /// `dir_name` is `UNIQUE.CONTAINER`. Release 0.3.0 omitted the container, so only its directories can be removed.
+    fn new(containerd: &Containerd, dir_name: &str) -> Self {
+        let (unique, container) = dir_name.split_once('.').unwrap_or((dir_name, ""));
+
+        Self {
+            containerd: containerd.clone(),
+            container: container.to_owned(),
+            id: format!("exec-{unique}"),
+            dir: containerd.shared.config.state.join(ROOT).join(dir_name),
+        }
+    }
+
     async fn start(&self, spec: &ExecSpec, process_spec: Vec<u8>) -> Result<Streams, RuntimeError> {
         let dir = self.dir.clone();
         let stdin = spec.stdin;
@@ -116,33 +141,37 @@ impl Process {
     }
 
     /// Hands the streams to the caller, and spawns the task that waits for the process and cleans up after it.
-    fn watch(self, streams: Streams) -> Exec {
+    fn watch(self, spec: &ExecSpec, streams: Streams) -> Exec {
         let mut stdin = None;
         let mut pump = None;
         if let Some(fifo) = streams.stdin {
             let (writer, reader) = tokio::io::duplex(STDIN_BYTES);
             stdin = Some(writer);
-            pump = Some(tokio::spawn(self.clone().pump(reader, fifo)).abort_handle());
+            pump = Some(tokio::spawn(self.clone().pump(reader, fifo, spec.tty)).abort_handle());
         }
 
-        // Nothing is sent on this channel. It closes when all readers are dropped.
-        let (reading, readers_dropped) = mpsc::channel(1);
-        let stderr = streams.stderr.map(|inner| Tracked { inner, _reading: reading.clone() });
-        let stdout = Tracked { inner: streams.stdout, _reading: reading };
+        let (stdout, stdout_drained) = output::lend(streams.stdout);
+        let (stderr, stderr_drained) = streams.stderr.map(output::lend).unzip();
+        let mut draining = tokio::spawn(join(stdout_drained, OptionFuture::from(stderr_drained)));
 
+        let outlives_caller = spec.outlives_caller;
         let (exited, exit) = oneshot::channel();
         let (kill_on_drop, abandoned) = oneshot::channel();
         let control = Control(self.clone());
         tokio::spawn(async move {
-            let result = self.wait_or_kill(abandoned).await;
+            let result = if outlives_caller { self.wait().await } else { self.wait_or_kill(abandoned).await };
             if let Some(pump) = pump {
                 pump.abort();
             }
 
             // The caller may be gone.
             let _ = exited.send(result);
-            self.drain(readers_dropped).await;
+
+            // The shim discards buffered output when the process is deleted, and a user's client may be slow.
+            let limit = if outlives_caller { Duration::MAX } else { DRAIN_TIMEOUT };
+            let _ = timeout(limit, &mut draining).await;
             self.clean().await;
+            draining.abort();
         });
 
         Exec {
@@ -185,19 +214,39 @@ impl Process {
         let _ = self.containerd.tasks().kill(self.containerd.request(kill)).await;
     }
 
-    async fn pump(self, mut from: DuplexStream, stdin: Stdin) {
+    async fn pump(self, mut from: DuplexStream, stdin: Stdin, is_terminal: bool) {
         // This fails once the command has exited.
         if let Ok(mut to) = stdin.connect().await {
             let _ = tokio::io::copy(&mut from, &mut to).await;
         }
 
+        // The shim would hang up a terminal, which kills its processes with SIGHUP.
+        if !is_terminal {
+            self.close_stdin().await;
+        }
+    }
+
+    async fn close_stdin(&self) {
         let close = CloseIoRequest { container_id: self.container.clone(), exec_id: self.id.clone(), stdin: true };
         let _ = self.containerd.tasks().close_io(self.containerd.request(close)).await;
     }
 
-    /// Waits for the readers to finish, because the shim discards buffered output when the process is deleted.
-    async fn drain(&self, mut readers_dropped: mpsc::Receiver<()>) {
-        let _ = timeout(DRAIN_TIMEOUT, readers_dropped.recv()).await;
+    /// Lets a command of an earlier process finish, and then deletes it.
+    async fn adopt(self) {
+        let open = |name| pipe::OpenOptions::new().open_receiver(self.dir.join(name)).ok();
+        let stdout = open("stdout");
+        let stderr = open("stderr");
+
+        // A terminal has no stderr, and must not be hung up.
+        if stderr.is_some() {
+            self.close_stdin().await;
+        }
+
+        // A FIFO that is opened after its writer has left never signals its end, so only the exit counts.
+        let discarding = tokio::spawn(join_all(stdout.into_iter().chain(stderr).map(output::discard)));
+        let _ = self.wait().await;
+        self.clean().await;
+        discarding.abort();
     }
 
     /// Deletes the process and its FIFOs. Anything left over disappears with the container or at the next boot.
@@ -223,18 +272,6 @@ fn make_fifos(dir: &Path, stdin: bool, stderr: bool) -> io::Result<()> {
     }
 
     Ok(())
-}
-
-/// A stream that signals when it is dropped.
-struct Tracked {
-    inner: pipe::Receiver,
-    _reading: mpsc::Sender<()>,
-}
-
-impl AsyncRead for Tracked {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buffer)
-    }
 }
 
 struct Control(Process);
