@@ -39,6 +39,8 @@ pub struct Config {
     pub log_dir: Option<PathBuf>,
     /// Whether the node's disk mostly holds other data. By default, pods and images then stay until it is nearly full.
     pub shared_disk: bool,
+    /// Whether a node that runs pods as the machine's systemd service applies the kubelet's kernel settings.
+    pub tune_kernel: bool,
     /// Control endpoint, UDP.
     pub listen: SocketAddr,
     /// API endpoint, TCP.
@@ -126,6 +128,7 @@ impl Default for Config {
             data_dir: PathBuf::from("/var/lib/mesh"),
             log_dir: None,
             shared_disk: false,
+            tune_kernel: true,
             listen: (Ipv4Addr::UNSPECIFIED, 7443).into(),
             api_listen: (Ipv4Addr::UNSPECIFIED, 6443).into(),
             tls_sans: Vec::new(),

@@ -14,6 +14,7 @@ mod daemon;
 mod dev;
 mod guard;
 mod host_paths;
+mod kernel_settings;
 mod legacy;
 mod memory;
 mod telemetry;

@@ -39,6 +39,7 @@ use crate::plugins::csi::Csi;
 use crate::plugins::devices::DeviceManager;
 
 mod lease;
+mod lifecycle_events;
 mod registration;
 mod triggers;
 
@@ -160,7 +161,9 @@ impl NodeStatusManager {
         let node = Node::of(&object);
         self.warn_about_ignored_label(&registration, node);
 
-        self.handles.node_sender.send_replace(Some(object.clone()));
+        let previous = self.handles.node_sender.send_replace(Some(object.clone()));
+        self.record(lifecycle_events::on_observed(previous.as_deref().map(Node::of), node));
+
         let wake_at = self.update_status(&registration, node).await?;
         let next_status = wake_at.map(|at| crate::until(at).max(crate::MIN_SYNC_DELAY));
         let next_renewal = self.lease.renew_if_due(&self.handles, node).await;
@@ -203,7 +206,6 @@ impl NodeStatusManager {
         let created = created.map_err(NodeError::Create)?;
 
         info!(node = self.handles.name, "registered the node");
-        self.handles.recorder.node(&self.handles.name, "Normal", "Starting", "Starting kubelet.");
         Ok(Arc::new(created))
     }
 
@@ -266,6 +268,7 @@ impl NodeStatusManager {
         let due = Instant::now() + lease::schedule(&self.handles).next_report(clock::now()) - REPORT_TOLERANCE;
         *self.written.lock() = Some(LastWrite { due, computed, stored: without_heartbeats(patched.status()) });
 
+        self.record(lifecycle_events::on_status_written(node, &patched));
         self.record_condition_events(node, &patched);
         self.handles.node_sender.send_replace(Some(Arc::new(patched.into())));
         Ok(())
@@ -346,6 +349,12 @@ impl NodeStatusManager {
             json!({ "names": [format!("{repository}@{}", image.digest), image.reference], "sizeBytes": image.size })
         });
         Some(entries.collect())
+    }
+
+    fn record(&self, event: Option<lifecycle_events::NodeEvent>) {
+        if let Some(event) = event {
+            self.handles.recorder.node(&self.handles.name, event.severity, event.reason, &event.message);
+        }
     }
 
     /// Records Events for the conditions that changed.

@@ -27,6 +27,13 @@ use crate::volumes::mounts::blocking;
 /// The tool that compiles AppArmor profiles and loads them. The kernel accepts only compiled profiles.
 const PARSER: &str = "apparmor_parser";
 
+/// The directory in which the parser looks for [`ABI`].
+const POLICY_DIR: &str = "/etc/apparmor.d";
+
+/// The feature set that the default profile is written for. With a newer one, its `network` rule no longer allows Unix
+/// sockets on Linux 6.17.
+const ABI: &str = "abi/3.0";
+
 /// The timeout of the parser, because other pods wait for it.
 const PARSER_MAX: Duration = Duration::from_secs(30);
 
@@ -150,13 +157,22 @@ async fn load_default() -> Result<(), LoadError> {
             .iter()
             .any(|loaded_name| loaded_name == app_armor::RUNTIME_DEFAULT)
         {
-            load(PARSER, app_armor::PROFILE).await?;
+            load(PARSER, &default_profile(Path::new(POLICY_DIR))).await?;
             info!("loaded the RuntimeDefault AppArmor profile");
         }
         Ok(())
     };
 
     timeout(PARSER_MAX, work).await.map_err(|_| LoadError::Timeout)?
+}
+
+/// Returns the default profile, pinned to [`ABI`] as in containerd. AppArmor 2 has neither the file nor the keyword.
+fn default_profile(policy_dir: &Path) -> String {
+    if !policy_dir.join(ABI).exists() {
+        return app_armor::PROFILE.to_owned();
+    }
+
+    format!("abi <{ABI}>,\n{}", app_armor::PROFILE)
 }
 
 async fn load(parser: &str, profile: &str) -> Result<(), LoadError> {
@@ -196,6 +212,16 @@ fn read(dir: &Path, file: PathBuf) -> io::Result<Box<[u8]>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn default_profile_pins_the_abi_if_the_host_has_it() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(default_profile(dir.path()), app_armor::PROFILE);
+
+        std::fs::create_dir(dir.path().join("abi")).unwrap();
+        std::fs::write(dir.path().join("abi/3.0"), "").unwrap();
+        assert_eq!(default_profile(dir.path()).strip_prefix("abi <abi/3.0>,\n"), Some(app_armor::PROFILE));
+    }
 
     #[tokio::test]
     async fn reports_why_profile_cannot_be_loaded() {

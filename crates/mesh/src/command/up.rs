@@ -142,6 +142,7 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
     let socket = config.data_dir.join(admin::SOCKET);
     let paths = HostPaths::before(&config);
     let guard = Guard::start(&config);
+    let tunes_kernel = config.pods && config.tune_kernel;
     let node = tokio::select! {
         node = start(system, config, start_mode) => Arc::new(node?),
         _ = signals.0.recv() => bail!("interrupted while the node was starting"),
@@ -153,6 +154,10 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
         warn!(%error, "cannot start the guard; processes that hang will not be replaced");
     }
     tokio::spawn(progress::respond("mesh"));
+
+    if tunes_kernel {
+        crate::kernel_settings::apply_on_real_node();
+    }
 
     record_paths(paths, &node);
     Welcome::of(&node).print(output)?;

@@ -59,6 +59,10 @@ pub(super) fn power_cut(node: &mut Node) -> Result<()> {
     await_restart(node, "confined")?;
     let profile = node.kubectl("exec confined -- cat /proc/1/attr/current")?;
     ensure!(profile == DEFAULT_PROFILE, "the profile is {profile}");
+
+    let settings = node.guest.run("cd /proc/sys; cat kernel/panic vm/overcommit_memory")?;
+    ensure!(settings == "10\n1", "the service left the kernel settings at {settings:?}");
+
     eventually("the pod's network", || node.kubectl(&format!("exec confined -- {REACH_API}"))).map(drop)
 }
 

@@ -1,0 +1,67 @@
+//! Decides on the Events for a node's start, reboot and cordon. Alerts match upstream's reasons and messages.
+
+use api_views::Node;
+
+/// An Event about this node.
+pub(super) struct NodeEvent {
+    pub(super) severity: &'static str,
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+}
+
+/// `previous` is the Node as this process last observed it.
+pub(super) fn on_observed(previous: Option<&Node>, node: &Node) -> Option<NodeEvent> {
+    let Some(previous) = previous else {
+        return Some(NodeEvent { severity: "Normal", reason: "Starting", message: "Starting kubelet.".to_owned() });
+    };
+    if previous.spec().unschedulable() == node.spec().unschedulable() {
+        return None;
+    }
+
+    let reason = if node.spec().unschedulable() { "NodeNotSchedulable" } else { "NodeSchedulable" };
+    let message = format!("Node {} status is now: {reason}", node.metadata().name());
+    Some(NodeEvent { severity: "Normal", reason, message })
+}
+
+/// Reports a reboot once, when the new boot ID replaces the stored one.
+pub(super) fn on_status_written(old: &Node, new: &Node) -> Option<NodeEvent> {
+    let old_id = old.status().node_info().boot_id();
+    let new_id = new.status().node_info().boot_id();
+    if old_id.is_empty() || old_id == new_id {
+        return None;
+    }
+
+    let message = format!("Node {} has been rebooted, boot id: {new_id}", new.metadata().name());
+    Some(NodeEvent { severity: "Warning", reason: "Rebooted", message })
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    #[test]
+    fn reports_start_and_cordon() {
+        let node = |is_cordoned: bool| Node::from(json!({ "spec": { "unschedulable": is_cordoned } }));
+        let cases = [
+            (None, false, Some("Starting")),
+            (Some(false), true, Some("NodeNotSchedulable")),
+            (Some(true), true, None),
+            (Some(true), false, Some("NodeSchedulable")),
+        ];
+
+        for (before, after, expected) in cases {
+            assert_eq!(on_observed(before.map(node).as_ref(), &node(after)).map(|event| event.reason), expected);
+        }
+    }
+
+    #[test]
+    fn reports_only_a_changed_boot_id() {
+        let node = |id: &str| Node::from(json!({ "status": { "nodeInfo": { "bootID": id } } }));
+
+        for (before, expected) in [("", None), ("new", None), ("old", Some("Rebooted"))] {
+            assert_eq!(on_status_written(&node(before), &node("new")).map(|event| event.reason), expected);
+        }
+    }
+}
