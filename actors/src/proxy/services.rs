@@ -1,7 +1,6 @@
 //! Keeps the kernel's Services table in sync with the data plane state. `net_pod::services::Table` computes the rules.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
@@ -12,7 +11,6 @@ use ingress_routes::ingress::PORTS;
 use ipnet::IpNet;
 use net_pod::announce::ServiceAddress;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
-use net_pod::pod::enable_route_localnet;
 use net_pod::services::conntrack::{self, Conntrack};
 use net_pod::services::{
     HostPorts, Nft, NftError, NodeNetwork, ObjectKey, Pools, Proxy, Service, Slice, Table, Topology,
@@ -49,6 +47,7 @@ pub(crate) struct Services {
     conntrack_configured: Once,
     /// Whether the kernel supports `nft_socket`. Probed once.
     supports_socket_match: OnceCell<bool>,
+    supports_address_rewrite: OnceCell<bool>,
 }
 
 struct Serving {
@@ -67,6 +66,7 @@ impl Services {
             health: HealthChecks::default(),
             conntrack_configured: Once::new(),
             supports_socket_match: OnceCell::new(),
+            supports_address_rewrite: OnceCell::new(),
         }
     }
 
@@ -86,6 +86,7 @@ impl Services {
 
         let node_network = NodeNetwork {
             supports_socket_match: self.supports_socket_match().await,
+            supports_address_rewrite: self.supports_address_rewrite().await,
             pools: self.pools(),
             ..node_network(&node)
         };
@@ -111,13 +112,6 @@ impl Services {
         let announced = self.announcer.reconcile(node, &self.announced(node, &proxy.table)).await;
         self.state.set_error("load balancers", announced.err().map(|error| error.to_string()));
 
-        for pod in proxy.table.local_pods() {
-            if let Err(error) = enable_route_localnet(pod)
-                && error.kind() != ErrorKind::NotFound
-            {
-                return Err(error.into());
-            }
-        }
         self.health.synced(proxy.table.health_checks());
 
         // The settings exist only once the table has made the kernel load conntrack.
@@ -158,6 +152,19 @@ impl Services {
             is_supported
         };
         *self.supports_socket_match.get_or_init(probe).await
+    }
+
+    async fn supports_address_rewrite(&self) -> bool {
+        let probe = async || {
+            let is_supported = Nft::default().supports_address_rewrite().await;
+            if !is_supported {
+                warn!(
+                    "the kernel rejects rules that rewrite packets: NodePorts and host ports do not work on localhost"
+                );
+            }
+            is_supported
+        };
+        *self.supports_address_rewrite.get_or_init(probe).await
     }
 
     fn pools(&self) -> Pools {

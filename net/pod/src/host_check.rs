@@ -55,8 +55,9 @@ fn sample_network(ruleset: Ruleset) -> NodeNetwork {
         overlay: addresses.clone(),
         own_services: addresses,
         pools,
-        // The data plane probes for this match itself, and works without it.
+        // The data plane probes for these itself, and works without them.
         supports_socket_match: false,
+        supports_address_rewrite: false,
     }
 }
 

@@ -10,6 +10,7 @@ mod monitor;
 use std::io;
 use std::net::IpAddr;
 
+use ipnet::Ipv4Net;
 pub(crate) use message::{Route, Target, Veth};
 pub(crate) use monitor::RouteMonitor;
 use netlink_packet_core::{
@@ -85,6 +86,14 @@ impl Netlink {
     /// Adds a host address to a link, without a subnet route.
     pub(crate) fn add_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
         self.call(Message::NewAddress(message::address(link, address)), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
+    }
+
+    /// Adds an address with its subnet. The subnet's first address is an ordinary host.
+    pub(crate) fn add_subnet_address(&mut self, link: u32, address: Ipv4Net) -> io::Result<()> {
+        self.call(Message::NewAddress(message::subnet_address(link, address)), NLM_F_CREATE | NLM_F_REPLACE)?;
+
+        // Linux before 5.14 makes it a second broadcast address.
+        ignore_not_found(self.call(Message::DelRoute(message::broadcast_route(address.network())), 0).map(drop))
     }
 
     /// Adds an address that only sockets bound to it use.

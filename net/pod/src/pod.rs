@@ -1,7 +1,7 @@
 //! Pod networking on this node: each pod gets a network namespace, a routed veth pair and addresses from the node's pod
 //! CIDRs. See <https://kubernetes.io/docs/concepts/services-networking/> for the network model.
 //!
-//! There is no bridge. A pod has `/32` and `/128` addresses and one next hop, which is the host end of its veth pair.
+//! There is no bridge. All of a pod's packets go to the host end of its veth pair, also those for its own subnet.
 //! The node has one route per pod. Services, network policies and traffic between nodes are implemented elsewhere.
 
 mod addresses;
@@ -11,6 +11,7 @@ mod ledger_file;
 mod link;
 mod mtu;
 mod references;
+mod routes;
 #[cfg(test)]
 mod tests;
 
@@ -27,11 +28,12 @@ pub use addresses::{ingress_address, overlay_address};
 pub use ipam::{AddressHistory, Ipam, OLD_FILE as ADDRESSES, saved_fences};
 use ipnet::IpNet;
 pub use ledger::{Fences, PodAddresses};
-pub use link::{Congestion, HOST_LINK_PREFIX, POD_LINK, enable_route_localnet, host_link, is_family_supported};
-pub(crate) use link::{enable_forwarding, enable_ipv6};
+pub use link::{HOST_LINK_PREFIX, POD_LINK, host_link, is_family_supported};
+pub(crate) use link::{disable_route_localnet, enable_forwarding, enable_ipv6};
 pub use mtu::pod_mtu;
 use parking_lot::Mutex;
 pub use references::{References, Survey};
+pub use routes::Congestion;
 use tokio::sync::{oneshot, watch};
 
 use crate::netlink::RouteMonitor;
@@ -295,7 +297,8 @@ impl Shared {
         let addresses = self.ipam.attach(uid)?;
         self.changes.send_modify(|count| *count += 1);
         let congestion = &self.congestion.lock().clone();
-        let pod = link::Pod { uid, path: &path, namespace, addresses: &addresses, mtu: self.mtu, congestion };
+        let ranges = &self.ipam.ranges();
+        let pod = link::Pod { uid, path: &path, namespace, addresses: &addresses, ranges, mtu: self.mtu, congestion };
         match link::attach(&pod, &self.node) {
             Ok(()) => Ok(self.attachment(uid, &addresses)),
             Err(error) => Err(PodNetworkError::io(format!("attach pod {uid}"))(error)),

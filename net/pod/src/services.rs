@@ -4,8 +4,7 @@
 //! with [`Nft`]. A frontend (address, protocol, port) costs one map element for its chain and one per endpoint. A
 //! change to a Service touches only its own elements, and a packet costs one lookup.
 //!
-//! Session affinity for IPv6 clients uses a hash of the address and has no timeout. NodePorts on loopback addresses are
-//! not supported.
+//! Session affinity for IPv6 clients uses a hash of the address and has no timeout.
 
 pub(crate) mod batch;
 pub(crate) mod chain;
@@ -18,6 +17,7 @@ mod generation;
 mod host_ports;
 pub mod host_routes;
 pub(crate) mod listing;
+mod loopback;
 pub mod nft;
 pub mod objects;
 mod pools;

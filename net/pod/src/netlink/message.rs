@@ -1,16 +1,15 @@
 //! Builds the messages that [`Netlink`](super::Netlink) sends. Fields that the kernel fills in are omitted.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo};
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
-    RouteType,
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
 
 use super::{LOOPBACK, Mac};
@@ -18,6 +17,9 @@ use super::{LOOPBACK, Mac};
 /// Metric of the blackhole routes that stop pod traffic from leaving unencrypted via the default route while the overlay
 /// device is gone.
 pub(super) const BLACKHOLE_METRIC: u32 = 8_192;
+
+/// `RT_TABLE_LOCAL`, in which the kernel keeps local and broadcast addresses.
+const LOCAL_TABLE: u8 = 255;
 
 /// A veth pair with one end in another network namespace.
 pub(crate) struct Veth<'a> {
@@ -76,6 +78,20 @@ pub(super) fn address(link: u32, address: IpAddr) -> AddressMessage {
     message
 }
 
+pub(super) fn subnet_address(link: u32, own: Ipv4Net) -> AddressMessage {
+    let mut message = address(link, own.addr().into());
+    message.header.prefix_len = own.prefix_len();
+    message.attributes.push(AddressAttribute::Broadcast(own.broadcast()));
+    message
+}
+
+pub(super) fn broadcast_route(address: Ipv4Addr) -> RouteMessage {
+    let mut message = route_to(IpAddr::V4(address).into());
+    message.header.table = LOCAL_TABLE;
+    message.header.kind = RouteType::Broadcast;
+    message
+}
+
 /// An address that the kernel never chooses as a source by itself, unless it has no other.
 pub(super) fn deprecated_address(link: u32, own: IpAddr) -> AddressMessage {
     let (mut message, mut lifetimes) = (address(link, own), CacheInfo::default());
@@ -111,7 +127,9 @@ pub(super) fn neighbour(link: u32, address: IpAddr, mac: Mac) -> NeighbourMessag
 pub(crate) enum Target {
     /// Directly connected on this link.
     Link(u32),
-    /// Via this gateway on this link. The gateway is `onlink`, so it needs no route.
+    /// Like [`Target::Link`], in the form of the route that the kernel adds for an address's subnet.
+    Subnet(u32),
+    /// Via this gateway on this link.
     Gateway(u32, IpAddr),
     /// Rejected as unreachable.
     Unreachable,
@@ -158,19 +176,23 @@ impl Route {
 
     pub(super) fn message(&self) -> RouteMessage {
         let mut message = route_to(self.to);
-        // systemd-networkd deletes all routes without a link that it did not add, except for the kernel's.
-        let has_link = matches!(self.target, Target::Link(_) | Target::Gateway(..));
-        message.header.protocol = if has_link { RouteProtocol::Static } else { RouteProtocol::Kernel };
+        message.header.protocol = match self.target {
+            Target::Link(_) => RouteProtocol::Static,
+            // Scripts in pods parse the output of `ip route`, and expect the columns that other pod networks have.
+            Target::Gateway(..) => RouteProtocol::Boot,
+            Target::Subnet(_) => RouteProtocol::Kernel,
+            // systemd-networkd deletes all routes without a link that it did not add, except for the kernel's.
+            Target::Unreachable | Target::Discard => RouteProtocol::Kernel,
+        };
         message.header.kind = RouteType::Unicast;
         message.header.scope = RouteScope::Universe;
         let attributes = &mut message.attributes;
         match self.target {
-            Target::Link(link) => {
+            Target::Link(link) | Target::Subnet(link) => {
                 message.header.scope = RouteScope::Link;
                 attributes.push(RouteAttribute::Oif(link));
             }
             Target::Gateway(link, gateway) => {
-                message.header.flags = RouteFlags::Onlink;
                 attributes.extend([RouteAttribute::Oif(link), RouteAttribute::Gateway(route_address(gateway))]);
             }
             Target::Unreachable => message.header.kind = RouteType::Unreachable,

@@ -1,18 +1,16 @@
 //! Configures a pod's namespace, veth pair, addresses and routes in the kernel. Every step is idempotent.
-//!
-//! A pod's next hops are `169.254.1.1` and `fe80::1`, which no interface has. Both ends of the pair have permanent
-//! neighbour entries for each other, so ARP, neighbour discovery and proxy ARP are not needed.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::path::Path;
 use std::{fs, io};
 
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 use membership::ranges::host::conflict;
 use net_cluster::key::sha256;
-use socket2::{Domain, Socket, Type};
 use tracing::debug;
 
+use super::routes::{Congestion, HOST_MAC, PodEnd};
+use crate::host_networks::{is_pod_link, link_names};
 use crate::netlink::{LOOPBACK, Mac, Netlink, Route, Target, Veth};
 use crate::netns::{self, Namespace};
 use crate::overlay::packets_per_batch;
@@ -23,22 +21,6 @@ pub const HOST_LINK_PREFIX: &str = "pod";
 /// The name of the pod's end.
 pub const POD_LINK: &str = "eth0";
 
-/// The MAC address of every host end. Each pod sees only its own. Setting it at creation keeps udev from changing it.
-const HOST_MAC: Mac = [0xee; 6];
-
-/// A pod's next hop.
-const GATEWAY_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1));
-const GATEWAY_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1));
-
-/// The TCP congestion control that pods use towards pods and Services. See ADR 086.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Congestion {
-    /// The kernel's name of the algorithm, or `None` for the host's default.
-    pub control: Option<String>,
-    /// The cluster CIDRs that it applies to.
-    pub within: Vec<IpNet>,
-}
-
 /// A pod to attach.
 pub(super) struct Pod<'a> {
     pub(super) uid: &'a str,
@@ -47,6 +29,8 @@ pub(super) struct Pod<'a> {
     /// An existing namespace to use.
     pub(super) namespace: Option<&'a Path>,
     pub(super) addresses: &'a [IpAddr],
+    /// The node's pod CIDRs.
+    pub(super) ranges: &'a [IpNet],
     pub(super) mtu: u32,
     pub(super) congestion: &'a Congestion,
 }
@@ -92,37 +76,9 @@ fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
     if let Err(error) = netlink.set_gso_max_segments(link, packets_per_batch(pod.mtu)) {
         debug!(%error, "cannot limit the size of GSO packets");
     }
-    for address in pod.addresses {
-        let (gateway, all) = match address {
-            IpAddr::V4(_) => (GATEWAY_V4, IpNet::V4(Ipv4Net::default())),
-            IpAddr::V6(_) => (GATEWAY_V6, IpNet::V6(Ipv6Net::default())),
-        };
-        netlink.add_address(link, *address)?;
-        netlink.set_neighbour(link, gateway, HOST_MAC)?;
-        netlink.set_route(&Route { target: Target::Gateway(link, gateway), ..Route::new(all) })?;
-        if let Err(error) = pod.congestion.route(netlink, link, gateway) {
-            debug!(%error, "the pod uses the host's congestion control");
-        }
-    }
-    Ok(())
-}
 
-impl Congestion {
-    /// Checks that the kernel supports the algorithm, which also loads its module.
-    pub(super) fn check(&self) -> io::Result<()> {
-        let Some(control) = &self.control else { return Ok(()) };
-        Socket::new(Domain::IPV4, Type::STREAM, None)?.set_tcp_congestion(control.as_bytes())
-    }
-
-    /// Sets the algorithm per route. The namespace's sysctl accepts only algorithms that the host allows to all users,
-    /// and it would also apply outside the cluster.
-    fn route(&self, netlink: &mut Netlink, link: u32, gateway: IpAddr) -> io::Result<()> {
-        let is_due = |range: &&IpNet| self.control.is_some() && range.addr().is_ipv4() == gateway.is_ipv4();
-        self.within.iter().filter(is_due).try_for_each(|range| {
-            let (target, congestion) = (Target::Gateway(link, gateway), self.control.clone());
-            netlink.set_route(&Route { target, congestion, ..Route::new(*range) })
-        })
-    }
+    let mut end = PodEnd { netlink, link, ranges: pod.ranges, congestion: pod.congestion };
+    pod.addresses.iter().try_for_each(|address| end.configure(*address))
 }
 
 /// Configures the host end with a route to each pod address and reverse path filtering.
@@ -131,6 +87,11 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     let link = found(netlink.link(name)?)?;
     // Drop packets with a spoofed source address.
     set(&format!("ipv4/conf/{name}/rp_filter"), "1")?;
+
+    // The pod takes the node's other pods for neighbours on its link.
+    set(&format!("ipv4/conf/{name}/proxy_arp"), "1")?;
+    set(&format!("ipv4/neigh/{name}/proxy_delay"), "0")?;
+
     if pod.addresses.iter().any(IpAddr::is_ipv6) {
         enable_ipv6(name)?;
     }
@@ -142,13 +103,17 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets `route_localnet` on a pod's link, for a host port on the node's loopback address. The Services table drops
-/// loopback packets from other sources.
-///
-/// # Errors
-/// Fails on an I/O error, or with `NotFound` if the pod is gone.
-pub fn enable_route_localnet(uid: &str) -> io::Result<()> {
-    set(&format!("ipv4/conf/{}/route_localnet", host_link(uid)), "1")
+/// Turns off `route_localnet` on all pod links. Releases up to 0.3.0 set it for pods with host ports, which could
+/// then reach the host's loopback services whenever the Services table was missing.
+pub(crate) fn disable_route_localnet() -> io::Result<()> {
+    for name in link_names()?.values().filter(|name| is_pod_link(name)) {
+        match set(&format!("ipv4/conf/{name}/route_localnet"), "0") {
+            // The pod was detached after the listing.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result?,
+        }
+    }
+    Ok(())
 }
 
 /// Detaches a pod. Succeeds if it is not attached.

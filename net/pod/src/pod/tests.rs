@@ -231,3 +231,65 @@ fn ipv6_range_is_added_while_other_links_come_and_go() {
     assert_eq!(node.attach("a").addresses, [parse("10.42.1.2"), parse("fd42:1::2")]);
     assert_eq!(node.machine.run(|| fs::read_to_string("/proc/sys/net/ipv6/conf/lo/accept_ra").unwrap()), "2\n");
 }
+
+#[test]
+fn vpn_routes_through_the_gateway_and_keeps_the_cluster_as_root() {
+    let node = Node::start(&["10.42.1.0/24"]);
+    node.network.set_congestion(&Congestion { control: None, within: vec!["10.42.0.0/16".parse().unwrap()] }).unwrap();
+    let (vpn, _) = node.pod("vpn");
+    let (other, addresses) = node.pod("other");
+
+    assert_eq!(
+        vpn.shell("ip route").lines().map(str::trim).collect::<Vec<_>>(),
+        [
+            "default via 10.42.1.1 dev eth0",
+            "10.42.0.0/16 via 10.42.1.1 dev eth0",
+            "10.42.1.0/24 dev eth0 proto kernel scope link src 10.42.1.2",
+        ]
+    );
+
+    vpn.shell("ip route add default via 10.42.1.1 table 200; ip route add 192.0.2.1 via 10.42.1.1");
+    vpn.shell("ip route replace blackhole default");
+
+    vpn.stream(&other, addresses[0], 10).unwrap();
+    for address in ["192.0.2.1", "10.42.1.1", "10.42.2.2"].map(parse) {
+        node.machine.add_address("lo", address);
+        vpn.stream(&node.machine, address, 10).unwrap();
+    }
+}
+
+#[test]
+fn ingress_address_is_no_broadcast_address_as_root() {
+    let node = Node::start(&["10.42.1.0/24"]);
+    node.machine.shell("ip address add 10.42.1.0/32 dev lo; echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore");
+
+    // Older kernels add this route themselves.
+    let (pod, _) = node.pod("a");
+    pod.shell("ip route replace table local broadcast 10.42.1.0 dev eth0 proto kernel scope link src 10.42.1.2");
+    node.attach("a");
+
+    pod.stream(&node.machine, parse("10.42.1.0"), 10).unwrap();
+}
+
+#[test]
+fn pod_of_an_earlier_release_keeps_working_as_root() {
+    let mut node = Node::start(&["10.42.1.0/24"]);
+    let (old, old_addresses) = node.pod("old");
+    node.machine.shell(&format!("echo 0 >/proc/sys/net/ipv4/conf/{}/proxy_arp", host_link("old")));
+    old.shell(
+        "ip address flush dev eth0
+         ip address add 10.42.1.2/32 dev eth0
+         ip neighbour add 169.254.1.1 lladdr ee:ee:ee:ee:ee:ee dev eth0
+         ip route add default via 169.254.1.1 dev eth0 onlink",
+    );
+
+    node.reopen();
+    let (new, new_addresses) = node.pod("new");
+    old.stream(&new, new_addresses[0], 10).unwrap();
+    new.stream(&old, old_addresses[0], 10).unwrap();
+
+    node.attach("old");
+    node.reopen();
+    assert_eq!(node.attach("old").addresses, old_addresses, "a repair leaves one address");
+    old.stream(&new, new_addresses[0], 10).unwrap();
+}

@@ -26,6 +26,13 @@ pub struct Topology {
     pub distant: BTreeSet<String>,
 }
 
+impl Topology {
+    pub(super) fn reaches(&self, endpoint: &Endpoint) -> bool {
+        let is_on_live_node = endpoint.node.as_ref().is_none_or(|node| !self.dead.contains(node));
+        is_on_live_node && !self.cut_off.contains(&endpoint.address)
+    }
+}
+
 /// A traffic policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
@@ -54,8 +61,7 @@ pub type Candidate<'a> = (SocketAddr, &'a Endpoint);
 pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology) -> Choice {
     let ready = |one: &Endpoint| one.ready;
     let terminating = |one: &Endpoint| one.serving && one.terminating;
-    let on_live_node = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.dead.contains(node));
-    let live = |one: &Endpoint| on_live_node(one) && !topology.cut_off.contains(&one.address);
+    let live = |one: &Endpoint| topology.reaches(one);
     let near = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.distant.contains(node));
     let here = |one: &Endpoint| one.node.as_ref() == Some(&topology.node);
     let tiers: Vec<Vec<SocketAddr>> = match policy {

@@ -1,9 +1,7 @@
 //! Computes one [`Verdict`] per [`Frontend`] from a Service and its EndpointSlices. Does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-
-use ipnet::IpNet;
 
 use super::choose::{Candidate, Choice, Policy, Topology, choose};
 use super::objects::{Protocol, Service, ServicePort, Slice};
@@ -78,8 +76,6 @@ pub enum Verdict {
         affinity_seconds: Option<u32>,
         /// Whether endpoints see this node's overlay address instead of the client's.
         masquerade: bool,
-        /// The allowed client CIDRs. Empty allows all.
-        clients: Vec<IpNet>,
     },
     /// Reject them with a TCP reset or ICMP port unreachable.
     Refuse,
@@ -94,8 +90,6 @@ struct ExposedPort {
     policy: Policy,
     /// Whether it is for clients outside the cluster.
     outside: bool,
-    /// Whether it is a load balancer address, to which `loadBalancerSourceRanges` applies.
-    balanced: bool,
 }
 
 /// Returns all frontends of a Service.
@@ -108,7 +102,7 @@ pub fn verdicts(service: &Service, slices: &[&Slice], topology: &Topology) -> BT
             let frontend = Frontend::new(exposed.address, port.protocol, exposed.port);
             // Clients inside the cluster bypass the load balancer and use the `Cluster` policy.
             if exposed.outside && exposed.policy == Policy::Local {
-                let inner = ExposedPort { policy: Policy::Cluster, outside: false, balanced: false, ..exposed };
+                let inner = ExposedPort { policy: Policy::Cluster, outside: false, ..exposed };
                 let verdict = verdict(service, &candidates, &inner, topology);
                 if matches!(verdict, Verdict::Serve { .. }) {
                     all.insert(Frontend { inside: true, ..frontend }, verdict);
@@ -129,26 +123,47 @@ pub fn to_proxy(service: &Service, node: &[IpAddr]) -> BTreeMap<Frontend, Verdic
     for (port, own) in ports.flat_map(|port| node.iter().map(move |own| (port, own))) {
         for exposed in exposed_ports(service, port, Family::of(own)) {
             let endpoints = vec![SocketAddr::new(*own, GATEWAY_PORT)];
-            let clients = if exposed.balanced { service.balancer_clients.clone() } else { Vec::new() };
-            let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false, clients };
+            let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false };
             all.insert(Frontend::new(exposed.address, port.protocol, exposed.port), verdict);
         }
     }
     all
 }
 
+/// Returns the endpoints that keep their open flows through a frontend. Traffic policies, hints and termination affect
+/// only new flows.
+pub(super) fn serving_endpoints(
+    service: &Service,
+    slices: &[&Slice],
+    frontend: &Frontend,
+    topology: &Topology,
+) -> BTreeSet<SocketAddr> {
+    let number = |port: &ServicePort| if frontend.is_node_port() { port.node_port } else { port.port };
+    let port = service.ports.iter().find(|port| port.protocol == frontend.protocol && number(port) == frontend.port);
+    let Some(port) = port else { return BTreeSet::new() };
+
+    let mut serving = candidates(slices, port, Family::of(&frontend.address));
+    serving.retain(|(_, endpoint)| endpoint.ready || (endpoint.serving && endpoint.terminating));
+
+    // As for new flows, unreachable endpoints are the last resort.
+    if serving.iter().any(|(_, endpoint)| topology.reaches(endpoint)) {
+        serving.retain(|(_, endpoint)| topology.reaches(endpoint));
+    }
+    serving.into_iter().map(|(address, _)| address).collect()
+}
+
 fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<ExposedPort> {
     let policy = |local: bool| if local { Policy::Local } else { Policy::Cluster };
     let (internal, external) = (policy(service.internal_local), policy(service.external_local));
-    let exposed = |address: IpAddr, outside: bool, balanced: bool| {
+    let exposed = |address: IpAddr, outside: bool| {
         let policy = if outside { external } else { internal };
-        ExposedPort { address, port: port.port, policy, outside, balanced }
+        ExposedPort { address, port: port.port, policy, outside }
     };
-    let own = service.cluster_ips.iter().map(|ip| exposed(*ip, false, false));
-    let given = service.external_ips.iter().map(|ip| exposed(*ip, true, false));
-    let balancers = service.balancer_ips.iter().map(|ip| exposed(*ip, true, true));
-    let nodes = (port.node_port != 0)
-        .then(|| ExposedPort { port: port.node_port, ..exposed(family.unspecified(), true, false) });
+    let own = service.cluster_ips.iter().map(|ip| exposed(*ip, false));
+    let given = service.external_ips.iter().map(|ip| exposed(*ip, true));
+    let balancers = service.balancer_ips.iter().map(|ip| exposed(*ip, true));
+    let nodes =
+        (port.node_port != 0).then(|| ExposedPort { port: port.node_port, ..exposed(family.unspecified(), true) });
     let all = own.chain(given).chain(balancers).chain(nodes);
     all.filter(|exposed| Family::of(&exposed.address) == family).collect()
 }
@@ -173,7 +188,6 @@ fn verdict(service: &Service, candidates: &[Candidate<'_>], exposed: &ExposedPor
             endpoints,
             affinity_seconds: service.affinity_seconds,
             masquerade: exposed.outside && exposed.policy == Policy::Cluster,
-            clients: if exposed.balanced { service.balancer_clients.clone() } else { Vec::new() },
         },
         Choice::NoEndpoints => Verdict::Refuse,
         Choice::NoLocalEndpoints => Verdict::Drop,
@@ -255,7 +269,7 @@ mod tests {
         let service = Service::read(json.as_bytes()).unwrap().filter(|service| service.is_gateway).unwrap();
         let node: [IpAddr; 2] = ["10.42.0.1".parse().unwrap(), "fd01::1".parse().unwrap()];
         let endpoints = vec![SocketAddr::new(node[0], GATEWAY_PORT)];
-        let proxy = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false, clients: Vec::new() };
+        let proxy = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false };
         let front = |ip: &str| (Frontend::new(ip.parse().unwrap(), Protocol::Tcp, 22), proxy.clone());
         assert_eq!(to_proxy(&service, &node), BTreeMap::from([front("10.43.0.5"), front("192.0.2.1")]));
     }

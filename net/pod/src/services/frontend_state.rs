@@ -71,11 +71,11 @@ struct StandIn {
 impl FrontendState {
     /// Computes the next state from the installed one.
     pub(super) fn next(before: Option<&Self>, verdict: &Verdict, balanced: bool) -> Self {
-        let (endpoints, affinity_seconds, masquerade, clients) = match verdict {
-            Verdict::Serve { endpoints, affinity_seconds, masquerade, clients } => {
-                (endpoints.as_slice(), *affinity_seconds, *masquerade, clients.as_slice())
+        let (endpoints, affinity_seconds, masquerade) = match verdict {
+            Verdict::Serve { endpoints, affinity_seconds, masquerade } => {
+                (endpoints.as_slice(), *affinity_seconds, *masquerade)
             }
-            Verdict::Refuse | Verdict::Drop => (&[][..], None, false, &[][..]),
+            Verdict::Refuse | Verdict::Drop => (&[][..], None, false),
         };
         let mut slots = before.map(|program| program.slots.clone()).unwrap_or_default();
         let mut at = 0;
@@ -97,13 +97,12 @@ impl FrontendState {
             slots.sort_by_key(|slot| slot.endpoint);
         }
 
-        let fence = endpoints.first().filter(|_| !clients.is_empty()).map(|one| fence(Family::of(&one.ip()), clients));
         Self {
             slots,
             stand_ins: Vec::new(),
             affinity_seconds,
             masquerade,
-            fence,
+            fence: None,
             drops: *verdict == Verdict::Drop,
             balanced,
         }
@@ -134,9 +133,9 @@ impl FrontendState {
         self.stand_ins.drain(..self.stand_ins.len().saturating_sub(STAND_INS_LIMIT));
     }
 
-    /// Filters the frontend's connections, if it serves any.
+    /// Filters the frontend's connections, unless it rejects all. One that drops still serves this node's clients.
     pub(super) fn set_fence(&mut self, fence: Fence) {
-        if !self.slots.is_empty() {
+        if !self.slots.is_empty() || self.drops {
             self.fence = Some(fence);
         }
     }
@@ -169,9 +168,10 @@ impl FrontendState {
         let key = format!("{} . {} . {}", frontend.address, frontend.protocol.number(), frontend.port);
         let element = |set: &str, key: String, data: String| Element::new(set, family, key, data);
         let balanced = self.is_listed(frontend).then(|| element("balanced", key.clone(), String::new()));
+        let fenced = self.fence.as_ref().map(|fence| element("fenced", key.clone(), format!("jump {}", fence.name())));
         let Some(chain) = self.serve(frontend).map(Chain::Serve) else {
             let verdict = if self.drops { "drop" } else { "goto refuse" };
-            return balanced.into_iter().chain([element("refused", key, verdict.into())]).collect();
+            return balanced.into_iter().chain(fenced).chain([element("refused", key, verdict.into())]).collect();
         };
         let map = if frontend.inside { "inside" } else { "services" };
         let mut all = vec![element(map, key.clone(), format!("goto {}", chain.name()))];
@@ -179,7 +179,7 @@ impl FrontendState {
             all.push(element("spared", key.clone(), "accept".into()));
         }
         all.extend(balanced);
-        all.extend(self.fence.iter().map(|fence| element("fenced", key.clone(), format!("jump {}", fence.name()))));
+        all.extend(fenced);
         let base = base(self.masquerade, frontend.inside);
         for (slot, number) in self.slots.iter().zip(0u32..) {
             let slot_key = format!("{key} . {}", base | number);
@@ -238,7 +238,8 @@ impl SharedElement {
     }
 }
 
-fn fence(family: Family, clients: &[IpNet]) -> Fence {
+/// Returns the filter for `loadBalancerSourceRanges`.
+pub(super) fn source_fence(family: Family, clients: &[IpNet]) -> Fence {
     let ours = clients.iter().filter(|range| Family::of(&range.addr()) == family);
     let allow = |range: &IpNet| format!("{} saddr {} return", header(family), range.trunc());
 
@@ -275,7 +276,7 @@ mod tests {
 
     fn serve(hosts: &[u8], affinity_seconds: Option<u32>) -> Verdict {
         let endpoints = hosts.iter().map(|host| SocketAddr::from(([10, 42, 0, *host], 8080))).collect();
-        Verdict::Serve { endpoints, affinity_seconds, masquerade: false, clients: Vec::new() }
+        Verdict::Serve { endpoints, affinity_seconds, masquerade: false }
     }
 
     /// Applies the endpoint lists in order, then checks the last octet of each slot's endpoint.

@@ -47,11 +47,6 @@ impl HostPorts {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Returns whether any port is on a loopback address.
-    pub fn is_local(&self) -> bool {
-        self.frontends().keys().any(|frontend| frontend.address.is_loopback())
-    }
-
     /// Returns the frontends and their verdicts.
     pub(super) fn frontends(&self) -> BTreeMap<Frontend, Verdict> {
         let mut all = BTreeMap::new();
@@ -65,7 +60,6 @@ impl HostPorts {
                     endpoints: vec![SocketAddr::new(*pod, port.target)],
                     affinity_seconds: None,
                     masquerade: false,
-                    clients: Vec::new(),
                 };
                 all.insert(Frontend::new(address, port.protocol, port.port), verdict);
             }

@@ -140,6 +140,11 @@ impl Nft {
         self.dry_run(&probe).await.is_ok()
     }
 
+    /// Returns whether rules may write to a packet's addresses. Recent kernels forbid that in a user namespace.
+    pub async fn supports_address_rewrite(&self) -> bool {
+        self.dry_run("table inet mesh_probe {\nchain probe {\nip saddr set ct reply ip daddr\n}\n}\n").await.is_ok()
+    }
+
     /// Lists the chains of all tables as JSON, without their rules.
     pub(crate) async fn list_chains(&self) -> Result<Vec<u8>, NftError> {
         self.start(&["-j", "list", "chains"], "").await

@@ -50,6 +50,9 @@ impl Proxy {
                 Installed::Updated(changed) => changed,
             };
             self.admit_through_docker().await;
+            if let Err(error) = crate::pod::disable_route_localnet() {
+                warn!(%error, "cannot turn off route_localnet on the pods' links");
+            }
             changed
         };
         self.in_sync = true;

@@ -13,6 +13,7 @@ use net_cluster::key::sha256;
 use super::chain::{MASQUERADE_MARK, Serve, digit, frontend_key, header};
 use super::conntrack::{RESET_PENDING, RESET_SENT};
 use super::frontend::Family;
+use super::loopback;
 use super::pools::Pools;
 
 /// The table, in the node's own network namespace.
@@ -48,6 +49,8 @@ pub struct NodeNetwork {
     pub pools: Pools,
     /// Whether the kernel can match on listening sockets ([`super::Nft::supports_socket_match`]).
     pub supports_socket_match: bool,
+    /// Whether rules may write to a packet's addresses ([`super::Nft::supports_address_rewrite`]).
+    pub supports_address_rewrite: bool,
 }
 
 impl NodeNetwork {
@@ -114,8 +117,7 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     chain(&mut out, "unserved", "", unserved);
     for (hook, word) in [("prerouting", "incoming"), ("output", "own")] {
         let at = |kind: &str, priority: i32| format!("type {kind} hook {hook} priority {priority}; policy accept;");
-        // A pod link has `route_localnet` set if the pod has a loopback host port. Drop other traffic to loopback
-        // addresses.
+        // Other software, such as kube-proxy, may have left `route_localnet` set.
         let martians = (hook == "prerouting").then_some("iifname != lo ip daddr 127.0.0.0/8 drop");
         // Skip the socket match on output, where it would find the sender's socket instead of the listener.
         let owned: Vec<String> =
@@ -148,7 +150,8 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     // iptables' (100), where Istio's ambient mode gives the kubelet's probes the source address that it trusts.
     let hook = "type nat hook postrouting priority 110; policy accept;";
     chain(&mut out, "to_own_pods", hook, both(&|family| Vec::from_iter(host_to_pod_rule(node_network, family))));
-    out
+
+    out + &loopback::text(node_network)
 }
 
 fn sets(out: &mut String, family: Family) {
@@ -182,7 +185,7 @@ fn sets(out: &mut String, family: Family) {
     }
 }
 
-/// Looks up the packet by its destination, then as a NodePort. Loopback addresses have no NodePorts.
+/// Looks up the packet by its destination, then as a NodePort. [`loopback`] has the NodePorts on loopback addresses.
 fn lookups(family: Family, map: &str) -> Vec<String> {
     let loopback = match family {
         Family::V4 => "ip daddr != 127.0.0.0/8",
@@ -255,16 +258,27 @@ fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
         Family::V4 => "meta nfproto ipv4",
         Family::V6 => "meta nfproto ipv6",
     };
-    vec![
+    let mut rules = vec![
         // Replies to local pods pass through this node anyway, and network policies need their real address.
         format!(
             "{family_of} meta mark & {MARK_MASK} == {MASQUERADE_MARK} {ip} saddr != {own} {ip} daddr {all} {translate}"
         ),
+        // An endpoint on this machine must see its own address. A UDP server that listens on all addresses would
+        // otherwise reply from one that conntrack does not expect.
+        format!("oif lo meta mark & {MARK_MASK} == {MASQUERADE_MARK} {ip} daddr != {all} snat {ip} to {ip} daddr"),
+        format!("oif lo ct status dnat {ip} saddr {overlay} snat {ip} to {ip} daddr"),
         format!("{family_of} meta mark & {MARK_MASK} == {MASQUERADE_MARK} {ip} daddr != {all} masquerade"),
         format!("ct status dnat {ip} saddr . {ip} daddr @hairpin{digit} {translate}"),
         format!("{ip} saddr != {all} {ip} daddr {all} {ip} daddr != {own} {translate}"),
         format!("oifname != lo {ip} saddr {own} {ip} daddr != {all} {services}masquerade"),
-    ]
+    ];
+
+    // An endpoint on another machine's network would reply directly to a client that routes cluster IPs to this node.
+    if let Some(services) = ranges(&node_network.services, family) {
+        rules
+            .push(format!("oif != lo ct status dnat ct original {ip} daddr {services} {ip} daddr != {all} masquerade"));
+    }
+    rules
 }
 
 /// Makes this machine's connections to its pods come from its overlay address.

@@ -9,8 +9,8 @@ use std::net::{IpAddr, SocketAddr};
 use super::batch::{Batch, Withdrawn};
 use super::chain::{Chain, Fence};
 use super::choose::Topology;
-use super::frontend::{Family, Frontend, Verdict, to_proxy, verdicts};
-use super::frontend_state::{Element, FrontendState, SharedElement};
+use super::frontend::{Family, Frontend, Verdict, serving_endpoints, to_proxy, verdicts};
+use super::frontend_state::{Element, FrontendState, SharedElement, source_fence};
 use super::host_ports::HostPorts;
 use super::objects::{Endpoint, ObjectKey, Protocol, Service, Slice};
 use super::skeleton::NodeNetwork;
@@ -45,6 +45,8 @@ pub struct Table {
     desired: BTreeMap<Owner, BTreeMap<Frontend, Verdict>>,
     claims: BTreeMap<Frontend, BTreeSet<Owner>>,
     installed: BTreeMap<Frontend, FrontendState>,
+    /// The endpoints to which the open flows of each UDP frontend may lead.
+    udp_endpoints: BTreeMap<Frontend, BTreeSet<SocketAddr>>,
     shared: BTreeMap<SharedElement, usize>,
     chains: BTreeSet<Chain>,
 }
@@ -65,6 +67,7 @@ impl Table {
             desired: BTreeMap::new(),
             claims: BTreeMap::new(),
             installed: BTreeMap::new(),
+            udp_endpoints: BTreeMap::new(),
             shared: BTreeMap::new(),
             chains: BTreeSet::new(),
         }
@@ -92,11 +95,6 @@ impl Table {
             None => drop(self.pods.remove(&key)),
         }
         self.changed.insert(Owner::Pod(key));
-    }
-
-    /// Returns the UIDs of the pods that have host ports on loopback addresses.
-    pub fn local_pods(&self) -> impl Iterator<Item = &str> {
-        self.pods.values().filter(|ports| ports.is_local()).map(|ports| ports.uid.as_str())
     }
 
     /// Redirects cluster DNS to another port. `None` means the standard port.
@@ -237,6 +235,7 @@ impl Table {
         let mut batch = Batch::default();
         for frontend in frontends {
             self.install(frontend, &mut batch);
+            batch.withdrawn.extend(self.withdraw_udp_endpoints(frontend));
         }
         batch
     }
@@ -263,10 +262,16 @@ impl Table {
                 || !self.shared_ports.contains(&SocketAddr::new(frontend.address, frontend.port))
         });
         let before = self.desired.remove(&owner).unwrap_or_default();
-        // The fence of a NodePort can change without its verdict.
+        // A fence, and the endpoints of open UDP flows, can change without the verdict.
+        let cluster_ips = match &owner {
+            Owner::Service(key) => self.services.get(key).map_or(&[][..], |service| &service.cluster_ips),
+            _ => &[],
+        };
+        let has_more_state =
+            |frontend: &Frontend| !cluster_ips.contains(&frontend.address) || frontend.protocol == Protocol::Udp;
         let affected = before
             .iter()
-            .filter(|(frontend, verdict)| frontend.is_node_port() || now.get(frontend) != Some(verdict))
+            .filter(|(frontend, verdict)| has_more_state(frontend) || now.get(frontend) != Some(verdict))
             .map(|(frontend, _)| *frontend);
         let mut affected: BTreeSet<Frontend> = affected.collect();
         affected.extend(now.keys().filter(|frontend| !before.contains_key(frontend)));
@@ -287,12 +292,14 @@ impl Table {
         affected
     }
 
+    fn service_slices(&self, key: &ObjectKey) -> Vec<&Slice> {
+        self.slices_of.get(key).into_iter().flatten().filter_map(|key| self.slices.get(key)).collect()
+    }
+
     fn service_frontends(&self, key: &ObjectKey) -> BTreeMap<Frontend, Verdict> {
-        let slices: Vec<&Slice> =
-            self.slices_of.get(key).into_iter().flatten().filter_map(|key| self.slices.get(key)).collect();
         match self.services.get(key) {
             Some(service) if service.is_gateway => to_proxy(service, &self.node_network.overlay),
-            Some(service) => verdicts(service, &slices, &self.topology),
+            Some(service) => verdicts(service, &self.service_slices(key), &self.topology),
             None => BTreeMap::new(),
         }
     }
@@ -300,7 +307,7 @@ impl Table {
     fn dns_frontends(&self) -> BTreeMap<Frontend, Verdict> {
         let front = |ip: &IpAddr, protocol, port| {
             let endpoints = vec![SocketAddr::new(*ip, port)];
-            let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false, clients: Vec::new() };
+            let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false };
             (Frontend::new(*ip, protocol, DNS_PORT), verdict)
         };
         let addresses = self.node_network.own_services.iter().filter_map(|ip| Some((ip, self.dns_port?)));
@@ -321,7 +328,7 @@ impl Table {
         };
         let mut after = verdict.map(|verdict| FrontendState::next(before.as_ref(), verdict, balanced));
         if let Some(after) = &mut after
-            && let Some(fence) = owner.and_then(|owner| self.node_port_fence(owner, &frontend))
+            && let Some(fence) = owner.and_then(|owner| self.fence(owner, &frontend))
         {
             after.set_fence(fence);
         }
@@ -341,19 +348,53 @@ impl Table {
                 batch.chains.insert(chain);
             }
         }
-        batch.withdrawn.extend(withdrawn(frontend, before.as_ref(), after.as_ref()));
         if let Some(after) = after {
             self.installed.insert(frontend, after);
         }
     }
 
-    /// Returns the filter for a NodePort of a private Service.
-    fn node_port_fence(&self, owner: &Owner, frontend: &Frontend) -> Option<Fence> {
-        let Owner::Service(key) = owner else { return None };
-        let limit = self.services.get(key)?.private_only.as_ref()?;
+    /// Returns a UDP frontend that needs conntrack cleanup. Either it lost an endpoint, or it is new and earlier packets
+    /// may have gone elsewhere.
+    fn withdraw_udp_endpoints(&mut self, frontend: Frontend) -> Option<Withdrawn> {
+        // The frontend for all clients covers the flows of this node's own.
+        if frontend.protocol != Protocol::Udp || frontend.inside {
+            return None;
+        }
 
-        let applies = frontend.is_node_port() && !frontend.inside;
-        applies.then(|| limit.fence(Family::of(&frontend.address), &self.node_network))
+        let Some(installed) = self.installed.get(&frontend) else {
+            self.udp_endpoints.remove(&frontend);
+            return Some(Withdrawn { frontend, keep: BTreeSet::new() });
+        };
+
+        let mut keep: BTreeSet<_> = installed.endpoints().collect();
+        if let Some(Owner::Service(key)) = self.claims.get(&frontend).and_then(BTreeSet::first)
+            && let Some(service) = self.services.get(key)
+        {
+            keep.extend(serving_endpoints(service, &self.service_slices(key), &frontend, &self.topology));
+        }
+
+        let before = self.udp_endpoints.insert(frontend, keep.clone());
+        before.is_none_or(|before| !before.is_subset(&keep)).then_some(Withdrawn { frontend, keep })
+    }
+
+    /// Returns the filter for a NodePort of a private Service, or for a load balancer with source ranges.
+    fn fence(&self, owner: &Owner, frontend: &Frontend) -> Option<Fence> {
+        let Owner::Service(key) = owner else { return None };
+        let service = self.services.get(key)?;
+        let family = Family::of(&frontend.address);
+
+        // The fence of the frontend for all clients also applies to this node's own.
+        if frontend.inside {
+            return None;
+        }
+        if frontend.is_node_port() {
+            return Some(service.private_only.as_ref()?.fence(family, &self.node_network));
+        }
+
+        let address = &frontend.address;
+        let is_balancer = service.balancer_ips.contains(address) && !service.cluster_ips.contains(address);
+        let applies = is_balancer && !service.balancer_clients.is_empty();
+        applies.then(|| source_fence(family, &service.balancer_clients))
     }
 
     /// Updates the reference counts of shared elements.
@@ -385,12 +426,4 @@ impl Table {
             }
         }
     }
-}
-
-/// Returns a UDP frontend that needs conntrack cleanup. Either it lost an endpoint, or it is new and earlier packets
-/// may have gone elsewhere.
-fn withdrawn(frontend: Frontend, before: Option<&FrontendState>, after: Option<&FrontendState>) -> Option<Withdrawn> {
-    let keep: BTreeSet<_> = after.iter().flat_map(|program| program.endpoints()).collect();
-    let lost = before.is_none_or(|program| program.endpoints().any(|endpoint| !keep.contains(&endpoint)));
-    (frontend.protocol == Protocol::Udp && lost && !frontend.inside).then_some(Withdrawn { frontend, keep })
 }

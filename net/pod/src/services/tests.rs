@@ -3,6 +3,7 @@
 mod external;
 mod kernel;
 pub(crate) mod lab;
+mod loopback;
 mod outages;
 
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ pub(crate) fn node_network() -> NodeNetwork {
         own_services: vec!["10.43.0.10".parse().unwrap()],
         pools: Pools::new(vec![("198.51.100.200".parse().unwrap(), "198.51.100.250".parse().unwrap())]),
         supports_socket_match: true,
+        supports_address_rewrite: true,
     }
 }
 
@@ -180,4 +182,33 @@ fn udp_frontend_reports_remaining_endpoints() {
     table.set_slice(key("dns-1"), slice("dns", "UDP", 53, &pods(&[2, 4])));
     let keep: Vec<_> = table.batch().withdrawn().iter().flat_map(|one| one.keep.clone()).collect();
     assert_eq!(keep, ["10.42.0.2:53".parse().unwrap(), "10.42.0.4:53".parse().unwrap()]);
+}
+
+#[test]
+fn udp_flows_stay_with_a_terminating_endpoint_until_it_is_gone() {
+    for policy in ["Cluster", "Local"] {
+        let ports = json!([{ "port": 53, "nodePort": 30053, "protocol": "UDP" }]);
+        let remote = ["10.42.1.2", "10.42.1.3"].map(|address| (address.to_owned(), "n2"));
+        let mut endpoints = slice("game", "UDP", 53, &remote).unwrap();
+
+        let mut table = Table::new(node_network(), topology());
+        table.set_service(
+            key("game"),
+            service("10.43.0.6", &json!({ "ports": ports, "externalTrafficPolicy": policy })),
+        );
+        table.set_slice(key("game"), Some(endpoints.clone()));
+        table.batch();
+
+        endpoints.endpoints[0].ready = false;
+        endpoints.endpoints[0].terminating = true;
+        table.set_slice(key("game"), Some(endpoints.clone()));
+        assert!(table.batch().withdrawn().is_empty(), "{policy}");
+
+        // With `Local`, this node's own clients have flows through the NodePort to other nodes.
+        endpoints.endpoints.remove(0);
+        table.set_slice(key("game"), Some(endpoints));
+        let batch = table.batch();
+        let kept = batch.withdrawn().iter().map(|cleanup| format!("{} {:?}", cleanup.frontend.port, cleanup.keep));
+        assert_eq!(kept.collect::<Vec<_>>(), ["30053 {10.42.1.3:53}", "53 {10.42.1.3:53}"], "{policy}");
+    }
 }

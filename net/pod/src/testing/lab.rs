@@ -85,6 +85,13 @@ impl Machine {
         });
     }
 
+    /// Runs a shell script that must succeed, and returns its output.
+    pub(crate) fn shell(&self, script: &str) -> String {
+        let output = self.run(|| std::process::Command::new("sh").args(["-ec", script]).output().unwrap());
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     /// Brings a link down or up.
     pub(crate) fn set_link(&self, link: &str, up: bool) {
         self.run(|| {

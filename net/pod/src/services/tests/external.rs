@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::lab::{Datagrams, Lab, NEIGHBOUR, NODE, query, serve};
 use super::{HostPort, HostPorts, Protocol, Service, key, service, slice};
-use crate::pod::enable_route_localnet;
+use crate::pod::host_link;
 
 fn timed_out(result: std::io::Result<String>) -> bool {
     result.is_err_and(|error| error.kind() == ErrorKind::TimedOut)
@@ -34,8 +34,6 @@ fn host_ports_reach_the_pod() {
     let desired = HostPorts { uid: "a".into(), addresses: vec![a_ip], ports };
     assert_eq!(HostPorts::read(&desired.write()).unwrap().as_ref(), Some(&desired));
     lab.change(|table| table.set_pod(key("a"), Some(desired)));
-    let local: Vec<String> = lab.proxy.table.local_pods().map(str::to_owned).collect();
-    lab.node.run(|| local.iter().for_each(|uid| enable_route_localnet(uid).unwrap()));
     let outer = format!("{NODE}:80");
     assert_eq!(query(&lab.neighbour, &outer).unwrap(), "a 192.0.2.2", "the client's source address is preserved");
     assert_eq!(query(&client, &outer).unwrap(), format!("a {client_ip}"));
@@ -56,8 +54,8 @@ fn pods_cannot_reach_node_loopback() {
     let (a, _) = lab.pod("a");
     serve(&lab.node, "node", 9000);
     lab.change(|_| {});
-    lab.node.run(|| enable_route_localnet("a").unwrap());
-    let route = ["route", "add", "table", "local", "127.9.9.9", "via", "169.254.1.1", "dev", "eth0", "onlink"];
+    lab.node.shell(&format!("echo 1 >/proc/sys/net/ipv4/conf/{}/route_localnet", host_link("a")));
+    let route = ["route", "add", "table", "local", "127.9.9.9", "via", "10.42.0.1", "dev", "eth0", "onlink"];
     a.run(|| {
         std::fs::write("/proc/sys/net/ipv4/conf/eth0/route_localnet", "1").unwrap();
         assert!(Command::new("ip").args(route).status().unwrap().success());
@@ -251,4 +249,35 @@ fn rules_in_dockers_chain_bypass_neither_ufw_nor_the_administrator() {
         lab.verify();
         assert_eq!(query(&lab.neighbour, &format!("{NODE}:30080")).is_ok(), is_open, "{change}");
     }
+}
+
+#[test]
+fn source_ranges_apply_on_a_node_without_endpoints_as_root() {
+    let mut lab = Lab::start();
+    let (client, _) = lab.pod("client");
+    let (server, server_ip) = lab.pod("server");
+    serve(&server, "server", 8080);
+
+    for (range, is_allowed) in [("10.42.0.0/16", true), ("203.0.113.0/24", false)] {
+        let local = Service { external_local: true, ..balanced(&json!([range])).unwrap() };
+        lab.change(|table| {
+            table.set_service(key("web"), Some(local));
+            table.set_slice(key("web"), slice("web", "TCP", 8080, &[(server_ip.to_string(), "n2")]));
+        });
+
+        assert_eq!(query(&client, "198.51.100.5:80").is_ok(), is_allowed, "{range}");
+    }
+}
+
+#[test]
+fn routed_client_reaches_a_host_endpoint_through_the_cluster_ip_as_root() {
+    let mut lab = Lab::start();
+    serve(&lab.neighbour, "outer", 9090);
+    lab.neighbour.shell(&format!("ip route add 10.43.0.0/16 via {NODE}"));
+    lab.change(|table| {
+        table.set_service(key("web"), service("10.43.0.5", &json!({})));
+        table.set_slice(key("web"), slice("web", "TCP", 9090, &[(NEIGHBOUR.to_owned(), "n2")]));
+    });
+
+    assert_eq!(query(&lab.neighbour, "10.43.0.5:80").unwrap(), format!("outer {NODE}"));
 }
