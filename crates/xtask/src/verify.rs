@@ -59,6 +59,9 @@ const SCRIPTS: &[&str] = &[
     "tests/compare/data/common.sh",
     "tests/compare/data/ingress/node.sh",
     "tests/compare/data/kubelet/node.sh",
+    "tests/compare/data/services/cluster.sh",
+    "tests/compare/data/services/node.sh",
+    "tests/compare/data/services/routes.sh",
 ];
 
 /// The Python files that are linted. They are tests, so they get no type check.

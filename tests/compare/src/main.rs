@@ -8,8 +8,10 @@ mod api;
 mod ingress;
 mod kubelet;
 mod scheduler;
+mod services;
 
 // The code that they share.
+mod cgroups;
 mod deliberate;
 mod difference;
 mod files;
@@ -34,6 +36,7 @@ const SUITES: &[(&str, Suite)] = &[
     ("--kubelet", || kubelet::run(&Parser::parse())),
     (kubelet::node::ARGUMENT, || kubelet::node::run().map(|()| true)),
     ("--scheduler", || scheduler::run(&Parser::parse())),
+    ("--services", || services::run(&Parser::parse())),
 ];
 
 fn main() -> ExitCode {

@@ -151,7 +151,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("sim", &["*"]),
     ("cluster", &["*"]),
     ("kube-rs", &["*"]),
-    ("compare", &["cluster", "tls-insecure"]),
+    ("compare", &["cluster", "testkit", "tls-insecure"]),
     ("fuzz", &["*"]),
     ("conformance", &["*"]),
 ];

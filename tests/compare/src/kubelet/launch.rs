@@ -7,12 +7,11 @@ use std::{env, thread};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
+use crate::cgroups::{hierarchies, remove_cgroup};
 use crate::kubelet::case::Case;
 use crate::kubelet::node::{self, Assignment};
 use crate::kubelet::results::{Results, Side};
 use crate::kubelet::{Options, SUITE};
-
-const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Observes each case on each node that has not made this attempt yet.
 pub(crate) fn observe(options: &Options, results: &Results, cases: &[&Case], attempt: usize) -> Result<()> {
@@ -72,21 +71,4 @@ fn run_node(kubelet: &Path, assignment: &Assignment) -> Result<()> {
 
     ensure!(child.wait()?.success(), "the {side} node failed: see the logs in {}", logs.display());
     Ok(sent?)
-}
-
-/// Returns the one hierarchy of cgroup v2, or the hierarchy of each v1 controller.
-fn hierarchies() -> Vec<PathBuf> {
-    let root = Path::new(CGROUP_ROOT);
-    if root.join("cgroup.controllers").exists() { vec![root.to_owned()] } else { subdirectories(root) }
-}
-
-fn remove_cgroup(cgroup: &Path) {
-    subdirectories(cgroup).iter().for_each(|child| remove_cgroup(child));
-    // A node does not use every hierarchy.
-    let _ = fs::remove_dir(cgroup);
-}
-
-fn subdirectories(dir: &Path) -> Vec<PathBuf> {
-    let entries = dir.read_dir().into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
 }
