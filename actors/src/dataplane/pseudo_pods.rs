@@ -53,5 +53,7 @@ pub(super) fn node_services(feed: &Feed, stand_ins: Option<Arc<StandIns>>) -> No
         node_addresses: feed.members.iter().flat_map(|member| &member.addresses).map(SocketAddr::ip).collect(),
         dedicated_addresses: pod_ranges.filter_map(overlay_address).collect(),
         dedicated_port: GATEWAY_PORT,
+        dns: cluster_dns(&super::feeder::dns(feed)).1,
+        pod_ranges: feed.cluster.as_ref().map(|cluster| cluster.pod_ranges.clone()).unwrap_or_default(),
     }
 }

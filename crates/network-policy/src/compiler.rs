@@ -199,7 +199,7 @@ impl Compiler {
                 rules.ingress.get_or_insert_default().extend(all);
             }
             if let Some(egress) = &policy.egress {
-                let implied = self.node_services.implied_rule(egress, self.namespace_labels(proxy::NAMESPACE));
+                let implied = self.node_services.implied_rules(egress, self.namespace_labels(proxy::NAMESPACE));
                 let all = egress.iter().chain(&implied).flat_map(|rule| rule.compile(None, sets));
                 rules.egress.get_or_insert_default().extend(all);
             }

@@ -3,6 +3,8 @@
 //! Policies name them by the `kubernetes` Service's address and by the ingress controller's pods, but the kernel sees a
 //! node's address. Such a rule therefore implies a second one for exactly those listeners. The listeners are the named
 //! ports of pseudo-pods, so a new node changes only set elements.
+//!
+//! Cluster DNS is similar: upstream serves it from a pod, so a rule for the pod range implies one for its address.
 
 use std::net::IpAddr;
 
@@ -12,7 +14,7 @@ use crate::evaluate::{ConnectionPeer, Labels};
 use crate::pod::{NamedPort, Pod};
 use crate::policy::{PeerSelector, Policy, Port, Rule};
 use crate::proxy;
-use crate::rule::Protocol;
+use crate::rule::{Ports, Protocol};
 
 // The port names have spaces, so no real pod can declare them.
 const API: &str = "the API";
@@ -25,7 +27,7 @@ const API_SERVICE_PORT: u16 = 443;
 /// The proxy's listeners, each with the ports that ingress-nginx's and Traefik's pods use for it.
 const PROXY_PORTS: [(&str, [u16; 2]); 2] = [(HTTP, [80, 8000]), (HTTPS, [443, 8443])];
 
-/// Where the nodes serve the API and the ingress.
+/// Where the nodes serve the API, the ingress and DNS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeServices {
     /// The default Service range, whose first address is that of the `kubernetes` Service.
@@ -42,6 +44,10 @@ pub struct NodeServices {
     pub dedicated_addresses: Vec<IpAddr>,
     /// The port to which they are translated.
     pub dedicated_port: u16,
+    /// The pseudo-pod of cluster DNS.
+    pub dns: Pod,
+    /// The cluster's pod ranges.
+    pub pod_ranges: Vec<IpNet>,
 }
 
 impl NodeServices {
@@ -56,14 +62,38 @@ impl NodeServices {
         ]
     }
 
-    /// Adds the egress rule that a policy implies, as the compiler does. `system_labels` are those of `kube-system`.
+    /// Adds the egress rules that a policy implies, as the compiler does. `system_labels` are those of `kube-system`.
     pub fn complete(&self, policy: &mut Policy, system_labels: Labels<'_>) {
         if let Some(egress) = &mut policy.egress {
-            egress.extend(self.implied_rule(egress, system_labels));
+            egress.extend(self.implied_rules(egress, system_labels));
         }
     }
 
-    pub(crate) fn implied_rule(&self, egress: &[Rule], system_labels: Labels<'_>) -> Option<Rule> {
+    pub(crate) fn implied_rules(&self, egress: &[Rule], system_labels: Labels<'_>) -> Vec<Rule> {
+        let dns = self.pod_ranges.iter().filter_map(|range| self.dns_rule(egress, range));
+        self.listener_rule(egress, system_labels).into_iter().chain(dns).collect()
+    }
+
+    /// Returns a rule for those DNS ports that `egress` allows throughout a pod range.
+    fn dns_rule(&self, egress: &[Rule], pods: &IpNet) -> Option<Rule> {
+        let address = *self.dns.addresses.iter().find(|address| address.is_ipv4() == pods.addr().is_ipv4())?;
+        let peers = vec![PeerSelector::Block { cidr: address.into(), except: Vec::new() }];
+
+        let to_pods = egress.iter().filter(|rule| rule.peers.iter().any(|peer| covers(peer, pods)));
+        let to_dns: Vec<Rule> = to_pods.map(|rule| Rule { peers: peers.clone(), ports: rule.ports.clone() }).collect();
+
+        let mut ports = Vec::new();
+        for &NamedPort { protocol, number, .. } in &self.dns.ports {
+            let server = ConnectionPeer { address, pod: None };
+            if to_dns.iter().any(|rule| rule.matches(server, Some(&self.dns), (protocol, number))) {
+                ports.push(Port::Numbers(Ports::Range { protocol, first: number, last: number }));
+            }
+        }
+
+        (!ports.is_empty()).then_some(Rule { peers, ports: Some(ports) })
+    }
+
+    fn listener_rule(&self, egress: &[Rule], system_labels: Labels<'_>) -> Option<Rule> {
         let mut names = Vec::new();
         if egress.iter().any(|rule| self.allows_api_service(rule)) {
             names.push(API);
@@ -107,6 +137,12 @@ impl NodeServices {
     }
 }
 
+/// Returns whether a peer is a block that contains the range, and does not exclude all of it.
+fn covers(peer: &PeerSelector, range: &IpNet) -> bool {
+    let PeerSelector::Block { cidr, except } = peer else { return false };
+    cidr.contains(range) && !IpNet::aggregate(except).iter().any(|excluded| excluded.contains(range))
+}
+
 fn listener(addresses: &[IpAddr], ports: &[(&str, u16)]) -> Pod {
     let port = |&(name, number): &(&str, u16)| NamedPort { name: name.to_owned(), protocol: Protocol::Tcp, number };
     Pod { addresses: addresses.to_vec(), ports: ports.iter().map(port).collect(), ..Pod::default() }
@@ -120,6 +156,39 @@ mod tests {
 
     use super::*;
     use crate::proxy::StandIns;
+
+    #[test]
+    fn a_rule_for_the_pod_range_allows_dns() {
+        let dns = Pod {
+            addresses: vec!["10.43.0.10".parse().unwrap(), "fd43::a".parse().unwrap()],
+            ports: vec![NamedPort { name: "dns".into(), protocol: Protocol::Udp, number: 53 }],
+            ..Pod::default()
+        };
+        let pod_ranges = vec!["10.42.0.0/16".parse().unwrap(), "fd42::/48".parse().unwrap()];
+        let services = NodeServices { dns, pod_ranges, ..NodeServices::default() };
+
+        for (cidr, except, ports, expected) in [
+            ("10.42.0.0/16", json!([]), json!([]), [true, false]),
+            ("fd42::/48", json!([]), json!([]), [false, true]),
+            ("10.42.0.0/16", json!([]), json!([{ "port": "dns", "protocol": "UDP" }]), [true, false]),
+            ("10.42.0.0/16", json!([]), json!([{ "port": 53, "protocol": "TCP" }]), [false, false]),
+            ("10.42.0.0/16", json!(["10.42.3.0/24"]), json!([]), [true, false]),
+            ("10.42.3.0/24", json!([]), json!([]), [false, false]),
+            ("0.0.0.0/0", json!(["10.0.0.0/8"]), json!([]), [false, false]),
+            ("10.42.0.0/16", json!(["10.42.0.0/17", "10.42.128.0/17"]), json!([]), [false, false]),
+        ] {
+            let rule = json!({ "to": [{ "ipBlock": { "cidr": cidr, "except": except } }], "ports": ports });
+            let policy = json!({ "spec": { "policyTypes": ["Egress"], "egress": [rule] } });
+
+            let implied = services.implied_rules(&Policy::read("a", &policy).egress.unwrap(), &[]);
+
+            for (&address, expected) in services.dns.addresses.iter().zip(expected) {
+                let server = ConnectionPeer { address, pod: None };
+                let allows = |port| implied.iter().any(|rule| rule.matches(server, None, (Protocol::Udp, port)));
+                assert_eq!((allows(53), allows(54)), (expected, false), "{address}: {policy}");
+            }
+        }
+    }
 
     #[test]
     fn only_rules_that_name_a_listener_open_it() {
@@ -148,7 +217,7 @@ mod tests {
             let ports = if port.is_null() { json!([]) } else { json!([{ "port": port }]) };
             let policy = json!({ "spec": { "policyTypes": ["Egress"], "egress": [{ "to": [peer], "ports": ports }] } });
 
-            let implied = services.implied_rule(&Policy::read("a", &policy).egress.unwrap(), &[]);
+            let implied = services.listener_rule(&Policy::read("a", &policy).egress.unwrap(), &[]);
 
             let expected: Vec<Port> = expected.iter().map(|&name| Port::Named(Protocol::Tcp, name.into())).collect();
             assert_eq!(implied.and_then(|rule| rule.ports).unwrap_or_default(), expected, "{policy}");
