@@ -1,6 +1,9 @@
 //! Serves cluster DNS on the DNS addresses that every node has on `lo`. `dns::Zone` computes the responses. Other names
 //! are forwarded to the host's name servers (resolv.conf(5)).
+//!
+//! The server leaves port 53 to other programs. The Services table redirects the queries to it (ADR 161).
 
+mod handover;
 mod metrics;
 
 use std::net::{IpAddr, SocketAddr};
@@ -11,23 +14,18 @@ use ::dns::{Change, Custom, Object, Server, ServerConfig, SharedZone, Upstream, 
 use api_json::Value;
 use futures::future::BoxFuture;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
-use net_pod::services::host_routes;
+use net_pod::services::{DNS_PORT, host_routes};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
-use tracing::{info, warn};
+use tracing::warn;
 
 use self::metrics::MetricsPort;
+use crate::proxy::node_names::{self, NodeNames};
 use crate::proxy::routes::custom_dns::{self, CustomDns};
-use crate::proxy::state::{DataPlaneState, Follower};
+use crate::proxy::state::{DNS_SERVER_PORT, DataPlaneState, Follower};
 
 /// Resync interval. Another process may have removed the addresses from `lo` or changed the name servers.
 const PERIOD: Duration = Duration::from_secs(30);
-
-/// The standard DNS port.
-const PORT: u16 = 53;
-
-/// Fallback port if another server has bound port 53 on all addresses. Packets are redirected to it.
-const FALLBACK_PORT: u16 = 10_053;
 
 /// The host's resolver configuration.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -47,6 +45,8 @@ struct Serving {
     addresses: Vec<IpAddr>,
     domain: String,
     server: Server,
+    /// Serves port 53 until the redirect is installed, because the predecessor may have left none.
+    interim: Option<Server>,
     metrics_port: MetricsPort,
 }
 
@@ -75,55 +75,60 @@ impl Dns {
     }
 
     async fn serve(&self, node: &DataplaneNode) -> Result<(), Error> {
-        let addresses = node.dns.clone();
-        tokio::task::spawn_blocking(move || host_routes::add_local_addresses(&addresses)).await??;
         let upstream = upstream(&node.dns).await;
 
-        let mut serving = self.serving.lock().await;
-        if let Some(serving) = serving.as_mut()
-            && serving.addresses == node.dns
-            && serving.domain == node.domain
-        {
-            serving.metrics_port.sync(&self.state, &serving.server);
-            serving.server.set_upstream(&upstream);
-            self.update_zone(&serving.server.zone());
-            return Ok(());
-        }
+        let mut current = self.serving.lock().await;
+        let is_current = |serving: &&mut Serving| serving.addresses == node.dns && serving.domain == node.domain;
+        let serving = match current.as_mut().filter(is_current) {
+            Some(serving) => {
+                add_addresses(node).await?;
+                serving
+            }
+            None => current.insert(self.start(node, &upstream).await?),
+        };
 
+        serving.metrics_port.sync(&self.state, &serving.server);
+        serving.server.set_upstream(&upstream);
+        self.update_zone(&serving.server.zone());
+
+        let is_redirected = *self.state.is_dns_redirected.borrow();
+        if let Some(interim) = serving.interim.take_if(|_| is_redirected) {
+            handover::retire(interim).await;
+        }
+        Ok(())
+    }
+
+    async fn start(&self, node: &DataplaneNode, upstream: &Upstream) -> Result<Serving, Error> {
         let zone = SharedZone::new(Zone::new(&node.domain));
         self.state.mark_all_changed(Follower::Dns);
         self.update_zone(&zone);
 
-        let server = self.start_server(node, zone, &upstream).await?;
-        let mut metrics_port = MetricsPort::default();
-        metrics_port.sync(&self.state, &server);
-        *serving = Some(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, metrics_port });
-        Ok(())
-    }
-
-    /// Starts a server on the standard port, or on the fallback port if the standard port is taken.
-    async fn start_server(&self, node: &DataplaneNode, zone: SharedZone, upstream: &Upstream) -> Result<Server, Error> {
-        let config = |port| ServerConfig {
-            listen: node.dns.iter().map(|address| SocketAddr::new(*address, port)).collect(),
-            domain: node.domain.clone(),
-            upstream: upstream.clone(),
+        let listen = |port| {
+            let listen = node.dns.iter().map(|address| SocketAddr::new(*address, port)).collect();
+            let config = ServerConfig { listen, domain: node.domain.clone(), upstream: upstream.clone() };
+            Server::start_on(config, zone.clone())
         };
 
-        match Server::start_on(config(PORT), zone.clone()).await {
+        // This succeeds only if a predecessor has left the addresses. At boot, it therefore cannot take the port from a
+        // DNS server that is starting on the host.
+        let mut interim = listen(DNS_PORT).await.ok();
+        add_addresses(node).await?;
+
+        let server = match listen(DNS_SERVER_PORT).await {
             Err(error) if error.is_taken() => {
-                info!(
-                    "port {PORT} is in use on all addresses of this machine; serving cluster DNS through port \
-                     {FALLBACK_PORT}"
-                );
-                let server = Server::start_on(config(FALLBACK_PORT), zone).await?;
-                self.state.dns_port.send_replace(Some(FALLBACK_PORT));
-                Ok(server)
+                warn!("port {DNS_SERVER_PORT} is in use, so cluster DNS takes port {DNS_PORT} from other programs");
+                self.state.dns_port.send_if_modified(|port| port.take().is_some());
+                interim = None;
+                listen(DNS_PORT).await?
             }
             started => {
-                self.state.dns_port.send_replace(None);
-                Ok(started?)
+                self.state.dns_port.send_if_modified(|port| port.replace(DNS_SERVER_PORT).is_none());
+                started?
             }
-        }
+        };
+
+        let metrics_port = MetricsPort::default();
+        Ok(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, interim, metrics_port })
     }
 
     /// Returns the upstream servers that clients' queries fail on.
@@ -135,7 +140,7 @@ impl Dns {
     pub(crate) async fn shutdown(&self) {
         let serving = self.serving.lock().await.take();
         if let Some(serving) = serving {
-            serving.server.shutdown().await;
+            handover::hand_over(serving.server).await;
         }
     }
 
@@ -147,6 +152,10 @@ impl Dns {
                 ObjectKind::EndpointSlice => Object::EndpointSlice,
                 _ if object == custom_dns::object() => {
                     set_custom(zone, json.as_deref());
+                    continue;
+                }
+                _ if object == node_names::object() => {
+                    set_nodes(zone, json.as_deref());
                     continue;
                 }
                 _ => continue,
@@ -173,6 +182,18 @@ impl Dns {
         if let Err(error) = removed.map_err(std::io::Error::other).flatten() {
             warn!(%error, "failed to remove the DNS addresses");
         }
+    }
+}
+
+async fn add_addresses(node: &DataplaneNode) -> Result<(), Error> {
+    let addresses = node.dns.clone();
+    Ok(tokio::task::spawn_blocking(move || host_routes::add_local_addresses(&addresses)).await??)
+}
+
+fn set_nodes(zone: &SharedZone, json: Option<&[u8]>) {
+    match json.map(serde_json::from_slice::<NodeNames>).transpose() {
+        Ok(names) => zone.set_nodes(names.unwrap_or_default()),
+        Err(error) => warn!(%error, "failed to parse the nodes' names; keeping their DNS records unchanged"),
     }
 }
 

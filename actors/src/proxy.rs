@@ -7,6 +7,7 @@ pub(crate) mod connections;
 pub(crate) mod health_check;
 pub(crate) mod ingress;
 mod local_readiness;
+pub(crate) mod node_names;
 pub(crate) mod overlay;
 pub(crate) mod plain_http;
 pub(crate) mod policies;

@@ -4,8 +4,9 @@
 //! tasks. Zone transfers, updates and DNSSEC for the cluster zone are not supported. Upstream signatures are passed
 //! through.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,6 +104,11 @@ impl SharedZone {
         self.0.write().custom = custom;
     }
 
+    /// Replaces the nodes' names and addresses.
+    pub fn set_nodes(&self, nodes: BTreeMap<String, Vec<IpAddr>>) {
+        self.0.write().set_nodes(nodes);
+    }
+
     /// Replaces the whole zone.
     pub fn replace(&self, zone: Zone) {
         *self.0.write() = zone;
@@ -184,6 +190,12 @@ impl Server {
 
             Ok(Self { shared, addresses, udp_listeners, tasks })
         })
+    }
+
+    /// Returns whether a server could start on an address, alone or beside another that shares it.
+    #[must_use]
+    pub fn can_listen(address: SocketAddr) -> bool {
+        listen::is_available(address)
     }
 
     /// Returns the zone.

@@ -2,8 +2,8 @@
 //! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>.
 //!
 //! The zone does no I/O and is independent of the wire format. An update costs time proportional to the changed object,
-//! and a query proportional to its answer. Names outside the cluster domain and its addresses are left to the server to
-//! forward.
+//! and a query proportional to its answer. It also has the nodes' names. Other names and addresses are left to the
+//! server to forward.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,11 +13,14 @@ use api_json::Value;
 use crate::Custom;
 
 mod answer;
+mod nodes;
 mod read;
+mod service;
 #[cfg(test)]
 mod tests;
 
 pub use answer::{Answer, Data, Kind, Record};
+use nodes::Nodes;
 use read::{Service, Slice};
 
 /// The TTL of all cluster records in seconds. Matches the CoreDNS default.
@@ -54,8 +57,9 @@ pub struct Zone {
     services: HashMap<String, HashMap<String, Entry>>,
     /// Maps a slice's namespace and name to its Service.
     owners: HashMap<(String, String), String>,
-    /// The names of each address, for reverse lookups.
-    reverse: HashMap<IpAddr, BTreeSet<String>>,
+    /// The names of each address, sorted, for reverse lookups.
+    reverse: HashMap<IpAddr, Vec<Pointer>>,
+    nodes: Nodes,
     /// Incremented with every change.
     serial: u32,
     /// The administrator's additions, which the server consults first.
@@ -69,6 +73,23 @@ struct Entry {
     slices: BTreeMap<String, Slice>,
 }
 
+/// One name of an address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Pointer {
+    source: Source,
+    /// Relative to `svc.<domain>`.
+    name: String,
+}
+
+/// The origin of a [`Pointer`]. A reverse lookup returns only the names of the first source that has any, because most
+/// clients take one name, and members of a StatefulSet identify each other by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    ClusterIp,
+    HeadlessEndpoint,
+    Endpoint,
+}
+
 impl Zone {
     /// Creates a zone without Services.
     #[must_use]
@@ -79,6 +100,7 @@ impl Zone {
             services: HashMap::new(),
             owners: HashMap::new(),
             reverse: HashMap::new(),
+            nodes: Nodes::default(),
             serial: 1,
             custom: None,
         }
@@ -99,6 +121,11 @@ impl Zone {
     #[must_use]
     pub fn services(&self) -> usize {
         self.services.values().map(HashMap::len).sum()
+    }
+
+    /// Replaces the nodes' names and addresses.
+    pub fn set_nodes(&mut self, nodes: BTreeMap<String, Vec<IpAddr>>) {
+        self.nodes = Nodes::new(nodes);
     }
 
     /// Applies a change. It is idempotent except for the serial number.
@@ -142,35 +169,47 @@ impl Zone {
         }
         for (ip, name) in before.difference(&after) {
             if let Some(names) = self.reverse.get_mut(ip) {
-                names.remove(name);
+                names.retain(|other| other != name);
                 if names.is_empty() {
                     self.reverse.remove(ip);
                 }
             }
         }
         for (ip, name) in after.difference(&before) {
-            self.reverse.entry(*ip).or_default().insert(name.clone());
+            // Most addresses have one name, and every node stores all of them.
+            let names = self.reverse.entry(*ip).or_insert_with(|| Vec::with_capacity(1));
+            names.insert(names.partition_point(|other| other < name), name.clone());
         }
     }
 }
 
 impl Entry {
-    /// Returns the entry's addresses and their names, relative to `svc.<domain>`.
-    fn pointers(&self, namespace: &str, name: &str) -> BTreeSet<(IpAddr, String)> {
-        let Some(service) = &self.service else { return BTreeSet::new() };
-        let own = service.addresses.iter().map(|ip| (*ip, format!("{name}.{namespace}")));
-        let headless = service.headless.then_some(&self.slices).into_iter().flat_map(BTreeMap::values);
-        let endpoints = headless.flat_map(|slice| &slice.endpoints).flat_map(|endpoint| {
-            let pointer = move |ip: &IpAddr| (*ip, format!("{}.{name}.{namespace}", endpoint.hostname(*ip)));
-            endpoint.addresses.iter().map(pointer)
-        });
-        own.chain(endpoints).collect()
+    /// Returns the entry's addresses and their names.
+    fn pointers(&self, namespace: &str, name: &str) -> BTreeSet<(IpAddr, Pointer)> {
+        let mut pointers = BTreeSet::new();
+        let Some(service) = self.service.as_ref().filter(|service| service.external.is_none()) else { return pointers };
+
+        for ip in &service.addresses {
+            pointers.insert((*ip, Pointer { source: Source::ClusterIp, name: format!("{name}.{namespace}") }));
+        }
+
+        let source = if service.headless { Source::HeadlessEndpoint } else { Source::Endpoint };
+        for endpoint in self.slices.values().flat_map(|slice| &slice.endpoints) {
+            for ip in &endpoint.addresses {
+                let name = format!("{}.{name}.{namespace}", endpoint.hostname(*ip));
+                pointers.insert((*ip, Pointer { source, name }));
+            }
+        }
+        pointers
     }
 }
 
 /// Formats an address with dashes, as in the names of pods and of endpoints without a hostname.
 fn dashed(ip: IpAddr) -> String {
-    ip.to_string().replace(['.', ':'], "-")
+    let label = ip.to_string().replace(['.', ':'], "-");
+
+    // A host name must not end with a dash.
+    if label.ends_with('-') { label + "0" } else { label }
 }
 
 /// The inverse of [`dashed`]. Also accepts the long form of IPv6.

@@ -34,6 +34,7 @@ use super::policy_source::PolicySource;
 use super::{KubeletHandles, Settings, launch, local_pods};
 use crate::handles::feed::{Feed, dns_addresses};
 use crate::handles::{LocalNode, Members, Published, PublishedRoutes};
+use crate::proxy::node_names;
 use crate::proxy::routes::changes;
 
 /// Maximum interval between full resyncs, which repair missed updates. It is jittered, so nodes that started together
@@ -230,7 +231,7 @@ impl Feeder {
                 Update::Members => {
                     let feed = members.borrow_and_update().clone();
                     sent_feed = self.send_members(commands, sent_feed, feed.clone()).await?;
-                    send(commands, pools(feed.as_deref())).await?;
+                    send_all(commands, [pools(feed.as_deref()), node_names::message(feed.as_deref())]).await?;
 
                     // The node's own address may now serve other load balancers.
                     let aliases = self.aliases(feed.as_deref());
@@ -275,7 +276,7 @@ impl Feeder {
 
         let mut changes = self.collections.each_ref().map(|collection| collection.informer.changes());
         send(commands, DataplaneCommand::Begin).await?;
-        send_all(commands, [pools(feed), self.network(feed)]).await?;
+        send_all(commands, [pools(feed), self.network(feed), node_names::message(feed)]).await?;
         for (collection, changes) in self.collections.iter().zip(&mut changes) {
             send_all(commands, changes.take().into_iter().map(|key| self.object(collection, key))).await?;
         }

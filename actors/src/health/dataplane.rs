@@ -36,7 +36,8 @@ pub(super) async fn check(node: &str, config: &Config, members: &Members) -> Dat
 
     let mut problems = of_status(node, &status);
     if let Some(Err(error)) = dns_probe::run(config, members, PROBE_TIMEOUT).await {
-        let fix = format!("allow port 53 of the cluster DNS address in the firewall, and {}", read_log(node));
+        let fix =
+            format!("allow ports 53 and 10053 of the cluster DNS address in the firewall, and {}", read_log(node));
         problems.push(Problem::fail("dns", format!("pods cannot resolve kubernetes.default: {error}"), fix));
     }
 
@@ -49,7 +50,7 @@ async fn query(config: &Config) -> Option<(Status, TrafficFailures)> {
 
     match link.request(DataplaneCommand::ObserveTraffic).await {
         Ok(Report::Traffic(failures)) => Some((status, failures)),
-        // A data plane of release 0.2.0 closes the connection.
+        // The status is still valid if the data plane has exited since.
         _ => Some((status, TrafficFailures::default())),
     }
 }

@@ -108,6 +108,7 @@ impl Services {
             TableSize { services: proxy.table.services(), elements: proxy.table.elements() };
         self.state.set_error("services", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
         outcome?;
+        self.state.is_dns_redirected.send_if_modified(|is_redirected| !std::mem::replace(is_redirected, true));
 
         let announced = self.announcer.reconcile(node, &self.announced(node, &proxy.table)).await;
         self.state.set_error("load balancers", announced.err().map(|error| error.to_string()));

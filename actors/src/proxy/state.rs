@@ -18,6 +18,9 @@ use tokio::sync::watch;
 
 use super::local_readiness::LocalReadiness;
 
+/// The port of the DNS server, which leaves port 53 to other programs. 0.3.0 uses the same one if port 53 is taken.
+pub(crate) const DNS_SERVER_PORT: u16 = 10_053;
+
 /// The parts that consume object changes, each at its own pace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Follower {
@@ -34,7 +37,7 @@ impl Follower {
     fn follows(self, object: &ObjectRef) -> bool {
         let kind = object.kind;
         if kind == ObjectKind::Network {
-            return false;
+            return matches!(self, Self::Dns) && *object == super::node_names::object();
         }
 
         let is_policy = ObjectKind::POLICIES.contains(&kind);
@@ -94,8 +97,10 @@ pub(crate) struct DataPlaneState {
     pub(crate) cut_off: watch::Sender<BTreeSet<IpAddr>>,
     /// The machine's own LANs, which take precedence over the cluster's ranges.
     pub(crate) lans: watch::Sender<Vec<HostNetwork>>,
-    /// The DNS server's port, if port 53 is in use.
+    /// The DNS server's port, unless it is 53.
     pub(crate) dns_port: watch::Sender<Option<u16>>,
+    /// Whether this process has installed the Services table, and with it the redirect to `dns_port`.
+    pub(crate) is_dns_redirected: watch::Sender<bool>,
     /// Whether this process received a full sync, rather than only loading state from disk.
     received_full_sync: AtomicBool,
     /// Number of connected control processes. It exceeds one only briefly.
@@ -134,7 +139,8 @@ impl DataPlaneState {
             dead: watch::Sender::default(),
             cut_off: watch::Sender::default(),
             lans: watch::Sender::default(),
-            dns_port: watch::Sender::default(),
+            dns_port: watch::Sender::new(Some(DNS_SERVER_PORT)),
+            is_dns_redirected: watch::Sender::default(),
             received_full_sync: AtomicBool::new(false),
             feeders: AtomicUsize::new(0),
             table_size: Mutex::default(),

@@ -20,7 +20,7 @@ const MAX_ENTRIES: usize = 4096;
 const MAX_RECORDS: usize = 64;
 
 /// Maximum cache time in seconds. Matches the CoreDNS default on Kubernetes.
-const MAX_TTL: u32 = 30;
+pub(super) const MAX_TTL: u32 = 30;
 
 /// Identifies a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,11 +1,17 @@
 //! The encoded form of a cached upstream response, which a cache hit copies.
 
+use std::ops::Range;
+
 use hickory_proto::op::{Message, OpCode, Query};
-use hickory_proto::rr::Name;
+use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
 use super::message::UDP_MAX;
 use super::plain::{AUTHENTIC_DATA, HEADER_SIZE, Header, PlainQuery};
+use super::resolve::address_range;
+
+/// The distance from the start of a record's TTL to its data.
+const TTL_TO_DATA: usize = 6;
 
 /// A response as hickory encodes it for one spelling of the queried name.
 #[derive(Debug)]
@@ -15,6 +21,9 @@ pub(super) struct EncodedResponse {
     records: Box<[u8]>,
     /// Each TTL's offset in the response, and its original value.
     ttls: Box<[(usize, u32)]>,
+    /// The records whose data is rotated, and the size of that data.
+    addresses: Range<usize>,
+    address_size: usize,
 }
 
 impl EncodedResponse {
@@ -39,7 +48,16 @@ impl EncodedResponse {
             authorities: message.authorities.len().try_into().ok()?,
             additionals: message.additionals.len().try_into().ok()?,
         };
-        Some(Self { header, question: query.question.into(), records: packet[records_start..].into(), ttls })
+
+        let is_ipv4 = message.answers.last().is_some_and(|record| record.record_type() == RecordType::A);
+        Some(Self {
+            header,
+            question: query.question.into(),
+            records: packet[records_start..].into(),
+            ttls,
+            addresses: address_range(&message.answers),
+            address_size: if is_ipv4 { 4 } else { 16 },
+        })
     }
 
     /// Writes the response with its TTLs reduced by `age` seconds. Returns `None` if hickory must encode it.
@@ -54,7 +72,20 @@ impl EncodedResponse {
         for &(offset, ttl) in &self.ttls {
             *out[offset..].first_chunk_mut()? = ttl.saturating_sub(age).to_be_bytes();
         }
+        self.rotate_addresses(query.id, out);
         query.finish_response(out)
+    }
+
+    /// The same rotation as in `resolve::rotate_addresses`.
+    fn rotate_addresses(&self, id: u16, out: &mut [u8]) {
+        let records_start = HEADER_SIZE + self.question.len();
+        let ttls = &self.ttls[self.addresses.clone()];
+
+        for (index, (target, _)) in ttls.iter().enumerate() {
+            let (source, _) = ttls[(index + usize::from(id)) % ttls.len()];
+            let address = &self.records[source + TTL_TO_DATA - records_start..][..self.address_size];
+            out[target + TTL_TO_DATA..][..self.address_size].copy_from_slice(address);
+        }
     }
 }
 

@@ -17,6 +17,9 @@ pub(super) const UDP_PLAIN: u16 = 512;
 /// Maximum message size over TCP.
 pub(super) const TCP_MAX: u16 = u16::MAX;
 
+/// The size of a record with a compressed name and no data.
+const RECORD_SIZE_MIN: usize = 12;
+
 // The timers of the SOA record, in seconds.
 pub(super) const SOA_REFRESH: i32 = 7200;
 pub(super) const SOA_RETRY: i32 = 1800;
@@ -55,7 +58,7 @@ impl Question {
         let error_code = match question.metadata.op_code {
             OpCode::Query if version > 0 => ResponseCode::BADVERS,
             OpCode::Query if question.query.query_class != DNSClass::IN => ResponseCode::Refused,
-            OpCode::Query if is_meta(question.query.query_type) => ResponseCode::NotImp,
+            OpCode::Query if is_meta(question.query.query_type) => ResponseCode::Refused,
             OpCode::Query => return Ok(question),
             _ => ResponseCode::NotImp,
         };
@@ -69,6 +72,11 @@ impl Question {
     /// Returns whether the DO (DNSSEC OK) flag is set.
     pub(super) fn wants_dnssec(&self) -> bool {
         self.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok)
+    }
+
+    /// Returns whether the response may have the AD (authentic data) flag. See RFC 6840, section 5.8.
+    pub(super) fn accepts_authentic_data(&self) -> bool {
+        self.metadata.authentic_data || self.wants_dnssec()
     }
 
     /// Returns whether the CD (checking disabled) flag is set.
@@ -115,7 +123,7 @@ impl Question {
         if let Some(bytes) = lean.to_vec().ok().filter(fits) {
             return bytes;
         }
-        lean.truncate().to_vec().unwrap_or_default()
+        truncate(lean, limit.into())
     }
 
     /// Converts a zone record to its wire form.
@@ -138,6 +146,22 @@ impl Question {
     }
 }
 
+/// Encodes as many answers as fit. Clients that never retry over TCP, such as musl before 1.2.4, use those.
+fn truncate(mut message: Message, limit: usize) -> Vec<u8> {
+    message.metadata.truncation = true;
+    message.authorities.clear();
+
+    let answers = std::mem::take(&mut message.answers);
+    let mut encode = |count: usize| {
+        message.answers = answers[..count].to_vec();
+        message.to_vec().ok().filter(|bytes| bytes.len() <= limit)
+    };
+
+    let counts: Vec<usize> = (1..=answers.len().min(limit / RECORD_SIZE_MIN)).collect();
+    let fitting = counts.partition_point(|count| encode(*count).is_some());
+    encode(fitting).unwrap_or_default()
+}
+
 /// Converts a record type to the zone's.
 pub(super) fn kind(record_type: RecordType) -> Kind {
     match record_type {
@@ -153,9 +177,9 @@ pub(super) fn kind(record_type: RecordType) -> Kind {
     }
 }
 
-/// Returns whether the query type is a meta type instead of a record type.
+/// Returns whether the query type is a zone transfer or is invalid.
 pub(super) fn is_meta(kind: RecordType) -> bool {
-    matches!(kind, RecordType::AXFR | RecordType::IXFR | RecordType::ANY | RecordType::OPT | RecordType::ZERO)
+    matches!(kind, RecordType::AXFR | RecordType::IXFR | RecordType::OPT | RecordType::ZERO)
 }
 
 /// Parses a dotted name. Returns `None` if a label is too long.

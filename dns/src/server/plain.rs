@@ -52,7 +52,7 @@ const SOA_MAILBOX: &[u8] = b"\x0ahostmaster";
 
 /// A standard query with one question for an uncompressed ASCII name, and at most an OPT record after it.
 pub(super) struct PlainQuery<'a> {
-    id: u16,
+    pub(super) id: u16,
     flags: u16,
     /// The question section as the client sent it.
     pub(super) question: &'a [u8],
@@ -198,11 +198,6 @@ impl<'a> PlainQuery<'a> {
     }
 
     fn write_negative(&self, zone: &Zone, labels: &[&str], code: ResponseCode, out: &mut Vec<u8>) -> Option<()> {
-        // The response to a CNAME query has no SOA record.
-        if self.record_type == RecordType::CNAME {
-            return None;
-        }
-
         let domain = self.domain_pointer(zone, labels)?;
         let flags = AUTHORITATIVE | u16::from(code);
         self.start_response(Header { flags, authorities: 1, ..Header::default() }, out);
@@ -235,7 +230,10 @@ impl<'a> PlainQuery<'a> {
     /// Replaces the contents of `out` with a response's header and question.
     pub(super) fn start_response(&self, header: Header, out: &mut Vec<u8>) {
         let echoed = self.flags & (RECURSION_DESIRED | CHECKING_DISABLED);
-        let flags = RESPONSE | RECURSION_AVAILABLE | echoed | header.flags;
+        let mut flags = RESPONSE | RECURSION_AVAILABLE | echoed | header.flags;
+        if self.flags & AUTHENTIC_DATA == 0 && !self.wants_dnssec() {
+            flags &= !AUTHENTIC_DATA;
+        }
         let additionals = header.additionals + u16::from(self.edns.is_some());
 
         out.clear();

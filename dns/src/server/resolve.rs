@@ -1,9 +1,10 @@
 //! Resolves a query from the cluster zone, and from upstream if necessary.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use hickory_proto::op::{Message, Query, ResponseCode};
-use hickory_proto::rr::{Name, Record as WireRecord};
+use hickory_proto::rr::{Name, RData, Record as WireRecord};
 
 use super::Shared;
 use super::cache::Key;
@@ -13,7 +14,7 @@ use crate::custom::Lookup;
 use crate::zone::{Answer, Data, Kind, Record, Zone};
 
 /// Maximum CNAMEs followed within the zone. More indicate a loop.
-const MAX_CNAMES: usize = 8;
+const MAX_CNAMES: usize = 12;
 
 /// The result of a zone lookup.
 pub(super) enum Resolution {
@@ -104,27 +105,53 @@ fn reply(
     zone: &Zone,
     question: &Question,
     code: ResponseCode,
-    mut records: Vec<Record>,
+    records: Vec<Record>,
     additional: Vec<Record>,
 ) -> Message {
     let mut message = question.reply(code);
     message.metadata.authoritative = true;
-    if records.iter().all(|record| matches!(record.data, Data::Cname(_))) && question.kind() != Kind::Cname {
+    if is_negative_in_zone(zone, question, &records) {
         message.authorities.extend(question.record(zone.authority()));
     }
-    rotate_addresses(&mut records, &mut message);
+
     message.answers.extend(records.into_iter().filter_map(|record| question.record(record)));
     message.additionals.extend(additional.into_iter().filter_map(|record| question.record(record)));
+    rotate_addresses(&mut message);
     message
 }
 
+/// Returns whether the answer ends without data at a name in the cluster domain. Resolvers reject the SOA record of an
+/// unrelated zone.
+fn is_negative_in_zone(zone: &Zone, question: &Question, records: &[Record]) -> bool {
+    let labels = match records.last().map(|record| &record.data) {
+        None => labels(&question.query().name),
+        Some(Data::Cname(target)) if question.kind() != Kind::Cname => target.split('.').map(str::to_owned).collect(),
+        Some(_) => return false,
+    };
+
+    zone.relative_name(&Vec::from_iter(labels.iter().map(String::as_str))).is_some()
+}
+
+/// Returns the positions of the last answers, if they are the addresses of one name and family.
+pub(super) fn address_range(answers: &[WireRecord]) -> Range<usize> {
+    let Some(last) = answers.last() else { return 0..0 };
+    let is_alike = |record: &&WireRecord| {
+        matches!((&record.data, &last.data), (RData::A(_), RData::A(_)) | (RData::AAAA(_), RData::AAAA(_)))
+            && record.name == last.name
+    };
+
+    answers.len() - answers.iter().rev().take_while(is_alike).count()..answers.len()
+}
+
 /// Rotates the addresses, to balance clients that always use the first.
-fn rotate_addresses(records: &mut [Record], message: &mut Message) {
-    let Some(first) = records.iter().position(|record| matches!(record.data, Data::Address(_))) else { return };
-    let addresses = &mut records[first..];
-    if addresses.len() > 1 {
+fn rotate_addresses(message: &mut Message) {
+    let range = address_range(&message.answers);
+    let records = &mut message.answers[range];
+    let addresses: Vec<RData> = records.iter().map(|record| record.data.clone()).collect();
+
+    for (index, record) in records.iter_mut().enumerate() {
         // The query ID is effectively random.
-        addresses.rotate_left(usize::from(message.metadata.id) % addresses.len());
+        record.data = addresses[(index + usize::from(message.metadata.id)) % addresses.len()].clone();
     }
 }
 
@@ -152,8 +179,10 @@ impl PendingQuery {
     /// Builds the response from the upstream server's answer.
     pub(super) fn complete(self, question: &Question, answer: &Message) -> Message {
         let mut message = question.reply(answer.metadata.response_code);
-        message.metadata.authentic_data =
-            answer.metadata.authentic_data && self.aliases.is_empty() && self.original.is_none();
+        message.metadata.authentic_data = answer.metadata.authentic_data
+            && question.accepts_authentic_data()
+            && self.aliases.is_empty()
+            && self.original.is_none();
 
         message.answers = self.aliases;
         message.answers.extend(answer.answers.iter().cloned());
@@ -162,6 +191,8 @@ impl PendingQuery {
                 record.name = original.clone();
             }
         }
+
+        rotate_addresses(&mut message);
 
         message.authorities = answer.authorities.clone();
         message.additionals = answer.additionals.clone();

@@ -319,7 +319,8 @@ async fn large_response_is_truncated_and_served_over_tcp() {
     let (cluster, _internet) = servers().await;
     let mut message = question("many.shop.svc.cluster.local", RecordType::A);
     let cut = send_query(&cluster, &message).await;
-    assert!(cut.metadata.truncation && cut.answers.is_empty());
+    assert!(cut.metadata.truncation);
+    assert_eq!(cut.answers.len(), 29, "512 bytes have space for these");
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     message.set_edns(edns);
@@ -332,6 +333,29 @@ async fn large_response_is_truncated_and_served_over_tcp() {
         let mut answer = vec![0; stream.read_u16().await.expect("a length").into()];
         stream.read_exact(&mut answer).await.expect("an answer");
         assert_eq!(Message::from_vec(&answer).expect("decodes").answers.len(), 200);
+    }
+}
+
+#[tokio::test]
+async fn forwarded_addresses_are_rotated() {
+    let (cluster, internet) = servers().await;
+    service(&internet, "pool", &json!({ "clusterIPs": ["192.0.2.1", "192.0.2.2"] }));
+
+    let mut message = question("pool.shop.svc.example.com", RecordType::A);
+    let first = send_query(&cluster, &message).await;
+    message.metadata.id ^= 1;
+    let second = send_query(&cluster, &message).await;
+
+    assert_eq!(first.answers[0].data, second.answers[1].data);
+}
+
+#[tokio::test]
+async fn only_negative_answers_in_the_cluster_domain_have_its_soa_record() {
+    let (cluster, _internet) = servers().await;
+
+    for (host, expected) in [("web.shop.svc.cluster.local", 1), ("7.0.43.10.in-addr.arpa", 0)] {
+        let response = send_query(&cluster, &question(host, RecordType::CNAME)).await;
+        assert_eq!(response.authorities.len(), expected, "{host}");
     }
 }
 
@@ -349,7 +373,8 @@ async fn rejects_or_drops_invalid_packets() {
         (class, ResponseCode::Refused),
         (edns, ResponseCode::BADVERS),
         (notify, ResponseCode::NotImp),
-        (any, ResponseCode::NotImp),
+        (any, ResponseCode::NoError),
+        (question("cluster.local", RecordType::AXFR), ResponseCode::Refused),
     ];
     for (message, code) in cases {
         // Compare numerically, because two response codes share a number.

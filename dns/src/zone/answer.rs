@@ -5,8 +5,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::read::{Endpoint, Port, Service};
-use super::{Entry, Zone, undashed};
+use super::service::Part;
+use super::{Zone, undashed};
 
 /// The version of the Kubernetes DNS specification.
 const SCHEMA: &str = "1.1.0";
@@ -89,14 +89,6 @@ pub enum Answer {
     Foreign,
 }
 
-/// The part of a name below a Service's name.
-enum Part<'a> {
-    Service,
-    Host(&'a str),
-    Protocol(&'a str),
-    Port { port: &'a str, protocol: &'a str },
-}
-
 impl Answer {
     fn of(data: impl IntoIterator<Item = Data>) -> Self {
         let records: Vec<Record> = data.into_iter().map(|data| Record { name: None, data }).collect();
@@ -113,7 +105,7 @@ impl Zone {
         {
             return self.pointer(labels, kind);
         }
-        self.relative_name(labels).map_or(Answer::Foreign, |relative| self.within(relative, kind))
+        self.relative_name(labels).map_or_else(|| self.node(labels, kind), |relative| self.within(relative, kind))
     }
 
     /// Returns the labels before the cluster domain, or `None` if the name is outside it.
@@ -127,15 +119,20 @@ impl Zone {
         match labels {
             [] => self.apex(kind),
             ["dns-version"] => only(kind == Kind::Txt, [Data::Txt(SCHEMA.to_owned())]),
-            ["ns", "dns"] | ["svc" | "pod" | "dns"] => Answer::NoData,
+            ["ns", "dns"] => addresses(self.server_addresses().iter().copied(), kind),
+            ["svc" | "pod" | "dns"] => Answer::NoData,
             [namespace, "svc"] if self.services.contains_key(*namespace) => Answer::NoData,
             [_, "pod"] => Answer::NoData,
-            [pod, _, "pod"] => undashed(pod).map_or(Answer::NoName, |ip| addresses([ip], kind)),
+            // CoreDNS ignores up to two labels before the address.
+            [pod, _, "pod"] | [_, pod, _, "pod"] | [_, _, pod, _, "pod"] => {
+                undashed(pod).map_or(Answer::NoName, |ip| addresses([ip], kind))
+            }
             [service, namespace, "svc"] => self.service(namespace, service, Part::Service, kind),
-            [port, protocol, service, namespace, "svc"] => match (port.strip_prefix('_'), protocol.strip_prefix('_')) {
-                (Some(port), Some(protocol)) => self.service(namespace, service, Part::Port { port, protocol }, kind),
-                _ => Answer::NoName,
-            },
+            [port, protocol, service, namespace, "svc"] => {
+                // CoreDNS does not require the underscores.
+                let [port, protocol] = [*port, *protocol].map(|label| label.strip_prefix('_').unwrap_or(label));
+                self.service(namespace, service, Part::Port { port, protocol }, kind)
+            }
             [host, service, namespace, "svc"] => {
                 let part = host.strip_prefix('_').map_or(Part::Host(host), Part::Protocol);
                 self.service(namespace, service, part, kind)
@@ -153,56 +150,47 @@ impl Zone {
     fn apex(&self, kind: Kind) -> Answer {
         match kind {
             Kind::Soa => Answer::of([Data::Soa(self.serial)]),
-            Kind::Ns => Answer::of([Data::Ns(format!("ns.dns.{}", self.domain()))]),
+            Kind::Ns => self.name_server(),
             _ => Answer::NoData,
         }
     }
 
+    /// Returns the addresses of the Service `kube-dns`.
+    fn server_addresses(&self) -> &[IpAddr] {
+        self.find_service("kube-system", "kube-dns").map_or(&[], |(_, service)| &service.addresses)
+    }
+
+    fn name_server(&self) -> Answer {
+        let host = if self.server_addresses().is_empty() { "ns.dns" } else { "kube-dns.kube-system.svc" };
+        let name = format!("{host}.{}", self.domain());
+
+        let glue = |ip: &IpAddr| Record { name: Some(name.clone()), data: Data::Address(*ip) };
+        let additional = self.server_addresses().iter().map(glue).collect();
+        Answer::Found { records: vec![Record { name: None, data: Data::Ns(name) }], additional }
+    }
+
+    /// Looks up a name outside the cluster domain, which may be a node's.
+    fn node(&self, labels: &[&str], kind: Kind) -> Answer {
+        // A node that is named after a real domain must not hide that domain's MX or TXT records.
+        if labels.len() > 1 && !matches!(kind, Kind::A | Kind::Aaaa) {
+            return Answer::Foreign;
+        }
+
+        self.nodes.addresses(labels).map_or(Answer::Foreign, |all| addresses(all.iter().copied(), kind))
+    }
+
     /// Performs a reverse lookup. Unknown addresses are outside the zone.
     fn pointer(&self, labels: &[&str], kind: Kind) -> Answer {
-        let names = reversed(labels).and_then(|ip| self.reverse.get(&ip));
-        let Some(names) = names else { return Answer::Foreign };
-        let domain = self.domain();
-        let whole = |name: &String| Data::Ptr(format!("{name}.svc.{domain}"));
-        only(kind == Kind::Ptr, names.iter().map(whole))
-    }
-
-    fn service(&self, namespace: &str, name: &str, part: Part<'_>, kind: Kind) -> Answer {
-        let entry = self.services.get(namespace).and_then(|all| all.get(name));
-        let Some((entry, service)) = entry.and_then(|entry| Some((entry, entry.service.as_ref()?))) else {
-            return Answer::NoName;
-        };
-        let own = || format!("{name}.{namespace}.svc.{}", self.domain());
-        match (&service.external, part) {
-            (Some(target), Part::Service) => Answer::Alias(target.clone()),
-            (Some(_), _) => Answer::NoName,
-            (None, Part::Service) if service.headless => hosts(entry.endpoints(), kind),
-            (None, Part::Service) => addresses(service.addresses.iter().copied(), kind),
-            (None, Part::Host(host)) => hosts(entry.hosts(host), kind),
-            (None, Part::Protocol(protocol)) => {
-                if service.ports.iter().any(|port| port.protocol == protocol) {
-                    Answer::NoData
-                } else {
-                    Answer::NoName
-                }
-            }
-            (None, Part::Port { port, protocol }) => ports(entry, service, &own(), (port, protocol), kind),
+        let Some(ip) = reversed(labels) else { return Answer::Foreign };
+        if let Some(names) = self.nodes.names(ip) {
+            return only(kind == Kind::Ptr, names.iter().cloned().map(Data::Ptr));
         }
-    }
-}
 
-impl Entry {
-    fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
-        self.slices.values().flat_map(|slice| &slice.endpoints)
-    }
+        let Some(all) = self.reverse.get(&ip) else { return Answer::Foreign };
+        let pointers = all.iter().take_while(|pointer| pointer.source == all[0].source);
 
-    /// Returns the endpoints with this host name.
-    fn hosts<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a Endpoint> {
-        let named = move |endpoint: &&Endpoint| match &endpoint.hostname {
-            Some(name) => name == host,
-            None => undashed(host).is_some_and(|ip| endpoint.addresses.contains(&ip)),
-        };
-        self.endpoints().filter(named)
+        let domain = self.domain();
+        only(kind == Kind::Ptr, pointers.map(|pointer| Data::Ptr(format!("{}.svc.{domain}", pointer.name))))
     }
 }
 
@@ -211,56 +199,9 @@ fn only(fits: bool, data: impl IntoIterator<Item = Data>) -> Answer {
     if fits { Answer::of(data) } else { Answer::NoData }
 }
 
-fn addresses(all: impl IntoIterator<Item = IpAddr>, kind: Kind) -> Answer {
+pub(super) fn addresses(all: impl IntoIterator<Item = IpAddr>, kind: Kind) -> Answer {
     let fits = |ip: &IpAddr| matches!((ip, kind), (IpAddr::V4(_), Kind::A) | (IpAddr::V6(_), Kind::Aaaa));
     Answer::of(all.into_iter().filter(fits).map(Data::Address))
-}
-
-/// Answers with endpoint addresses. A name without a ready endpoint does not exist.
-fn hosts<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, kind: Kind) -> Answer {
-    let mut all: Vec<IpAddr> = endpoints.flat_map(|endpoint| endpoint.addresses.iter().copied()).collect();
-    // An endpoint may briefly be in two slices.
-    all.sort_unstable();
-    all.dedup();
-    if all.is_empty() { Answer::NoName } else { addresses(all, kind) }
-}
-
-fn ports(entry: &Entry, service: &Service, own: &str, (port, protocol): (&str, &str), kind: Kind) -> Answer {
-    let fits = |one: &&Port| one.name == port && one.protocol == protocol;
-    let mut found: Vec<(u16, String, Vec<IpAddr>)> = Vec::new();
-    if service.headless {
-        for slice in entry.slices.values() {
-            let Some(port) = slice.ports.iter().find(fits) else { continue };
-            for endpoint in &slice.endpoints {
-                for ip in &endpoint.addresses {
-                    found.push((port.number, format!("{}.{own}", endpoint.hostname(*ip)), vec![*ip]));
-                }
-            }
-        }
-        found.sort();
-        found.dedup();
-    } else if let Some(port) = service.ports.iter().find(fits) {
-        found.push((port.number, own.to_owned(), service.addresses.clone()));
-    }
-    match (found.is_empty(), kind) {
-        (true, _) => Answer::NoName,
-        (false, Kind::Srv) => srv(found),
-        (false, _) => Answer::NoData,
-    }
-}
-
-fn srv(found: Vec<(u16, String, Vec<IpAddr>)>) -> Answer {
-    let weight = u16::try_from(100 / found.len().max(1)).unwrap_or_default().max(1);
-    let (mut records, mut additional): (Vec<Record>, Vec<Record>) = (Vec::new(), Vec::new());
-    for (port, target, ips) in found {
-        let host = |ip: IpAddr| Record { name: Some(target.clone()), data: Data::Address(ip) };
-        additional.extend(ips.into_iter().map(host));
-        let data = Data::Srv { port, target, weight };
-        if records.last().is_none_or(|last: &Record| last.data != data) {
-            records.push(Record { name: None, data });
-        }
-    }
-    Answer::Found { records, additional }
 }
 
 /// Parses the address from a name under `in-addr.arpa` or `ip6.arpa`.

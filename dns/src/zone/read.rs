@@ -21,7 +21,7 @@ pub(super) struct Service {
     pub(super) external: Option<String>,
 }
 
-/// A named port.
+/// A port. Its name may be empty.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Port {
     pub(super) name: String,
@@ -86,13 +86,13 @@ pub(super) fn service_of(slice: &Value) -> Option<&str> {
     meta::label(slice, SERVICE_NAME).filter(|name| !name.is_empty())
 }
 
-/// Returns the named ports. Unnamed ports have no SRV records.
+/// Returns the ports that have a number.
 fn ports(all: &[Value]) -> Vec<Port> {
     let port = |port: &Value| {
-        let number = u16::try_from(fields::number(port, "port")).ok()?;
+        let number = u16::try_from(fields::number(port, "port")).ok().filter(|number| *number > 0)?;
         let (name, protocol) = (text(port, "/name"), text(port, "/protocol"));
         let protocol = if protocol.is_empty() { "tcp".to_owned() } else { protocol.to_ascii_lowercase() };
-        (!name.is_empty()).then(|| Port { name: name.to_ascii_lowercase(), protocol, number })
+        Some(Port { name: name.to_ascii_lowercase(), protocol, number })
     };
     all.iter().filter_map(port).collect()
 }

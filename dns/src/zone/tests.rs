@@ -92,7 +92,7 @@ fn service_has_address_and_srv_records() {
         Kind::Srv,
         "100 80 web.shop.svc.cluster.local, +web.shop.svc.cluster.local 10.43.0.7, +web.shop.svc.cluster.local fd00::7",
     );
-    check("_http._tcp.web.shop.svc.cluster.local", Kind::A, "NoData");
+    check("_http._tcp.web.shop.svc.cluster.local", Kind::A, "10.43.0.7");
     check("_http._udp.web.shop.svc.cluster.local", Kind::Srv, "NoName");
     check("_tcp.web.shop.svc.cluster.local", Kind::Srv, "NoData");
     check("host.web.shop.svc.cluster.local", Kind::A, "NoName");
@@ -178,4 +178,63 @@ fn endpoints_have_names_under_any_service() {
     assert_eq!(lookup(&zone, "first.web.shop.svc.cluster.local", Kind::A), "10.1.0.9");
     assert_eq!(lookup(&zone, "10-1-0-8.web.shop.svc.cluster.local", Kind::A), "10.1.0.8");
     assert_eq!(lookup(&zone, "web.shop.svc.cluster.local", Kind::A), "10.43.0.7");
+}
+
+#[test]
+fn services_and_endpoints_have_srv_records_under_their_own_names() {
+    for (name, expected) in [
+        ("web", "50 53 web, 50 80 web, +web 10.43.0.7, +web fd00::7"),
+        ("db", "50 15432 10-1-0-2.db, 50 15432 db-0.db, +10-1-0-2.db 10.1.0.2, +db-0.db 10.1.0.1"),
+        ("db-0.db", "100 15432 db-0.db, +db-0.db 10.1.0.1"),
+        ("http.tcp.web", "100 80 web, +web 10.43.0.7, +web fd00::7"),
+        ("idle", "NoName"),
+    ] {
+        let answer = lookup(&zone(), &format!("{name}.shop.svc.cluster.local"), Kind::Srv);
+        assert_eq!(answer.replace(".shop.svc.cluster.local", ""), expected);
+    }
+}
+
+#[test]
+fn reverse_lookup_finds_any_endpoint_and_prefers_headless_services() {
+    let mut zone = zone();
+    let mut web = db(&json!([{ "addresses": ["10.1.0.1"] }, { "addresses": ["10.1.0.8"] }]));
+    web["metadata"]["labels"]["kubernetes.io/service-name"] = json!("web");
+    slice(&mut zone, "web-1", Some(web));
+
+    assert_eq!(lookup(&zone, "8.0.1.10.in-addr.arpa", Kind::Ptr), "10-1-0-8.web.shop.svc.cluster.local");
+    assert_eq!(lookup(&zone, "1.0.1.10.in-addr.arpa", Kind::Ptr), "db-0.db.shop.svc.cluster.local");
+    assert_eq!(super::dashed("fd00:1::".parse().unwrap()), "fd00-1--0");
+}
+
+#[test]
+fn nodes_have_names() {
+    let mut zone = zone();
+    let nodes = [("pi", "192.0.2.1"), ("vps.example", "192.0.2.2"), ("web.shop.svc.cluster.local", "192.0.2.3")];
+    zone.set_nodes(nodes.map(|(name, address)| (name.to_owned(), vec![address.parse().unwrap()])).into());
+
+    for (name, kind, expected) in [
+        ("pi", Kind::A, "192.0.2.1"),
+        ("pi", Kind::Aaaa, "NoData"),
+        ("pi.example", Kind::A, "Foreign"),
+        ("vps.example", Kind::A, "192.0.2.2"),
+        ("vps.example", Kind::Txt, "Foreign"),
+        ("1.2.0.192.in-addr.arpa", Kind::Ptr, "pi"),
+        ("web.shop.svc.cluster.local", Kind::A, "10.43.0.7"),
+    ] {
+        assert_eq!(lookup(&zone, name, kind), expected, "{name} {kind:?}");
+    }
+
+    zone.set_nodes([].into());
+    assert_eq!(lookup(&zone, "pi", Kind::A), "Foreign");
+}
+
+#[test]
+fn the_name_server_has_an_address() {
+    let mut zone = zone();
+    let object = json!({ "spec": { "clusterIPs": ["10.43.0.10"] } });
+    zone.apply(Change { kind: Object::Service, namespace: "kube-system", name: "kube-dns", object: Some(&object) });
+
+    let name = "kube-dns.kube-system.svc.cluster.local";
+    assert_eq!(lookup(&zone, "cluster.local", Kind::Ns), format!("{name}, +{name} 10.43.0.10"));
+    assert_eq!(lookup(&zone, "ns.dns.cluster.local", Kind::A), "10.43.0.10");
 }

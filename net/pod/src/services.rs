@@ -10,6 +10,7 @@ pub(crate) mod batch;
 pub(crate) mod chain;
 pub mod choose;
 pub mod conntrack;
+mod dns;
 mod docker;
 pub mod frontend;
 pub(crate) mod frontend_state;
@@ -30,6 +31,7 @@ pub(crate) mod tests;
 
 pub use batch::{Batch, Withdrawn};
 pub use choose::Topology;
+pub use dns::DNS_PORT;
 pub use frontend::{Family, Frontend, GATEWAY_PORT};
 pub use host_ports::{HostPort, HostPorts};
 pub use nft::{Installed, Nft, NftError};

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, row, step, with};
+use nix::sched::{CloneFlags, setns};
 
 const WEB: &str = include_str!("services/web.yaml");
 
@@ -71,6 +72,7 @@ fn names(kubectl: &Kubectl, pod: &str) -> Result<()> {
     lookup("web.a.svc.cluster.local", &["10.43."])?;
     lookup("kubernetes.default.svc.cluster.local", &["10.43.0.1"])?;
     lookup("elsewhere.a.svc.cluster.local", &["canonical name = web.a.svc.cluster.local"])?;
+    lookup("-type=a node-2.", &["Name:"])?;
     let headless = lookup("headless.a.svc.cluster.local", &["10.42."])?;
     ensure!(headless.matches("10.42.").count() == 3, "headless: {headless}");
     let none = kubectl.run(&format!("exec -n a {pod} -- nslookup none.a.svc.cluster.local"), "")?;
@@ -141,6 +143,16 @@ fn services_work_from_every_node_and_survive_node_failure() {
         Ok(())
     });
     step("DNS follows the specification", || names(&kubectl, &callers(&kubectl)?[0].1));
+    step("another program can listen on port 53, and DNS keeps working", || {
+        let namespace = std::fs::File::open(format!("/run/netns/{}", sandbox.namespace(&callers(&kubectl)?[0].0)))?;
+        let binding = std::thread::spawn(move || {
+            setns(namespace, CloneFlags::CLONE_NEWNET)?;
+            anyhow::Ok((TcpListener::bind("0.0.0.0:53")?, UdpSocket::bind("0.0.0.0:53")?))
+        });
+
+        let _sockets = binding.join().unwrap()?;
+        names(&kubectl, &callers(&kubectl)?[0].1)
+    });
     step("a pod reaches itself through its Service", || {
         let pod = kubectl.prints("get -n a pods -l app=web -o jsonpath={.items[0].metadata.name}", "", &[])?;
         all_respond(&kubectl, &pod, "http://web/")

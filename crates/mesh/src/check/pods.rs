@@ -63,8 +63,8 @@ fn paths(diagnostics: &Diagnostics) -> Option<CheckResult> {
 }
 
 fn dns(diagnostics: &Diagnostics) -> Option<CheckResult> {
-    let fix = "the data plane serves DNS: see the dataplane check, and make sure that no other process uses port 53 on \
-     the cluster DNS address";
+    let fix = "the data plane serves DNS: see the dataplane check, and make sure that the firewall allows port 53 \
+     and port 10053 of the cluster DNS address";
     match diagnostics.dns.as_ref()? {
         Ok(micros) => high(*micros, DNS_LIMITS, format!("resolved in {:.1} ms", *micros as f64 / 1000.0), fix),
         Err(why) => fail(format!("cannot resolve kubernetes.default: {why}"), fix),

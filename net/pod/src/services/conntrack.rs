@@ -79,6 +79,18 @@ impl Conntrack {
         self.delete_matching(|flow| is_stale(flow, &frontends))
     }
 
+    /// Deletes the UDP flows of local sockets that have closed. A late response may have started a flow, so the socket
+    /// can be at either end. Returns their number.
+    ///
+    /// # Errors
+    /// See [`Conntrack::delete_stale`].
+    pub fn delete_udp_of(&mut self, sockets: &[SocketAddr]) -> io::Result<usize> {
+        self.delete_matching(|flow| {
+            let has_socket = sockets.contains(&flow.reply_src) || sockets.contains(&flow.client);
+            flow.protocol == Protocol::Udp.number() && has_socket
+        })
+    }
+
     /// Deletes the unanswered connection attempts through a frontend to these CIDRs, so that the client's next SYN
     /// selects another endpoint. Returns their number.
     ///

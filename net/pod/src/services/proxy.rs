@@ -33,7 +33,7 @@ impl Proxy {
     /// After an [`NftError`], the next call does a full resync.
     pub async fn sync(&mut self) -> Result<usize, NftError> {
         let started = Instant::now();
-        let batch = self.table.batch();
+        let mut batch = self.table.batch();
         if self.in_sync && batch.is_empty() {
             return Ok(0);
         }
@@ -45,6 +45,8 @@ impl Proxy {
             let changed = match self.nft.install(&self.table).await? {
                 Installed::Created => {
                     info!(services = self.table.services(), "created the Services table");
+                    // A flow that began without the table is never translated.
+                    batch.withdrawn.extend(self.table.udp_frontends());
                     self.table.everything().1.len()
                 }
                 Installed::Updated(changed) => changed,

@@ -151,6 +151,7 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     let hook = "type nat hook postrouting priority 110; policy accept;";
     chain(&mut out, "to_own_pods", hook, both(&|family| Vec::from_iter(host_to_pod_rule(node_network, family))));
 
+    out += &super::dns::text(node_network);
     out + &loopback::text(node_network)
 }
 

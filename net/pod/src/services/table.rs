@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::batch::{Batch, Withdrawn};
 use super::chain::{Chain, Fence};
 use super::choose::Topology;
+use super::dns::DNS_PORT;
 use super::frontend::{Family, Frontend, Verdict, serving_endpoints, to_proxy, verdicts};
 use super::frontend_state::{Element, FrontendState, SharedElement, source_fence};
 use super::host_ports::HostPorts;
@@ -16,13 +17,10 @@ use super::objects::{Endpoint, ObjectKey, Protocol, Service, Slice};
 use super::skeleton::NodeNetwork;
 use crate::announce::ServiceAddress;
 
-/// The standard DNS port.
-const DNS_PORT: u16 = 53;
-
 /// The owner of a frontend.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
-    /// The node itself, for cluster DNS when another process has the standard port.
+    /// The node itself, for cluster DNS.
     Node,
     Service(ObjectKey),
     Pod(ObjectKey),
@@ -238,6 +236,11 @@ impl Table {
             batch.withdrawn.extend(self.withdraw_udp_endpoints(frontend));
         }
         batch
+    }
+
+    /// Returns every UDP frontend, for a conntrack cleanup after the table was missing.
+    pub(super) fn udp_frontends(&self) -> impl Iterator<Item = Withdrawn> {
+        self.udp_endpoints.iter().map(|(frontend, keep)| Withdrawn { frontend: *frontend, keep: keep.clone() })
     }
 
     /// Returns all chains and elements that the kernel should have.

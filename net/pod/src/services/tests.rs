@@ -1,5 +1,6 @@
 //! Tests the table's transactions. `kernel.rs` tests their effect in the kernel.
 
+mod dns;
 mod external;
 mod kernel;
 pub(crate) mod lab;

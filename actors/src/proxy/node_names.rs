@@ -1,0 +1,40 @@
+//! Sends the nodes' names and addresses to the data plane's DNS server. They are a `Network` object in a namespace of
+//! its own, which older releases ignore.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use net_pod::dataplane::wire::ObjectRef;
+use net_pod::dataplane::{DataplaneCommand, ObjectKind};
+use net_pod::pod::overlay_address;
+
+use crate::handles::feed::Feed;
+
+/// The addresses of each node, by name.
+pub(crate) type NodeNames = BTreeMap<String, Vec<IpAddr>>;
+
+pub(crate) fn object() -> ObjectRef {
+    ObjectRef { kind: ObjectKind::Network, namespace: "dns".into(), name: "nodes".into() }
+}
+
+pub(crate) fn message(feed: Option<&Feed>) -> DataplaneCommand {
+    DataplaneCommand::Object { object: object(), json: feed.and_then(|feed| serde_json::to_vec(&names(feed)).ok()) }
+}
+
+fn names(feed: &Feed) -> NodeNames {
+    let layout = feed.layout();
+
+    let mut names = NodeNames::new();
+    for member in feed.members.iter() {
+        // As for the InternalIP: pods at other sites cannot reach a hidden member's own address.
+        let addresses: Vec<IpAddr> = if layout.hides(member) {
+            member.pod_ranges.iter().copied().filter_map(overlay_address).collect()
+        } else {
+            member.addresses.iter().map(SocketAddr::ip).collect()
+        };
+
+        let preferred = [IpAddr::is_ipv4, IpAddr::is_ipv6].map(|family| addresses.iter().copied().find(family));
+        names.insert(member.name.clone(), preferred.into_iter().flatten().collect());
+    }
+    names
+}
