@@ -57,6 +57,7 @@ const SCRIPTS: &[&str] = &[
     "packaging/install.sh",
     "tests/cluster/tests/import/upstream.sh",
     "tests/compare/data/common.sh",
+    "tests/compare/data/dns/node.sh",
     "tests/compare/data/ingress/node.sh",
     "tests/compare/data/kubelet/node.sh",
     "tests/compare/data/services/cluster.sh",

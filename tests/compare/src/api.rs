@@ -24,7 +24,8 @@ use crate::deliberate::Deliberate;
 use crate::report::Report;
 use crate::server::Server;
 
-const OTHER_SUITES: &str = "For another suite, pass --help with --ingress, --kubelet PROGRAM or --scheduler PROGRAM.";
+const OTHER_SUITES: &str =
+    "For another suite, pass --help and then --dns, --ingress, --kubelet, --scheduler or --services.";
 
 /// Sends the same requests to Mesh and to a kube-apiserver, and prints every difference. Exits with 1 if there are any
 #[derive(Debug, Parser)]

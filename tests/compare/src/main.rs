@@ -5,6 +5,7 @@
 
 // The suites.
 mod api;
+mod dns;
 mod ingress;
 mod kubelet;
 mod scheduler;
@@ -32,6 +33,7 @@ type Suite = fn() -> Result<bool>;
 
 /// The flag that selects each suite. The API suite is the default.
 const SUITES: &[(&str, Suite)] = &[
+    ("--dns", || dns::run(&Parser::parse())),
     ("--ingress", || ingress::run(&Parser::parse())),
     ("--kubelet", || kubelet::run(&Parser::parse())),
     (kubelet::node::ARGUMENT, || kubelet::node::run().map(|()| true)),

@@ -171,7 +171,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("kube", &["kube-rs"]),
     ("k8s-pb", &["xtask"]),
     ("containerd-client", &["container-runtime"]),
-    ("hickory-proto", &["dns"]),
+    ("hickory-proto", &["dns", "compare"]),
     ("rustls-native-certs", &["http-client"]),
     ("webpki-roots", &["http-client"]),
     ("hyper-rustls", &["http-client"]),
