@@ -34,7 +34,7 @@ pub(super) struct Plugin(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     channel: Channel,
-    options: Options,
+    options: RwLock<Options>,
     /// Whether each device is healthy, by ID.
     devices: RwLock<BTreeMap<String, bool>>,
 }
@@ -48,7 +48,19 @@ impl Plugin {
                 let socket = socket.clone();
                 async move { UnixStream::connect(socket).await.map(TokioIo::new) }
             }));
-        Self(Arc::new(Shared { channel, options, devices: RwLock::default() }))
+        Self(Arc::new(Shared { channel, options: RwLock::new(options), devices: RwLock::default() }))
+    }
+
+    /// Calls `GetDevicePluginOptions`. Upstream ignores the options in a registration, so most plugins omit them.
+    pub(super) async fn read_options(&self) {
+        match self.call::<_, Options>("GetDevicePluginOptions", Empty {}).await {
+            Ok(options) => *self.0.options.write() = options,
+            Err(error) => warn!(%error, "the device plugin's GetDevicePluginOptions call failed"),
+        }
+    }
+
+    pub(super) fn options(&self) -> Options {
+        *self.0.options.read()
     }
 
     pub(super) fn is(&self, other: &Self) -> bool {
@@ -121,7 +133,7 @@ impl Plugin {
             });
         }
 
-        let preferred = if self.0.options.has_preferences { self.prefer(&free, count).await } else { BTreeSet::new() };
+        let preferred = if self.options().has_preferences { self.prefer(&free, count).await } else { BTreeSet::new() };
         let rest = free.difference(&preferred);
         Ok(preferred.iter().chain(rest).take(count).cloned().collect())
     }
@@ -155,7 +167,7 @@ impl Plugin {
         let request = AllocateRequest { containers: vec![ids.clone()] };
         let response: AllocateResponse = self.call("Allocate", request).await?;
 
-        if self.0.options.pre_start_required {
+        if self.options().pre_start_required {
             let _: Empty = self.call("PreStartContainer", ids).await?;
         }
 

@@ -1,10 +1,13 @@
 //! The registration service for device plugins, on the well-known socket `kubelet.sock`.
 
+use std::fs;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Component, Path};
 use std::sync::{Arc, Weak};
 
 use api::names::qualified_name;
 use hyper::body::Incoming;
+use tokio::net::UnixStream;
 use tonic::Status;
 use tracing::{debug, info, warn};
 
@@ -12,6 +15,7 @@ use super::DeviceManager;
 use super::plugin::Plugin;
 use super::wire::{Empty, RegisterRequest, VERSION};
 use crate::plugins::grpc;
+use crate::volumes::dirs::{if_exists, readable_entries};
 
 /// The name of the kubelet's socket.
 const SOCKET: &str = "kubelet.sock";
@@ -29,13 +33,31 @@ enum InvalidRegistration {
 
 /// Serves registrations and watches each plugin's devices, until dropped.
 pub async fn serve(devices: Arc<DeviceManager>) {
-    // Plugins notice the new socket and register again.
+    remove_plugin_sockets(&devices.dir).await;
+
     let listener = match grpc::listen(&devices.dir.join(SOCKET)).await {
         Ok(listener) => listener,
         Err(error) => return warn!(dir = %devices.dir.display(), %error, "cannot listen for device plugins"),
     };
 
     grpc::serve(listener, move |request| call(devices.clone(), request)).await;
+}
+
+/// Makes running plugins register again. Some watch for a new `kubelet.sock`, but others only notice that their own
+/// socket is gone.
+async fn remove_plugin_sockets(dir: &Path) {
+    let has_other_kubelet = UnixStream::connect(dir.join(SOCKET)).await.is_ok();
+    if has_other_kubelet {
+        return;
+    }
+
+    // The list is complete before the first removal, because a plugin creates its socket again at once.
+    let sockets = readable_entries(dir).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket()));
+    for socket in Vec::from_iter(sockets) {
+        if let Err(error) = if_exists(fs::remove_file(socket.path())) {
+            warn!(socket = %socket.path().display(), %error, "cannot remove a device plugin's socket");
+        }
+    }
 }
 
 async fn call(devices: Arc<DeviceManager>, request: hyper::Request<Incoming>) -> hyper::Response<tonic::body::Body> {
@@ -87,6 +109,8 @@ async fn watch_plugin(devices: Weak<DeviceManager>, plugin: Plugin, resource: St
 }
 
 async fn read_updates(devices: &Weak<DeviceManager>, plugin: &Plugin, resource: &str) -> Result<(), Status> {
+    plugin.read_options().await;
+
     let mut updates = plugin.list_and_watch().await?;
     let mut is_offered = false;
 
@@ -108,6 +132,21 @@ async fn read_updates(devices: &Weak<DeviceManager>, plugin: &Plugin, resource: 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn start_removes_plugin_sockets_unless_another_kubelet_runs() {
+        let dir = tempfile::tempdir().unwrap();
+        let _plugin = grpc::listen(&dir.path().join("gpu.sock")).await.unwrap();
+        let _other_kubelet = grpc::listen(&dir.path().join(SOCKET)).await.unwrap();
+        fs::write(dir.path().join("state"), "").unwrap();
+
+        remove_plugin_sockets(dir.path()).await;
+        assert_eq!(readable_entries(dir.path()).count(), 3);
+
+        fs::remove_file(dir.path().join(SOCKET)).unwrap();
+        remove_plugin_sockets(dir.path()).await;
+        assert_eq!(Vec::from_iter(readable_entries(dir.path()).map(|entry| entry.file_name())), ["state"]);
+    }
 
     #[test]
     fn validates_registration_requests() {

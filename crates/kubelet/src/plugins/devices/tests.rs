@@ -16,10 +16,11 @@ use tonic::{Request, Response, Status, client, server};
 use tonic_prost::ProstCodec;
 
 use super::wire::{
-    AllocateRequest, AllocateResponse, ContainerResponse, Device, Empty, HEALTHY, ListAndWatchResponse,
+    AllocateRequest, AllocateResponse, ContainerResponse, Device, Empty, HEALTHY, ListAndWatchResponse, Options,
     RegisterRequest, VERSION,
 };
 use super::*;
+use crate::plugins::grpc;
 
 /// Starts a plugin with two devices and registers it with the kubelet. It serves until dropped.
 pub(crate) async fn offer(dir: &Path, resource: &str) -> tokio::task::JoinSet<()> {
@@ -63,6 +64,13 @@ async fn handle(request: hyper::Request<Incoming>) -> Result<hyper::Response<ton
         let codec: ProstCodec<ListAndWatchResponse, Empty> = ProstCodec::default();
         return Ok(server::Grpc::new(codec).server_streaming(listed, request).await);
     }
+    if request.uri().path().ends_with("/GetDevicePluginOptions") {
+        let options = Options { pre_start_required: true, has_preferences: false };
+        return Ok(grpc::unary(request, move |_: Empty| async move { Ok(options) }).await);
+    }
+    if request.uri().path().ends_with("/PreStartContainer") {
+        return Ok(grpc::unary(request, |_: Empty| async { Ok(Empty {}) }).await);
+    }
     let allocated = tower::service_fn(|message: Request<AllocateRequest>| async {
         let container_response = |ids: Vec<String>| ContainerResponse {
             env: HashMap::from([("DEVICES".into(), ids.join(","))]),
@@ -74,6 +82,21 @@ async fn handle(request: hyper::Request<Incoming>) -> Result<hyper::Response<ton
     });
     let codec: ProstCodec<AllocateResponse, AllocateRequest> = ProstCodec::default();
     Ok(server::Grpc::new(codec).unary(allocated, request).await)
+}
+
+#[tokio::test]
+async fn options_come_from_the_plugin() {
+    let dir = tempfile::tempdir().unwrap();
+    let devices = std::sync::Arc::new(DeviceManager::new(dir.path().to_owned(), dir.path().join("names")));
+    let mut changes = devices.changes();
+    let _serving = tokio::task::JoinSet::from_iter([serve(devices.clone())]);
+    while !dir.path().join("kubelet.sock").exists() {
+        tokio::task::yield_now().await;
+    }
+
+    let _plugin = offer(dir.path(), "example.com/gpu").await;
+    changes.changed().await.unwrap();
+    assert!(devices.plugin("example.com/gpu").unwrap().options().pre_start_required);
 }
 
 fn held(ids: &[&str]) -> Allocation {
