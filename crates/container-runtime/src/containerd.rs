@@ -23,7 +23,7 @@ mod shims;
 mod streams;
 mod tasks;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -135,6 +135,7 @@ struct Shared {
     /// Serializes the allocation of SELinux levels.
     selinux_levels: tokio::sync::Mutex<()>,
     images: Mutex<images::Cache>,
+    leases: Arc<Mutex<images::leases::Leases>>,
     /// Serializes imports, which are disk-intensive.
     import: tokio::sync::Mutex<()>,
     pulls: tokio::sync::Semaphore,
@@ -189,6 +190,7 @@ impl Containerd {
             signalled: Mutex::default(),
             selinux_levels: tokio::sync::Mutex::default(),
             images: Mutex::default(),
+            leases: Arc::default(),
             import: tokio::sync::Mutex::default(),
             pulls: tokio::sync::Semaphore::new(PULLS_MAX),
             storing: KeyedMutex::default(),
@@ -377,6 +379,21 @@ impl ContainerRuntime for Containerd {
 
     async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError> {
         self.delete_image(reference).await
+    }
+
+    async fn image_ages(&self) -> Result<BTreeMap<String, Duration>, RuntimeError> {
+        self.read_image_ages().await
+    }
+
+    async fn discard_partial_pulls(&self, except: &BTreeSet<String>) -> Result<bool, RuntimeError> {
+        self.release_leases(except).await
+    }
+
+    async fn flush_removals(&self) -> Result<(), RuntimeError> {
+        self.collect_garbage().await?;
+
+        // btrfs reports the space as free only after a commit.
+        self.sync_snapshots().await
     }
 
     async fn create_userns_network(&self, users: &UserNamespaceSpec) -> Result<NamespaceHolder, RuntimeError> {

@@ -1,6 +1,6 @@
 //! The [`ContainerRuntime`] trait, the interface between the kubelet and the container runtime.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -129,6 +129,22 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
 
     /// Removes an image. Containers created from it are unaffected.
     async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError>;
+
+    /// Returns how long ago each image was stored, by full reference. An image with a date in the future is omitted.
+    async fn image_ages(&self) -> Result<BTreeMap<String, Duration>, RuntimeError> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Deletes the layers of failed and cancelled pulls, except those of the given images, and of pulls and imports
+    /// that a crash interrupted. Returns whether there were any. Call it periodically.
+    async fn discard_partial_pulls(&self, _except: &BTreeSet<String>) -> Result<bool, RuntimeError> {
+        Ok(false)
+    }
+
+    /// Waits until the disk space of removed containers and images is free.
+    async fn flush_removals(&self) -> Result<(), RuntimeError> {
+        Ok(())
+    }
 
     /// Creates a pod's user namespace and a network namespace that it owns, for the caller to set up.
     async fn create_userns_network(&self, _users: &UserNamespaceSpec) -> Result<NamespaceHolder, RuntimeError> {

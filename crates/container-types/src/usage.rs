@@ -17,6 +17,10 @@ pub struct CgroupUsage {
     pub working_set: i64,
     /// The part of `memory` that is not file-backed (RSS).
     pub resident: i64,
+    /// The part of `memory` that the kernel cannot free without swap. It includes files in tmpfs, but no page cache.
+    pub unreclaimable: i64,
+    /// Number of processes and threads.
+    pub pids: i64,
     /// Page faults as (total, major).
     pub page_faults: (u64, u64),
     /// Number of processes that the OOM killer has killed. On cgroup v1, descendants are not included.

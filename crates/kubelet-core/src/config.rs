@@ -193,11 +193,13 @@ pub struct ImageGcPolicy {
     pub low: u8,
     /// Minimum age before an image can be removed.
     pub age: Duration,
+    /// The same if a pod would otherwise be evicted. It is zero unless `imageMinimumGCAge` is set.
+    pub age_under_pressure: Duration,
 }
 
 impl Default for ImageGcPolicy {
     fn default() -> Self {
-        Self { high: 85, low: 80, age: Duration::from_secs(120) }
+        Self { high: 85, low: 80, age: Duration::from_secs(120), age_under_pressure: Duration::ZERO }
     }
 }
 
@@ -210,8 +212,10 @@ impl ImageGcPolicy {
             return default;
         }
 
-        let age = field::duration(fields, "imageMinimumGCAge", errors).unwrap_or(default.age);
-        Self { high, low, age }
+        match field::duration(fields, "imageMinimumGCAge", errors) {
+            Some(age) => Self { high, low, age, age_under_pressure: age },
+            None => Self { high, low, ..default },
+        }
     }
 }
 
@@ -461,7 +465,8 @@ mod tests {
         );
         let (found, _) =
             Config::read("imageGCHighThresholdPercent: 50\nimageGCLowThresholdPercent: 40\nimageMinimumGCAge: 1m30s");
-        assert_eq!(found.images, ImageGcPolicy { high: 50, low: 40, age: Duration::from_secs(90) });
+        let age = Duration::from_secs(90);
+        assert_eq!(found.images, ImageGcPolicy { high: 50, low: 40, age, age_under_pressure: age });
         check(
             "userNamespaces: {idsPerPod: 65537}",
             false,

@@ -28,6 +28,8 @@ pub(crate) const CRITICAL: i64 = 2 * USER_VALUE_MAX;
 
 const STORAGE: &str = "ephemeral-storage";
 
+pub mod cleanup;
+pub mod images;
 pub mod pressure;
 pub mod thresholds;
 
@@ -40,7 +42,7 @@ pub struct Measurements {
     pub containers: bool,
 }
 
-/// A pod's disk usage in bytes. Parts that were not measured are absent.
+/// A pod's disk usage in bytes, or in inodes. Parts that were not measured are absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Volumes, by name.
@@ -52,12 +54,6 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Returns the total usage.
-    #[must_use]
-    pub fn bytes(&self) -> i64 {
-        self.bytes_with(self.volumes.values())
-    }
-
     /// Returns the usage of the containers, the pod's files and the given volumes.
     fn bytes_with<'a>(&'a self, volumes: impl Iterator<Item = &'a i64>) -> i64 {
         let containers = self.containers.values().flat_map(|container| [&container.layer, &container.logs]);
@@ -159,7 +155,9 @@ pub(crate) fn is_static(pod: &Pod) -> bool {
     pod.metadata.annotations.contains_key("kubernetes.io/config.source")
 }
 
-pub(crate) fn is_critical(pod: &Pod) -> bool {
+/// Returns whether the pod is never evicted.
+#[must_use]
+pub fn is_critical(pod: &Pod) -> bool {
     // No controller would replace an evicted static pod.
     is_static(pod) || pod.spec.priority.is_some_and(|priority| priority >= CRITICAL)
 }

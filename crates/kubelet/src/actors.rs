@@ -124,6 +124,7 @@ fn start_node_status(
         host_checks: kubelet.host_checks.changes(),
         devices: kubelet.devices.changes(),
         volumes: kubelet.csi.changes(),
+        pressure: kubelet.pressure.subscribe(),
         shutting_down: kubelet.shutting_down.subscribe(),
     };
     system.service("node-events", triggers, StatusTriggers::run);
@@ -132,14 +133,25 @@ fn start_node_status(
 
 /// Starts the actor `evictor`.
 fn start_evictor(system: &ActorSystem, kubelet: &KubeletContext) -> Handle<()> {
+    let handles = evictor(kubelet);
+    let actor = system.host(eviction::rules(), move || EvictionManager::new(handles.clone()));
+
+    kubelet.pulls.connect(actor.clone());
+    actor
+}
+
+pub(crate) fn evictor(kubelet: &KubeletContext) -> eviction::Handles {
     let images = image_gc::Handles {
+        host: HostMonitor::new(kubelet),
+        pods: kubelet.pods.clone(),
         node_info: kubelet.node_info.clone(),
         runtime: kubelet.runtime.clone(),
         cache: kubelet.cache.clone(),
         pulled: kubelet.pulled.clone(),
         recorder: kubelet.recorder.clone(),
     };
-    let handles = eviction::Handles {
+
+    eviction::Handles {
         paths: kubelet.paths.clone(),
         node_info: kubelet.node_info.clone(),
         runtime: kubelet.runtime.clone(),
@@ -151,10 +163,10 @@ fn start_evictor(system: &ActorSystem, kubelet: &KubeletContext) -> Handle<()> {
         network: kubelet.network_handle(),
         host: HostMonitor::new(kubelet),
         log_archive: LogArchive::new(&kubelet.paths),
+        pulls: kubelet.pulls.clone(),
+        recorder: kubelet.recorder.clone(),
         images,
-    };
-
-    system.host(eviction::rules(), move || EvictionManager::new(handles.clone()))
+    }
 }
 
 fn host_checks(kubelet: &KubeletContext, settings: &ActorSettings) -> host_checks::Handles {

@@ -15,11 +15,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
 
 use crate::events::Recorder;
+use crate::images::active_pulls::ActivePulls;
 use crate::images::credential_providers::CredentialProviders;
 use crate::images::pull_records::{FetchImage, PullRecords};
 use crate::network::cni::Cni;
 use crate::network::{Network, NetworkHandle};
 use crate::node::host_checks::HostChecks;
+use crate::node::host_monitor::PressureTimes;
 use crate::node::node_info::SharedNodeInfo;
 use crate::node::node_status::Registration;
 use crate::plugins::csi::Csi;
@@ -148,6 +150,10 @@ pub struct KubeletContext {
     pub images_dir: Arc<OnceCell<Option<PathBuf>>>,
     /// Pods that must be evicted.
     pub evictions: Evictions,
+    /// The node pressure that the eviction manager has seen.
+    pub pressure: watch::Sender<PressureTimes>,
+    /// The image pulls that are in progress.
+    pub pulls: Arc<ActivePulls>,
     /// Pod and container starts and terminations.
     pub counters: Arc<Mutex<LifecycleCounters>>,
     /// Probe results.

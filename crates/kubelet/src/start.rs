@@ -201,6 +201,8 @@ fn kubelet_context(setup: &Setup) -> KubeletContext {
         planned: Arc::default(),
         readiness: Default::default(),
         evictions: Arc::default(),
+        pressure: watch::Sender::default(),
+        pulls: Arc::default(),
         counters: Arc::default(),
         probes: Arc::default(),
         pauses: Default::default(),

@@ -34,6 +34,7 @@ use crate::plugins::{csi, dra, pod_resources};
 use crate::pods::pod_queue::PodQueue;
 
 mod cri_socket;
+mod pressure;
 mod removed_pods;
 mod shutdown;
 mod volume_gate;
@@ -121,6 +122,8 @@ async fn node() -> Node {
         images_dir: Arc::default(),
         providers: CredentialProviders::new("/none/such".into()),
         evictions: Arc::default(),
+        pressure: watch::Sender::default(),
+        pulls: Arc::default(),
         counters: Arc::default(),
         probes: Arc::default(),
         pauses: Default::default(),

@@ -1,12 +1,14 @@
 //! Looks up, lists and removes local images.
 
 mod import;
+pub(super) mod leases;
 mod peer_transfer;
 mod pull;
 pub(super) mod store;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use container_types::hex;
 use containerd_client::services::v1::content_client::ContentClient;
@@ -122,6 +124,15 @@ impl Containerd {
         }
 
         Ok(None)
+    }
+
+    pub(super) async fn read_image_ages(&self) -> Result<BTreeMap<String, Duration>, RuntimeError> {
+        let age = |record: ImageRecord| {
+            let stored_at = super::time(record.updated_at.as_ref())?;
+            Some((record.name, clock::machine().duration_since(stored_at.into()).ok()?))
+        };
+
+        Ok(self.image_records().await?.into_iter().filter_map(age).collect())
     }
 
     pub(super) async fn delete_image(&self, reference: &str) -> Result<(), RuntimeError> {

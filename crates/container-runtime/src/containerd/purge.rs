@@ -1,11 +1,8 @@
 //! Removes everything that Mesh has in containerd, for a machine that leaves the cluster.
 
 use containerd_client::services::v1::images_client::ImagesClient;
-use containerd_client::services::v1::leases_client::LeasesClient;
 use containerd_client::services::v1::namespaces_client::NamespacesClient;
-use containerd_client::services::v1::{
-    DeleteImageRequest, DeleteNamespaceRequest, DeleteRequest, ListImagesRequest, ListRequest,
-};
+use containerd_client::services::v1::{DeleteImageRequest, DeleteNamespaceRequest, ListImagesRequest};
 use futures::future::BoxFuture;
 use tonic::Code;
 
@@ -40,6 +37,11 @@ impl Containerd {
             self.collect_leaks().await?;
 
             summary.images = self.delete_all_images().await?;
+
+            // Only an empty namespace can be deleted.
+            for id in self.lease_ids().await? {
+                self.delete_lease(&id, false).await?;
+            }
             self.collect_garbage().await?;
 
             let name = self.shared.config.namespace.clone();
@@ -67,20 +69,5 @@ impl Containerd {
         }
 
         Ok(count)
-    }
-
-    /// Deletes all leases and waits for garbage collection, because only an empty namespace can be deleted.
-    async fn collect_garbage(&self) -> Result<(), RuntimeError> {
-        // Deleting a lease triggers the collection, so there must be at least one.
-        self.lease().await?;
-
-        let request = self.request(ListRequest { filters: Vec::new() });
-        let listed = LeasesClient::new(self.channel()).list(request).await.map_err(self.call_error("list leases"))?;
-        for lease in listed.into_inner().leases {
-            let request = self.request_without_timeout(DeleteRequest { id: lease.id, sync: true });
-            LeasesClient::new(self.channel()).delete(request).await.map_err(self.call_error("delete a lease"))?;
-        }
-
-        Ok(())
     }
 }

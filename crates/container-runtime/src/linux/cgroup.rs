@@ -104,6 +104,7 @@ impl Cgroups {
                 cpu_nanos: String::new(),
                 memory: read(root.join(cgroup).join("memory.current")),
                 memory_stat: read(root.join(cgroup).join("memory.stat")),
+                pids: read(root.join(cgroup).join("pids.current")),
                 memory_events: self.memory_events(cgroup),
             },
             Self::PerController(root) => Files {
@@ -111,6 +112,7 @@ impl Cgroups {
                 cpu_nanos: read(root.join("cpuacct").join(cgroup).join("cpuacct.usage")),
                 memory: read(root.join("memory").join(cgroup).join("memory.usage_in_bytes")),
                 memory_stat: read(root.join("memory").join(cgroup).join("memory.stat")),
+                pids: read(root.join("pids").join(cgroup).join("pids.current")),
                 memory_events: self.memory_events(cgroup),
             },
         };

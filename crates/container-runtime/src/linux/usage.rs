@@ -20,6 +20,8 @@ pub(crate) struct Files {
     pub(crate) memory_stat: String,
     /// `memory.events`, or `memory.oom_control` on cgroup v1.
     pub(crate) memory_events: String,
+    /// `pids.current`.
+    pub(crate) pids: String,
 }
 
 impl Files {
@@ -36,7 +38,17 @@ impl Files {
         };
         let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
 
-        let memory = self.memory.trim().parse().ok()?;
+        let sum = |names: [&str; 3]| signed(names.into_iter().map(stat).fold(0, u64::saturating_add));
+
+        // The kernel counts tmpfs and shared memory as `file` or `cache`, but keeps them on the anonymous lists.
+        let memory: i64 = self.memory.trim().parse().ok()?;
+        let unreclaimable = if unified {
+            memory.saturating_sub(sum(["active_file", "inactive_file", "slab_reclaimable"])).max(0)
+        } else {
+            // cgroup v1 does not report how much kernel memory is a cache, so none of it counts.
+            sum(["active_anon", "inactive_anon", "unevictable"])
+        };
+
         Some(CgroupUsage {
             cpu_nanos: if unified {
                 cpu("usage_usec").saturating_mul(NANOS_PER_MICRO)
@@ -53,6 +65,8 @@ impl Files {
             memory,
             working_set: memory.saturating_sub(signed(stat("inactive_file"))).max(0),
             resident: signed(stat(if unified { "anon" } else { "rss" })),
+            unreclaimable,
+            pids: self.pids.trim().parse().unwrap_or(0),
             page_faults: (stat("pgfault"), stat("pgmajfault")),
             oom_kills: oom_kills(&self.memory_events),
         })
@@ -75,6 +89,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn tmpfs_is_unreclaimable_but_caches_are_not() {
+        // 100 bytes of heap, 600 in tmpfs, 10 locked, 250 of page cache and 40 of cached directory entries.
+        let lists = ["active_anon 300", "inactive_anon 400", "unevictable 10", "active_file 200", "inactive_file 50"];
+        let v2 = format!("anon 100\nfile 860\nslab_reclaimable 40\n{}", lists.join("\n"));
+        let v1 = format!("total_rss 100\ntotal_cache 860\ntotal_{}", lists.join("\ntotal_"));
+
+        for (memory_stat, unified) in [(v2, true), (v1, false)] {
+            let files = Files { memory: "1000".to_owned(), memory_stat, ..Files::default() };
+            assert_eq!(files.read(unified).unwrap().unreclaimable, 710, "{files:?}");
+        }
+    }
+
+    #[test]
     fn v1_and_v2_report_the_same_usage() {
         let expect = CgroupUsage {
             cpu_nanos: 5_000_000,
@@ -84,6 +111,8 @@ mod tests {
             memory: 4096,
             working_set: 3096,
             resident: 2048,
+            unreclaimable: 3096,
+            pids: 3,
             page_faults: (11, 1),
             oom_kills: 2,
         };
@@ -92,6 +121,7 @@ mod tests {
             memory: "4096\n".to_owned(),
             memory_stat: "anon 2048\nfile 2048\ninactive_file 1000\npgfault 11\npgmajfault 1\n".to_owned(),
             memory_events: "oom 3\noom_kill 2\noom_group_kill 1\n".to_owned(),
+            pids: "3\n".to_owned(),
             ..Files::default()
         };
         assert_eq!(unified.read(true), Some(expect));
@@ -100,9 +130,10 @@ mod tests {
             cpu_nanos: "5000000\n".to_owned(),
             memory: "4096\n".to_owned(),
             memory_stat: "rss 1\ninactive_file 1\ntotal_rss 2048\ntotal_inactive_file 1000\n\
-                          total_pgfault 11\ntotal_pgmajfault 1\n"
+                          total_active_anon 3096\ntotal_pgfault 11\ntotal_pgmajfault 1\n"
                 .to_owned(),
             memory_events: "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n".to_owned(),
+            pids: "3\n".to_owned(),
         };
         assert_eq!(old.read(false), Some(expect));
         assert_eq!(Files::default().read(true), None);

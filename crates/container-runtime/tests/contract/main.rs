@@ -9,6 +9,7 @@ mod fixture;
 mod host_check;
 mod image;
 mod interrupted;
+mod partial_pulls;
 mod pulls;
 mod real;
 mod registry;

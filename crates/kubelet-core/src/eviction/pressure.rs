@@ -6,11 +6,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::{Eviction, GRACE_SECONDS, REASON, is_critical};
-use crate::eviction_thresholds::{Shortage, amount};
+use super::{Eviction, GRACE_SECONDS, REASON, Usage, is_critical};
+use crate::eviction_thresholds::{Shortage, Signal, amount};
 use crate::model::{Container, Pod};
 use crate::resources::quantity;
 use crate::resources::total::total;
+
+/// A pod that uses less than this fraction of a threshold is too small to relieve the pressure.
+const SIGNIFICANT_DIVISOR: i64 = 10;
 
 /// A pod's usage of the starved resource.
 #[derive(Clone, Debug)]
@@ -21,6 +24,29 @@ pub struct PodUsage {
     pub used: i64,
     /// Usage by container, where known.
     pub containers: BTreeMap<String, i64>,
+}
+
+impl PodUsage {
+    /// Counts the parts of a pod's disk usage that are on the starved disk.
+    #[must_use]
+    pub fn on_disk(pod: Pod, usage: &Usage, signal: Signal, has_image_disk: bool) -> Self {
+        let mut containers = BTreeMap::new();
+        for (name, container) in &usage.containers {
+            let layer = if signal.covers_images(has_image_disk) { container.layer } else { 0 };
+            let logs = if signal.covers_pod_files() { container.logs } else { 0 };
+            containers.insert(name.clone(), layer.saturating_add(logs));
+        }
+
+        let pod_files = usage.volumes.values().chain([&usage.files]).filter(|_| signal.covers_pod_files());
+        let used = containers.values().chain(pod_files).copied().fold(0, i64::saturating_add);
+        Self { pod, used, containers }
+    }
+
+    /// Returns whether evicting the pod would noticeably relieve a shortage.
+    #[must_use]
+    pub fn is_significant(&self, shortage: &Shortage) -> bool {
+        self.used >= shortage.threshold / SIGNIFICANT_DIVISOR
+    }
 }
 
 /// Returns the next pod to evict. Pods that exceed their request come first, then those with the lowest priority, then
@@ -49,7 +75,13 @@ fn message(shortage: &Shortage, usage: &PodUsage) -> String {
 
     let mut text =
         format!("{}: {resource}. Threshold quantity: {threshold}, available: {free}. ", super::NODE_PRESSURE);
-    for container in &usage.pod.spec.containers {
+
+    // Containers cannot request inodes or process IDs.
+    if matches!(shortage.signal, Signal::Inodes | Signal::ImageInodes | Signal::Pids) {
+        return text;
+    }
+
+    for container in usage.pod.spec.containers.iter().chain(&usage.pod.spec.init_containers) {
         text += &consumer(container, usage, resource).unwrap_or_default();
     }
 
@@ -75,7 +107,7 @@ mod tests {
     use api_json::json;
 
     use super::*;
-    use crate::eviction_thresholds::Signal;
+    use crate::eviction::ContainerUsage;
 
     const MIB: i64 = 1 << 20;
 
@@ -90,6 +122,19 @@ mod tests {
         let shortage = Shortage { signal: Signal::Memory, threshold: 100 * MIB, free: 50 * MIB };
         let found = next(&shortage, loads);
         assert_eq!(found.as_ref().map(|one| one.uid.as_str()), expect, "{loads:?}");
+    }
+
+    #[test]
+    fn counts_only_the_starved_disk() {
+        let containers = [("c".to_owned(), ContainerUsage { layer: 1, logs: 20 })].into();
+        let usage = Usage { containers, volumes: [("v".to_owned(), 300)].into(), files: 4000 };
+
+        for (signal, has_image_disk, expected) in
+            [(Signal::Disk, false, 4321), (Signal::Inodes, true, 4320), (Signal::ImageDisk, true, 1)]
+        {
+            let pod = load("a", 0, "0", 0).pod;
+            assert_eq!(PodUsage::on_disk(pod, &usage, signal, has_image_disk).used, expected, "{signal:?}");
+        }
     }
 
     #[test]

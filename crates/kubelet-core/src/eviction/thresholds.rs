@@ -27,6 +27,26 @@ pub enum Signal {
     Pids,
 }
 
+impl Signal {
+    /// Returns whether the signal is about a disk, so that removing files helps.
+    #[must_use]
+    pub fn is_disk(self) -> bool {
+        !matches!(self, Self::Memory | Self::Pids)
+    }
+
+    /// Returns whether the signal is about the disk with the logs and volumes of pods.
+    #[must_use]
+    pub fn covers_pod_files(self) -> bool {
+        matches!(self, Self::Disk | Self::Inodes)
+    }
+
+    /// Returns whether the signal is about the disk with the images and writable layers.
+    #[must_use]
+    pub fn covers_images(self, has_image_disk: bool) -> bool {
+        if has_image_disk { matches!(self, Self::ImageDisk | Self::ImageInodes) } else { self.is_disk() }
+    }
+}
+
 struct SignalInfo {
     signal: Signal,
     /// Upstream's name.
@@ -115,6 +135,11 @@ impl Threshold {
 
     /// Parses a threshold such as `10%` or `100Mi`.
     fn read(text: &str) -> Option<Self> {
+        // As upstream, this turns the signal off instead of evicting every pod.
+        if text == "100%" {
+            return Some(Self::Amount(0));
+        }
+
         let Some(percent) = text.strip_suffix('%') else {
             let amount = text.parse::<Quantity>().ok()?.value();
             return (amount >= 0).then_some(Self::Amount(amount));
@@ -158,12 +183,6 @@ impl Shortage {
     #[must_use]
     pub fn resource(&self) -> &'static str {
         SIGNALS.iter().find(|info| info.signal == self.signal).map_or("", |info| info.resource)
-    }
-
-    /// Returns whether the signal is about a disk, so that removing files helps.
-    #[must_use]
-    pub fn is_disk(&self) -> bool {
-        !matches!(self.signal, Signal::Memory | Signal::Pids)
     }
 }
 
@@ -211,6 +230,12 @@ impl EvictionThresholds {
     #[must_use]
     pub fn threshold(&self, signal: Signal, capacity: i64) -> i64 {
         self.0.get(&signal).map_or(0, |threshold| threshold.of(capacity))
+    }
+
+    /// Returns a signal's shortage if its threshold is crossed.
+    #[must_use]
+    pub fn shortage(&self, host: &HostInfo, signal: Signal) -> Option<Shortage> {
+        self.shortages(host).into_iter().find(|shortage| shortage.signal == signal)
     }
 
     /// Returns the crossed thresholds. Memory comes first, because it runs out fastest.
@@ -266,6 +291,7 @@ mod tests {
     #[test]
     fn reports_signals_below_their_threshold() {
         check(json!({}), Ok(&[]));
+        check(json!({"nodefs.available": "100%"}), Ok(&[]));
         check(json!({"memory.available": "2Gi", "nodefs.available": "5%"}), Ok(&[(Signal::Memory, 2 << 30)]));
         check(json!({"memory.available": "500Mi", "nodefs.available": "7.5%"}), Ok(&[(Signal::Disk, 75)]));
         check(json!({"memory.free": "1"}), Err("memory.free is not a known eviction signal"));

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use super::host_info::{HostHealth, HostInfo};
 use super::{ResourceList, resources};
-use crate::eviction_thresholds::{Shortage, Signal};
+use crate::eviction_thresholds::Signal;
 use crate::text::later;
 
 /// Minimum duration of a pressure condition, to prevent flapping. Same as upstream.
@@ -47,7 +47,8 @@ pub fn plan(host: &HostInfo, status: &NodeStatus, now: Timestamp) -> NodePlan {
     let mut plan = NodePlan { capacity, allocatable, ..NodePlan::default() };
 
     let stored = |kind: &str| status.conditions().iter().find(|condition| condition.type_() == kind);
-    for pressure in pressures(host) {
+    let had_disk_pressure = stored("DiskPressure").is_some_and(|condition| condition.status() == "True");
+    for pressure in pressures(host, had_disk_pressure) {
         plan.add_pressure(&pressure, stored(pressure.kind), now);
     }
     plan.add_ready(host, stored("Ready"), now);
@@ -157,9 +158,13 @@ struct Pressure {
     bad: Cause<'static>,
 }
 
-fn pressures(host: &HostInfo) -> [Pressure; 3] {
-    let shortages = host.eviction_thresholds.shortages(host);
-    let is_short = |signal: Signal| shortages.iter().any(|shortage| shortage.signal == signal);
+fn pressures(host: &HostInfo, had_disk_pressure: bool) -> [Pressure; 3] {
+    // A full disk keeps pods away only after the eviction manager has found that a clean-up does not free enough.
+    let current = host.eviction_thresholds.shortages(host).into_iter().map(|shortage| shortage.signal);
+    let mut signals = host.recent_pressure.clone();
+    signals.extend(current.filter(|signal| had_disk_pressure || !signal.is_disk()));
+
+    let is_short = |signal: Signal| signals.contains(&signal);
 
     [
         Pressure {
@@ -170,7 +175,7 @@ fn pressures(host: &HostInfo) -> [Pressure; 3] {
         },
         Pressure {
             kind: "DiskPressure",
-            holds: shortages.iter().any(Shortage::is_disk),
+            holds: signals.iter().any(|signal| signal.is_disk()),
             good: Cause { reason: "KubeletHasNoDiskPressure", message: "kubelet has no disk pressure" },
             bad: Cause { reason: "KubeletHasDiskPressure", message: "kubelet has disk pressure" },
         },

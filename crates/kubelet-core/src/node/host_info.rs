@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use super::ResourceList;
-use crate::eviction_thresholds::EvictionThresholds;
+use crate::eviction_thresholds::{EvictionThresholds, Signal};
 
 /// The host's capacity, free resources and health.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +30,8 @@ pub struct HostInfo {
     pub image_disk: Option<Disk>,
     /// The eviction thresholds.
     pub eviction_thresholds: EvictionThresholds,
+    /// The signals that have recently called for an eviction.
+    pub recent_pressure: Vec<Signal>,
     /// Process IDs, if known.
     pub pids: Option<Pids>,
     /// Set while the container runtime is unresponsive.

@@ -5,6 +5,7 @@ use api_views::{Node, NodeStatus};
 use jiff::Timestamp;
 
 use super::*;
+use crate::eviction_thresholds::Signal;
 use crate::model::Pod;
 
 fn node() -> Value {
@@ -174,12 +175,24 @@ fn conditions_follow_host_and_keep_transition_times() {
         "MemoryPressure",
         &format!("True KubeletHasInsufficientMemory {start}"),
     );
-    check(|host| host.disk_bytes_free = 1, &[], "DiskPressure", &format!("True KubeletHasDiskPressure {start}"));
+    check(|host| host.disk_bytes_free = 1, &[], "DiskPressure", &format!("False KubeletHasNoDiskPressure {start}"));
     check(
-        |host| host.inodes = Some(Inodes { free: 1, total: 1_000 }),
+        |host| host.recent_pressure = vec![Signal::Disk],
         &[],
         "DiskPressure",
         &format!("True KubeletHasDiskPressure {start}"),
+    );
+    check(
+        |host| host.recent_pressure = vec![Signal::Memory],
+        &[],
+        "MemoryPressure",
+        &format!("True KubeletHasInsufficientMemory {start}"),
+    );
+    check(
+        |host| host.inodes = Some(Inodes { free: 1, total: 1_000 }),
+        &[json!({"type": "DiskPressure", "status": "True", "lastTransitionTime": "2025-01-01T00:00:00Z"})],
+        "DiskPressure",
+        "True KubeletHasDiskPressure 2025-01-01T00:00:00Z",
     );
     check(
         |host| host.pids = Some(Pids { used: 999, limit: 1_000 }),

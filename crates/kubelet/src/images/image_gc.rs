@@ -1,159 +1,144 @@
-//! Image garbage collection: removes unused images when the disk is too full. Imported images are kept, because no
-//! registry can provide them again.
-//!
-//! See <https://kubernetes.io/docs/concepts/architecture/garbage-collection/#container-image-lifecycle>.
+//! Image garbage collection. The `eviction::images` module of `kubelet-core` selects the images.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use container_runtime::{ContainerRuntime, Image};
-use kubelet_core::config::ImageGcPolicy;
+use container_runtime::{ContainerRuntime, RuntimeError};
+use kubelet_core::eviction::images::{self, StoredImage};
 use kubelet_core::node::HostInfo;
 use parking_lot::Mutex;
-use supervisor::Error;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::events::Recorder;
 use crate::images::pull_records::PullRecords;
+use crate::node::host_monitor::HostMonitor;
 use crate::node::node_info::SharedNodeInfo;
+use crate::pods::pod_manager::PodManager;
 use crate::runtime::runtime_cache::RuntimeCache;
 
 /// The retry delay after too little space was freed. Upstream's period.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 
+/// Maximum images whose last use is tracked. Beyond it, tracking starts again.
+const TRACKED_MAX: usize = 4096;
+
 #[derive(Clone)]
 pub(crate) struct Handles {
     pub(crate) node_info: SharedNodeInfo,
+    pub(crate) host: HostMonitor,
     pub(crate) runtime: Arc<dyn ContainerRuntime>,
     pub(crate) cache: Arc<RuntimeCache>,
+    pub(crate) pods: Arc<PodManager>,
     pub(crate) pulled: Arc<PullRecords>,
     pub(crate) recorder: Recorder,
 }
 
-/// Tracks when each image was last used since this process started.
-#[derive(Debug, Default)]
+/// Removes unused images, and the layers of failed pulls.
 pub(crate) struct ImageGc {
-    records: Mutex<BTreeMap<String, ImageRecord>>,
+    handles: Handles,
+    /// When a container last had each image, by digest.
+    last_used: Mutex<BTreeMap<String, Instant>>,
     retry_at: Mutex<Option<Instant>>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct ImageRecord {
-    first_seen: Instant,
-    last_used: Instant,
-}
-
 impl ImageGc {
-    /// Frees space if the disk is above the high threshold. With `urgent`, removes all eligible images regardless.
-    /// Returns the bytes freed.
-    ///
-    /// # Errors
-    /// Returns the runtime's error.
-    pub(crate) async fn collect(&self, handles: &Handles, host: &HostInfo, urgent: bool) -> Result<i64, Error> {
-        let policy = handles.node_info.get().config.images;
-        let to_free = if urgent { i64::MAX } else { excess(host, policy) };
-        let backing_off = !urgent && self.retry_at.lock().is_some_and(|until| Instant::now() < until);
-        if to_free <= 0 || backing_off {
-            return Ok(0);
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, last_used: Mutex::default(), retry_at: Mutex::default() }
+    }
+
+    /// Does the periodic work. Below the high threshold, it only discards the failed pulls that no pod will retry.
+    pub(crate) async fn collect(&self, host: &HostInfo) -> Result<(), RuntimeError> {
+        let runtime = &self.handles.runtime;
+        let policy = self.handles.node_info.get().config.images;
+        self.track_use();
+
+        let is_backing_off = self.retry_at.lock().is_some_and(|until| Instant::now() < until);
+        if is_backing_off || !images::is_due(host, policy) {
+            return runtime.discard_partial_pulls(&self.named_by_pods()).await.map(drop);
         }
 
-        let mut freed = 0_i64;
-        for image in self.unused(handles, policy.age).await? {
-            if freed >= to_free {
+        let excess = |host: &HostInfo| images::bytes_above(host, policy.low);
+        runtime.discard_partial_pulls(&BTreeSet::new()).await?;
+        self.remove_while(policy.age, |host| excess(host) > 0).await?;
+
+        let remaining = excess(&self.handles.host.info().await);
+        if remaining > 0 {
+            *self.retry_at.lock() = Some(Instant::now() + RETRY_DELAY);
+            self.report_failure(excess(host), (excess(host) - remaining).max(0));
+        }
+        Ok(())
+    }
+
+    /// Removes unused images while the disk is too full. It is measured after each one, because an image's size does not
+    /// show what its removal frees: layers are compressed, and may be shared.
+    pub(crate) async fn remove_while(
+        &self,
+        age_min: Duration,
+        is_too_full: impl Fn(&HostInfo) -> bool,
+    ) -> Result<(), RuntimeError> {
+        let Handles { host, runtime, cache, .. } = &self.handles;
+
+        for image in images::removal_order(self.stored_images().await?, age_min) {
+            if !is_too_full(&host.info().await) {
                 break;
             }
 
-            handles.runtime.remove_image(&image.reference).await?;
-            info!(image = image.reference, size = image.size, "removed an unused image to free disk space");
-            freed = freed.saturating_add(i64::try_from(image.size).unwrap_or(i64::MAX));
-        }
-
-        if freed > 0 {
-            handles.cache.forget_images();
-        }
-        if freed < to_free && !urgent {
-            *self.retry_at.lock() = Some(Instant::now() + RETRY_DELAY);
-            report_failure(handles, to_free, freed);
-        }
-
-        Ok(freed)
-    }
-
-    /// Returns the images that can be removed, least recently used first.
-    async fn unused(&self, handles: &Handles, age: Duration) -> Result<Vec<Image>, Error> {
-        let images = handles.runtime.images().await?;
-        let in_use = handles.cache.images_in_use();
-        let now = Instant::now();
-
-        let mut records = self.records.lock();
-        records.retain(|reference, _| images.iter().any(|image| image.reference == *reference));
-
-        let mut unused = Vec::new();
-        for image in images {
-            let record =
-                records.entry(image.reference.clone()).or_insert(ImageRecord { first_seen: now, last_used: now });
-            if in_use.contains(&image.digest) {
-                record.last_used = now;
-            } else if now.duration_since(record.first_seen) >= age
-                && handles.pulled.can_repull(&image.reference, &image.digest)
-            {
-                unused.push((record.last_used, image));
+            let removed = runtime.remove_image(&image).await;
+            cache.forget_images();
+            match removed.and(runtime.flush_removals().await) {
+                Ok(()) => info!(image, "removed an unused image to free disk space"),
+                Err(error) => warn!(image, %error, "failed to remove an unused image"),
             }
         }
 
-        unused.sort_by_key(|(last_used, image)| (*last_used, Reverse(image.size)));
-        Ok(unused.into_iter().map(|(_, image)| image).collect())
+        Ok(())
     }
-}
 
-/// Returns how many bytes must be freed on the image filesystem.
-fn excess(host: &HostInfo, policy: ImageGcPolicy) -> i64 {
-    let capacity = host.image_disk.map_or(host.disk_bytes, |disk| disk.bytes);
-    let free = host.image_disk.map_or(host.disk_bytes_free, |disk| disk.bytes_free);
-    let free_at = |percent_used: u8| capacity / 100 * i64::from(100 - percent_used);
+    fn track_use(&self) {
+        let in_use = self.handles.cache.images_in_use();
+        let now = Instant::now();
 
-    let is_disabled = policy.high == 100;
-    if is_disabled || free > free_at(policy.high) {
-        return 0;
+        let mut last_used = self.last_used.lock();
+        if last_used.len() > TRACKED_MAX {
+            last_used.clear();
+        }
+        last_used.extend(in_use.into_iter().map(|digest| (digest, now)));
     }
-    free_at(policy.low) - free
-}
 
-fn report_failure(handles: &Handles, to_free: i64, freed: i64) {
-    let message = format!(
-        "Failed to garbage collect required amount of images. Attempted to free {to_free} bytes, but only found {freed} bytes eligible to free."
-    );
-    warn!(to_free, freed, "image garbage collection could not free enough disk space");
-    handles.recorder.node(&handles.node_info.get().name, "Warning", "FreeDiskSpaceFailed", &message);
-}
+    fn named_by_pods(&self) -> BTreeSet<String> {
+        images::named_by(self.handles.pods.running().iter().map(Arc::as_ref))
+    }
 
-#[cfg(test)]
-mod tests {
-    use kubelet_core::node::Disk;
+    async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        let Handles { runtime, cache, pulled, .. } = &self.handles;
+        let images = runtime.images().await?;
+        let ages = runtime.image_ages().await?;
 
-    use super::*;
+        // The pods are read last, so that an image which was just pulled is never listed without its pod.
+        let mut needed = cache.images_in_use();
+        needed.extend(cache.images(self.named_by_pods()).await.into_values().map(|image| image.digest));
 
-    #[test]
-    fn frees_space_from_high_to_low_threshold() {
-        let check = |free: i64, expect: i64| {
-            let own = HostInfo { disk_bytes: 1000, disk_bytes_free: free, ..HostInfo::default() };
-            let apart = HostInfo {
-                image_disk: Some(Disk { bytes: 1000, bytes_free: free, inodes: None }),
-                ..HostInfo::default()
-            };
-            assert_eq!(
-                [excess(&own, ImageGcPolicy::default()), excess(&apart, ImageGcPolicy::default())],
-                [expect; 2],
-                "{free}"
-            );
-        };
-        check(151, 0);
-        check(150, 50);
-        check(0, 200);
-        let never = ImageGcPolicy { high: 100, ..ImageGcPolicy::default() };
-        assert_eq!(excess(&HostInfo { disk_bytes: 1000, ..HostInfo::default() }, never), 0);
+        let last_used = self.last_used.lock();
+        let stored = images.into_iter().map(|image| StoredImage {
+            // A wrong clock must not protect an image for years.
+            age: ages.get(&image.reference).copied().unwrap_or(Duration::MAX),
+            idle: last_used.get(&image.digest).map(Instant::elapsed),
+            is_needed: needed.contains(&image.digest),
+            can_repull: pulled.can_repull(&image.reference, &image.digest),
+            reference: image.reference,
+        });
+        Ok(stored.collect())
+    }
+
+    fn report_failure(&self, to_free: i64, freed: i64) {
+        let message = format!(
+            "Failed to garbage collect required amount of images. Attempted to free {to_free} bytes, but only found \
+             {freed} bytes eligible to free."
+        );
+
+        warn!(to_free, freed, "image garbage collection could not free enough disk space");
+        self.handles.recorder.node(&self.handles.node_info.get().name, "Warning", "FreeDiskSpaceFailed", &message);
     }
 }

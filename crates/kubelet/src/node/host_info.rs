@@ -40,7 +40,7 @@ pub fn collect(disk: &Path, runtime_outage: Option<RuntimeOutage>, network_error
         disk_bytes: disk.bytes,
         disk_bytes_free: disk.bytes_free,
         inodes: disk.inodes,
-        pids: pids(&text("/proc/loadavg"), &text("/proc/sys/kernel/pid_max")),
+        pids: pids(&text("/proc/loadavg"), [&text("/proc/sys/kernel/pid_max"), &text("/proc/sys/kernel/threads-max")]),
         runtime_outage,
         network_error,
         ..HostInfo::default()
@@ -161,10 +161,10 @@ fn huge_pages(dir: &Path) -> Vec<HugePages> {
     sizes
 }
 
-/// Returns the PIDs in use and their limit. The fourth field of `/proc/loadavg` is `running/total`.
-fn pids(loadavg: &str, max: &str) -> Option<Pids> {
+/// Returns the PIDs in use and the lower of two limits. The fourth field of `/proc/loadavg` is `running/total`.
+fn pids(loadavg: &str, limits: [&str; 2]) -> Option<Pids> {
     let used = loadavg.split(' ').nth(3)?.split('/').nth(1)?.parse().ok()?;
-    Some(Pids { used, limit: max.parse().ok()? })
+    Some(Pids { used, limit: limits.into_iter().filter_map(|limit| limit.parse().ok()).min()? })
 }
 
 /// Returns Go's name for the architecture.
@@ -221,8 +221,8 @@ mod tests {
         let memory = "MemTotal:       24689764 kB\nMemAvailable:    1024 kB\n";
         assert_eq!((meminfo(memory, "MemTotal"), meminfo(memory, "MemAvailable")), (24_689_764 * 1024, 1 << 20));
         assert_eq!(meminfo(memory, "Mem"), 0);
-        assert_eq!(pids("0.5 0.4 0.3 2/345 9999", "32768"), Some(Pids { used: 345, limit: 32768 }));
-        assert_eq!(pids("", "32768"), None);
+        assert_eq!(pids("0.5 0.4 0.3 2/345 9999", ["4194304", "32768"]), Some(Pids { used: 345, limit: 32768 }));
+        assert_eq!(pids("", ["4194304", "32768"]), None);
         assert_eq!(cpu_nanos("cpu  1 2 4 1000 1000 8 16 32 64 0\ncpu0 9\n"), 63 * 10_000_000);
         let field = device("  eth0: 10 1 2 3 0 0 0 0 20 4 5 6 0 0 0 0").unwrap();
         assert_eq!((field.name.as_str(), field.received.bytes, field.received.dropped), ("eth0", 10, 3));

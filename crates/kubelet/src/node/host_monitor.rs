@@ -1,16 +1,26 @@
 //! Combines the host's resources with the health of the runtime and the pod network.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use container_runtime::{CgroupUsage, ContainerRuntime};
+use kubelet_core::eviction_thresholds::Signal;
 use kubelet_core::node::{HostInfo, RuntimeOutage};
 use tokio::sync::{OnceCell, watch};
+use tokio::time::Instant;
 
 use super::host_checks::HostChecks;
 use super::host_info;
 use super::node_info::SharedNodeInfo;
 use crate::context::KubeletContext;
+
+/// How long a pressure condition outlasts its cause. Upstream's `evictionPressureTransitionPeriod`.
+const PRESSURE_TRANSITION: Duration = Duration::from_secs(300);
+
+/// When each signal last called for an eviction.
+pub(crate) type PressureTimes = BTreeMap<Signal, Instant>;
 
 /// Measures the host on demand.
 #[derive(Clone)]
@@ -22,6 +32,7 @@ pub(crate) struct HostMonitor {
     runtime_outage: watch::Receiver<Option<RuntimeOutage>>,
     network_error: watch::Receiver<Option<String>>,
     shutting_down: watch::Receiver<bool>,
+    pressure: watch::Sender<PressureTimes>,
 }
 
 impl HostMonitor {
@@ -34,6 +45,7 @@ impl HostMonitor {
             runtime_outage: kubelet.cache.watch_outage(),
             network_error: kubelet.network_error.subscribe(),
             shutting_down: kubelet.shutting_down.subscribe(),
+            pressure: kubelet.pressure.clone(),
         }
     }
 
@@ -49,7 +61,7 @@ impl HostMonitor {
 
         // Pods run out of memory when they reach their common limit, even if the host has some left.
         let below_limit = match node_info.pods_memory_max {
-            Some(limit) => limit.saturating_sub(self.pods_usage().await.resident),
+            Some(limit) => limit.saturating_sub(self.pods_usage().await.unreclaimable).max(0),
             None => i64::MAX,
         };
 
@@ -58,10 +70,23 @@ impl HostMonitor {
             eviction_thresholds: node_info.config.eviction_thresholds.clone(),
             reserved: node_info.config.reserved.list(host.memory_bytes),
             memory_bytes_free: host.memory_bytes_free.min(below_limit),
+            recent_pressure: self.recent_pressure(),
             health: self.host_checks.health(),
             shutting_down: *self.shutting_down.borrow(),
             ..host
         }
+    }
+
+    /// Sets or extends the Node's pressure condition. An eviction can end a shortage before the next status sees it.
+    pub(crate) fn report_pressure(&self, signal: Signal) {
+        self.pressure.send_modify(|times| {
+            times.insert(signal, Instant::now());
+        });
+    }
+
+    fn recent_pressure(&self) -> Vec<Signal> {
+        let times = self.pressure.borrow();
+        times.iter().filter(|(_, at)| at.elapsed() < PRESSURE_TRANSITION).map(|(signal, _)| *signal).collect()
     }
 
     /// Returns the resource usage of all pods together, or zero if it is unknown.

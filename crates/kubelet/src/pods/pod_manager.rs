@@ -182,6 +182,11 @@ impl PodManager {
         pods.iter().filter(|pod| !is_terminal(pod)).filter_map(|pod| self.read(pod).ok()).collect()
     }
 
+    /// Returns the UIDs of the pods that are in a terminal phase.
+    pub(crate) fn finished_uids(&self) -> BTreeSet<Uid> {
+        self.list().iter().filter(|pod| is_terminal(pod)).map(|pod| meta::uid(pod).to_owned()).collect()
+    }
+
     pub(crate) fn running_uids(&self) -> BTreeSet<Uid> {
         self.running().iter().map(|pod| pod.metadata.uid.clone()).collect()
     }

@@ -26,6 +26,24 @@ const TIME_MAX: Duration = Duration::from_secs(5);
 /// The unit of `st_blocks`, regardless of the filesystem's block size.
 const BLOCK: u64 = 512;
 
+/// What a measurement counts.
+#[derive(Clone, Copy, Debug)]
+pub enum Unit {
+    /// Allocated bytes.
+    Bytes,
+    /// Files, directories and links.
+    Inodes,
+}
+
+impl Unit {
+    fn of(self, file: &fs::Metadata) -> u64 {
+        match self {
+            Self::Bytes => file.blocks().saturating_mul(BLOCK),
+            Self::Inodes => 1,
+        }
+    }
+}
+
 /// A memory and time budget shared by several measurements. Whatever exceeds it is not counted, which errs in the pod's
 /// favour.
 #[derive(Debug)]
@@ -61,18 +79,19 @@ struct FileId {
 /// The running total.
 struct Sum<'a> {
     device: u64,
-    bytes: u64,
+    unit: Unit,
+    total: u64,
     /// Inodes of hard-linked files, which count only once.
     linked: HashSet<u64>,
     budget: &'a mut Budget,
 }
 
-/// Returns the disk usage of a directory tree in bytes, skipping the top-level directories in `except`. A missing
+/// Returns the disk usage of a directory tree, skipping the top-level directories in `except`. A missing
 /// directory uses none. Blocking.
 ///
 /// # Errors
 /// Fails if the directory cannot be read.
-pub fn measure(root: &Path, except: &[&str], budget: &mut Budget) -> io::Result<i64> {
+pub fn measure(root: &Path, except: &[&str], unit: Unit, budget: &mut Budget) -> io::Result<i64> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut current = match nix::fcntl::open(root, flags, Mode::empty()) {
         Err(Errno::ENOENT) => return Ok(0),
@@ -80,7 +99,7 @@ pub fn measure(root: &Path, except: &[&str], budget: &mut Budget) -> io::Result<
     };
 
     let top = current.metadata()?;
-    let mut sum = Sum { device: top.dev(), bytes: top.blocks() * BLOCK, linked: HashSet::new(), budget };
+    let mut sum = Sum { device: top.dev(), unit, total: unit.of(&top), linked: HashSet::new(), budget };
     let mut level = sum.read(&current)?;
     level.dirs.retain(|name| !except.iter().any(|excluded| name == excluded));
 
@@ -107,7 +126,7 @@ pub fn measure(root: &Path, except: &[&str], budget: &mut Budget) -> io::Result<
         }
     }
 
-    Ok(i64::try_from(sum.bytes).unwrap_or(i64::MAX))
+    Ok(i64::try_from(sum.total).unwrap_or(i64::MAX))
 }
 
 fn file_id(dir: &File) -> io::Result<FileId> {
@@ -143,7 +162,7 @@ impl Sum<'_> {
                 self.budget.memory -= 1;
             }
 
-            self.bytes = self.bytes.saturating_add(metadata.blocks().saturating_mul(BLOCK));
+            self.total = self.total.saturating_add(self.unit.of(&metadata));
         }
 
         Ok(level)
@@ -170,13 +189,14 @@ mod tests {
         std::os::unix::fs::symlink(&outside, root.join("out")).unwrap();
         File::create(root.join("sparse")).unwrap().set_len(1 << 40).unwrap();
         let check = |except: &[&str], least: usize| {
-            let found = usize::try_from(measure(&root, except, &mut Budget::whole()).unwrap()).unwrap();
+            let found = usize::try_from(measure(&root, except, Unit::Bytes, &mut Budget::whole()).unwrap()).unwrap();
             assert!((least * MIB..(least * MIB + MIB / 2)).contains(&found), "{found}, except {except:?}");
         };
         check(&[], 2);
         check(&["a"], 1);
-        assert_eq!(measure(&dir.path().join("none"), &[], &mut Budget::whole()).unwrap(), 0);
-        assert!(measure(&root.join("out"), &[], &mut Budget::whole()).is_err());
+        assert_eq!(measure(&root, &[], Unit::Inodes, &mut Budget::whole()).unwrap(), 7);
+        assert_eq!(measure(&dir.path().join("none"), &[], Unit::Bytes, &mut Budget::whole()).unwrap(), 0);
+        assert!(measure(&root.join("out"), &[], Unit::Bytes, &mut Budget::whole()).is_err());
     }
 
     #[test]
@@ -194,8 +214,8 @@ mod tests {
         }
         let mut file = open(&here, "file", OFlag::O_CREAT | OFlag::O_WRONLY);
         io::Write::write_all(&mut file, &vec![1; MIB]).unwrap();
-        assert!(measure(dir.path(), &[], &mut Budget::whole()).unwrap() >= 1 << 20);
+        assert!(measure(dir.path(), &[], Unit::Bytes, &mut Budget::whole()).unwrap() >= 1 << 20);
         let mut spent = Budget { memory: 3, ..Budget::whole() };
-        assert!(measure(dir.path(), &[], &mut spent).unwrap() < 1 << 20);
+        assert!(measure(dir.path(), &[], Unit::Bytes, &mut spent).unwrap() < 1 << 20);
     }
 }

@@ -221,7 +221,9 @@ impl RuntimeCache {
 
     /// Returns the image digests of all containers.
     pub fn images_in_use(&self) -> BTreeSet<String> {
-        self.containers().into_iter().map(|container| container.image_digest).collect()
+        let pods = self.pods.read();
+        let containers = pods.iter().flatten().flat_map(|(_, listed)| &listed.containers);
+        containers.map(|container| container.image_digest.clone()).collect()
     }
 
     /// Returns the pods that have a sandbox or container.

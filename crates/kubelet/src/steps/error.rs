@@ -46,6 +46,11 @@ pub(super) enum StepError {
     /// One error for each login that was tried.
     #[error("{}", describe_pull_errors(.0))]
     Pull(Vec<PullError>),
+    #[error(
+        "failed to pull and unpack image {reference:?}: no space left on device above the node's evictionHard \
+         threshold; free disk space on the node"
+    )]
+    NoSpaceForImage { reference: String },
     #[error("image {reference:?} is not present with pull policy of Never")]
     NeverPull { reference: String },
 

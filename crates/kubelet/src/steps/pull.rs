@@ -9,6 +9,7 @@ use api_views::{Pod, Secret, ServiceAccount};
 use container_runtime::pushed::is_pushed;
 use container_runtime::{Credentials, PullError};
 use kubelet_core::observed::{Image, Observed};
+use kubelet_core::{eviction, model};
 use tracing::warn;
 
 use super::{StepError, StepExecutor};
@@ -55,9 +56,12 @@ impl StepExecutor<'_> {
         (image.digest == latest.image_digest).then(|| image.into())
     }
 
+    fn pulling_pod(&self) -> Option<Arc<model::Pod>> {
+        self.kubelet.pods.read(&self.kubelet.pod(&self.worker.uid)?).ok()
+    }
+
     fn accepts_local_image(&self, container: &str) -> bool {
-        let object = self.kubelet.pod(&self.worker.uid);
-        let Some(pod) = object.and_then(|object| self.kubelet.pods.read(&object).ok()) else { return false };
+        let Some(pod) = self.pulling_pod() else { return false };
 
         pod.container(container).is_some_and(|(_, spec)| spec.image_pull_policy == "IfNotPresent")
     }
@@ -79,7 +83,13 @@ impl StepExecutor<'_> {
 
     /// Pulls an image. If `any` image of that name will do, it may also come from another node.
     pub(super) async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Result<Image, StepError> {
-        let image = self.pull_from_any_source(reference, secrets, any).await.map_err(StepError::Pull)?;
+        let is_critical = self.pulling_pod().is_some_and(|pod| eviction::is_critical(&pod));
+        let pull = Box::pin(self.pull_from_any_source(reference, secrets, any));
+        let Some(result) = self.kubelet.pulls.run(pull, is_critical).await else {
+            return Err(StepError::NoSpaceForImage { reference: reference.to_owned() });
+        };
+
+        let image = result.map_err(StepError::Pull)?;
         self.kubelet.cache.forget_images();
         Ok(image)
     }

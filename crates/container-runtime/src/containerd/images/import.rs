@@ -11,7 +11,8 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::store::{ImageMetadata, Lease, PART_BYTES, Parts};
+use super::leases::Lease;
+use super::store::{ImageMetadata, PART_BYTES, Parts};
 use crate::containerd::Containerd;
 use crate::image::archive::{self, ArchivedImage};
 use crate::{Image, RuntimeError};
@@ -27,7 +28,7 @@ impl Containerd {
         let archived = spawn_blocking(move || archive::read(&archive_path)).await;
         let archived = archived.map_err(io::Error::other).map_err(RuntimeError::host("read an archive"))??;
 
-        let lease = self.lease().await?;
+        let lease = self.lease(None).await?;
 
         // The remaining images are imported even if one fails.
         let mut imported = Vec::new();
@@ -39,11 +40,8 @@ impl Containerd {
             }
         }
 
-        let released = self.end_lease(lease).await;
-        match first_error {
-            Some(error) => Err(error),
-            None => released.map(|()| imported),
-        }
+        self.end_lease(lease, first_error.is_some()).await;
+        first_error.map_or(Ok(imported), Err)
     }
 
     async fn import_one(&self, path: &Path, image: &ArchivedImage, lease: &Lease) -> Result<Vec<Image>, RuntimeError> {

@@ -94,13 +94,13 @@ impl Containerd {
             return Err(PullError::Platform { reference: full_ref.clone() });
         }
 
-        let lease = self.lease().await.map_err(&of_runtime)?;
+        let lease = self.lease(Some(&full_ref)).await.map_err(&of_runtime)?;
         let layers = stream::iter(manifest.layers.clone()).map(|layer| {
             let full_ref = &full_ref;
             let lease = &lease;
             async move { self.fetch(&layer, open_layer(source, &layer, full_ref), fetcher, full_ref, lease).await }
         });
-        layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
+        let fetched = layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await;
 
         let target = manifest.descriptor(&manifest_bytes);
         let metadata = ImageMetadata {
@@ -110,10 +110,7 @@ impl Containerd {
             manifest_bytes: &manifest_bytes,
             config_bytes: &config_bytes,
         };
-        let installed = self.install(&metadata, std::slice::from_ref(&full_ref), &lease).await.map_err(&of_runtime)?;
-        self.end_lease(lease).await.map_err(&of_runtime)?;
-
-        installed.into_iter().next().ok_or_else(|| unusable("the image was removed during the transfer"))
+        self.finish_pull(fetched, &metadata, &full_ref, lease).await
     }
 }
 

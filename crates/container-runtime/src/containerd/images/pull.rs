@@ -1,11 +1,11 @@
-//! Pulls images. [`crate::image::registry`] fetches them and [`super::store`] stores them. Dropping a pull cancels it,
-//! and a retry within a day reuses the stored content.
+//! Pulls images. [`crate::image::registry`] fetches them and [`super::store`] stores them. Dropping a pull cancels it.
 
 use std::collections::HashMap;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
-use super::store::{ImageMetadata, Lease};
+use super::leases::Lease;
+use super::store::ImageMetadata;
 use crate::containerd::Containerd;
 use crate::image::registry::{Identity, Registry};
 use crate::image::spec::Descriptor;
@@ -39,11 +39,11 @@ impl Containerd {
         }
 
         let image = registry.resolve(name).await?;
-        let lease = self.lease().await.map_err(&of_runtime)?;
+        let lease = self.lease(Some(&full_ref)).await.map_err(&of_runtime)?;
         let download =
             async |layer: Descriptor| self.fetch(&layer, registry.layer(&layer), fetcher, &full_ref, &lease).await;
         let downloads = stream::iter(image.manifest.layers.clone()).map(|layer| download(layer).boxed());
-        downloads.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
+        let fetched = downloads.buffer_unordered(LAYERS_MAX).try_collect::<()>().await;
 
         let metadata = ImageMetadata {
             repo_digest: &image.repo_digest,
@@ -52,13 +52,29 @@ impl Containerd {
             manifest_bytes: &image.manifest_bytes,
             config_bytes: &image.config_bytes,
         };
-        let installed = self.install(&metadata, std::slice::from_ref(&full_ref), &lease).await.map_err(&of_runtime)?;
-        self.end_lease(lease).await.map_err(&of_runtime)?;
+        self.finish_pull(fetched, &metadata, &full_ref, lease).await
+    }
 
-        installed
-            .into_iter()
-            .next()
-            .ok_or_else(|| registry.unusable("the image was removed during the pull".to_owned()))
+    /// Installs an image if its layers were `fetched`, and ends the pull either way.
+    pub(super) async fn finish_pull(
+        &self,
+        fetched: Result<(), PullError>,
+        metadata: &ImageMetadata<'_>,
+        full_ref: &str,
+        lease: Lease,
+    ) -> Result<Image, PullError> {
+        let installed = match fetched {
+            Ok(()) => {
+                self.install(metadata, &[full_ref.to_owned()], &lease).await.map_err(PullError::runtime(full_ref))
+            }
+            Err(error) => Err(error),
+        };
+        self.end_pull(lease, installed.as_ref().err()).await;
+
+        installed?.pop().ok_or_else(|| PullError::Unusable {
+            reference: full_ref.to_owned(),
+            reason: "the image was removed during the pull".to_owned(),
+        })
     }
 
     /// Stores a layer unless it is already present. `origin` is polled only if it is needed. A layer that is

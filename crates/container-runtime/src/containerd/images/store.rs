@@ -13,19 +13,18 @@ use containerd_client::services::v1::snapshots::{
     CommitSnapshotRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, StatSnapshotRequest,
 };
 use containerd_client::services::v1::{
-    AddResourceRequest, ApplyRequest, CreateImageRequest, CreateRequest, DeleteContentRequest, DeleteRequest,
-    Image as ImageRecord, Info, InfoRequest, ReadContentRequest, Resource, UpdateImageRequest, UpdateRequest,
-    WriteAction, WriteContentRequest,
+    AddResourceRequest, ApplyRequest, CreateImageRequest, DeleteContentRequest, Image as ImageRecord, Info,
+    InfoRequest, ReadContentRequest, Resource, UpdateImageRequest, UpdateRequest, WriteAction, WriteContentRequest,
 };
 use containerd_client::types::Descriptor as ContainerdDescriptor;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use jiff::{SignedDuration, Timestamp};
 use prost_types::FieldMask;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request};
 
+use super::leases::Lease;
 use super::{chains, full};
 use crate::containerd::Containerd;
 use crate::image::spec::{Configuration, Descriptor, Manifest};
@@ -37,9 +36,6 @@ pub(crate) const PART_BYTES: usize = 1 << 20;
 /// Maximum chunks queued for sending.
 const PARTS_MAX: usize = 2;
 
-/// How long content without an image name is protected from garbage collection, so that a retry can reuse it.
-const LEASE_DURATION: SignedDuration = SignedDuration::from_hours(24);
-
 /// The label prefix for garbage collection references to content.
 const REFERS_CONTENT: &str = "containerd.io/gc.ref.content";
 /// The label prefix for a reference to a snapshot, followed by the snapshotter.
@@ -47,10 +43,6 @@ const REFERS_SNAPSHOT: &str = "containerd.io/gc.ref.snapshot";
 
 /// A stream of content.
 pub(crate) type Parts = BoxStream<'static, io::Result<Bytes>>;
-
-/// A containerd lease, which protects content from garbage collection.
-#[derive(Clone)]
-pub(crate) struct Lease(String);
 
 /// An image's manifest and configuration.
 pub(crate) struct ImageMetadata<'a> {
@@ -173,7 +165,7 @@ impl Containerd {
     /// Adds reused content or a reused snapshot to a lease, because its other image may be removed meanwhile.
     async fn retain(&self, kind: String, id: &str, lease: &Lease) -> Result<(), RuntimeError> {
         let resource = Some(Resource { id: id.to_owned(), r#type: kind });
-        let request = self.request(AddResourceRequest { id: lease.0.clone(), resource });
+        let request = self.request(AddResourceRequest { id: lease.id().to_owned(), resource });
 
         let added = LeasesClient::new(self.channel()).add_resource(request).await;
         added.map(drop).map_err(self.call_error("extend a lease"))
@@ -284,33 +276,12 @@ impl Containerd {
         client.update(self.request(update)).await.map(|_| ()).map_err(self.call_error("name an image"))
     }
 
-    pub(crate) async fn lease(&self) -> Result<Lease, RuntimeError> {
-        // containerd expires leases by the host's wall clock.
-        let now = Timestamp::try_from(clock::machine()).map_err(std::io::Error::other);
-        let now = now.map_err(RuntimeError::host("read the clock"))?;
-        let expires = now.saturating_add(LEASE_DURATION).map_err(std::io::Error::other);
-        let expires = expires.map_err(RuntimeError::host("read the clock"))?;
-
-        let id = format!("mesh-image-{}", now.as_nanosecond());
-        // containerd parses only whole seconds.
-        let labels = HashMap::from([("containerd.io/gc.expire".to_owned(), format!("{expires:.0}"))]);
-        let request = self.request(CreateRequest { id: id.clone(), labels });
-        LeasesClient::new(self.channel()).create(request).await.map_err(self.call_error("create a lease"))?;
-
-        Ok(Lease(id))
-    }
-
-    pub(crate) async fn end_lease(&self, lease: Lease) -> Result<(), RuntimeError> {
-        let request = self.request(DeleteRequest { id: lease.0, sync: false });
-        LeasesClient::new(self.channel()).delete(request).await.map(|_| ()).map_err(self.call_error("delete a lease"))
-    }
-
     fn leased<T>(&self, body: T, lease: &Lease) -> Request<T> {
         self.with_lease(self.request(body), lease)
     }
 
     fn with_lease<T>(&self, mut request: Request<T>, lease: &Lease) -> Request<T> {
-        if let Ok(id) = lease.0.parse() {
+        if let Ok(id) = lease.id().parse() {
             request.metadata_mut().insert("containerd-lease", id);
         }
         request

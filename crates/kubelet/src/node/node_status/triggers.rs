@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::network::Network;
 use crate::node::host_checks::CheckState;
+use crate::node::host_monitor::PressureTimes;
 
 /// The actor that watches the sources of the Node status.
 #[derive(Clone)]
@@ -22,6 +23,7 @@ pub(crate) struct StatusTriggers {
     pub(crate) devices: watch::Receiver<()>,
     pub(crate) volumes: watch::Receiver<()>,
     pub(crate) shutting_down: watch::Receiver<bool>,
+    pub(crate) pressure: watch::Receiver<PressureTimes>,
 }
 
 impl StatusTriggers {
@@ -35,6 +37,7 @@ impl StatusTriggers {
             self.follow(&self.devices),
             self.follow(&self.volumes),
             self.follow(&self.shutting_down),
+            self.follow(&self.pressure),
         );
     }
 
