@@ -57,8 +57,8 @@ impl OldRelease {
     }
 }
 
-/// A call that every member may make.
-const ECHO: u16 = 0x02c;
+/// A call that [`serve_echo`] serves to every member.
+const ECHO: u16 = 1;
 
 #[tokio::test]
 async fn outdated_member_is_rejected_until_it_is_upgraded() {
