@@ -31,6 +31,9 @@ impl Default for Retention {
 }
 
 impl Retention {
+    /// Keeps every backup.
+    pub(crate) const ALL: Self = Self { last: u32::MAX as usize, daily: 0, weekly: 0 };
+
     /// Sets the rule `keep-last`, `keep-daily` or `keep-weekly`. Returns `None` for any other key.
     pub(crate) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), SettingError>> {
         let (field, least) = match key {

@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::deletion::Grounds;
 use crate::lease::Terms;
 use crate::record::{Backup, CleanupKind, Location, Origin, Repository, Usage};
+use crate::retention::Retention;
 use crate::survey::Survey;
 
 /// How long a backup pauses the pods at first, unless `max-pause` is set.
@@ -213,6 +214,9 @@ pub struct BackupOptions {
     pub uptime: Option<i64>,
     /// The least sequence number.
     pub sequence: u64,
+    /// No node reads this or `pins`. They are sent because a released call keeps its fields.
+    retention: Retention,
+    pins: Vec<String>,
     /// How long the pods may be paused.
     pub max_pause_millis: u64,
     /// Whether that is only the default, which may be exceeded.
@@ -328,6 +332,8 @@ impl Cluster {
                 .backups()
                 .map(|(_, backup)| backup.sequence.saturating_add(1))
                 .fold(self.revision, u64::max),
+            retention: Retention::ALL,
+            pins: self.pins(name).iter().map(|pin| pin.name.clone()).collect(),
             max_pause_millis: policy.max_pause_millis.map_or(DEFAULT_PAUSE_MILLIS, i64::unsigned_abs),
             may_pause_longer: policy.max_pause_millis.is_none(),
             needs_hook: record.last_seen.has_hook && !policy.path.is_empty(),
