@@ -19,7 +19,7 @@
 //!
 //! A handler with another response does not compile:
 //!
-//! ```compile_fail,E0308
+//! ```compile_fail,E0271
 //! # use net_cluster::{Endpoint, NodeId, rpc::Bincode};
 //! # net_cluster::declare_calls! { /** */ LENGTH = Rpc 0x0ff for Members: Bincode<String> => Bincode<usize>; }
 //! # async fn example(endpoint: Endpoint, peer: NodeId) {
