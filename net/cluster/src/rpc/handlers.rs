@@ -92,7 +92,12 @@ impl Handlers {
     /// Serves a call whose handler needs the channel itself.
     pub(crate) fn insert<Q, R>(&self, call: Call<Q, R>, serve: Arc<ServeFn>) {
         let handler = Handler { name: call.name, callers: call.callers, serve };
-        self.calls.write().insert((call.protocol, call.method.0), handler);
+        let replaced = self.calls.write().insert((call.protocol, call.method.0), handler);
+
+        // This depends only on constants, so such a build fails at its first start instead of losing a handler.
+        if let Some(replaced) = replaced {
+            assert_eq!(replaced.name, call.name, "two calls have the same number");
+        }
     }
 
     /// Receives the sender and payload of a protocol's heartbeats. Each is delivered at most once and never after a

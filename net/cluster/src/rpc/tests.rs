@@ -43,6 +43,19 @@ fn only_declared_callers_reach_a_handler() {
     }
 }
 
+#[test]
+#[should_panic(expected = "two calls have the same number")]
+fn another_call_cannot_replace_a_handler() {
+    let handlers = Handlers::default();
+    for name in ["FIRST", "SECOND"] {
+        handlers.unary(
+            Call::<Empty, Empty>::declared(name, Protocol::Rpc, 1, Callers::Members),
+            (),
+            |(), _, ()| ok(()),
+        );
+    }
+}
+
 #[tokio::test]
 async fn unary_call_fails_if_the_request_is_too_large_or_the_handler_fails() {
     let parse = example::<Json<String, 4>, Bincode<u32>>(Callers::Members);
