@@ -73,7 +73,6 @@ pub enum Origin {
 /// A node whose transport and store are running, with the state that it has loaded from its disk.
 pub(crate) struct Booted {
     pub(crate) node: LocalNode,
-    pub(crate) cluster_id: String,
     pub(crate) store: Store,
     pub(crate) store_lifecycle: Mailbox<Lifecycle>,
     pub(crate) endpoint: Endpoint,
@@ -219,7 +218,6 @@ async fn start_member(
 
     Ok(Booted {
         node: Arc::new(node),
-        cluster_id: membership.cluster.clone(),
         store,
         store_lifecycle,
         endpoint,

@@ -54,7 +54,6 @@ pub(super) use wire;
 /// All handles of one node. It exists only while the node starts, and no actor receives it.
 pub(super) struct Wiring {
     pub(super) node: LocalNode,
-    pub(super) cluster_id: String,
     pub(super) store: Store,
     pub(super) store_lifecycle: Mailbox<Lifecycle>,
     pub(super) endpoint: Endpoint,
@@ -97,8 +96,7 @@ pub(super) struct Wiring {
 
 impl Wiring {
     pub(super) fn new(booted: Booted, port: ApiPort) -> Self {
-        let Booted { node, cluster_id, store, store_lifecycle, endpoint, peers, feed, cluster_key, runtime, pulled } =
-            booted;
+        let Booted { node, store, store_lifecycle, endpoint, peers, feed, cluster_key, runtime, pulled } = booted;
 
         let saved_records: Vec<String> = learned::load(&node.data_dir, learned::GOSSIP);
         let gossip = Gossip::new(node.identity.clone(), peers.clone(), &saved_records);
@@ -114,7 +112,6 @@ impl Wiring {
 
         Self {
             node,
-            cluster_id,
             store,
             store_lifecycle,
             endpoint,

@@ -31,7 +31,7 @@ type Messages = Many<Bincode<Bytes, MESSAGE_BYTES_MAX>>;
 
 declare_calls! {
     /// Chitchat messages in both directions, until either end closes the stream. The callee sends the first.
-    pub(super) CHITCHAT = Rpc 0x072 for Members: Messages => Messages;
+    pub(super) CHITCHAT = Rpc 0x076 for Members: Messages => Messages;
 }
 
 /// Why a link failed.
