@@ -2,6 +2,7 @@
 //! continues, and recovery is automatic.
 
 mod detour;
+mod neighbors;
 
 use std::fs;
 use std::io::{Read, Write};

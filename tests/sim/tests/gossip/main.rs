@@ -2,6 +2,8 @@
 //!
 //! A seed fixes the members' IDs, and with them their neighbors. Keys and chitchat's choices differ between runs.
 
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
 mod cluster;
 mod network;
 
@@ -131,7 +133,9 @@ async fn worker_that_missed_too_much_catches_up_from_a_voter() {
 #[tokio::test(start_paused = true)]
 async fn idle_rounds_cost_little_at_any_size() {
     const HOURS: u32 = 4;
-    const MONTHLY_BYTES_MAX: usize = 150_000_000;
+
+    // The rest of 0.5 GB is left for QUIC and for the heartbeats between neighbors.
+    const MONTHLY_BYTES_MAX: usize = 200_000_000;
 
     for (voters, size) in [(1, 2), (5, 7), (5, 63)] {
         let cluster = Cluster::start(1, voters, size).await;

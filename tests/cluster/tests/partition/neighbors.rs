@@ -1,0 +1,91 @@
+//! Tests that a worker without any path to a voter follows the membership through its neighbors.
+
+use serde_json::Value;
+
+use super::*;
+
+/// One voter, and no relays.
+const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/partition/neighbors.yaml");
+
+const VOTER: &str = "node-1";
+const NEWCOMER: &str = "node-5";
+
+#[test]
+fn worker_learns_of_a_join_and_a_removal_from_its_neighbor() {
+    let sandbox = Sandbox::start_as(cluster::mesh(), "neighbors", &format!("--nodes 4 --config {CONFIG}")).unwrap();
+    let (worker, leaver) = &eventually("two standbys and a worker", LIMIT, || {
+        let status = status(&sandbox, VOTER)?;
+        let mut standbys = cluster::named(&status, "standby");
+        ensure!(standbys.len() == 2, "the standbys are {standbys:?}");
+        Ok((cluster::named(&status, "worker").remove(0), standbys.remove(0)))
+    })
+    .unwrap();
+
+    step("the CA is replaced, and the members take the new one from the voter", || {
+        let authority = |node: &str| -> Result<Value> {
+            let member: Value = serde_json::from_slice(&fs::read(sandbox.node_dir(node).join("data/member.json"))?)?;
+            Ok(member["authority"].clone())
+        };
+        let old = authority(VOTER)?;
+
+        sandbox.on(VOTER, "rotate begin").run()?.prints(&[])?;
+        sandbox.on(VOTER, "rotate finish --force").run()?.prints(&[])?;
+        eventually("every node has the new CA", LIMIT, || {
+            for node in sandbox.names() {
+                ensure!(authority(&node)? != old, "{node} has the old CA");
+            }
+            Ok(())
+        })
+    });
+    step("the worker and a standby lose the voter, and still reach each other", || {
+        sandbox.cut(VOTER, &[worker.clone(), leaver.clone()], Direction::Both)?;
+        sees(&sandbox, worker, VOTER, Seen::Unreachable)?;
+        sees(&sandbox, leaver, VOTER, Seen::Unreachable)?;
+        sees(&sandbox, leaver, worker, Seen::Reachable)
+    });
+    step("a node joins: both learn of it, and talk to it", || {
+        sandbox.dev("up --nodes 5")?;
+        sees(&sandbox, leaver, NEWCOMER, Seen::Reachable)?;
+        sees(&sandbox, worker, NEWCOMER, Seen::Reachable)
+    });
+    step("the standby is removed while it runs: the worker learns of it, and refuses it", || {
+        sandbox.on(VOTER, &format!("remove {leaver} --force")).run()?.prints(&[])?;
+        sees(&sandbox, worker, leaver, Seen::NoMember)?;
+        sees(&sandbox, leaver, worker, Seen::Unreachable)?;
+        sees(&sandbox, worker, VOTER, Seen::Unreachable)
+    });
+    step("the worker saves both for its next start", || {
+        eventually("the removal is saved", LIMIT, || {
+            let saved = fs::read_to_string(sandbox.node_dir(worker).join("data/member.json"))?;
+            ensure!(saved.contains(NEWCOMER) && !saved.contains(leaver.as_str()), "{saved}");
+            Ok(())
+        })
+    });
+}
+
+/// How one node's status lists another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Seen {
+    NoMember,
+    Unreachable,
+    Reachable,
+}
+
+fn status(sandbox: &Sandbox, node: &str) -> Result<Value> {
+    Ok(serde_json::from_str(&sandbox.on(node, "status -o json").run()?.stdout)?)
+}
+
+fn sees(sandbox: &Sandbox, observer: &str, node: &str, expected: Seen) -> Result<()> {
+    eventually(&format!("{observer} sees {node} as {expected:?}"), LIMIT, || {
+        let status = status(sandbox, observer)?;
+        let members = status["members"].as_array().context("no list of members")?;
+
+        let seen = match members.iter().find(|member| member["name"] == node) {
+            None => Seen::NoMember,
+            Some(member) if member["heard"] == true => Seen::Reachable,
+            Some(_) => Seen::Unreachable,
+        };
+        ensure!(seen == expected, "it is {seen:?}");
+        Ok(())
+    })
+}

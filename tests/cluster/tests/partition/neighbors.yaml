@@ -1,0 +1,3 @@
+maxVoters: 1
+relay:
+  enabled: false
