@@ -63,7 +63,7 @@ impl Process {
         state.lans.send_replace(net_pod::host_networks::lans().unwrap_or_default());
 
         let dns = Arc::new(Dns::new(state.clone()));
-        let ingress = Arc::new(Ingress::new(state.clone()));
+        let ingress = Arc::new(Ingress::new(state.clone(), settings.data_dir.clone()));
         let lock = takeover::lock(&settings, &dns, &ingress).await?;
         mark_supervised(&settings, by_node)?;
         info!(remembered = state.node().is_some(), build = super::build(), "starting the data plane");

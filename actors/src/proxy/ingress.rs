@@ -6,6 +6,7 @@ mod cluster_addresses;
 pub(crate) mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,10 +76,12 @@ struct Changed {
 }
 
 impl Ingress {
-    pub(crate) fn new(state: Arc<DataPlaneState>) -> Self {
+    pub(crate) fn new(state: Arc<DataPlaneState>, data_dir: PathBuf) -> Self {
         // A previous instance of this actor may have consumed some changes.
         state.mark_all_changed(Follower::Ingress);
-        Self { state, proxy: Proxy::marked(Some(PROXY_MARK)).translated_to(GATEWAY_PORT), config: Mutex::default() }
+
+        let proxy = Proxy::new(Some(PROXY_MARK), data_dir).translated_to(GATEWAY_PORT);
+        Self { state, proxy, config: Mutex::default() }
     }
 
     pub(crate) fn observer(&self) -> Arc<Observer> {

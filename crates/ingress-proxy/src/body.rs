@@ -1,4 +1,4 @@
-//! Streams request bodies without buffering, with an idle timeout and an optional size limit.
+//! Streams bodies, with idle timeouts and size limits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) type Body = UnsyncBoxBody<Bytes, Error>;
 
 /// Idle timeout while reading a request body.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns an empty body.
 pub(crate) fn empty() -> Body {
@@ -33,7 +33,7 @@ pub(crate) fn text(text: impl Into<Bytes>) -> Body {
     Full::new(text.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Returns the body of a backend's response.
+/// Returns the body of a client's request or a backend's response.
 pub(crate) fn relayed(body: Incoming) -> Body {
     body.map_err(Error::from).boxed_unsync()
 }
@@ -104,17 +104,25 @@ impl IdleTimer {
     }
 }
 
-/// A response body that fails if the backend sends nothing for too long.
-struct WithReadTimeout {
+/// A body that fails if its sender sends nothing for too long.
+struct WithIdleTimeout {
     body: Body,
     idle: IdleTimer,
+    error: fn() -> Error,
 }
 
+/// Limits the pauses in a response's body.
 pub(crate) fn with_read_timeout(body: Body, limit: Duration) -> Body {
-    WithReadTimeout { body, idle: IdleTimer::new(limit) }.boxed_unsync()
+    let error = || "timed out reading the response body".into();
+    WithIdleTimeout { body, idle: IdleTimer::new(limit), error }.boxed_unsync()
 }
 
-impl HttpBody for WithReadTimeout {
+/// Limits the pauses in a request's body that is being buffered.
+pub(crate) fn with_client_timeout(body: Body) -> Body {
+    WithIdleTimeout { body, idle: IdleTimer::new(IDLE_TIMEOUT), error: || ClientTimedOut.into() }.boxed_unsync()
+}
+
+impl HttpBody for WithIdleTimeout {
     type Data = Bytes;
     type Error = Error;
 
@@ -126,7 +134,7 @@ impl HttpBody for WithReadTimeout {
         }
 
         ready!(self.idle.poll_expired(cx));
-        Poll::Ready(Some(Err("timed out reading the response body".into())))
+        Poll::Ready(Some(Err((self.error)())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -179,18 +187,18 @@ struct MirrorSender {
 
 /// A client's request body that is being forwarded.
 pub(crate) struct ForwardedBody {
-    body: Incoming,
+    body: Body,
     copies: Vec<MirrorSender>,
     /// The bytes that may still follow.
     remaining: Option<u64>,
-    idle: IdleTimer,
     progress: Option<Progress>,
 }
 
 /// The stage that a request's body is in.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Upload {
-    WaitingForClient,
+    /// The client has sent nothing since this time.
+    WaitingForClient(Instant),
     /// The backend last accepted a part at this time.
     WaitingForBackend(Instant),
     Finished(Instant),
@@ -200,8 +208,8 @@ pub(crate) type Progress = Arc<Mutex<Upload>>;
 
 impl ForwardedBody {
     /// `limit` is the maximum size in bytes.
-    pub(crate) fn new(body: Incoming, limit: Option<u64>) -> Self {
-        Self { body, copies: Vec::new(), remaining: limit, idle: IdleTimer::new(IDLE_TIMEOUT), progress: None }
+    pub(crate) fn new(body: Body, limit: Option<u64>) -> Self {
+        Self { body, copies: Vec::new(), remaining: limit, progress: None }
     }
 
     /// Returns `None` if the body is empty.
@@ -225,8 +233,12 @@ impl ForwardedBody {
     }
 
     fn report(&self, stage: Upload) {
-        if let Some(progress) = &self.progress {
-            *progress.lock() = stage;
+        let Some(progress) = &self.progress else { return };
+
+        // Another poll does not restart the wait.
+        let mut current = progress.lock();
+        if !matches!((*current, stage), (Upload::WaitingForClient(_), Upload::WaitingForClient(_))) {
+            *current = stage;
         }
     }
 
@@ -246,11 +258,9 @@ impl HttpBody for ForwardedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx)? else {
-            self.report(Upload::WaitingForClient);
-            ready!(self.idle.poll_expired(cx));
-            return Poll::Ready(Some(Err(ClientTimedOut.into())));
+            self.report(Upload::WaitingForClient(Instant::now()));
+            return Poll::Pending;
         };
-        self.idle.stop();
 
         // Nothing follows the trailers.
         let data = frame.as_ref().and_then(Frame::data_ref);

@@ -36,7 +36,7 @@ pub(crate) const BACKEND_BUFFER: usize = 64 << 10;
 /// How far an HTTP/2 backend may run ahead of one client.
 pub(crate) const BACKEND_STREAM_WINDOW: u32 = 128 << 10;
 
-/// All clients share the HTTP/2 connection to a backend, so those that do not read must not be able to fill its window.
+/// Clients share an HTTP/2 connection to a backend, so those that do not read must not be able to fill its window.
 pub(crate) const BACKEND_CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// The most that a tunnel holds for a slow receiver.

@@ -19,7 +19,7 @@ mod timeouts;
 mod upgrade;
 mod variables;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use connection_budget::Permit;
@@ -43,6 +43,9 @@ use crate::workers::Assignment;
 pub(crate) struct Client {
     /// The client's address.
     pub(crate) address: IpAddr,
+    /// The addresses of the socket itself, after DNAT and whatever the PROXY protocol says.
+    pub(crate) local_socket: SocketAddr,
+    pub(crate) peer_socket: SocketAddr,
     /// The dedicated Gateway address that it connected to, or `None` for a node address.
     pub(crate) gateway: Option<IpAddr>,
     /// The node address that it connected to. Set only while the proxy shares ports with Traefik.

@@ -18,9 +18,11 @@ mod observe;
 mod passthrough;
 mod passwords;
 mod pool;
+mod request_stream;
 mod serve;
 mod shared_ports;
 mod short_reads;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod tunnel;
@@ -29,6 +31,7 @@ mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +59,7 @@ struct State {
     upstreams: ArcSwap<Upstreams>,
     certificates: ArcSwap<Certificates>,
     budget: Budget,
+    spool: Arc<spool::Disk>,
     /// Permits for mirrored requests.
     mirror_permits: Arc<Semaphore>,
     network: ArcSwap<Network>,
@@ -74,25 +78,28 @@ pub struct Proxy {
     translated: Option<u16>,
 }
 
+#[cfg(test)]
 impl Default for Proxy {
     fn default() -> Self {
-        Self::marked(None)
+        Self::new(None, std::env::temp_dir())
     }
 }
 
 impl Proxy {
     /// Creates a proxy whose listening sockets have this `SO_MARK`, by which nftables rules recognize them.
+    /// Large uploads are buffered on the file system of `spool_dir`.
     #[must_use]
-    pub fn marked(mark: Option<u32>) -> Self {
-        Self::with_budget(mark, Budget::new(SHARE))
+    pub fn new(mark: Option<u32>, spool_dir: PathBuf) -> Self {
+        Self::with_budget(mark, spool_dir, Budget::new(SHARE))
     }
 
-    fn with_budget(mark: Option<u32>, budget: Budget) -> Self {
+    fn with_budget(mark: Option<u32>, spool_dir: PathBuf, budget: Budget) -> Self {
         let state = Arc::new(State {
             table: ArcSwap::default(),
             upstreams: ArcSwap::default(),
             certificates: ArcSwap::default(),
             budget,
+            spool: Arc::new(spool::Disk::new(spool_dir)),
             mirror_permits: Arc::new(Semaphore::new(MIRRORS_MAX)),
             network: ArcSwap::default(),
             external: external::ExternalHosts::default(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hyper_util::server::graceful::GracefulShutdown;
 use parking_lot::Mutex;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -21,11 +21,16 @@ use crate::{State, certificates};
 /// The listen backlog.
 const BACKLOG: i32 = 4096;
 
+/// Detects a client that has vanished, after 150 s. `TCP_USER_TIMEOUT` and HTTP/2 pings would also drop a live client
+/// that does not read, such as a paused player.
+const KEEP_ALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(15)).with_retries(8);
+
 /// The proxy's listeners by port.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     state: Arc<State>,
-    workers: Arc<Workers>,
+    pub(crate) workers: Arc<Workers>,
     mark: Option<u32>,
     ports: Mutex<BTreeMap<u16, Listening>>,
 }
@@ -71,6 +76,9 @@ impl Listeners {
         let _entered = runtime.enter();
 
         let listener = bind_shared((Ipv6Addr::UNSPECIFIED, port).into(), self.mark)?;
+        // Accepted sockets inherit this.
+        SockRef::from(&listener).set_tcp_keepalive(&KEEP_ALIVE)?;
+
         let tls = certificates::Tls::new(self.state.clone()).map_err(io::Error::other)?;
         info!(port, ?mode, "listening for ingress traffic");
 

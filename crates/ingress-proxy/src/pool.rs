@@ -1,10 +1,11 @@
-//! The connection pools for one endpoint. On each thread, idle HTTP/1 connections are reused, and one HTTP/2
-//! connection carries all requests.
+//! The connection pools for one endpoint. On each thread, idle HTTP/1 connections are reused, and requests share
+//! HTTP/2 connections.
 //!
 //! This uses hyper's connection API, because its pooled client does not return an unsent request, which could be
 //! retried on another endpoint.
 
-mod liveness;
+pub(crate) mod liveness;
+mod multiplexed;
 pub(crate) mod tls;
 
 use std::net::{IpAddr, SocketAddr};
@@ -13,12 +14,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::{Request, Response};
+use http_client::Stream;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use ingress_routes::options::BackendTls;
 use ingress_routes::source::BackendProtocol;
 use liveness::WatchedStream;
+use multiplexed::Multiplexed;
+pub(crate) use multiplexed::StreamSlot;
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
@@ -75,7 +79,7 @@ struct Pool {
     /// Whether the task that closes idle connections is running.
     closing: AtomicBool,
     /// The HTTP/2 connections without and with TLS.
-    http2: [tokio::sync::Mutex<Option<http2::SendRequest<Body>>>; 2],
+    http2: [Multiplexed; 2],
 }
 
 struct Idle {
@@ -95,13 +99,13 @@ pub(crate) enum Security {
 /// A connection that is ready for a request.
 pub(crate) enum Connection {
     Http1 { sender: http1::SendRequest<Body>, security: Security, is_reused: bool },
-    Http2(http2::SendRequest<Body>),
+    Http2 { sender: http2::SendRequest<Body>, slot: StreamSlot, is_reused: bool },
 }
 
 impl Connection {
-    /// Whether it was idle, so that the backend may have just closed it.
+    /// Whether it was already open, so that the backend may have just closed it.
     pub(crate) fn is_reused(&self) -> bool {
-        matches!(self, Self::Http1 { is_reused: true, .. })
+        matches!(self, Self::Http1 { is_reused: true, .. } | Self::Http2 { is_reused: true, .. })
     }
 }
 
@@ -187,9 +191,9 @@ impl Endpoint {
                 return Err("an HTTP/2 backend cannot be verified".into());
             }
             (BackendProtocol::H2c | BackendProtocol::H2, _) => {
-                return timeout(limit, self.shared_http2(protocol == BackendProtocol::H2))
-                    .await?
-                    .map(Connection::Http2);
+                let secure = protocol == BackendProtocol::H2;
+                let connect = async { Box::pin(self.connect_http2(secure)).await };
+                return timeout(limit, self.pool().http2[usize::from(secure)].checkout(connect)).await?;
             }
         };
 
@@ -209,7 +213,11 @@ impl Endpoint {
         request: Box<Request<Body>>,
     ) -> Result<Response<Incoming>, Failure> {
         match connection {
-            Connection::Http2(mut sender) => Ok(sender.try_send_request(*request).await?),
+            Connection::Http2 { mut sender, slot, .. } => {
+                let mut response = sender.try_send_request(*request).await?;
+                response.extensions_mut().insert(slot);
+                Ok(response)
+            }
             Connection::Http1 { mut sender, security, .. } => {
                 let response = sender.try_send_request(*request).await?;
                 if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
@@ -218,16 +226,6 @@ impl Endpoint {
                 Ok(response)
             }
         }
-    }
-
-    async fn shared_http2(&self, secure: bool) -> Result<http2::SendRequest<Body>, Error> {
-        let mut shared = self.pool().http2[usize::from(secure)].lock().await;
-        if let Some(sender) = shared.as_ref().filter(|sender| !sender.is_closed()) {
-            return Ok(sender.clone());
-        }
-
-        let sender = Box::pin(self.open_http2(secure)).await?;
-        Ok(shared.insert(sender).clone())
     }
 
     fn take_idle(&self, security: &Security) -> Option<http1::SendRequest<Body>> {
@@ -309,29 +307,13 @@ impl Endpoint {
         }
     }
 
-    async fn open_http2(&self, secure: bool) -> Result<http2::SendRequest<Body>, Error> {
+    async fn connect_http2(&self, secure: bool) -> Result<Box<dyn Stream>, Error> {
         let stream = self.connect().await?;
         if secure {
-            handshake_http2(tls::connect_http2(self.server_name.clone(), stream).await?).await
-        } else {
-            handshake_http2(stream).await
+            return Ok(Box::new(tls::connect_http2(self.server_name.clone(), stream).await?));
         }
+        Ok(Box::new(stream))
     }
-}
-
-async fn handshake_http2(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> Result<http2::SendRequest<Body>, Error> {
-    // There are no pings, because a busy backend would miss them, and gRPC servers reject frequent ones.
-    let mut builder = http2::Builder::new(TokioExecutor::new());
-    builder
-        .initial_stream_window_size(buffers::BACKEND_STREAM_WINDOW)
-        .initial_connection_window_size(buffers::BACKEND_CONNECTION_WINDOW);
-    let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
-
-    // Senders observe any connection error.
-    tokio::spawn(async move { drop(connection.await) });
-    Ok(sender)
 }
 
 impl Idle {

@@ -5,6 +5,8 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use connection_budget::{Cost, Permit, Source};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Version};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
 use ingress_routes::{Table, host};
@@ -35,17 +37,19 @@ use crate::certificates::Tls;
 use crate::client_certificates::Presented;
 use crate::forwarded::Origin;
 use crate::handler::{Client, handle_request};
+use crate::pool::liveness::has_undelivered_data;
+use crate::request_stream::RequestStream;
 use crate::workers::{Assignment, Workers};
 use crate::{State, forwarded, passthrough};
 
-/// Timeout for a TLS handshake and for an HTTP/2 ping.
+/// Timeout for a TLS handshake.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A connection is closed after this long without a complete request head.
-const IDLE: Duration = Duration::from_secs(60);
+/// A new connection is closed after this long without a complete request head.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `TCP_USER_TIMEOUT`: the connection fails if the client is gone or stops reading for this long.
-const USER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same between requests. This is Traefik's default, which is longer than nginx's.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A client connection, with or without TLS.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -82,6 +86,24 @@ struct Session {
     state: Arc<State>,
     client: Client,
     meter: Arc<Meter>,
+    has_had_request: AtomicBool,
+}
+
+impl Session {
+    /// Returns when to check again whether the connection has been idle for too long, or `None` if it has.
+    fn next_idle_check(&self) -> Option<Duration> {
+        let client = &self.client;
+        let idle_time = client.permit.idle_time().unwrap_or_default();
+        let has_had_request = self.has_had_request.load(Relaxed);
+
+        let limit = if has_had_request { IDLE_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
+        if idle_time < limit {
+            return Some(limit - idle_time);
+        }
+
+        // A response has left hyper while its end still waits in buffers for a paused client.
+        (has_had_request && has_undelivered_data(client.local_socket, client.peer_socket)).then_some(limit)
+    }
 }
 
 impl Client {
@@ -131,14 +153,13 @@ impl Server {
     async fn connection(&self, mut stream: TcpStream, client: SocketAddr, permit: Permit, assignment: Assignment) {
         // The connection works without these options.
         let _ = stream.set_nodelay(true);
-        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(USER_TIMEOUT));
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 
         let Some(mut client) = self.client(&stream, client, permit, assignment) else { return };
         let table = self.state.table.load_full();
         let has_header = table.settings.proxy_protocol && table.settings.trusts(client.address);
         if table.settings.shared_ports.is_some() && client.gateway.is_none() {
-            client.shared_address = stream.local_addr().ok().map(|local| local.ip().to_canonical());
+            client.shared_address = Some(client.local_socket.ip().to_canonical());
         }
         drop(table);
 
@@ -151,7 +172,7 @@ impl Server {
         }
 
         // Readiness alone could be left over from the PROXY protocol header.
-        let limit = if client.secure { CLIENT_TIMEOUT } else { IDLE };
+        let limit = if client.secure { CLIENT_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
         let Ok(Ok(1)) = timeout(limit, stream.peek(&mut [0])).await else { return };
 
         if !client.secure {
@@ -167,6 +188,8 @@ impl Server {
     fn client(&self, stream: &TcpStream, from: SocketAddr, permit: Permit, assignment: Assignment) -> Option<Client> {
         let mut client = Client {
             address: from.ip().to_canonical(),
+            local_socket: stream.local_addr().ok()?,
+            peer_socket: from,
             gateway: None,
             shared_address: None,
             port: self.port,
@@ -254,10 +277,9 @@ impl Server {
 
     /// `batched` is the other handle of `stream`, if its writes are batched.
     async fn serve(&self, stream: BoxedStream, client: Client, batched: Option<BatchedWrites<BoxedStream>>) {
-        let permit = client.permit.clone();
-        let (meter, stream) = Meter::new(stream, permit.clone(), &PROFILE);
-        let session = Arc::new(Session { state: self.state.clone(), client, meter: meter.clone() });
-        let Some(mut connection) = self.start_http(stream, session) else { return };
+        let (meter, stream) = Meter::new(stream, client.permit.clone(), &PROFILE);
+        let session = Arc::new(Session { state: self.state.clone(), client, meter, has_had_request: false.into() });
+        let Some(mut connection) = self.start_http(RequestStream::new(stream), session.clone()) else { return };
 
         let mut connection = poll_fn(|cx| {
             let outcome = connection.as_mut().poll(cx);
@@ -269,12 +291,8 @@ impl Server {
         });
 
         // This also limits the wait for a request head, so hyper needs no timer for each request.
-        loop {
-            let remaining = IDLE.saturating_sub(permit.idle_time().unwrap_or_default());
-            if remaining.is_zero() {
-                return;
-            }
-            if let Ok(result) = timeout(remaining, meter.drive(Pin::new(&mut connection))).await {
+        while let Some(remaining) = session.next_idle_check() {
+            if let Ok(result) = timeout(remaining, session.meter.drive(Pin::new(&mut connection))).await {
                 return result.unwrap_or_else(|error| debug!(%error, "client connection failed"));
             }
         }
@@ -283,6 +301,7 @@ impl Server {
     /// Returns `None` if the port is shutting down.
     fn start_http(&self, stream: impl Stream, session: Arc<Session>) -> Option<HttpConnection> {
         let service = service_fn(move |request: Request<Incoming>| {
+            session.has_had_request.store(true, Relaxed);
             let mut busy = session.meter.begin(&request);
             let session = session.clone();
             let span = request_span(&session.client, &request);
@@ -337,9 +356,8 @@ fn builder() -> Builder<TokioExecutor> {
     builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES).max_headers(HEADERS_MAX);
 
     let mut http2 = builder.http2();
-    http2.timer(TokioTimer::new()).max_header_list_size(u32::try_from(HEAD_BYTES).unwrap_or(u32::MAX));
+    http2.max_header_list_size(u32::try_from(HEAD_BYTES).unwrap_or(u32::MAX));
     http2.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(SEND_BUFFER);
     http2.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-    http2.keep_alive_interval(CLIENT_TIMEOUT).keep_alive_timeout(CLIENT_TIMEOUT);
     builder
 }

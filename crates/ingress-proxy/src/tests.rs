@@ -23,6 +23,7 @@ mod fairness;
 mod gateways;
 mod growth;
 mod protection;
+mod streams;
 
 /// A test backend. Depending on the request, it echoes the request line and headers, the body, or an upgraded stream.
 async fn backend(name: &'static str, mut request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
@@ -61,6 +62,10 @@ async fn backend(name: &'static str, mut request: Request<Incoming>) -> Result<R
             response.header("location", "http://in.test/a").body(text("approved")).unwrap()
         }
         "/sink" => Response::new(text(request.into_body().collect().await.unwrap().to_bytes())),
+        "/endless" => {
+            let frames = futures::stream::repeat_with(|| Ok(Frame::data(Bytes::from_static(&[0; 16 << 10]))));
+            Response::new(BodyExt::boxed_unsync(StreamBody::new(frames)))
+        }
         "/never" => std::future::pending().await,
         "/echo" => Response::new(request.into_body().map_err(Into::into).boxed_unsync()),
         "/grpc" => {
@@ -77,7 +82,9 @@ async fn backend(name: &'static str, mut request: Request<Incoming>) -> Result<R
         path => {
             let headers =
                 request.headers().iter().map(|(name, value)| format!("{name}: {}\n", value.to_str().unwrap()));
-            Response::new(text(format!("{name} {} {path}\n{}", request.method(), headers.collect::<String>())))
+            let query = request.uri().query().map(|query| format!("query: {query}\n"));
+            let lines: String = headers.chain(query).collect();
+            Response::new(text(format!("{name} {} {path}\n{lines}", request.method())))
         }
     })
 }

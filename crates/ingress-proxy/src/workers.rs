@@ -135,6 +135,12 @@ impl<T> PerWorker<T> {
 mod tests {
     use super::*;
 
+    impl Workers {
+        pub(crate) fn runtimes(&self) -> Vec<Handle> {
+            self.running.lock().iter().map(|worker| worker.assignment.runtime()).collect()
+        }
+    }
+
     #[test]
     fn threads_start_on_demand_and_share_connections_evenly() {
         let workers = Workers::new();

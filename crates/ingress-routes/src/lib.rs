@@ -8,6 +8,7 @@ pub mod acme;
 pub mod certificate;
 pub mod claims;
 pub mod classes;
+mod escaper;
 pub mod gateway;
 pub mod host;
 pub mod ingress;
@@ -25,6 +26,7 @@ mod target;
 pub mod template;
 mod views;
 
+pub use escaper::TargetEscaper;
 pub use ingress_address::IngressAddress;
 pub use source::{Backend, Listener, Name, Port, Protocol, Route, Rule, Source};
 pub use table::{RouteMatch, RouteRequest, Table, TableBuilder};

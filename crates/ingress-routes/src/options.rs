@@ -58,6 +58,9 @@ pub struct Options {
     /// Whether a request that arrived over TLS is also forwarded over TLS.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_scheme: bool,
+    /// Whether a request's whole body is received before it is forwarded. By default, only nginx's dialect does that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub buffers_requests: Option<bool>,
 }
 
 impl Options {

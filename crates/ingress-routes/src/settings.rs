@@ -17,7 +17,7 @@ use crate::classes::{ADOPTED, Classes};
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum SettingError {
     #[error(
-        "unknown key (expected access-log, adopt-classes, cross-namespace-backends, external-backends, \
+        "unknown key (expected access-log, adopt-classes, cross-namespace-backends, external-backends, hsts, \
          proxy-protocol, share-ports, shared-hosts or trusted-proxies)"
     )]
     UnknownKey,
@@ -60,6 +60,9 @@ pub struct ProxySettings {
     pub proxy_protocol: bool,
     /// Whether requests are logged.
     pub access_log: bool,
+    /// Whether nginx's dialect sends no `Strict-Transport-Security` header.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub omits_hsts: bool,
     /// The ports that the proxy shares with Traefik. Voters derive this from Traefik's Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_ports: Option<SharedPorts>,
@@ -118,6 +121,7 @@ impl Settings {
             "proxy-protocol" => self.proxy.proxy_protocol = boolean_or(self.proxy.proxy_protocol)?,
             "share-ports" => self.share_ports = boolean_or(self.share_ports)?,
             "access-log" => self.proxy.access_log = boolean_or(self.proxy.access_log)?,
+            "hsts" => self.proxy.omits_hsts = !boolean_or(true)?,
             "trusted-proxies" => self.proxy.trusted_proxies = ranges(value)?,
             "adopt-classes" if !value.is_empty() => {
                 self.adopted_classes = list(value).filter(|class| *class != "none").map(str::to_owned).collect();

@@ -433,6 +433,14 @@ pub enum BackendProtocol {
     H2,
 }
 
+impl BackendProtocol {
+    /// Whether it is HTTP/2, with or without TLS.
+    #[must_use]
+    pub fn is_http2(self) -> bool {
+        matches!(self, Self::H2c | Self::H2)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

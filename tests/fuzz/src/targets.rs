@@ -73,6 +73,7 @@ pub const TARGETS: &[Target] = &[
     ingress_requests::HOST,
     ingress_requests::PATH,
     ingress_requests::REWRITE,
+    ingress_requests::STREAM,
     routes::ANNOTATIONS,
     routes::MIDDLEWARE,
     routes::REGEX,

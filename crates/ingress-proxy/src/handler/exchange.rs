@@ -13,7 +13,7 @@ use http::{Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body as HttpBody, Incoming};
 use ingress_routes::Backend;
 use ingress_routes::options::BackendTls;
-use ingress_routes::source::BackendProtocol;
+use ingress_routes::source::{BackendProtocol, Dialect};
 use tracing::debug;
 
 use super::phases::Head;
@@ -23,6 +23,7 @@ use crate::State;
 use crate::body::{self, Body, ClientTimedOut, Error, Progress, TooLarge};
 use crate::observe::Served;
 use crate::pool::{Endpoint, Failure};
+use crate::spool::SpoolError;
 use crate::upstreams::{Choice, Preference, Upstream};
 
 /// Maximum endpoints tried per request.
@@ -30,6 +31,8 @@ const TRIES: usize = 4;
 
 pub(super) const TOO_LARGE: ErrorResponse = ErrorResponse(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large");
 pub(super) const TIMED_OUT: ErrorResponse = ErrorResponse(StatusCode::GATEWAY_TIMEOUT, "the backend timed out");
+pub(super) const CLIENT_TIMED_OUT: ErrorResponse =
+    ErrorResponse(StatusCode::REQUEST_TIMEOUT, "the request's body did not arrive in time");
 const NO_ENDPOINTS: ErrorResponse = ErrorResponse(StatusCode::SERVICE_UNAVAILABLE, "no backend is ready");
 const BAD_HOST: ErrorResponse = ErrorResponse(StatusCode::BAD_REQUEST, "the host for the backend is invalid");
 
@@ -91,7 +94,7 @@ impl<'a> Transport<'a> {
     }
 
     /// Returns the protocol that the backend's Service specifies, or else that of the transport.
-    fn protocol_of(&self, upstream: Option<&Upstream>) -> BackendProtocol {
+    pub(super) fn protocol_of(&self, upstream: Option<&Upstream>) -> BackendProtocol {
         // A Service's `appProtocol` must not turn off TLS that is configured in detail.
         if self.tls.is_some() && self.protocol == BackendProtocol::Https {
             return BackendProtocol::Https;
@@ -130,7 +133,7 @@ impl<'a> Transport<'a> {
                 biased;
                 result = endpoint.send(connection, request) => result,
                 Some(error) = abandoned => Err(Failure { error, unsent: None }),
-                () = self.timeouts.expire(progress) => return Err(AttemptError::Timeout),
+                response = self.timeouts.expire(progress, self.protocol) => return Err(AttemptError::Timeout(response)),
             };
 
             match result {
@@ -155,7 +158,7 @@ impl<'a> Transport<'a> {
 }
 
 enum AttemptError {
-    Timeout,
+    Timeout(ErrorResponse),
     Failed(Failure),
 }
 
@@ -174,10 +177,18 @@ impl BackendRequest<'_> {
 
         let mut upstream = self.state.upstream(backend).await;
         transport.protocol = transport.protocol_of(upstream.as_deref());
+
+        // nginx asks only gRPC backends for trailers.
+        let trailers = trailers && (transport.protocol.is_http2() || self.dialect() != Dialect::Nginx);
         prepare_head(&mut head, &host, transport.protocol, trailers).ok_or(BAD_HOST)?;
         if let Some(protocol) = upgrade {
             head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             head.headers.insert(header::UPGRADE, protocol);
+        }
+
+        // hyper would otherwise drop the body of a GET.
+        if body.size_hint().exact().is_none() && !transport.protocol.is_http2() {
+            head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
 
         let repeatable = (body.is_end_stream() && IDEMPOTENT.contains(&head.method)).then(|| head.clone());
@@ -207,7 +218,7 @@ impl BackendRequest<'_> {
                 }
                 // Do not fail over. Another endpoint is unlikely to be faster, and all of them would end up working on
                 // the request.
-                Err(AttemptError::Timeout) => return Err(TIMED_OUT),
+                Err(AttemptError::Timeout(response)) => return Err(response),
                 Err(AttemptError::Failed(failure)) => failure,
             };
 
@@ -247,8 +258,11 @@ fn prepare_head(head: &mut Parts, host: &HeaderValue, protocol: BackendProtocol,
     let path =
         std::mem::take(&mut head.uri).into_parts().path_and_query.unwrap_or_else(|| PathAndQuery::from_static("/"));
     head.extensions.clear();
+    if trailers {
+        head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
 
-    if matches!(protocol, BackendProtocol::Http1 | BackendProtocol::Https) {
+    if !protocol.is_http2() {
         head.version = Version::HTTP_11;
         head.headers.insert(header::HOST, host.clone());
         head.uri = Uri::from(path);
@@ -258,9 +272,6 @@ fn prepare_head(head: &mut Parts, host: &HeaderValue, protocol: BackendProtocol,
 
     head.version = Version::HTTP_2;
     head.headers.remove(header::HOST);
-    if trailers {
-        head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
-    }
 
     let authority = if host.is_empty() { "localhost" } else { host.to_str().ok()? };
     let scheme = if protocol == BackendProtocol::H2 { "https" } else { "http" };
@@ -320,7 +331,13 @@ pub(super) fn to_error_response(error: &Error) -> ErrorResponse {
             return TOO_LARGE;
         }
         if cause.is::<ClientTimedOut>() {
-            return ErrorResponse(StatusCode::REQUEST_TIMEOUT, "the request's body did not arrive in time");
+            return CLIENT_TIMED_OUT;
+        }
+        if cause.is::<SpoolError>() {
+            return ErrorResponse(
+                StatusCode::INSUFFICIENT_STORAGE,
+                "the request cannot be buffered; send it with a Content-Length",
+            );
         }
         if cause.is::<tokio::time::error::Elapsed>() {
             return TIMED_OUT;

@@ -1,8 +1,9 @@
 //! Applies the filters of an admitted request, sends it to its backend, and relays the response.
 
+use connection_budget::Source;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
-use http::{Response, StatusCode};
+use http::{Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Incoming};
 use ingress_routes::Backend;
@@ -16,10 +17,12 @@ use super::timeouts::{self, Timeouts};
 use super::upgrade::{self, Upgrade};
 use super::{BackendRequest, ErrorResponse, local_response, redirect, steps};
 use crate::body::{self, Body, ForwardedBody};
-use crate::headers;
+use crate::pool::StreamSlot;
 use crate::upstreams::Preference;
+use crate::{headers, spool};
 
 const BAD_PATH: ErrorResponse = ErrorResponse(StatusCode::BAD_REQUEST, "the rewritten path is invalid");
+const BAD_BODY: ErrorResponse = ErrorResponse(StatusCode::BAD_REQUEST, "the request's body is incomplete or malformed");
 
 /// A request's body, and the choices that depend on its headers as the client sent them.
 pub(super) struct Delivery<'a> {
@@ -90,11 +93,19 @@ impl BackendRequest<'_> {
         let rule = &self.matched.rule;
         delivery.check_size(rule.body_limit)?;
 
+        let body = if delivery.body.is_end_stream() {
+            body::empty()
+        } else if self.buffers_requests(backend) {
+            Box::pin(self.buffer(head, delivery.body)).await?
+        } else {
+            body::relayed(delivery.body)
+        };
+
         let outbound = OutboundRequest {
             trailers: delivery.accepts_trailers,
             preference: delivery.preference,
             upgrade: delivery.upgrade.as_ref().map(|upgrade| upgrade.protocol.clone()),
-            ..self.filter_and_mirror(backend, std::mem::take(head), delivery.body)?
+            ..self.filter_and_mirror(backend, std::mem::take(head), body)?
         };
         let mut response = match &rule.retry {
             Some(retry) => Box::pin(self.send_with_retries(retry, self.transport(backend), outbound)).await?,
@@ -105,11 +116,35 @@ impl BackendRequest<'_> {
         Ok(self.relay(backend, response, delivery.upgrade))
     }
 
+    fn buffers_requests(&self, backend: &Backend) -> bool {
+        if !self.options.buffers_requests.unwrap_or(self.dialect() == Dialect::Nginx) {
+            return false;
+        }
+
+        // A gRPC stream may not end before its response starts.
+        let upstream = self.state.upstreams.load().get(&backend.service, &backend.port);
+        !self.transport(backend).protocol_of(upstream.as_deref()).is_http2()
+    }
+
+    async fn buffer(&self, head: &mut Head, body: Incoming) -> Result<Body, ErrorResponse> {
+        let limited = ForwardedBody::new(body::relayed(body), self.matched.rule.body_limit);
+        let body = body::with_client_timeout(limited.boxed_unsync());
+
+        match spool::buffer(body, &self.state.spool, Source::of(self.origin.address), &self.client.permit).await {
+            Ok(body) => {
+                head.headers_mut().insert(header::CONTENT_LENGTH, body.size_hint().lower().into());
+                Ok(body)
+            }
+            Err(error) if error.is::<hyper::Error>() => Err(BAD_BODY),
+            Err(error) => Err(exchange::to_error_response(&error)),
+        }
+    }
+
     fn filter_and_mirror(
         &self,
         backend: &Backend,
         mut head: Head,
-        body: Incoming,
+        body: Body,
     ) -> Result<OutboundRequest, ErrorResponse> {
         let rule = &self.matched.rule;
         steps::apply_unordered_prefixes(self.options, &mut head)?;
@@ -125,8 +160,9 @@ impl BackendRequest<'_> {
             }
         }
 
-        // The timeout of a route includes the upload.
-        let progress = if rule.object.is_ingress { body.track_progress() } else { None };
+        // A timeout that a route specifies includes the upload.
+        let includes_upload = !rule.object.is_ingress && timeouts::duration(rule.backend_timeout).is_some();
+        let progress = if includes_upload { None } else { body.track_progress() };
         let body = if body.is_end_stream() { body::empty() } else { body.boxed_unsync() };
         Ok(OutboundRequest {
             head,
@@ -187,7 +223,15 @@ impl BackendRequest<'_> {
             headers::change_response(&mut response, self.filters().chain(&backend.filters));
         }
 
-        let response = response.map(body::relayed);
+        // In HTTP/1.0, hyper would end the body by closing the connection, which hides a truncation from the client.
+        if response.version() == Version::HTTP_10 {
+            *response.version_mut() = Version::HTTP_11;
+        }
+
+        let response = match response.extensions_mut().remove::<StreamSlot>() {
+            Some(slot) => response.map(|body| body::until_sent(body::relayed(body), slot)),
+            None => response.map(body::relayed),
+        };
         match read_timeout {
             Some(limit) => response.map(|body| body::with_read_timeout(body, limit)),
             None => response,

@@ -3,7 +3,7 @@
 //! nginx responds to preflights and redirects before it checks access, and checks access on the request as the client
 //! sent it. Traefik's Middlewares follow in their own order, on the request as the backend would get it.
 
-use http::header::{self, HeaderMap};
+use http::header::{self, HeaderMap, HeaderValue};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use ingress_routes::options::{Limits, Summary};
@@ -16,6 +16,9 @@ use super::{BackendRequest, ErrorResponse, HTTPS, local_response, redirect};
 use crate::body::{self, Body};
 use crate::headers::{self, OriginText};
 use crate::limits::Active;
+
+/// ingress-nginx's default `Strict-Transport-Security`.
+static HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000; includeSubDomains");
 
 /// A request without its body.
 pub(super) type Head = Request<()>;
@@ -47,6 +50,11 @@ impl BackendRequest<'_> {
         if self.matched.rule.object.is_ingress {
             headers::change_response(&mut response, self.filters());
         }
+
+        if self.client.secure && self.dialect() == Dialect::Nginx && !self.state.table.load().settings.omits_hsts {
+            response.headers_mut().entry(header::STRICT_TRANSPORT_SECURITY).or_insert_with(|| HSTS.clone());
+        }
+
         match cors {
             Some(cors) => cors.apply(response),
             None => response,

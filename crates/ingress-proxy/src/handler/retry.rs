@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::exchange::{IDEMPOTENT, OutboundRequest, Transport, to_error_response};
 use super::{BackendRequest, ErrorResponse};
-use crate::body::text;
+use crate::body::{text, with_client_timeout};
 
 /// Upper bound on a rule's retries. More would not help a failing backend.
 const ATTEMPTS_MAX: u64 = 10;
@@ -36,7 +36,7 @@ impl BackendRequest<'_> {
         }
 
         let OutboundRequest { head, body, host, trailers, upgrade, preference, .. } = request;
-        let buffered = body.collect().await.map_err(|error| to_error_response(&error))?.to_bytes();
+        let buffered = with_client_timeout(body).collect().await.map_err(|error| to_error_response(&error))?.to_bytes();
 
         let mut retries_left = retry.attempts.min(ATTEMPTS_MAX);
         loop {

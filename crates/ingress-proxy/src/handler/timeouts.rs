@@ -1,13 +1,15 @@
-//! How long a backend may take to connect, to accept a request and to respond.
+//! How long a backend may take to connect, to accept a request and to respond, and how long a client may pause.
 
 use std::time::Duration;
 
 use ingress_routes::Rule;
 use ingress_routes::options::ServiceOptions;
-use ingress_routes::source::Dialect;
+use ingress_routes::source::{BackendProtocol, Dialect};
 use tokio::time::{Instant, sleep_until};
 
-use crate::body::{Progress, Upload};
+use super::ErrorResponse;
+use super::exchange::{CLIENT_TIMED_OUT, TIMED_OUT};
+use crate::body::{IDLE_TIMEOUT, Progress, Upload};
 use crate::pool::{CONNECT_TIMEOUT, FAILOVER_CONNECT_TIMEOUT};
 
 /// nginx's default for sending and for reading.
@@ -41,12 +43,16 @@ impl Timeouts {
         let send = duration(options.send_timeout);
         let failover = connect.unwrap_or(FAILOVER_CONNECT_TIMEOUT);
 
+        // The Gateway API turns a timeout off with zero.
+        if !rule.object.is_ingress && read.or(rule.request_timeout) == Some(0) {
+            return Self { connect: CONNECT_TIMEOUT, failover, send, read: None };
+        }
         if dialect == Dialect::Traefik {
             return Self { connect: connect.unwrap_or(TRAEFIK_TIMEOUT), failover, send, read: duration(read) };
         }
 
         // nginx buffers an upload, so a backend that is slow to read a small one has the longer timeout there too.
-        let read = duration(read).unwrap_or(NGINX_TIMEOUT);
+        let read = duration(read.or(rule.request_timeout)).unwrap_or(NGINX_TIMEOUT);
         let send = send.unwrap_or(read.max(NGINX_TIMEOUT));
         Self { connect: connect.unwrap_or(CONNECT_TIMEOUT), failover, send: Some(send), read: Some(read) }
     }
@@ -56,20 +62,26 @@ impl Timeouts {
         Self { connect: CONNECT_TIMEOUT, failover: FAILOVER_CONNECT_TIMEOUT, send: None, read: Some(read) }
     }
 
-    /// Completes when the backend has taken too long to accept the request or to respond.
-    pub(super) async fn expire(self, progress: Option<&Progress>) {
-        let Some(shortest) = self.send.into_iter().chain(self.read).min() else { return std::future::pending().await };
+    /// Completes when either side has taken too long. It is polled only until the response starts, after which a client
+    /// may stay quiet for as long as it likes.
+    pub(super) async fn expire(self, progress: Option<&Progress>, protocol: BackendProtocol) -> ErrorResponse {
+        // A gRPC server may send its headers only with its first message, and the client may have nothing to say either.
+        let client = (progress.is_some() && !protocol.is_http2()).then_some(IDLE_TIMEOUT);
+        let Some(shortest) = [client, self.send, self.read].into_iter().flatten().min() else {
+            return std::future::pending().await;
+        };
         let started = Instant::now();
 
         loop {
-            let deadline = match progress.map_or(Upload::Finished(started), |progress| *progress.lock()) {
-                Upload::WaitingForClient => None,
+            let upload = progress.map_or(Upload::Finished(started), |progress| *progress.lock());
+            let deadline = match upload {
+                Upload::WaitingForClient(since) => client.map(|limit| since.max(started) + limit),
                 Upload::WaitingForBackend(since) => self.send.map(|limit| since.max(started) + limit),
                 Upload::Finished(since) => self.read.map(|limit| since.max(started) + limit),
             };
             let now = Instant::now();
             if deadline.is_some_and(|deadline| deadline <= now) {
-                return;
+                return if matches!(upload, Upload::WaitingForClient(_)) { CLIENT_TIMED_OUT } else { TIMED_OUT };
             }
 
             // The upload does not wake this task. No deadline that it sets meanwhile can be earlier than this.
@@ -91,13 +103,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_stage_of_a_request_has_its_own_timeout() {
         let stalled = Upload::WaitingForBackend(Instant::now());
+        let paused = Upload::WaitingForClient(Instant::now());
         let finished = Upload::Finished(Instant::now());
 
         for (dialect, send_timeout, backend_timeout, upload, seconds) in [
             (Dialect::Nginx, None, None, finished, Some(60)),
             (Dialect::Nginx, Some(600_000), Some(2000), stalled, Some(600)),
             (Dialect::Nginx, Some(600_000), Some(2000), finished, Some(2)),
-            (Dialect::Nginx, Some(2000), Some(2000), Upload::WaitingForClient, None),
+            (Dialect::Nginx, Some(2000), Some(2000), paused, Some(60)),
+            (Dialect::Traefik, None, None, paused, Some(60)),
+            (Dialect::Mesh, None, Some(0), finished, None),
             (Dialect::Traefik, None, None, stalled, None),
             (Dialect::Traefik, None, None, finished, None),
         ] {
@@ -107,8 +122,9 @@ mod tests {
 
             let started = Instant::now();
             let progress = Progress::new(upload.into());
-            let expired = tokio::time::timeout(Duration::from_secs(3600), timeouts.expire(Some(&progress))).await;
-            assert_eq!(expired.ok().map(|()| started.elapsed().as_secs()), seconds, "{timeouts:?} {upload:?}");
+            let expiry = timeouts.expire(Some(&progress), BackendProtocol::Http1);
+            let expired = tokio::time::timeout(Duration::from_secs(3600), expiry).await;
+            assert_eq!(expired.ok().map(|_| started.elapsed().as_secs()), seconds, "{timeouts:?} {upload:?}");
         }
     }
 }

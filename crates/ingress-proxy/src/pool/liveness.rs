@@ -123,6 +123,11 @@ impl AsyncWrite for WatchedStream {
     }
 }
 
+/// Whether the kernel still holds data for the peer of a connection. Returns false on a kernel without sock_diag.
+pub(crate) fn has_undelivered_data(local: SocketAddr, peer: SocketAddr) -> bool {
+    SendQueue::query(local, peer).is_ok_and(|queue| !queue.is_empty)
+}
+
 /// The state of a socket's unacknowledged data.
 #[derive(Debug)]
 struct SendQueue {

@@ -1,7 +1,9 @@
 //! Tests Ingress annotations, from the objects to the proxy's response.
 
 mod middlewares;
+mod nextcloud;
 mod nginx;
+mod uploads;
 
 use api_json::{Value, json};
 use base64::Engine;
@@ -62,23 +64,32 @@ impl Site {
 
     /// Serves Ingresses for `a.test`, each given as its Service, path and annotations.
     async fn serve(&self, ingresses: &[(&str, &str, &str)]) {
-        let mut sources = vec![(String::new(), Source { settings: Some(self.settings.clone()), ..Source::default() })];
+        let mut objects = Vec::new();
         for (service, path, annotations) in ingresses {
             let backend = json!({ "service": { "name": service, "port": { "number": 80 } } });
             let rules = json!([{ "host": "a.test", "http": { "paths": [{ "path": path, "backend": backend }] } }]);
-            let mut object = json!({ "metadata": { "namespace": "d", "annotations": {} }, "spec": { "rules": rules } });
+            let mut object = json!({ "metadata": { "name": service, "annotations": {} }, "spec": { "rules": rules } });
             for (name, value) in annotations.split('|').filter_map(|pair| pair.split_once('=')) {
                 let name =
                     if name.contains('/') { name.to_owned() } else { format!("nginx.ingress.kubernetes.io/{name}") };
                 object["metadata"]["annotations"][&*name] = value.into();
             }
+            objects.push(object);
+        }
+        self.serve_objects(objects).await;
+    }
+
+    async fn serve_objects(&self, ingresses: Vec<Value>) {
+        let mut sources = vec![(String::new(), Source { settings: Some(self.settings.clone()), ..Source::default() })];
+        for mut object in ingresses {
+            object["metadata"]["namespace"] = "d".into();
             let settings = Settings { proxy: self.settings.clone(), ..Settings::default() };
             let parsed = ingress_routes::ingress::read_in(&object, &settings, &|key| self.lookup(key));
             assert!(parsed.report.messages().is_empty(), "{:?}", parsed.report);
             let mut source = Source::decode(&serde_json::to_vec(&parsed.source).unwrap()).unwrap();
             source.listeners = vec![Listener { port: self.port, protocol: self.protocol, ..Listener::default() }];
             source.routes.iter_mut().for_each(|route| route.ports = vec![self.port]);
-            sources.push((format!("d/ingresses/{service}"), source));
+            sources.push((format!("d/ingresses/{}", object["metadata"]["name"].as_str().unwrap()), source));
         }
         let table = Table::new(sources.iter().map(|(name, source)| (name.as_str(), source)));
         assert!(self.proxy.set_table(table, &none()).await.is_empty());
@@ -87,6 +98,11 @@ impl Site {
     /// Sends `path|header|header`, and returns the raw response. A method can precede the path.
     async fn get(&self, request: &str) -> String {
         exchange(self.connect().await, request).await
+    }
+
+    async fn get_with_tls(&self, request: &str) -> String {
+        let stream = pool::tls::connect_to("a.test".try_into().unwrap(), self.connect().await).await.unwrap();
+        exchange(stream, request).await
     }
 
     async fn connect(&self) -> TcpStream {

@@ -9,7 +9,8 @@ const FLOOD: usize = 100;
 
 /// Starts a proxy with capacity for far fewer than [`FLOOD`] connections. It trusts 127.0.0.9 as a proxy.
 async fn small_proxy() -> (Proxy, u16) {
-    let proxy = Proxy::with_budget(None, Budget::fixed("test", Cost { bytes: 4 << 20, files: 32 }));
+    let proxy =
+        Proxy::with_budget(None, std::env::temp_dir(), Budget::fixed("test", Cost { bytes: 4 << 20, files: 32 }));
     let port = free().await;
 
     let mut table = table(&[(port, Protocol::Http)], vec![rule("/", "web", BackendProtocol::default())]);
@@ -45,7 +46,13 @@ async fn echoes(stream: &mut TcpStream) -> bool {
 
 #[tokio::test]
 async fn flood_displaces_neither_other_clients_nor_an_open_websocket() {
-    for sent in ["", "GET / HTTP/1.1\r\nhost: ", "GET /never HTTP/1.1\r\nhost: a.test\r\n\r\n"] {
+    for sent in [
+        "",
+        "GET / HTTP/1.1\r\nhost: ",
+        "GET /never HTTP/1.1\r\nhost: a.test\r\n\r\n",
+        "GET /endless HTTP/1.1\r\nhost: a.test\r\n\r\n",
+        "PUT /echo HTTP/1.1\r\nhost: a.test\r\ncontent-length: 9\r\n\r\n",
+    ] {
         let (_proxy, port) = small_proxy().await;
         let mut open = websocket(2, port, "192.0.2.1").await.unwrap();
 

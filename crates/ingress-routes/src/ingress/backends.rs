@@ -1,5 +1,7 @@
 //! Resolves an Ingress's backends, including ExternalName Services and the URLs of authentication servers.
 
+mod names;
+
 use std::collections::BTreeMap;
 
 use api::kinds::network_policy::NETWORK_POLICY;
@@ -7,6 +9,7 @@ use api::kinds::service::SERVICE;
 use api::meta;
 use api_views::{IngressBackend, NetworkPolicy, Service, ServicePort};
 use auth::exposure::is_restricted;
+use names::Resolved;
 
 use super::annotations::Behaviour;
 use super::{Environment, HTTP, HTTPS, service_annotations};
@@ -32,6 +35,10 @@ pub(super) enum BackendError {
     InvalidHost(String),
     #[error("{0} is outside the cluster, and {SETTINGS} turns off external-backends")]
     OutsideCluster(String),
+    #[error("{0} names a single pod; use a Service that selects the pod")]
+    Pod(String),
+    #[error("{0} is both a Service and a public domain; write \"{0}.svc\" for the Service, or \"{0}.\" for the domain")]
+    Ambiguous(String),
     #[error(
         "namespace {} has a NetworkPolicy; to let other namespaces use its Service {}, annotate the Service with \
          {AUTH_SERVER}=true",
@@ -114,7 +121,7 @@ fn follow(environment: &Environment<'_>, alias: &Service, backend: Backend) -> R
         problem,
     };
 
-    if let Some(service) = cluster_service(environment, host) {
+    if let Some(service) = cluster_service(environment, alias.spec().external_name())? {
         // Otherwise a tenant could publish another tenant's Service without its authentication.
         if service.namespace != environment.namespace && !environment.settings.cross_namespace_backends {
             return Err(denied(ExternalNameProblem::OtherNamespace));
@@ -136,19 +143,12 @@ fn follow(environment: &Environment<'_>, alias: &Service, backend: Backend) -> R
 }
 
 /// Returns the Service that a host name resolves to in a pod.
-fn cluster_service(environment: &Environment<'_>, host: &str) -> Option<Name> {
-    let labels: Vec<&str> = host.split('.').collect();
-    let name = match labels[..] {
-        [name, namespace, "svc"] | [name, namespace, "svc", .., "local"] => return Some(Name::new(namespace, name)),
-        // Anyone who can create a namespace named `com` could otherwise receive the requests for `example.com`.
-        [_, top] if top.len() == 2 || ["com", "net", "org", "dev", "app"].contains(&top) => return None,
-        [name] => Name::new(environment.namespace, name),
-        [name, namespace] | [name, namespace, "svc", ..] => Name::new(namespace, name),
-        _ => return None,
-    };
-
-    // These forms can also name a host outside the cluster.
-    if service(environment, &name).is_null() { None } else { Some(name) }
+fn cluster_service(environment: &Environment<'_>, host: &str) -> Result<Option<Name>, BackendError> {
+    match names::resolve(environment, &host.to_ascii_lowercase()) {
+        Resolved::Service(service) => Ok(Some(service)),
+        Resolved::Pod => Err(BackendError::Pod(host.to_owned())),
+        Resolved::Outside => Ok(None),
+    }
 }
 
 /// Returns the server that a URL names, or `None` if its host is that of the request.
@@ -174,7 +174,13 @@ pub(super) fn of_url(environment: &Environment<'_>, url: &Template) -> Result<Op
     };
     let host = crate::host::of_authority(authority.as_str());
 
-    if let Some(service) = cluster_service(environment, &host) {
+    if let Some(service) = cluster_service(environment, authority.host())? {
+        // The owner of the namespace `io` must not be able to approve the requests for `https://example.io`.
+        let is_domain = host.split_once('.').is_some_and(|(_, rest)| names::is_top_level_domain(rest));
+        if is_domain && backend.port == Port::Number(HTTPS) && service.namespace != environment.namespace {
+            return Err(BackendError::Ambiguous(host));
+        }
+
         return server_in_cluster(environment, Backend { service, ..backend }).map(Some);
     }
     if !environment.settings.external_backends {

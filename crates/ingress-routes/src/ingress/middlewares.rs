@@ -92,6 +92,11 @@ pub(super) fn read(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour,
         }
     }
 
+    // With Middlewares, an Ingress of nginx's class leaves nginx's dialect, and would lose its default.
+    if pipeline.buffers_requests || (environment.dialect == Dialect::Nginx && pipeline.middlewares > 0) {
+        behaviour.options.buffers_requests.get_or_insert(true);
+    }
+
     behaviour.needs_guard |= !pipeline.steps.is_empty();
     behaviour.options.steps = pipeline.steps;
 }
@@ -107,6 +112,7 @@ struct ChainSpec {
 struct Pipeline {
     steps: Vec<Step>,
     warnings: Vec<String>,
+    buffers_requests: bool,
     /// The Middleware that is being translated.
     current: Name,
     middlewares: usize,

@@ -26,6 +26,7 @@ pub(super) fn read(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour,
     behaviour.options.send_timeout = annotations.parse("proxy-send-timeout", values::timeout);
     behaviour.options.connect_timeout = annotations.parse("proxy-connect-timeout", values::timeout);
     behaviour.rule.body_limit = annotations.parse("proxy-body-size", values::size).filter(|size| *size > 0);
+    behaviour.options.buffers_requests = annotations.resolve("proxy-request-buffering", switch);
 
     behaviour.rule.filters.extend(cors(annotations).map(Filter::Cors));
     behaviour.options.redirect = redirect(annotations);
@@ -40,6 +41,14 @@ pub(super) fn read(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour,
     if behaviour.passthrough && environment.dialect == Dialect::Traefik {
         behaviour.passthrough = false;
         annotations.ignored("ssl-passthrough", "Traefik's class has no passthrough (use the class mesh)".to_owned());
+    }
+}
+
+fn switch(text: &str) -> Parsed<bool> {
+    match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err(ValueError::Choice(&["on", "off"])),
     }
 }
 

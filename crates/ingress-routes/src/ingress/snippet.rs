@@ -16,7 +16,7 @@ pub(super) enum SnippetError {
     TooLarge,
     #[error("a quotation mark is not closed")]
     OpenQuote,
-    #[error("{0:.80} is not supported (a snippet can only set and remove headers)")]
+    #[error("{0:.80} is not supported (a snippet can only set and remove headers; see docs/networking/nextcloud.md)")]
     Directive(String),
     #[error("only proxy_set_header is supported")]
     ResponseHeader,

@@ -1,12 +1,34 @@
 //! The host and path of a request to the ingress, which are parsed before any access check.
 
-use ingress_routes::{Target as RequestTarget, path};
+use ingress_routes::{Target as RequestTarget, TargetEscaper, path};
 
 use super::{text, texts};
 use crate::Target;
 
 /// Maximum length of a DNS name.
 const HOST_BYTES: usize = 253;
+
+/// A client's byte stream, in which request targets are escaped.
+pub(super) const STREAM: Target = Target {
+    name: "ingress request stream",
+    run: |bytes| {
+        let escape = |stream: &[u8], read_size: usize| -> Vec<u8> {
+            let mut escaper = TargetEscaper::default();
+            stream.chunks(read_size).flat_map(|read| escaper.feed(read).unwrap_or_else(|| read.to_vec())).collect()
+        };
+
+        let escaped = escape(bytes, usize::MAX);
+        assert_eq!(escape(bytes, 7), escaped, "the size of reads makes no difference");
+        assert_eq!(escape(&escaped, usize::MAX), escaped, "the framing stays intact");
+    },
+    seeds: || {
+        vec![
+            b"PUT /<?\" HTTP/1.1\r\ncontent-length: 1\r\n\r\n<PUT / HTTP/1.1\ntransfer-encoding: chunked\n\n1\r\n<\r\n"
+                .to_vec(),
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x0a\x01\x05\0\0\0\x01\x82\x41\x01a\x04\x84\x63\xfc\xfe\x7f".to_vec(),
+        ]
+    },
+};
 
 /// A Host header.
 pub(super) const HOST: Target = Target {

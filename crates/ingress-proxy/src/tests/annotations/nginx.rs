@@ -35,6 +35,7 @@ async fn requests_pass_the_phases_of_nginx() {
         (&["upstream-vhost=in.$host"], "/", "host: in.a.test"),
         (&["proxy-redirect-from=http://in.test|proxy-redirect-to=https://$host"], "/reflect", "https://a.test/a"),
         (&["proxy-cookie-path=/in /out|proxy-cookie-domain=in.test $host"], "/reflect", "Path=/out/a; Domain=a.test"),
+        (&[], "/?q={\"a\"}", "1.1 200|query: q={%22a%22}|!strict-transport"),
         (&[], "/|connection: upgrade|upgrade: websocket, h2c", "1.1 200|!upgrade"),
         // The response ends when the idle connection is closed.
         (&["proxy-read-timeout=1"], "/|connection: upgrade|upgrade: websocket", "1.1 101"),
@@ -59,4 +60,30 @@ async fn a_canary_without_endpoints_gets_no_requests() {
     site.serve(&[("absent", "/", "canary=true|canary-weight=100"), ("web", "/", "")]).await;
 
     site.check("/", "1.1 200").await;
+}
+
+#[tokio::test]
+async fn only_other_classes_ask_an_http1_backend_for_trailers() {
+    let site = Site::new().await;
+    for (class, expect) in [(CLASS, "1.1 200|!te: trailers"), ("", "te: trailers")] {
+        site.serve(&[("web", "/", class)]).await;
+        site.check("/|te: trailers", expect).await;
+    }
+}
+
+#[tokio::test]
+async fn https_responses_have_hsts() {
+    let mut site = Site { protocol: Protocol::Https, ..Site::new().await };
+    let own_value = format!("{CLASS}|configuration-snippet=more_set_headers 'Strict-Transport-Security: max-age=0';");
+
+    for (annotations, setting, expect) in [
+        (CLASS, "", "strict-transport-security: max-age=31536000; includeSubDomains"),
+        (&own_value, "", "max-age=0|!includeSubDomains"),
+        (CLASS, "false", "1.1 200|!strict-transport"),
+        ("", "", "1.1 200|!strict-transport"),
+    ] {
+        site.settings = Settings::read(&json!({ "data": { "hsts": setting } })).0.proxy;
+        site.serve(&[("web", "/", annotations)]).await;
+        assert_parts(&site.get_with_tls("/").await, expect);
+    }
 }

@@ -5,6 +5,8 @@ pub(super) const TRAEFIK_PREFIX: &str = "traefik.ingress.kubernetes.io/";
 
 pub(super) const OTHER_CONTROLLER: &str =
     "use an equivalent from docs/networking/ingress-annotations.md, or install a controller that supports it";
+const SNIPPET_RECIPE: &str =
+    "replace it with Ingress rules, as docs/networking/nextcloud.md does for Nextcloud's chart";
 const ACCESS_LOG: &str = "set access-log in ConfigMap kube-system/mesh-ingress";
 
 /// Annotations that are treated alike.
@@ -173,7 +175,7 @@ const NGINX: &[Entry] = &[
         impact: Impact::Harmless,
     },
     Entry {
-        names: &["proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout"],
+        names: &["proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout", "proxy-request-buffering"],
         support: Support::Honoured,
         impact: Impact::Harmless,
     },
@@ -193,7 +195,6 @@ const NGINX: &[Entry] = &[
             "proxy-buffer-size",
             "proxy-busy-buffers-size",
             "proxy-max-temp-file-size",
-            "proxy-request-buffering",
             "proxy-http-version",
             "client-body-buffer-size",
             "service-upstream",
@@ -304,11 +305,8 @@ const NGINX: &[Entry] = &[
         support: Support::Missing(OTHER_CONTROLLER),
         impact: Impact::Access,
     },
-    Entry {
-        names: &["server-snippet", "auth-tls-match-cn"],
-        support: Support::Missing(OTHER_CONTROLLER),
-        impact: Impact::HostAccess,
-    },
+    Entry { names: &["server-snippet"], support: Support::Missing(SNIPPET_RECIPE), impact: Impact::HostAccess },
+    Entry { names: &["auth-tls-match-cn"], support: Support::Missing(OTHER_CONTROLLER), impact: Impact::HostAccess },
 ];
 
 const TRAEFIK: &[Entry] = &[

@@ -55,3 +55,37 @@ fn reach_depends_on_the_author_of_the_host_and_port() {
         assert_eq!(reach(host, true), for_tenant, "{host}");
     }
 }
+
+#[test]
+fn names_resolve_as_in_a_pod() {
+    let lookup = |key: &str| key.ends_with("/sso").then(|| json!({ "spec": { "clusterIP": "None" } }));
+    let environment = Environment {
+        lookup: &lookup,
+        settings: &Settings::default(),
+        namespace: "team",
+        dialect: Default::default(),
+        is_restricted: false,
+    };
+
+    for (url, expected) in [
+        ("http://sso", "in team"),
+        ("http://sso.dev:9091", "in dev"),
+        ("http://SSO.qa", "in qa"),
+        ("https://sso.net:8443", "in net"),
+        ("https://sso.io.svc", "in io"),
+        ("http://absent.dev.svc.cluster.local.", "in dev"),
+        ("http://absent.dev", "outside"),
+        ("https://sso.dev.", "outside"),
+        ("http://sso.com", "outside"),
+        ("https://sso.io", "both a Service and a public domain"),
+        ("http://sso-0.sso.dev", "single pod"),
+        ("http://sso-0.sso.dev.svc.cluster.local", "single pod"),
+    ] {
+        let outcome = match of_url(&environment, &Template::parse(url).unwrap()).map(Option::unwrap) {
+            Ok(backend) if backend.external.is_some() => "outside".to_owned(),
+            Ok(backend) => format!("in {}", backend.service.namespace),
+            Err(error) => error.to_string(),
+        };
+        assert!(outcome.contains(expected), "{url}: {outcome}");
+    }
+}

@@ -100,6 +100,7 @@ pub(super) fn buffering(spec: &Value, pipeline: &mut Pipeline, _: &Environment<'
         pipeline.warn("maxResponseBodyBytes and retryExpression are not supported");
     }
 
+    pipeline.buffers_requests = true;
     match spec.max_request_body_bytes {
         0 => Ok(()),
         bytes => pipeline.push(Step::BodyLimit(bytes)),
