@@ -39,7 +39,7 @@ pub(super) fn text(network: &NodeNetwork) -> String {
         format!("add rule {TABLE} from_loopback {lookup} @inside4"),
         format!("add rule {TABLE} from_loopback {lookup} @services4"),
         format!("add rule {TABLE} from_loopback ip saddr set ct original ip saddr accept"),
-        format!("insert rule {TABLE} own_services {CONNECTION} goto from_loopback"),
+        format!("insert rule {TABLE} own_services ct state new {CONNECTION} goto from_loopback"),
         // Conntrack must expect the replies at that address. Earlier rules do that for endpoints that are not pods.
         format!("add rule {TABLE} leaving {CONNECTION} ip saddr {stand_in} ip daddr {pods} snat ip to {stand_in}"),
         // Later packets get the result of SNAT early, before DNAT routes them.

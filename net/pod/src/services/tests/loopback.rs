@@ -55,6 +55,10 @@ fn errors_reach_a_loopback_client_as_root() {
     for result in [query(&lab.node, "127.0.0.1:30080"), Datagrams::open(&lab.node, "127.0.0.1:30080").query()] {
         assert_eq!(result.unwrap_err().kind(), ErrorKind::ConnectionRefused);
     }
+
+    // A rule's reset passes the NAT chains too, and must keep its source address.
+    lab.change(|table| table.set_slice(key("TCP"), None));
+    assert_eq!(query(&lab.node, "127.0.1.1:30080").unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
 
 #[test]
