@@ -127,8 +127,6 @@ pub(super) fn neighbour(link: u32, address: IpAddr, mac: Mac) -> NeighbourMessag
 pub(crate) enum Target {
     /// Directly connected on this link.
     Link(u32),
-    /// Like [`Target::Link`], in the form of the route that the kernel adds for an address's subnet.
-    Subnet(u32),
     /// Via this gateway on this link.
     Gateway(u32, IpAddr),
     /// Rejected as unreachable.
@@ -180,7 +178,6 @@ impl Route {
             Target::Link(_) => RouteProtocol::Static,
             // Scripts in pods parse the output of `ip route`, and expect the columns that other pod networks have.
             Target::Gateway(..) => RouteProtocol::Boot,
-            Target::Subnet(_) => RouteProtocol::Kernel,
             // systemd-networkd deletes all routes without a link that it did not add, except for the kernel's.
             Target::Unreachable | Target::Discard => RouteProtocol::Kernel,
         };
@@ -188,7 +185,7 @@ impl Route {
         message.header.scope = RouteScope::Universe;
         let attributes = &mut message.attributes;
         match self.target {
-            Target::Link(link) | Target::Subnet(link) => {
+            Target::Link(link) => {
                 message.header.scope = RouteScope::Link;
                 attributes.push(RouteAttribute::Oif(link));
             }

@@ -88,7 +88,7 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     // Drop packets with a spoofed source address.
     set(&format!("ipv4/conf/{name}/rp_filter"), "1")?;
 
-    // The pod takes the node's other pods for neighbours on its link.
+    // VPN clients copy the pod's subnet route to tables of their own, which then need ARP for the node's other pods.
     set(&format!("ipv4/conf/{name}/proxy_arp"), "1")?;
     set(&format!("ipv4/neigh/{name}/proxy_delay"), "0")?;
 

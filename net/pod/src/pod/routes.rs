@@ -71,7 +71,12 @@ impl PodEnd<'_> {
         // Proxy ARP does not cover the node's own addresses, and with `arp_ignore` the node does not answer for them.
         self.netlink.set_neighbour(self.link, ingress_address(subnet), HOST_MAC)?;
 
-        self.set_cluster_route(Route { target: Target::Subnet(self.link), source: Some(own), ..Route::new(subnet) })?;
+        // All namespaces share one neighbour table, which pods that scan their subnet would fill. These more specific
+        // routes need no entries.
+        for half in subnet.subnets(subnet.prefix_len() + 1).map_err(io::Error::other)? {
+            self.set_cluster_route(Route { target: Target::Gateway(self.link, gateway), ..Route::new(half) })?;
+        }
+
         self.route_through(gateway, Ipv4Net::default().into(), subnet)
     }
 

@@ -244,7 +244,9 @@ fn vpn_routes_through_the_gateway_and_keeps_the_cluster_as_root() {
         [
             "default via 10.42.1.1 dev eth0",
             "10.42.0.0/16 via 10.42.1.1 dev eth0",
+            "10.42.1.0/25 via 10.42.1.1 dev eth0",
             "10.42.1.0/24 dev eth0 proto kernel scope link src 10.42.1.2",
+            "10.42.1.128/25 via 10.42.1.1 dev eth0",
         ]
     );
 
@@ -256,6 +258,24 @@ fn vpn_routes_through_the_gateway_and_keeps_the_cluster_as_root() {
         node.machine.add_address("lo", address);
         vpn.stream(&node.machine, address, 10).unwrap();
     }
+
+    vpn.shell("ip route add 10.42.1.0/24 dev eth0 table 200; ip rule add lookup 200");
+    vpn.stream(&other, addresses[0], 10).unwrap();
+}
+
+#[test]
+fn subnet_scan_adds_no_neighbour_entries_as_root() {
+    let node = Node::start(&["10.42.1.0/24"]);
+    let (scanner, _) = node.pod("scanner");
+    let neighbours = || [&scanner, &node.machine].map(|machine| machine.shell("ip -4 neighbour"));
+    let before = neighbours();
+
+    let socket = scanner.run(|| std::net::UdpSocket::bind("0.0.0.0:0").unwrap());
+    for address in node.config.ranges[0].hosts() {
+        socket.send_to(b"?", (address, 9)).unwrap();
+    }
+
+    assert_eq!(neighbours(), before);
 }
 
 #[test]

@@ -40,6 +40,9 @@
 - quote: A pod has a route to the Service range
   case: [route 10.43.0.0/16]
   mesh: ^via 10.42.0.1 dev eth0
+- quote: A pod reaches its own subnet through its gateway
+  case: [route 10.42.0.0/25, route 10.42.0.128/25]
+  mesh: ^via 10.42.0.1 dev eth0
 - quote: Pods use BBR congestion control
   case: ^route 10\.
   except: ' congctl bbr$'
