@@ -17,6 +17,7 @@ mod nginx;
 mod shrink;
 mod tally;
 mod traefik;
+mod transfers;
 mod uri;
 
 use std::fs;
@@ -56,6 +57,9 @@ pub(crate) struct Options {
     /// Give the Ingresses the class `mesh`, as if they had none. Only bypasses then fail
     #[arg(long)]
     default_class: bool,
+    /// Skip the uploads, downloads and long streams, which take over three minutes
+    #[arg(long)]
+    no_transfers: bool,
     /// Number of minimal cases to print for each kind of difference
     #[arg(long, default_value_t = 1)]
     examples: usize,
@@ -92,6 +96,11 @@ pub(crate) fn run(options: &Options) -> Result<bool> {
         for round in inputs::rounds(&vocabulary, class, options.seed).take(rounds) {
             compare_round(class, &round, &mut lab, &mut tally)?;
         }
+    }
+
+    if !options.no_transfers && !options.default_class {
+        let observations = transfers::compare(&data, &options.class, options.seed, &mut lab, &mut tally.report)?;
+        fs::write(options.out.join("transfers.txt"), observations)?;
     }
     tally.report.write_details(&options.out)?;
 

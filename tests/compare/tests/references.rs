@@ -18,12 +18,17 @@ fn compare(name: &str, options: &str) {
 
 #[test]
 fn class_nginx_behaves_like_nginx() {
-    compare("class-nginx", "--class nginx");
+    compare("class-nginx", "--class nginx --no-transfers");
 }
 
 #[test]
 fn class_traefik_behaves_like_traefik() {
-    compare("class-traefik", "--class traefik");
+    compare("class-traefik", "--class traefik --no-transfers");
+}
+
+#[test]
+fn transfers_behave_as_behind_the_references() {
+    compare("transfers", "--class nginx,traefik");
 }
 
 #[test]

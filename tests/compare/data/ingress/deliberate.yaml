@@ -213,3 +213,39 @@
 - quote: Class `mesh` applies the annotations of both controllers
   traits: [default-class]
   kind: [OnlyMeshForwards, Backend, User, Target, OnlyReferenceForwards, Status, Location]
+
+- quote: A raw `<` or `>`, a `"` in the query, a backtick in the path, and bytes that are not UTF-8 are percent-encoded
+  kind: [Target, Location]
+  request: '^\S+ \S*\?a=["<]'
+  except: ^$
+
+# Transfers. A case is SCENARIO/SITE/PROTOCOL, and a cause is the fact that differs. No rule excuses a scenario's `expect`.
+- quote: A paused download stays open
+  case: ^paused-(near-the-end|long|stream)/
+  cause: [download]
+  reference: [cut]
+  mesh: [complete]
+- quote: An upload may take any time while it makes progress
+  case: ^(slow-upload|grpc-upload|grpc-both-ways)/traefik
+  reference: &ended [cut, none, (absent), "499", "500", "502", "504"]
+  mesh: &finished ^(200|complete|known|HTTP|max-age)
+- quote: The client of a gRPC stream may stay quiet for any time
+  case: ^grpc-(watch|quiet-client)/
+  reference: *ended
+  mesh: *finished
+- quote: A response that has started may pause for any time
+  case: ^rare-events/nginx/
+  reference: [cut]
+  mesh: [complete]
+- quote: Responses are never buffered
+  case: ^events/traefik-buffering/
+  reference: [complete after buffering]
+  mesh: [complete]
+- quote: An upload that stalls for 60 s gets 408
+  case: ^stalled-upload/
+  reference: *ended
+  mesh: ["408"]
+- quote: A streamed upload keeps its framing
+  case: ^upload-(small|empty|in-get|expect|trailers)/nginx-streaming/
+  reference: [known]
+  mesh: [unknown]

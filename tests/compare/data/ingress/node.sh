@@ -7,6 +7,9 @@ shift
 # shellcheck source=tests/compare/data/common.sh
 . "$(dirname "$0")/../common.sh"
 
+# The transfers keep thousands of sockets open.
+prlimit --pid $$ --nofile=16384:
+
 mount_disks
 add_link
 

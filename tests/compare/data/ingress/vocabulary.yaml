@@ -122,6 +122,7 @@ traits:
 
 # An Ingress for Traefik takes up to three of these, in any order.
 middlewares:
+  buffering: { buffering: { maxRequestBodyBytes: 100000000 } }
   password: { basicAuth: { secret: users } }
   password-removed: { basicAuth: { secret: users, removeHeader: true } }
   session: { forwardAuth: { address: "http://192.0.2.250:9100/traefik", authResponseHeaders: [X-User] } }
@@ -168,7 +169,7 @@ requests:
     [/, /., /.., /x/.., /static/.., /%2e, /%2e%2e, /x/.%2E, /x//.., "%2F", "%2f..%2f", /x%2F.., .., ., ;, ;a=b, /..;,
      "%3B", "%3F", "%3F", "%23", "#", "#/../x", "%25", "%252F", "%2561", "%", "%zz", "%00", "%0A", "%0D%0A", "%20", "%09",
      +, "&", \, "%5C", /..\, "%FF", "%C0%AF", é, '"', "|", "{", "*", ":"]
-  queries: ["?", "?a=b", "?a=b", "?next=/admin/", "?a=%2F&b=/../x", "?a=1;b=2", "?a?b"]
+  queries: ["?", "?a=b", "?a=b", "?next=/admin/", "?a=%2F&b=/../x", "?a=1;b=2", "?a?b", '?a="b"', "?a=<b>"]
   # A request takes one header from a group in `percent` of all cases.
   headers:
     # The password of ann is "example".

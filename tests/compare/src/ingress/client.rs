@@ -16,7 +16,7 @@ use crate::ingress::case::{ClientCertificate, Protocol, Request};
 use crate::ingress::certificates::Certificates;
 
 /// The address that `node.sh` gives the node.
-const NODE: Ipv4Addr = Ipv4Addr::new(10, 250, 0, 1);
+pub(crate) const NODE: Ipv4Addr = Ipv4Addr::new(10, 250, 0, 1);
 
 /// The header with which nginx marks the response for a path that no Ingress declares.
 pub(crate) const UNDECLARED_HEADER: &str = "x-undeclared";

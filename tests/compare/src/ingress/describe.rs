@@ -58,6 +58,7 @@ fn normal_form(url: &str) -> String {
     // A decoded question mark must not pass for the start of the query.
     let path = parts.resolved_path().replace('?', "%3F");
     let query = parts.rest.split('#').next().unwrap_or_default();
+    let query = query.replace('"', "%22").replace('<', "%3C").replace('>', "%3E");
 
     format!("{}{path}{query}", origin.trim_end_matches(['.', ':']))
 }

@@ -1,5 +1,7 @@
 //! The domains, Services and Secrets that every round uses.
 
+use std::ops::Range;
+
 use anyhow::Result;
 use serde_json::{Value, json};
 
@@ -31,7 +33,7 @@ pub(crate) fn create(api: &mut Server, certificates: &Certificates) -> Result<()
     let tls = json!({ "tls.crt": hosts.cert.pem(), "tls.key": hosts.signing_key.serialize_pem() });
     create_secret(api, "tls", "kubernetes.io/tls", &tls)?;
 
-    (1..=MARKER_SET).try_for_each(|set| create_service(api, set))
+    (1..=MARKER_SET).try_for_each(|set| create_service(api, set, PORTS, &json!({})))
 }
 
 fn create_secret(api: &mut Server, name: &str, secret_type: &str, data: &Value) -> Result<()> {
@@ -45,15 +47,15 @@ fn create_secret(api: &mut Server, name: &str, secret_type: &str, data: &Value) 
     api.create("/api/v1/namespaces/default/secrets", &secret)
 }
 
-fn create_service(api: &mut Server, set: u8) -> Result<()> {
+pub(crate) fn create_service(api: &mut Server, set: u8, ports: Range<u16>, annotations: &Value) -> Result<()> {
     let name = format!("s{set}");
-    let ports: Vec<Value> = PORTS.map(|port| json!({ "name": format!("p{port}"), "port": port })).collect();
+    let ports: Vec<Value> = ports.map(|port| json!({ "name": format!("p{port}"), "port": port })).collect();
 
     // A headless Service needs no nftables rules.
     let service = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": { "name": name },
+        "metadata": { "name": name, "annotations": annotations },
         "spec": { "clusterIP": "None", "ports": ports },
     });
     api.create("/api/v1/namespaces/default/services", &service)?;

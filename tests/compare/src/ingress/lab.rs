@@ -19,10 +19,13 @@ use crate::ingress::{nginx, traefik};
 use crate::process::Process;
 use crate::server::Server;
 
-const MESH_PORTS: Ports = Ports { http: 80, https: 443 };
+pub(crate) const MESH_PORTS: Ports = Ports { http: 80, https: 443 };
 
 /// Requests in flight. A few are enough to keep the proxies busy.
 const CONCURRENCY: usize = 4;
+
+/// Mesh may load Ingresses that arrive together in any order. The second marker arrives after all of them.
+const MARKERS: usize = 2;
 
 const MARKER_BACKEND: Backend = Backend { service: MARKER_SET, port: backend::PORTS.start };
 
@@ -70,23 +73,44 @@ impl Lab {
             return Ok(());
         }
 
-        let mut api = Server::on_node()?;
-        api.delete(INGRESSES)?;
-        for (position, ingress) in ingresses.iter().enumerate() {
-            api.create(INGRESSES, &manifest(class, self.class_name(class), position, ingress))?;
-        }
-
-        // Mesh may load Ingresses that arrive together in any order. The second marker arrives after all of them.
-        let markers = [self.marker(class), self.marker(class)];
-        let process = self.start_reference(class, &[ingresses, &markers].concat())?;
-        for (index, marker) in markers.iter().enumerate() {
-            api.create(INGRESSES, &manifest(class, self.class_name(class), ingresses.len() + index, marker))?;
-            self.await_marker("Mesh", MESH_PORTS, marker)?;
-        }
-        self.await_marker(class.name(), reference_ports(class), &markers[1])?;
+        Server::on_node()?.delete(INGRESSES)?;
+        let process = self.add(class, 0, ingresses)?;
 
         self.deployment = Some(Deployment { class, ingresses: ingresses.to_vec(), process });
         Ok(())
+    }
+
+    /// Like [`Self::deploy`], for several classes at once. Returns the running references.
+    pub(crate) fn deploy_together(
+        &mut self,
+        classes: impl Iterator<Item = (Class, Vec<Ingress>)>,
+    ) -> Result<Vec<Process>> {
+        Server::on_node()?.delete(INGRESSES)?;
+
+        let mut references = Vec::new();
+        let mut older = 0;
+        for (class, ingresses) in classes {
+            references.push(self.add(class, older, &ingresses)?);
+            older += ingresses.len() + MARKERS;
+        }
+        Ok(references)
+    }
+
+    /// Creates Ingresses after `older` others, and returns their reference once both proxies serve them.
+    fn add(&mut self, class: Class, older: usize, ingresses: &[Ingress]) -> Result<Process> {
+        let mut api = Server::on_node()?;
+        for (position, ingress) in (older..).zip(ingresses) {
+            api.create(INGRESSES, &manifest(class, self.class_name(class), position, ingress))?;
+        }
+
+        let markers: [Ingress; MARKERS] = std::array::from_fn(|_| self.marker(class));
+        let process = self.start_reference(class, &[ingresses, &markers].concat())?;
+        for (index, marker) in markers.iter().enumerate() {
+            api.create(INGRESSES, &manifest(class, self.class_name(class), older + ingresses.len() + index, marker))?;
+            self.await_marker("Mesh", MESH_PORTS, marker)?;
+        }
+        self.await_marker(class.name(), reference_ports(class), &markers[1])?;
+        Ok(process)
     }
 
     /// Sends the cases of the deployed sets.
@@ -206,7 +230,7 @@ impl Lab {
     }
 }
 
-fn reference_ports(class: Class) -> Ports {
+pub(crate) fn reference_ports(class: Class) -> Ports {
     match class {
         Class::Nginx => nginx::PORTS,
         Class::Traefik => traefik::PORTS,

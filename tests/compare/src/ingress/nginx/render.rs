@@ -16,6 +16,16 @@ pub(super) const ESCAPE_MARK: &str = "<escape>";
 /// The server that returns 404. A plain `return` in a location would skip its access checks.
 const NOT_FOUND: &str = "127.0.0.1:8181";
 
+/// The annotations whose values become those of directives.
+const DIRECTIVES: [(&str, &str); 6] = [
+    ("proxy-body-size", "client_max_body_size"),
+    ("proxy-request-buffering", "proxy_request_buffering"),
+    ("proxy-read-timeout", "proxy_read_timeout"),
+    ("proxy-read-timeout", "grpc_read_timeout"),
+    ("proxy-send-timeout", "proxy_send_timeout"),
+    ("proxy-send-timeout", "grpc_send_timeout"),
+];
+
 pub(super) struct Config<'a>(pub(super) &'a [Server<'a>]);
 
 impl Display for Config<'_> {
@@ -208,6 +218,15 @@ fn forwarding(out: &mut Formatter, location: &Location) -> Result {
     // Unlike the location's expression, this one is not anchored.
     if let Some(target) = location.rewrite_target() {
         writeln!(out, "    rewrite {:?} {target} break;", format!("(?i){}", location.path))?;
+    }
+
+    for (annotation, directive) in DIRECTIVES {
+        if let Some(value) = location.ingress.annotation(annotation) {
+            writeln!(out, "    {directive} {value};")?;
+        }
+    }
+    if location.ingress.annotation("backend-protocol") == Some("GRPC") {
+        return writeln!(out, "    grpc_pass grpc://{upstream};");
     }
 
     writeln!(out, "    proxy_set_header Connection '';")?;
