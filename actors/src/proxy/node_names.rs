@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use membership::VoterPreference;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::dataplane::{DataplaneCommand, ObjectKind};
 use net_pod::pod::overlay_address;
@@ -25,7 +26,7 @@ fn names(feed: &Feed) -> NodeNames {
     let layout = feed.layout();
 
     let mut names = NodeNames::new();
-    for member in feed.members.iter() {
+    for member in feed.members.iter().filter(|member| is_published(&member.name, member.voter)) {
         // As for the InternalIP: pods at other sites cannot reach a hidden member's own address.
         let addresses: Vec<IpAddr> = if layout.hides(member) {
             member.pod_ranges.iter().copied().filter_map(overlay_address).collect()
@@ -37,4 +38,26 @@ fn names(feed: &Feed) -> NodeNames {
         names.insert(member.name.clone(), preferred.into_iter().flatten().collect());
     }
     names
+}
+
+/// A worker-only member is not trusted, but chooses its own name. It must not take over a domain for all pods.
+fn is_published(name: &str, voter: VoterPreference) -> bool {
+    name != "localhost" && (voter != VoterPreference::Barred || !name.contains('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_cannot_take_over_a_domain() {
+        for (name, voter, expected) in [
+            ("pi", VoterPreference::Barred, true),
+            ("example.com", VoterPreference::Barred, false),
+            ("example.com", VoterPreference::default(), true),
+            ("localhost", VoterPreference::default(), false),
+        ] {
+            assert_eq!(is_published(name, voter), expected, "{name} {voter:?}");
+        }
+    }
 }

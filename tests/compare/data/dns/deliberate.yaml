@@ -26,6 +26,10 @@
   type: [SRV]
   reference: [NoError truncated]
   mesh: ^NoError \[\S+ SRV
+- quote: A query in mixed case gets as many addresses as one in lower case
+  style: [MixedCase]
+  reference: [NoError truncated]
+  mesh: ^NoError \[([^;]*;){6}
 
 - quote: &existence The response code depends only on the name
   type: [SOA, TXT]
@@ -97,3 +101,7 @@
 - quote: no wildcard queries, and no names below an ExternalName Service
   form: [wildcard, below an alias]
   mesh: *no-name
+- quote: The flag "authentic data" is set only on request
+  style: [Tcp, Plain, MixedCase, Edns]
+  reference: " ad "
+  except: "ad "
