@@ -22,6 +22,9 @@ const CALL_LIMIT: Duration = Duration::from_secs(3);
 /// How long calls may fail after a node dies: 2 s for failure detection plus slack for a busy machine.
 const WITHDRAWN: Duration = Duration::from_secs(20);
 
+/// The first address in the headless Service's DNS response. glibc would always pick the one in the pod's own subnet.
+const FIRST_HEADLESS: &str = r#"$(nslookup -type=a headless.a.svc.cluster.local | grep -m1 -o "10[.]42[.].*"):8080"#;
+
 const START: &[KubectlCase] = &[
     row("create namespace a", &["created"]),
     with("apply -n a -f -", WEB, &["deployment.apps/web created"]),
@@ -136,9 +139,10 @@ fn services_work_from_every_node_and_survive_node_failure() {
     step("every node reaches all servers by address and by name", || {
         let address = kubectl.prints("get -n a service web -o jsonpath={.spec.clusterIP}", "", &["10.43."])?;
         for (_, pod) in callers(&kubectl)? {
-            for host in [address.as_str(), "web", "web.a.svc.cluster.local", "elsewhere", "headless:8080"] {
+            for host in [address.as_str(), "web", "web.a.svc.cluster.local", "elsewhere", FIRST_HEADLESS] {
                 all_respond(&kubectl, &pod, &format!("http://{host}/"))?;
             }
+            ensure!(call(&kubectl, &pod, "http://headless:8080/")?.1 == 0, "calls to the headless Service failed");
         }
         Ok(())
     });
