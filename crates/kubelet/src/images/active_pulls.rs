@@ -68,6 +68,7 @@ mod tests {
     async fn cancels_only_long_pulls_of_ordinary_pods() {
         for (millis, is_critical, is_cancelled) in [(500, false, false), (1500, false, true), (1500, true, false)] {
             let pulls = ActivePulls::default();
+            // awaited: nothing; on the paused clock, this stands for a pull of that length
             let mut pull = pin!(pulls.run(sleep(Duration::from_millis(millis)), is_critical));
             assert!(futures::poll!(&mut pull).is_pending());
 
