@@ -59,10 +59,22 @@ const SCRIPTS: &[&str] = &[
     "tests/compare/data/common.sh",
     "tests/compare/data/dns/node.sh",
     "tests/compare/data/ingress/node.sh",
+    "tests/compare/data/kubelet/host.sh",
     "tests/compare/data/kubelet/node.sh",
     "tests/compare/data/services/cluster.sh",
     "tests/compare/data/services/node.sh",
     "tests/compare/data/services/routes.sh",
+    "tests/compare/data/kubelet/registry.sh",
+    "tests/compare/data/kubelet/scenario.sh",
+    "tests/compare/data/kubelet/scenarios/disk-failed-pulls.sh",
+    "tests/compare/data/kubelet/scenarios/disk-garbage.sh",
+    "tests/compare/data/kubelet/scenarios/disk-inodes.sh",
+    "tests/compare/data/kubelet/scenarios/disk-runaway.sh",
+    "tests/compare/data/kubelet/scenarios/disk-separate.sh",
+    "tests/compare/data/kubelet/scenarios/disk-writer.sh",
+    "tests/compare/data/kubelet/scenarios/memory.sh",
+    "tests/compare/data/kubelet/scenarios/plugins.sh",
+    "tests/compare/data/kubelet/scenarios/streams.sh",
 ];
 
 /// The Python files that are linted. They are tests, so they get no type check.

@@ -9,6 +9,7 @@ mod inputs;
 mod launch;
 pub(crate) mod node;
 mod results;
+mod scenario;
 
 use std::path::PathBuf;
 
@@ -93,6 +94,7 @@ pub(crate) fn run(options: &Options) -> Result<bool> {
 
 fn select_cases(options: &Options) -> Result<Vec<Case>> {
     let mut cases = inputs::generated::cases(&options.workspace.data(SUITE), options.seed, options.pods)?;
+    cases.extend(scenario::cases(&options.workspace.data(SUITE), options.seed)?);
     if let Some(dir) = &options.manifests {
         cases.extend(inputs::templates::cases(dir)?);
     }

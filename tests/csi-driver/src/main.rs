@@ -25,6 +25,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_prost::ProstCodec;
 
+mod authority;
 mod volumes;
 mod wire;
 
@@ -87,6 +88,9 @@ async fn serve(listener: UnixListener, driver: Arc<Driver>) {
             let driver = driver.clone();
             async move { Ok::<_, Infallible>(handle(&driver, request).await) }
         });
+
+        let (reader, writer) = stream.into_split();
+        let stream = tokio::io::join(authority::strip(reader), writer);
         tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
     }
 }

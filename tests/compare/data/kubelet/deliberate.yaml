@@ -51,6 +51,21 @@
   reference: ^False ContainersNotInitialized$
   mesh: ^True $
 
+# Scenarios
+- quote: A node reports `DiskPressure` only if
+  case: [disk-garbage]
+  cause: [conditions]
+  reference: [DiskPressure Ready]
+  mesh: [Ready]
+- quote: A pull that fills the disk is cancelled before any pod is evicted
+  cause: [pod bystander after large]
+  reference: ^Failed Evicted
+  mesh: ^Running restarts=0
+- quote: that writes after its client has left
+  cause: ^exec(-it?)?-writes$
+  reference: [blocked]
+  mesh: [finished with 0]
+
 # Older kubelets
 - quote: name version 1.36 in their `User-Agent`
   cause: header user-agent$

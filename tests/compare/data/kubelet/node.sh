@@ -9,30 +9,11 @@ logs=$2
 shift 2
 # shellcheck source=tests/compare/data/common.sh
 . "$(dirname "$0")/../common.sh"
-
-mount_disks
-add_link
-
-cover /etc/resolv.conf "nameserver $address\nsearch node.test\noptions timeout:1"
-cover /etc/hosts "127.0.0.1 localhost\n$address compare"
-hostname compare
-
-# The kubelet would otherwise change these settings for the whole machine.
-if [ "$side" = reference ]; then
-    mount --bind -o ro /proc/sys/vm /proc/sys/vm
-    mount --bind -o ro /proc/sys/kernel /proc/sys/kernel
-    cover /proc/sys/vm/overcommit_memory 1
-    cover /proc/sys/kernel/panic 10
-    cover /proc/sys/kernel/panic_on_oops 1
-fi
+# shellcheck source=tests/compare/data/kubelet/host.sh
+. "$data/host.sh"
 
 mkdir -p /var/lib/kubelet/seccomp
 echo '{"defaultAction": "SCMP_ACT_ALLOW"}' >/var/lib/kubelet/seccomp/allow.json
-
-install -D "$data/cni.json" /run/cni/10.conflist
-ptp=$(PATH=/usr/lib/cni:/usr/libexec/cni:/opt/cni/bin command -v ptp) ||
-    { echo "no CNI plugins: install containernetworking-plugins" >&2; exit 2; }
-ln -s "$(dirname "$ptp")" /run/cni/bin
 
 if [ "$side" = mesh ]; then
     start_containerd "$data/../containerd.toml"

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::json::{items, text};
+use crate::kubelet::scenario::Scenario;
 
 /// The registry on each node.
 pub(crate) const REGISTRY: &str = "127.0.0.1:5000";
@@ -40,6 +41,8 @@ pub(crate) struct Case {
     pub(crate) changes: Vec<Change>,
     /// Delete the pod this soon after creating it. How far it got is chance, so only the cleanup is compared.
     pub(crate) delete_after_millis: Option<u64>,
+    /// If set, the case is a script on a node of its own, instead of a pod.
+    pub(crate) scenario: Option<Scenario>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

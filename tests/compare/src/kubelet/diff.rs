@@ -11,7 +11,9 @@ pub(super) fn compare(cases: &[&Case], results: &Results, report: &mut Report) -
     let node = Case { name: WHOLE_NODE.to_owned(), ..Case::default() };
     report.count("cases", cases.len());
 
-    for case in cases.iter().copied().chain([&node]) {
+    // Scenarios do not use the node that the pods share.
+    let has_pods = cases.iter().any(|case| case.scenario.is_none());
+    for case in cases.iter().copied().chain(has_pods.then_some(&node)) {
         let reference = results.observations(Side::Reference, &case.name)?;
         let mesh = results.observations(Side::Mesh, &case.name)?;
         compare_case(case, &reference, &mesh, report);
@@ -30,7 +32,7 @@ fn compare_case(case: &Case, reference: &[Observation], mesh: &[Observation], re
     }
 
     let mut facts = complete[0].stages.iter().flat_map(|stage| stage.changed.keys());
-    let has_started = facts.any(|fact| fact.ends_with(": arguments"));
+    let has_started = case.scenario.is_some() || facts.any(|fact| fact.ends_with(": arguments"));
     report.count("of them ran a container on the reference", usize::from(has_started));
 
     for attempt in mesh {

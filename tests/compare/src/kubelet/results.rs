@@ -105,8 +105,12 @@ impl Results {
         let is_unchanged = fs::read_to_string(&path).is_ok_and(|stored| stored == text);
 
         for side in Side::BOTH {
-            if !is_unchanged || !reuse.contains(&side) {
-                self.store(side, &case.name, &[])?;
+            if is_unchanged && reuse.contains(&side) {
+                continue;
+            }
+
+            self.store(side, &case.name, &[])?;
+            if case.scenario.is_none() {
                 self.store(side, WHOLE_NODE, &[])?;
             }
         }
