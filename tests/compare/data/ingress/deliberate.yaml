@@ -108,6 +108,18 @@
   ingress: auth-secret=missing.*from-to-www
   reference: ^308 \S+:(80|443)
   mesh: ^503
+- quote: A path `/a/` that returns 503 keeps its redirect from `/a`
+  class: nginx
+  kind: *stricter
+  ingressMatches: '\w/ (Prefix|ImplementationSpecific|Exact) .*auth-secret=missing'
+  mesh: '^301 [^?]*\w/(\?|$)'
+- quote: "`force-ssl-redirect` also applies to an Ingress that has only a default backend"
+  class: nginx
+  kind: *stricter
+  ingress: '^\[default -> \S+\] .*force-ssl-redirect=true'
+  request: ' Http(10)? '
+  reference: ^(200 s21-|401|403)
+  mesh: ^308 https
 - quote: Of two default backends that were created in the same second, the protected one wins
   class: nginx
   kind: [Backend, OnlyReferenceForwards]
