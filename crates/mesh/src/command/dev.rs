@@ -235,7 +235,11 @@ fn kill(node: Node<'_>, only: Option<Component>, output: Output) -> Result<()> {
 
 async fn start(sandbox: &Sandbox, node: Node<'_>, output: Output) -> Result<()> {
     let started = Instant::now();
-    node.start(None)?;
+    // A node that has left joins again. On its own, it would create a second cluster.
+    match sandbox.nodes().find(Node::is_member).filter(|_| !node.is_member()) {
+        Some(entry) => node.start(Some(&join_through(entry, node, &join_line(sandbox, entry).await?)))?,
+        None => node.start(None)?,
+    }
     ensure_running(node)?;
 
     let waits = !mostly_up(sandbox)?;
