@@ -144,6 +144,7 @@ impl Endpoint {
             .map_err(EndpointError::Socket)?;
 
         let duplicates = Detector::new(&config.identity, credentials.clone(), config.peers.clone());
+        router.delay_searches();
         let monitor = Monitor::new(config.identity.id(), config.peers.clone(), router.clone());
         let acceptor = Arc::new(Acceptor::new(
             config.peers.clone(),

@@ -4,6 +4,7 @@
 //! brings the link up through those that do. While the link has no direct path, it carries the datagrams to and from the
 //! peer's *plain address*. QUIC keeps seeing that address, so connections survive the start and the end of a detour.
 
+mod delay;
 mod search;
 
 use std::collections::{BTreeSet, HashMap};
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use delay::SearchDelay;
 use parking_lot::Mutex;
 use search::{Candidate, Searches};
 use tokio::time::{sleep, timeout};
@@ -46,6 +48,8 @@ pub(super) struct Detours {
     flag: DetourFlag,
     /// The links that carry a detour, by the peer's plain address.
     active: ArcSwap<HashMap<SocketAddr, Arc<Link>>>,
+    /// `None` in a data plane, where no member has many more peers than the others.
+    search_delay: Mutex<Option<SearchDelay>>,
     /// The address at which this node last dialed each member successfully.
     dialed: Mutex<HashMap<NodeId, SocketAddr>>,
     searches: Mutex<Searches>,
@@ -92,6 +96,11 @@ impl Router {
             return;
         }
 
+        if let Some(search_delay) = self.detours.search_delay.lock().as_mut()
+            && !search_delay.has_elapsed(peer, self.peers.load().count(), now)
+        {
+            return;
+        }
         if !self.detours.searches.lock().may_start(peer, now) {
             return;
         }
@@ -100,6 +109,11 @@ impl Router {
         if self.detours.searches.lock().start(peer, candidates, now) {
             self.spawn(self.clone().search(peer));
         }
+    }
+
+    /// Makes searches wait in a large cluster.
+    pub(crate) fn delay_searches(&self) {
+        *self.detours.search_delay.lock() = Some(SearchDelay::default());
     }
 
     /// Runs a dial, and suspects the member if that takes long.
@@ -116,6 +130,9 @@ impl Router {
     /// Reports a new connection with a member. `dialed` is its address if this node opened the connection.
     pub fn on_connected(&self, peer: NodeId, dialed: Option<SocketAddr>) {
         self.detours.searches.lock().on_connected(peer, Instant::now());
+        if let Some(search_delay) = self.detours.search_delay.lock().as_mut() {
+            search_delay.on_connected(peer);
+        }
         if let Some(address) = dialed {
             self.detours.dialed.lock().insert(peer, canonical(address));
         }
