@@ -12,7 +12,17 @@ const NEWCOMER: &str = "node-5";
 
 #[test]
 fn worker_learns_of_a_join_and_a_removal_from_its_neighbor() {
-    let sandbox = Sandbox::start_as(cluster::mesh(), "neighbors", &format!("--nodes 4 --config {CONFIG}")).unwrap();
+    let sandbox = Sandbox::start_as(cluster::mesh(), "neighbors", &format!("--nodes 5 --config {CONFIG}")).unwrap();
+
+    // `mesh dev up` adds a machine only while all others are ready, so the newcomer's is prepared first.
+    step("a node leaves, and is switched off", || {
+        sandbox.on(NEWCOMER, "leave").run()?.prints(&[])?;
+        eventually("its data directory is empty", LIMIT, || {
+            ensure!(fs::read_dir(sandbox.node_dir(NEWCOMER).join("data"))?.next().is_none(), "it has files");
+            Ok(())
+        })?;
+        sandbox.dev(&format!("kill {NEWCOMER}")).map(drop)
+    });
     let (worker, leaver) = &eventually("two standbys and a worker", LIMIT, || {
         let status = status(&sandbox, VOTER)?;
         let mut standbys = cluster::named(&status, "standby");
@@ -31,7 +41,7 @@ fn worker_learns_of_a_join_and_a_removal_from_its_neighbor() {
         sandbox.on(VOTER, "rotate begin").run()?.prints(&[])?;
         sandbox.on(VOTER, "rotate finish --force").run()?.prints(&[])?;
         eventually("every node has the new CA", LIMIT, || {
-            for node in sandbox.names() {
+            for node in others(&sandbox, NEWCOMER) {
                 ensure!(authority(&node)? != old, "{node} has the old CA");
             }
             Ok(())
@@ -39,20 +49,21 @@ fn worker_learns_of_a_join_and_a_removal_from_its_neighbor() {
     });
     step("the worker and a standby lose the voter, and still reach each other", || {
         sandbox.cut(VOTER, &[worker.clone(), leaver.clone()], Direction::Both)?;
-        sees(&sandbox, worker, VOTER, Seen::Unreachable)?;
-        sees(&sandbox, leaver, VOTER, Seen::Unreachable)?;
-        sees(&sandbox, leaver, worker, Seen::Reachable)
+        sees(&sandbox, worker, VOTER, Listing::Unreachable)?;
+        sees(&sandbox, leaver, VOTER, Listing::Unreachable)?;
+        sees(&sandbox, leaver, worker, Listing::Reachable)
     });
     step("a node joins: both learn of it, and talk to it", || {
-        sandbox.dev("up --nodes 5")?;
-        sees(&sandbox, leaver, NEWCOMER, Seen::Reachable)?;
-        sees(&sandbox, worker, NEWCOMER, Seen::Reachable)
+        sees(&sandbox, worker, NEWCOMER, Listing::NoMember)?;
+        sandbox.dev(&format!("start {NEWCOMER}"))?;
+        sees(&sandbox, leaver, NEWCOMER, Listing::Reachable)?;
+        sees(&sandbox, worker, NEWCOMER, Listing::Reachable)
     });
     step("the standby is removed while it runs: the worker learns of it, and refuses it", || {
         sandbox.on(VOTER, &format!("remove {leaver} --force")).run()?.prints(&[])?;
-        sees(&sandbox, worker, leaver, Seen::NoMember)?;
-        sees(&sandbox, leaver, worker, Seen::Unreachable)?;
-        sees(&sandbox, worker, VOTER, Seen::Unreachable)
+        sees(&sandbox, worker, leaver, Listing::NoMember)?;
+        sees(&sandbox, leaver, worker, Listing::Unreachable)?;
+        sees(&sandbox, worker, VOTER, Listing::Unreachable)
     });
     step("the worker saves both for its next start", || {
         eventually("the removal is saved", LIMIT, || {
@@ -65,7 +76,7 @@ fn worker_learns_of_a_join_and_a_removal_from_its_neighbor() {
 
 /// How one node's status lists another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seen {
+enum Listing {
     NoMember,
     Unreachable,
     Reachable,
@@ -75,15 +86,15 @@ fn status(sandbox: &Sandbox, node: &str) -> Result<Value> {
     Ok(serde_json::from_str(&sandbox.on(node, "status -o json").run()?.stdout)?)
 }
 
-fn sees(sandbox: &Sandbox, observer: &str, node: &str, expected: Seen) -> Result<()> {
+fn sees(sandbox: &Sandbox, observer: &str, node: &str, expected: Listing) -> Result<()> {
     eventually(&format!("{observer} sees {node} as {expected:?}"), LIMIT, || {
         let status = status(sandbox, observer)?;
         let members = status["members"].as_array().context("no list of members")?;
 
         let seen = match members.iter().find(|member| member["name"] == node) {
-            None => Seen::NoMember,
-            Some(member) if member["heard"] == true => Seen::Reachable,
-            Some(_) => Seen::Unreachable,
+            None => Listing::NoMember,
+            Some(member) if member["heard"] == true => Listing::Reachable,
+            Some(_) => Listing::Unreachable,
         };
         ensure!(seen == expected, "it is {seen:?}");
         Ok(())
