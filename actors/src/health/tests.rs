@@ -13,8 +13,7 @@ use crate::handles::problems::{CLUSTER, Severity};
 use crate::handles::{RouteProblem, RouteProblems};
 
 /// Returns the members `n0`, `n1` and so on: `v` is a voter, `w` a worker and `h` a voter behind a NAT. A capital letter
-/// is unreachable, `O` is an outdated voter, `p` runs the previous release, and
-/// `?` is a voter that is still awaited.
+/// is unreachable, `O` is an outdated voter, `p` runs the previous release, and `?` is a voter that is still awaited.
 pub(super) fn cluster(letters: &str) -> Vec<MemberHealth> {
     let member = |(index, letter): (usize, char)| {
         let kind = letter.to_ascii_lowercase();

@@ -66,7 +66,7 @@ pub(crate) struct Handles {
 }
 
 /// The next feed of a node that does not receive the log.
-enum News {
+enum Update {
     Gossiped(Feed),
     Fetched(Feed),
     Unchanged(Arc<Feed>),
@@ -106,16 +106,16 @@ impl Peers {
             return self.follow_local_state(feed, is_first).await;
         }
 
-        let news = tokio::select! {
-            news = self.next_news(false) => news?,
-            Some(feed) = self.sync_retry_is_due() => News::Unchanged(feed),
+        let update = tokio::select! {
+            update = self.next_update(false) => update?,
+            Some(feed) = self.sync_retry_is_due() => Update::Unchanged(feed),
             Err(error) = self.finish_deferred_write(), if !is_first => return Err(error),
         };
-        self.adopt(news).await
+        self.adopt(update).await
     }
 
     /// Returns a newer feed from gossip or from a voter, or the current one if gossip will bring the next change.
-    async fn next_news(&self, holds_log: bool) -> Result<News, Error> {
+    async fn next_update(&self, holds_log: bool) -> Result<Update, Error> {
         let Handles { members, endpoint, gossip, .. } = &self.handles;
         let mut decided = gossip.decided();
 
@@ -130,27 +130,27 @@ impl Peers {
                 let hears_voter = !holds_log && !self.sync_failed.load(Ordering::Relaxed) && gossip.hears_voter();
                 let step = self.follower.lock().next(feed.roster(), feed.settings_hash(), known.latest(), hears_voter);
                 match step {
-                    Step::Adopt(roster) => return Ok(News::Gossiped(feed.with_roster(roster))),
-                    Step::Wait => return Ok(News::Unchanged(feed)),
+                    Step::Adopt(roster) => return Ok(Update::Gossiped(feed.with_roster(roster))),
+                    Step::Wait => return Ok(Update::Unchanged(feed)),
                     Step::Poll => {}
                 }
             }
 
             // `gossip` owns the sender.
             tokio::select! {
-                fetched = &mut polled => return Ok(News::Fetched(fetched?)),
+                fetched = &mut polled => return Ok(Update::Fetched(fetched?)),
                 _ = decided.changed() => {}
             }
         }
     }
 
     /// Applies the feed to this node, and schedules the next step.
-    async fn adopt(&self, news: News) -> Result<Next, Error> {
-        let is_unchanged = matches!(news, News::Unchanged(_));
-        let feed = match news {
-            News::Unchanged(feed) => feed,
-            News::Fetched(feed) => self.publish_fetched(feed).await?,
-            News::Gossiped(feed) => {
+    async fn adopt(&self, update: Update) -> Result<Next, Error> {
+        let is_unchanged = matches!(update, Update::Unchanged(_));
+        let feed = match update {
+            Update::Unchanged(feed) => feed,
+            Update::Fetched(feed) => self.publish_fetched(feed).await?,
+            Update::Gossiped(feed) => {
                 debug!(revision = feed.revision.0, "learned the membership by gossip");
 
                 // The follower offers the same decisions only once.
@@ -193,12 +193,12 @@ impl Peers {
         }
 
         // Only the others know if this node was demoted while it was off, or left behind by a recovery.
-        let news = tokio::select! {
-            news = self.next_news(true) => news,
+        let update = tokio::select! {
+            update = self.next_update(true) => update,
             () = self.leader_is_back() => return Ok(Next::After(Duration::ZERO)),
         };
-        match news {
-            Ok(news) => self.adopt(news).await,
+        match update {
+            Ok(update) => self.adopt(update).await,
             // Expected while there is no quorum.
             Err(_) => Ok(Next::After(LEFT_BEHIND)),
         }

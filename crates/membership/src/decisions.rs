@@ -100,11 +100,11 @@ impl Decisions {
 
     /// Returns whether these decisions are newer than `earlier` and say something else.
     pub fn supersedes(&self, earlier: &Self) -> bool {
-        let has_news = self.last_change != earlier.last_change
+        let differs = self.last_change != earlier.last_change
             || self.member_count != earlier.member_count
             || self.settings != earlier.settings;
 
-        has_news && self.revision > earlier.revision
+        differs && self.revision > earlier.revision
     }
 
     /// Returns the roster after these changes, or `None` if it lacks earlier ones or belongs to another history.

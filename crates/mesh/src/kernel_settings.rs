@@ -16,7 +16,7 @@ const SETTINGS: [(&str, Desired); 6] = [
     // Cgroups limit memory. The kernel's heuristic would fail the fork of a large process, such as Redis.
     ("vm.overcommit_memory", Desired::Exactly(1)),
     ("vm.panic_on_oom", Desired::Exactly(0)),
-    // A broken kernel reboots after ten seconds, instead of hanging until somebody comes.
+    // A broken kernel reboots after ten seconds, instead of hanging.
     ("kernel.panic", Desired::Exactly(10)),
     ("kernel.panic_on_oops", Desired::Exactly(1)),
     // Each container has a keyring.

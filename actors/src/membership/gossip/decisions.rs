@@ -32,7 +32,7 @@ pub(super) async fn keep_signed(handles: &Handles) {
         }
 
         let role = feed.and_then(|feed| feed.member(handles.members.local_id).map(|member| member.role));
-        let outcome = if role == Some(Role::Voter) { sign_news(handles).await } else { Ok(()) };
+        let outcome = if role == Some(Role::Voter) { sign_changes(handles).await } else { Ok(()) };
         if let Err(error) = &outcome {
             warn!(%error, "failed to sign the membership for gossip; retrying");
         }
@@ -57,7 +57,7 @@ fn issuer_of_own_certificate(handles: &Handles) -> Option<KeyFingerprint> {
     }
 }
 
-async fn sign_news(handles: &Handles) -> Result<(), Error> {
+async fn sign_changes(handles: &Handles) -> Result<(), Error> {
     if handles.store.leading().is_none() {
         sleep(FOLLOWER_DELAY).await;
     }

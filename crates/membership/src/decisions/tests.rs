@@ -103,7 +103,7 @@ fn any_earlier_roster_becomes_the_current_one_or_is_rejected() {
 }
 
 #[test]
-fn only_news_supersedes_decisions() {
+fn only_a_change_supersedes_decisions() {
     let mut world = World::with_members(3);
     let first = world.decisions();
 

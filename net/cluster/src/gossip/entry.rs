@@ -19,7 +19,7 @@ use crate::crypto::key;
 /// Maximum size of an entry, in bytes. Every member stores one for each other member.
 pub(super) const ENTRY_BYTES_MAX: usize = 14 << 10;
 
-/// The version of an author whose entry has not arrived. Chitchat cannot be told of an author at version zero.
+/// The version of an author whose entry has not arrived. Chitchat cannot add an author at version zero.
 pub(super) const NO_VERSION: u64 = 1;
 
 /// Precedes the signed decisions, because the same key also signs certificates.

@@ -193,6 +193,11 @@ impl Drop for Informant<'_> {
 
 /// Returns the pause after an exchange, during which further changes are batched.
 fn batch_pause(members: usize) -> Duration {
+    // Workers then poll for the membership, so it does not wait for gossip.
+    if members > membership::decisions::MEMBERS_MAX {
+        return BATCH_PAUSE_MAX;
+    }
+
     let pairs = u32::try_from(members * members).unwrap_or(u32::MAX);
     (BATCH_PAUSE_PER_PAIR * pairs).clamp(BATCH_PAUSE_MIN, BATCH_PAUSE_MAX)
 }

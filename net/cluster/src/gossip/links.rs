@@ -8,16 +8,21 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 
-use super::neighbors::{Plan, Slot};
+use super::neighbors::{Choices, Plan, Slot};
 use super::{Gossip, Link, LinkError};
 use crate::{Dial, NodeId};
 
 /// How long a non-voter waits before it dials other non-voters. By then they know of a new member, and a node that has
 /// started has found the voters.
 const NON_VOTER_DELAY: Duration = Duration::from_secs(2);
+
+/// A larger cluster waits longer, up to half a minute. Many members start together, or all lose a busy voter at once,
+/// and their handshakes must not add to that load.
+const NON_VOTER_DELAY_PER_MEMBER: Duration = Duration::from_millis(200);
+const NON_VOTER_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Delay before the next member is dialed in parallel. Dials time out, so this also bounds their number.
 const NEXT_CHOICE_AFTER: Duration = Duration::from_millis(500);
@@ -49,7 +54,7 @@ impl Gossip {
     /// Keeps one link for each slot of the current plan, until the plans end.
     pub async fn maintain_links(self: &Arc<Self>, dial: &dyn Dial, mut plans: watch::Receiver<Plan>) {
         let dialer = Dialer { gossip: self, dial, claimed: Mutex::default() };
-        let mut slots: BTreeMap<Slot, watch::Sender<Vec<NodeId>>> = BTreeMap::new();
+        let mut slots: BTreeMap<Slot, watch::Sender<Choices>> = BTreeMap::new();
         let mut tasks = FuturesUnordered::new();
 
         loop {
@@ -81,16 +86,20 @@ impl Gossip {
 }
 
 impl Dialer<'_> {
-    async fn keep_linked(&self, slot: Slot, mut choices: watch::Receiver<Vec<NodeId>>) {
-        if !slot.leads_to_voter() {
-            sleep(NON_VOTER_DELAY).await;
-        }
-
+    async fn keep_linked(&self, slot: Slot, mut choices: watch::Receiver<Choices>) {
         let mut pause = RETRY_FIRST;
         let mut previous = None;
+
         while choices.has_changed().is_ok() {
+            if !slot.leads_to_voter() {
+                // The cluster may grow during the wait.
+                let began = Instant::now();
+                while began.elapsed() < self.non_voter_delay() {
+                    sleep_until(began + self.non_voter_delay()).await;
+                }
+            }
             // The member whose link failed comes last, so that one that accepts links and then stalls is replaced.
-            let mut members = choices.borrow_and_update().clone();
+            let mut members = choices.borrow_and_update().dialed.clone();
             members.sort_by_key(|member| Some(*member) == previous);
 
             if let Some((link, claim)) = self.connect_first(&members, &choices).await {
@@ -100,7 +109,7 @@ impl Dialer<'_> {
 
                 tokio::select! {
                     outcome = link.run() => debug!(%member, ?outcome, "a gossip link closed"),
-                    _ = choices.wait_for(|choices| !choices.contains(&member)) => {}
+                    _ = choices.wait_for(|choices| !choices.contains(member)) => {}
                 }
                 if opened.elapsed() > pause {
                     pause = RETRY_FIRST;
@@ -115,12 +124,13 @@ impl Dialer<'_> {
         }
     }
 
+    fn non_voter_delay(&self) -> Duration {
+        let members = u32::try_from(self.gossip.peers.load().count()).unwrap_or(u32::MAX);
+        (NON_VOTER_DELAY_PER_MEMBER * members).clamp(NON_VOTER_DELAY, NON_VOTER_DELAY_MAX)
+    }
+
     /// Dials the members in order with staggered starts, and returns the first link that opens.
-    async fn connect_first(
-        &self,
-        members: &[NodeId],
-        choices: &watch::Receiver<Vec<NodeId>>,
-    ) -> Option<(Link, Claim<'_>)> {
+    async fn connect_first(&self, members: &[NodeId], choices: &watch::Receiver<Choices>) -> Option<(Link, Claim<'_>)> {
         let mut untried = members.iter();
         let mut attempts = FuturesUnordered::new();
 

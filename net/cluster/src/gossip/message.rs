@@ -2,7 +2,7 @@
 //!
 //! Chitchat starts to track every node that a digest names, and sends every node that a digest leaves out. Two members
 //! may disagree about the membership, so a digest is first made to name exactly the authors that this node knows. Then
-//! nobody can invent a member or bring one back, and no message is filled with entries that its receiver must ignore.
+//! no peer can invent a member or bring one back, and no message is filled with entries that its receiver must ignore.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -100,7 +100,7 @@ pub(crate) fn decode(bytes: &[u8], authors: impl ExactSizeIterator<Item = Author
         }
     }
 
-    if rest.windows(ZSTD_MAGIC.len()).filter(|window| *window == ZSTD_MAGIC).count() > ZSTD_FRAMES_MAX {
+    if memchr::memmem::find_iter(rest, &ZSTD_MAGIC).count() > ZSTD_FRAMES_MAX {
         return Err(Malformed);
     }
     rewritten.extend_from_slice(rest);

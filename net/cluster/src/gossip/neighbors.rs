@@ -11,9 +11,8 @@ use membership::{Member, features};
 
 use crate::{NodeId, Role};
 
-/// While the voters respond, a non-voter tries only this many others. Connections stay open, and a firewall may keep
-/// it from all of them.
-const CHOICES_MAX: usize = 4;
+/// While the voters respond, a non-voter dials only this many others, because a firewall may keep it from all of them.
+const DIALED_MAX: usize = 4;
 
 /// The purpose of one outgoing link. No two slots link to the same member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,8 +38,23 @@ impl Slot {
     }
 }
 
-/// The links to keep, each with the members that can be its other end, best first.
-pub type Plan = BTreeMap<Slot, Vec<NodeId>>;
+/// The members that can be the other end of a link.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Choices {
+    /// The members to dial, best first.
+    pub(super) dialed: Vec<NodeId>,
+    /// Further members with which an open link stays. A new neighbor costs a handshake and a lasting connection.
+    kept: Vec<NodeId>,
+}
+
+impl Choices {
+    pub(super) fn contains(&self, member: NodeId) -> bool {
+        self.dialed.contains(&member) || self.kept.contains(&member)
+    }
+}
+
+/// The links to keep.
+pub type Plan = BTreeMap<Slot, Choices>;
 
 /// Plans the links of the member `local`, which considers the members in `live` reachable.
 pub fn plan(local: NodeId, roster: &Roster, live: &BTreeSet<NodeId>) -> Plan {
@@ -65,9 +79,13 @@ pub fn plan(local: NodeId, roster: &Roster, live: &BTreeSet<NodeId>) -> Plan {
 
     let mut plan = Plan::new();
     for (slot, member) in choices {
-        let members = plan.entry(slot).or_default();
-        if slot.leads_to_voter() || !has_majority || members.len() < CHOICES_MAX {
-            members.push(member.id);
+        let Choices { dialed, kept } = plan.entry(slot).or_default();
+        let is_promising = live.contains(&member.id) && dialed.len() < DIALED_MAX;
+
+        if slot.leads_to_voter() || !has_majority || is_promising {
+            dialed.push(member.id);
+        } else {
+            kept.push(member.id);
         }
     }
     plan
@@ -92,7 +110,7 @@ impl Situation<'_> {
 
         let is_lower = member.id < self.local.id;
         let is_costly = self.is_large || self.local.reachability.metered || member.reachability.metered;
-        if self.has_majority && (votes || is_costly || !is_live || !is_lower) {
+        if self.has_majority && (votes || is_costly || !is_lower) {
             return Vec::new();
         }
 
@@ -138,7 +156,7 @@ mod tests {
         let mut links = BTreeSet::new();
         for local in live {
             for choices in plan(*local, roster, live).values() {
-                let free = choices.iter().find(|id| live.contains(id) && !links.contains(&[*local, **id]));
+                let free = choices.dialed.iter().find(|id| live.contains(id) && !links.contains(&[*local, **id]));
                 links.extend(free.map(|id| [*local, *id]));
             }
         }
@@ -189,6 +207,19 @@ mod tests {
                 let live = ids((0..size).filter(survives));
                 assert!(hops(&links(&roster(size), &live), &live) <= 10);
             }
+        }
+    }
+
+    #[test]
+    fn neighbors_stay_when_the_cluster_grows_or_a_voter_doubts_them() {
+        let mut before = roster(100);
+        before.members.drain(20..99);
+        let first = plan(NodeId(99), &before, &ids(0..100));
+        let later = plan(NodeId(99), &roster(100), &ids((0..5).chain(20..100)));
+
+        assert_eq!(first[&Slot::FirstLower].dialed.len(), DIALED_MAX);
+        for neighbor in &first[&Slot::FirstLower].dialed {
+            assert!(later[&Slot::FirstLower].contains(*neighbor));
         }
     }
 

@@ -91,13 +91,13 @@ enum InvalidMessage {
 }
 
 /// An author that the instance should track.
-struct Wanted {
+struct DesiredAuthor {
     key: KeyFingerprint,
     entry: Option<Entry>,
 }
 
 /// An author that the instance tracks, with the last version that was verified.
-struct Tracked {
+struct TrackedAuthor {
     key: KeyFingerprint,
     version: u64,
 }
@@ -105,7 +105,7 @@ struct Tracked {
 struct Server<'a> {
     gossip: &'a Gossip,
     instance: Instance,
-    authors: BTreeMap<Author, Tracked>,
+    authors: BTreeMap<Author, TrackedAuthor>,
     /// The number of authors for which the instance's interval was chosen.
     capacity: usize,
 }
@@ -164,7 +164,7 @@ impl Gossip {
         }
     }
 
-    fn wanted_authors(&self) -> BTreeMap<Author, Wanted> {
+    fn desired_authors(&self) -> BTreeMap<Author, DesiredAuthor> {
         self.forget_former_members();
         let records = self.records.borrow().clone();
         let decided = self.decided.borrow().clone();
@@ -179,12 +179,12 @@ impl Gossip {
         let mut authors = BTreeMap::new();
         for (id, key) in members.chain([(self.identity.id(), self.identity.fingerprint())]) {
             let entry = records.get(&id).map(|record| record.entry.clone());
-            authors.insert(Author::Member(id), Wanted { key, entry });
+            authors.insert(Author::Member(id), DesiredAuthor { key, entry });
         }
 
         if let Some(key) = decided.authority {
             let entry = decided.latest.map(|signed| signed.entry.clone());
-            authors.insert(Author::cluster(key), Wanted { key, entry });
+            authors.insert(Author::cluster(key), DesiredAuthor { key, entry });
         }
         authors
     }
@@ -216,37 +216,37 @@ impl Gossip {
 
 impl<'a> Server<'a> {
     async fn start(gossip: &'a Gossip) -> Result<Self, Stopped> {
-        let wanted = gossip.wanted_authors();
-        let capacity = wanted.len().next_power_of_two();
+        let desired = gossip.desired_authors();
+        let capacity = desired.len().next_power_of_two();
         let interval = ROUND_INTERVAL_PER_MEMBER * capacity as u32;
         let instance = Instance::start(gossip.identity.id(), interval, gossip.server.rounds.clone()).await?;
 
         let mut server = Self { gossip, instance, authors: BTreeMap::new(), capacity };
-        server.load(wanted).await;
+        server.load(desired).await;
         Ok(server)
     }
 
     /// Follows a change of the members or of this node's own entries.
     async fn update(&mut self) -> Result<(), Stopped> {
-        let wanted = self.gossip.wanted_authors();
-        let has_former_author = self.authors.keys().any(|author| !wanted.contains_key(author));
+        let desired = self.gossip.desired_authors();
+        let has_former_author = self.authors.keys().any(|author| !desired.contains_key(author));
 
-        if has_former_author || wanted.len() > self.capacity {
+        if has_former_author || desired.len() > self.capacity {
             *self = Self::start(self.gossip).await?;
         } else {
-            self.load(wanted).await;
+            self.load(desired).await;
         }
         Ok(())
     }
 
-    async fn load(&mut self, wanted: BTreeMap<Author, Wanted>) {
+    async fn load(&mut self, desired: BTreeMap<Author, DesiredAuthor>) {
         let mut state = self.instance.state().await;
 
-        for (author, Wanted { key, entry }) in wanted {
+        for (author, DesiredAuthor { key, entry }) in desired {
             let version = entry.as_ref().map_or(NO_VERSION, |entry| entry.version);
             if self.authors.get(&author).is_none_or(|tracked| tracked.version < version) {
                 instance::set_entry(&mut state, author, entry.as_ref());
-                self.authors.insert(author, Tracked { key, version });
+                self.authors.insert(author, TrackedAuthor { key, version });
                 self.gossip.server.changes.send_replace(());
             }
         }

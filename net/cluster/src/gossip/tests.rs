@@ -150,7 +150,7 @@ async fn records_follow_the_membership() {
     assert_eq!(digest_of(&nodes[0]).await.len(), small_digest + 18 * DIGEST_BYTES_PER_MEMBER);
     let saved = nodes[0].export();
 
-    // A neighbor that has not heard of the removals does not bring those members back.
+    // A neighbor that does not know of the removals does not bring those members back.
     set_members(&nodes[0], &nodes[..2]);
     publish(&nodes[1], "third");
     until_seen(&nodes[0], &nodes[1], "third").await;
@@ -273,11 +273,11 @@ async fn lies_change_nothing_and_block_nothing() {
 #[tokio::test(start_paused = true)]
 async fn invented_member_is_not_tracked() {
     let nodes = members(2);
-    let stranger = publish(&members(1)[0], "let me in");
+    let non_member = publish(&members(1)[0], "let me in");
     let liar = nodes[1].identity.id();
     let digest_size = digest_of(&nodes[0]).await.len();
 
-    let forge = |state: &mut Chitchat| set_entry(state, Author::Member(stranger.member), Some(&stranger.entry));
+    let forge = |state: &mut Chitchat| set_entry(state, Author::Member(non_member.member), Some(&non_member.entry));
     let message = forged_answer(&nodes[0], liar, forge).await;
     nodes[0].server.request(liar, Some(message)).await.unwrap();
 

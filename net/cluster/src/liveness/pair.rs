@@ -14,7 +14,7 @@ const LARGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Heartbeat interval between sites, and wherever the receiver makes no urgent decision about the sender.
 const SLOW_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Heartbeat interval between non-voters while a voter tells them who is reachable. Each has a few gossip neighbors.
+/// Heartbeat interval between non-voters while a voter reports who is reachable. Each has a few gossip neighbors.
 const NEIGHBOR_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Other traffic replaces heartbeats for at most this long, because only heartbeats carry the digest.
