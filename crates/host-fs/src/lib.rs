@@ -1,8 +1,11 @@
-//! Reads the mount table, removes directories without entering a mount (ADR 120), and reclaims disk space.
+//! Writes files atomically, reads the mount table, removes directories without entering a mount (ADR 120), and reclaims
+//! disk space.
 
+pub mod atomic;
 pub mod mount_table;
 pub mod reclaim;
 mod remove;
+mod rename;
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
@@ -11,6 +14,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 pub use remove::{find_mount, remove_around_mounts, remove_tree};
+pub use rename::{exchange, repair_exchange};
 
 /// Maps "not found" to `None`.
 ///

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use actors::Config;
 use anyhow::{Context, Result};
+use host_fs::atomic;
 use serde::{Deserialize, Serialize};
 
 /// The name of the record in the data directory.
@@ -80,11 +81,9 @@ impl HostPaths {
         if Self::find(data_dir).as_ref() == Some(self) {
             return Ok(());
         }
-        let (path, temporary) = (data_dir.join(FILE), data_dir.join(FILE).with_extension("json.new"));
-        let text = serde_json::to_vec_pretty(self)?;
-        fs::write(&temporary, text)
-            .and_then(|()| fs::rename(&temporary, &path))
-            .with_context(|| path.display().to_string())
+
+        let path = data_dir.join(FILE);
+        atomic::write(&path, &serde_json::to_vec_pretty(self)?, 0o644).with_context(|| path.display().to_string())
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use host_fs::atomic;
+
 /// The subdirectory of the log directory that holds these files.
 pub(crate) const DIR: &str = "labels";
 
@@ -21,9 +23,7 @@ pub fn save(root: &Path, uid: &str, labels: &BTreeMap<String, String>) -> io::Re
         return Ok(());
     }
     fs::create_dir_all(root.join(DIR))?;
-    let new = path.with_extension("new");
-    fs::write(&new, text)?;
-    fs::rename(new, path)
+    atomic::write_unsynced(&path, &text, 0o644)
 }
 
 /// Returns a pod's labels, or none if they were not saved.

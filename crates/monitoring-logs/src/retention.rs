@@ -7,6 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use host_fs::atomic::AtomicFile;
+
 use crate::files::{ARCHIVE, COMPRESSED, LogFile, PODS, dirs, files, nanos, parts};
 use crate::labels;
 
@@ -63,14 +65,10 @@ fn archive_file(root: &Path, pod: &str, container: &str, path: &Path) -> io::Res
         return Ok(());
     }
     fs::create_dir_all(&dir)?;
-    let unfinished = dir.join(format!("{name}.{UNFINISHED}"));
-    let written = File::create(&unfinished).and_then(|to| {
-        zstd::stream::copy_encode(&mut file, &to, LEVEL)?;
-        // Sync, because the original is deleted next.
-        to.sync_data()?;
-        fs::rename(&unfinished, &archive)
-    });
-    written.inspect_err(|_| drop(fs::remove_file(&unfinished)))
+
+    let mut compressed = AtomicFile::create_via(&archive, dir.join(format!("{name}.{UNFINISHED}")), 0o644)?;
+    zstd::stream::copy_encode(&mut file, &mut compressed, LEVEL)?;
+    compressed.commit()
 }
 
 /// Returns the first and last timestamps of a log, or `None` if it has no line. Rewinds the file.

@@ -9,6 +9,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use host_fs::atomic;
+
 use crate::block::encode_tick;
 use crate::journal::{self, JOURNAL};
 use crate::open_block::OpenBlock;
@@ -20,7 +22,6 @@ pub(crate) const HOUR: i64 = 3_600_000;
 /// File extensions.
 const OPEN: &str = "log";
 const CLOSED: &str = "figures";
-const UNFINISHED: &str = "new";
 
 /// Maximum number of bytes to read from a file.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -110,10 +111,7 @@ impl Store {
     fn close(&mut self) -> io::Result<()> {
         let Some(head) = &self.head else { return Ok(()) };
         let path = |end: &str| self.dir.join(format!("{}.{end}", head.hour));
-        let mut file = File::create(path(UNFINISHED))?;
-        file.write_all(&head.block.encode())?;
-        file.sync_data()?;
-        fs::rename(path(UNFINISHED), path(CLOSED))?;
+        atomic::write(&path(CLOSED), &head.block.encode(), 0o644)?;
         fs::remove_file(path(OPEN))?;
         self.head = None;
         Ok(())

@@ -1,5 +1,6 @@
 //! Helpers for tests and the demo. This crate is not part of the `mesh` binary.
 
+pub mod bindfs;
 pub mod databases;
 pub mod image;
 pub mod ledger;

@@ -8,11 +8,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use host_fs::atomic::AtomicFile;
 use parking_lot::Mutex;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 use rustix::io::Errno;
 
-use crate::volume_dir::{VolumeDir, create_private, sync};
+use crate::volume_dir::{VolumeDir, create_private};
 
 /// The name of the extended attribute. Copies leave it out.
 pub(crate) const ATTRIBUTE: &str = "trusted.mesh.volume";
@@ -94,14 +95,12 @@ impl VolumeDir {
         live.sync_all()?;
 
         create_private(&self.work())?;
-        let mut file = tempfile::NamedTempFile::new_in(self.work())?;
+        let mut file = AtomicFile::create(&self.work().join(FILE), 0o600)?;
         file.write_all(mark.as_bytes())?;
         if has_attribute {
             set_attribute(file.as_file(), &mark)?;
         }
-        file.as_file().sync_all()?;
-        file.persist(self.work().join(FILE))?;
-        sync(&self.work())?;
+        file.commit()?;
 
         Ok(generation)
     }

@@ -124,9 +124,10 @@ pub(crate) fn attribute_names(list: &[u8]) -> Vec<String> {
     names.filter(|name| is_copied_attribute(name)).map(str::to_owned).collect()
 }
 
-/// An SELinux label belongs to the host, and a volume's identity belongs to one directory.
+/// An SELinux label belongs to the host, and a volume's identity belongs to one directory. NFSv4 lists ACL attributes for
+/// every file, which it cannot remove and other file systems reject.
 pub(crate) fn is_copied_attribute(name: &str) -> bool {
-    !matches!(name, "" | "security.selinux" | crate::identity::ATTRIBUTE)
+    !matches!(name, "" | "security.selinux" | crate::identity::ATTRIBUTE) && !name.starts_with("system.nfs4_")
 }
 
 struct Walk<'a, 'v> {
@@ -239,4 +240,15 @@ fn stamp_and_links(stat: &Stat) -> (Stamp, u64) {
         changed: Time { seconds: stat.st_ctime as i64, nanos: stat.st_ctime_nsec as u32 },
     };
     (stamp, stat.st_nlink as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nfs4_acls_are_neither_copied_nor_removed() {
+        let names = attribute_names(b"system.nfs4_acl\0system.nfs4_dacl\0system.posix_acl_access\0user.a\0");
+        assert_eq!(names, ["system.posix_acl_access", "user.a"]);
+    }
 }

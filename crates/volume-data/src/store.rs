@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use host_fs::atomic::AtomicFile;
 use ring::digest::{SHA256, digest};
 
 use crate::job::Job;
@@ -194,16 +195,17 @@ impl Store for Directory {
         create_private(&unfinished)?;
         create_private(parent)?;
 
-        let mut file = tempfile::NamedTempFile::new_in(unfinished)?;
+        // Several threads and nodes may write to one repository.
+        let temporary = unfinished.join(format!("{:032x}", rand::random::<u128>()));
+        let mut file = AtomicFile::create_via(&target, temporary, 0o600)?;
+
         // Indexes and tiny packs may use the reserve, because a prune starts with writing them.
         if path.starts_with("data/") && content.len() > TINY_PACK_BYTES {
-            space::ensure(&file, content.len() as u64)?;
+            space::ensure(file.as_file(), content.len() as u64)?;
         }
 
         file.write_all(&content)?;
-        file.as_file().sync_all()?;
-        file.persist(&target)?;
-        sync(parent)
+        file.commit()
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {

@@ -9,9 +9,11 @@
 mod standby;
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+
+use host_fs::atomic;
 
 use crate::job::Job;
 pub use crate::remove::remove;
@@ -434,11 +436,7 @@ impl VolumeDir {
 /// Replaces a file in a private directory, atomically and durably.
 fn write_file(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     create_private(dir)?;
-
-    let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    file.write_all(content)?;
-    file.as_file().sync_all()?;
-    rename(&file.into_temp_path().keep()?, &dir.join(name))
+    atomic::write(&dir.join(name), content, 0o600)
 }
 
 /// Creates a directory and its missing parents, durably and for their owner only.

@@ -12,7 +12,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use host_fs::{if_exists, reclaim};
+use host_fs::{atomic, if_exists, reclaim};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 use volume_data::job::Job;
@@ -149,9 +149,7 @@ impl Trash {
             return remove(&self.0);
         }
 
-        let temporary = self.0.join(CLOCK).with_extension("new");
-        fs::write(&temporary, now.to_string())?;
-        fs::rename(temporary, self.0.join(CLOCK))
+        atomic::write_unsynced(&self.0.join(CLOCK), now.to_string().as_bytes(), 0o644)
     }
 
     /// Erases the oldest volume, unless even all of them would not free `needed_bytes`. Returns whether the free space

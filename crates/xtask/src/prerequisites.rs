@@ -31,6 +31,12 @@ const PREREQUISITES: &[Prerequisite] = &[
         is_met: system::is_root,
     },
     Prerequisite {
+        name: "bindfs and /dev/fuse",
+        advice: "install bindfs and run `modprobe fuse`",
+        tests: "test(/_on_bindfs_/)",
+        is_met: || system::find("bindfs").is_some() && Path::new("/dev/fuse").exists(),
+    },
+    Prerequisite {
         name: "/dev/net/tun",
         advice: "run `modprobe tun`",
         tests: "binary(nodes) | binary(references) | package(kube-rs) | (package(net-pod) & test(/^overlay::tests::/))",

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connection_budget::{shed_samples, wait_for_shedding};
+use host_fs::atomic;
 use ingress_proxy::{Observer, Sample};
 use kubelet::orphans::INGRESS_LOGS;
 use tokio::time::{Instant, sleep};
@@ -60,10 +61,8 @@ fn write(observer: &Observer, data_dir: &Path, state_dir: Option<&Path>) -> io::
 
     if let Some(state_dir) = state_dir {
         let path = state_dir.join(METRICS);
-        let temporary = path.with_extension("new");
         let samples = [observer.samples(), shed_samples()].concat();
-        fs::write(&temporary, serde_json::to_vec(&samples)?)?;
-        fs::rename(temporary, path)?;
+        atomic::write_unsynced(&path, &serde_json::to_vec(&samples)?, 0o644)?;
     }
 
     if !lines.is_empty() {

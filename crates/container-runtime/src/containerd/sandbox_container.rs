@@ -2,6 +2,7 @@
 //! in which the pod's containers later run. See ADR 059.
 
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use containerd_client::services::v1::{CreateTaskRequest, StartRequest};
 use containerd_client::types::Mount;
 use containerd_client::types::v1::Process;
+use host_fs::atomic::AtomicFile;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -129,7 +131,8 @@ fn write_root(dir: &Path) -> std::io::Result<()> {
     }
 
     let temporary = dir.join(format!("{PROGRAM}.{:?}", std::thread::current().id()));
-    fs::write(&temporary, program)?;
-    fs::set_permissions(&temporary, fs::Permissions::from_mode(0o755))?;
-    fs::rename(temporary, dir.join(PROGRAM))
+    let mut file = AtomicFile::create_via(&dir.join(PROGRAM), temporary, 0o700)?;
+    file.write_all(&program)?;
+    file.as_file().set_permissions(fs::Permissions::from_mode(0o755))?;
+    file.commit_unsynced()
 }

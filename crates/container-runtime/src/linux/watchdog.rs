@@ -16,6 +16,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use host_fs::atomic;
 use serde::{Deserialize, Serialize};
 
 pub use self::cgroups::has_processes;
@@ -86,10 +87,8 @@ impl Watchdog {
         let is_current = if path.exists() { self.written.as_ref() == Some(&groups) } else { groups.is_empty() };
         if !is_current {
             let contents = Contents { boot: boot()?, groups };
-            let temporary = path.with_extension("new");
             fs::create_dir_all(&self.dir)?;
-            fs::write(&temporary, serde_json::to_vec(&contents)?)?;
-            fs::rename(temporary, path)?;
+            atomic::write_unsynced(&path, &serde_json::to_vec(&contents)?, 0o644)?;
             self.written = Some(contents.groups);
         }
 

@@ -12,6 +12,7 @@ use std::sync::{Arc, Once};
 use std::thread;
 use std::time::Duration;
 
+use host_fs::atomic;
 use nix::fcntl::OFlag;
 use parking_lot::Mutex;
 
@@ -51,9 +52,7 @@ impl LogJobs {
 
         let job = dir.join(JOB);
         if !job.exists() {
-            let temporary = job.with_extension("new");
-            fs::write(&temporary, serde_json::to_vec(config)?)?;
-            fs::rename(temporary, &job)?;
+            atomic::write_unsynced(&job, &serde_json::to_vec(config)?, 0o644)?;
         }
 
         self.submit(&mut logger, &job)

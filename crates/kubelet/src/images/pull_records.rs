@@ -9,16 +9,15 @@ mod access;
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use api_views::Secret;
 use container_runtime::pushed::{Digest, is_pushed};
 use container_runtime::{LayerFetcher, PullError};
 use futures::future::BoxFuture;
+use host_fs::atomic;
 use kubelet_core::image::repository;
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Image, Reference, References};
@@ -242,7 +241,8 @@ impl PullRecords {
         let hash = Some(Digest::of(&json));
 
         if *saved != hash {
-            write_durably(&self.path, &self.key.seal(CONTEXT, &json, &mut rand::rng()))?;
+            // A private image that outlived its record in a power cut would count as imported.
+            atomic::write(&self.path, &self.key.seal(CONTEXT, &json, &mut rand::rng()), 0o600)?;
             *saved = hash;
         }
 
@@ -268,17 +268,6 @@ fn short(reference: &str) -> &str {
     let name = repository(reference);
     let name = name.strip_prefix("docker.io/").unwrap_or(name);
     name.strip_prefix("library/").unwrap_or(name)
-}
-
-/// Replaces the file and syncs it. A private image that outlived its record in a power cut would count as imported.
-fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temp_path = path.with_extension("new");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-
-    fs::rename(&temp_path, path)?;
-    File::open(path.with_file_name("."))?.sync_all()
 }
 
 fn read(path: &Path, key: &SealKey) -> io::Result<RecordsFile> {

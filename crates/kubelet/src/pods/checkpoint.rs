@@ -1,11 +1,12 @@
 //! Checkpoints a pod's history in `<dataDir>/pods/<uid>/history.json`. Writes go to a temporary file that is then
 //! renamed.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use host_fs::atomic;
 use kubelet_core::PodHistory;
 use tracing::warn;
 
@@ -43,27 +44,12 @@ pub fn save(pod_dir: &Path, history: &PodHistory) -> io::Result<()> {
     write(&pod_dir.join(NAME), &serde_json::to_vec(history).map_err(io::Error::other)?)
 }
 
-/// Replaces a small file atomically through a temporary file.
+/// Replaces a small private file atomically, without a sync.
 ///
 /// # Errors
 /// Returns the I/O error.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temp_path = path.with_extension("new");
-    create(&temp_path, bytes)?;
-    fs::rename(&temp_path, path)
-}
-
-/// Like [`write()`], but a power cut leaves the old or the new file, and never a partial one.
-pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temp_path = path.with_extension("new");
-    create(&temp_path, bytes)?.sync_data()?;
-    fs::rename(&temp_path, path)
-}
-
-fn create(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(bytes)?;
-    Ok(file)
+    atomic::write_unsynced(path, bytes, 0o600)
 }
 
 /// Removes a pod's directory. Its volumes must already be torn down.
@@ -76,6 +62,8 @@ pub fn remove(pod_dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use host_fs::atomic;
 use jiff::Timestamp;
 use kubelet_core::observed::Token;
 use net_cluster::key::sha256;
@@ -11,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::tokens::VolumeToken;
-use crate::pods::checkpoint;
 
 /// The file's plaintext. Fields may only be added.
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -69,6 +69,6 @@ impl SavedToken {
         }
 
         let sealed = self.key.seal(&self.context, &serde_json::to_vec(&contents)?, &mut rand::rng());
-        checkpoint::write_synced(&self.path, &sealed)
+        atomic::write(&self.path, &sealed, 0o600)
     }
 }

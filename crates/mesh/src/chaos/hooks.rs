@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use host_fs::atomic;
 use serde::Serialize;
 
 use super::{Fault, Kind};
@@ -57,9 +58,8 @@ impl Hooks {
             fs::remove_file(path)
         } else {
             // Replace the file atomically, because the node may read it at any time.
-            let new = path.with_extension("new");
             let dir = path.parent().map_or(Ok(()), fs::create_dir_all);
-            dir.and_then(|()| fs::write(&new, serde_json::to_vec(self)?)).and_then(|()| fs::rename(&new, path))
+            dir.and_then(|()| atomic::write_unsynced(path, &serde_json::to_vec(self)?, 0o644))
         };
         match done {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error).with_context(|| path.display().to_string()),

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use host_fs::atomic;
 use serde::{Deserialize, Serialize};
 
 use super::node::NodeHandle;
@@ -94,9 +95,7 @@ pub(super) fn install(name: &str, namespace: &Path, directory: &Path, links: &[L
         }
         return Ok(());
     }
-    let new = path.with_extension("new");
-    fs::write(&new, serde_json::to_vec(links)?)?;
-    fs::rename(&new, &path)?;
+    atomic::write_unsynced(&path, &serde_json::to_vec(links)?, 0o644)?;
     let is_stopped = File::create(lock_path(&path))?.try_lock().is_ok();
     if is_stopped {
         start_forwarder(name, namespace, &path)?;

@@ -2,16 +2,14 @@
 
 pub(crate) mod key;
 
-use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use host_fs::atomic::AtomicFile;
 use indicatif::{HumanBytes, ProgressBar};
 use net_cluster::Channel;
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -60,18 +58,15 @@ pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &TargetArgs) -
 
 /// Writes to a temporary file next to `path`, syncs it, and renames it into place.
 async fn write(channel: &mut Channel, path: &Path, force: bool) -> Result<u64> {
-    let temporary = PathBuf::from(format!("{}.{UNFINISHED}", path.display()));
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    let flags = if force { RenameFlags::empty() } else { RenameFlags::RENAME_NOREPLACE };
-    let written = async {
-        let length = copy(channel, &mut file).await?;
-        file.sync_all()?;
-        renameat2(AT_FDCWD, &temporary, AT_FDCWD, path, flags)?;
-        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(dir)?.sync_all()?;
-        Ok(length)
-    };
-    written.await.inspect_err(|_: &anyhow::Error| drop(std::fs::remove_file(&temporary)))
+    let mut file = AtomicFile::create_via(path, path.with_added_extension(UNFINISHED), 0o600)?;
+    let length = copy(channel, &mut file).await?;
+
+    if force {
+        file.commit()?;
+    } else {
+        file.commit_new()?;
+    }
+    Ok(length)
 }
 
 /// Copies frames until the final empty one. Returns the number of bytes.

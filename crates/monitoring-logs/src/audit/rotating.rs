@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use host_fs::atomic::AtomicFile;
 use jiff::Timestamp;
 
 pub(super) const CURRENT: &str = "audit.log";
@@ -85,20 +86,16 @@ impl RotatingLog {
 
     fn rotate(&self, now: Timestamp) -> io::Result<()> {
         let current = self.directory.join(CURRENT);
-        let partial = self.directory.join("rotating");
-
-        let compressed = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
-        let copied =
-            zstd::stream::copy_encode(File::open(&current)?, &compressed, 1).and_then(|()| compressed.sync_all());
-        // On a full disk, the partial copy would take the last free space.
-        copied.inspect_err(|_| drop(fs::remove_file(&partial)))?;
 
         // If the clock is behind, the file must still sort as the newest. Otherwise it would be the first to be deleted.
         let after_newest = rotated(&self.directory).first().map_or(0, |(time, _)| time.as_nanosecond() + 1);
         let nanos = now.as_nanosecond().max(after_newest);
 
-        fs::rename(partial, self.directory.join(format!("audit-{nanos}.log.zst")))?;
-        File::open(&self.directory)?.sync_all()?;
+        let target = self.directory.join(format!("audit-{nanos}.log.zst"));
+        let mut compressed = AtomicFile::create_via(&target, self.directory.join("rotating"), 0o600)?;
+        zstd::stream::copy_encode(File::open(&current)?, &mut compressed, 1)?;
+        compressed.commit()?;
+
         fs::remove_file(current)?;
         self.prune(now);
         Ok(())

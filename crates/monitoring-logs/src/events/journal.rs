@@ -1,11 +1,12 @@
 //! Appends deleted Events to a file.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::PathBuf;
 
 use api::meta;
 use api_json::Value;
+use host_fs::atomic::AtomicFile;
 
 use super::{DIR, Identity, OPEN, last_seen, rotated_files, text};
 use crate::entry::{Entry, time_text};
@@ -79,11 +80,10 @@ impl Journal {
         let times = || bytes.split(|byte| *byte == b'\n').filter_map(nanos);
         let (Some(first), Some(last)) = (times().min(), times().max()) else { return Ok(()) };
         let rotated = dir.join(format!("{first}-{last}.{COMPRESSED}"));
-        let unfinished = dir.join("unfinished");
-        let mut file = File::create(&unfinished)?;
+
+        let mut file = AtomicFile::create_via(&rotated, dir.join("unfinished"), 0o644)?;
         file.write_all(&zstd::stream::encode_all(&bytes[..], LEVEL)?)?;
-        file.sync_data()?;
-        fs::rename(unfinished, rotated)?;
+        file.commit()?;
         fs::remove_file(dir.join(OPEN))
     }
 

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::fs::{FallocateFlags, XattrFlags, inotify};
+use testkit::bindfs::Bindfs;
 
 use self::group::{Faults, Group, NO_FAULTS, Pods, RUNNING, Stopped};
 use super::hashing::BLOCK_BYTES;
@@ -54,6 +55,17 @@ fn databases(volumes: usize) -> Group {
 
 fn write_page(group: &Group, volume: usize, seed: u64) {
     open(&group.root(volume).join("db")).write_all_at(&noise(seed, 100), 3 * BLOCK).unwrap();
+}
+
+#[test]
+fn replica_needs_no_unnamed_files_on_bindfs_as_root() {
+    let dir = tempfile::tempdir().unwrap();
+    let share = Bindfs::mount_in(dir.path()).unwrap();
+    let group = Group::new_in(share.path(), 1);
+    fs::write(group.root(0).join("file"), "content").unwrap();
+
+    group.refresh(1);
+    assert_eq!(fs::read(group.replica(0).tree().join("file")).unwrap(), b"content");
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(crate) const PACKAGES: &[RequiredTool] = &[
 ];
 
 /// Packages that other distributions lack under these names. There, the tests that need them are reported as skipped.
-const APT_ONLY: [&str; 3] = ["docker-registry", "patroni", "pebble"];
+const APT_ONLY: [&str; 4] = ["bindfs", "docker-registry", "patroni", "pebble"];
 
 const APT_INSTALL: &str = "apt-get install --no-install-recommends --no-remove -y";
 

@@ -4,11 +4,12 @@
 //! the ID, a checksum over ID and key, and the key as PKCS#8 PEM. The key comes from the operating system's random
 //! number generator.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use host_fs::atomic::AtomicFile;
 use rand::Rng;
 
 use crate::NodeId;
@@ -156,14 +157,7 @@ impl Identity {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io_error("create", dir))?;
         let identity = Self::ephemeral(rng).map_err(|source| IdentityError::Key { path: path.clone(), source })?;
 
-        // Write a temporary file and hard-link it into place. This is atomic and never overwrites an existing identity.
-        let temp_path = dir.join(format!(".{IDENTITY_FILE}.{}", identity.id));
-        let written = write_durably(&temp_path, format(&identity).as_bytes())
-            .and_then(|()| fs::hard_link(&temp_path, &path))
-            .and_then(|()| File::open(dir)?.sync_all());
-        let _ = fs::remove_file(&temp_path);
-
-        written.map_err(io_error("write", &path))?;
+        write_new(&path, &identity).map_err(io_error("write", &path))?;
         Ok(identity)
     }
 }
@@ -173,10 +167,12 @@ fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Ident
     move |source| IdentityError::Io { doing, path, source }
 }
 
-fn write_durably(path: &Path, text: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(text)?;
-    file.sync_all()
+/// Never overwrites an identity, even if another process creates one at the same time.
+fn write_new(path: &Path, identity: &Identity) -> io::Result<()> {
+    let temporary = path.with_file_name(format!(".{IDENTITY_FILE}.{}", identity.id));
+    let mut file = AtomicFile::create_via(path, temporary, 0o600)?;
+    file.write_all(format(identity).as_bytes())?;
+    file.commit_new()
 }
 
 fn format(identity: &Identity) -> String {

@@ -5,11 +5,11 @@
 //! missing, and the control process sends everything again.
 
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use host_fs::atomic;
 use net_cluster::codec;
 use net_cluster::key::sha256;
 use net_cluster::seal::SealKey;
@@ -81,15 +81,7 @@ impl PersistedStateFile {
     /// Fails on an I/O error, which leaves the old file in place.
     pub fn save(&self, state: PersistedState) -> io::Result<()> {
         let sealed = self.key.seal(CONTEXT, &codec::encode(&Frame::V1(state)), &mut rand::rng());
-        let temp_path = self.path.with_extension("state.new");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-        file.write_all(&sealed)?;
-        file.sync_all()?;
-        std::fs::rename(&temp_path, &self.path)?;
-        match self.path.parent() {
-            Some(dir) => File::open(dir)?.sync_all(),
-            None => Ok(()),
-        }
+        atomic::write(&self.path, &sealed, 0o600)
     }
 }
 

@@ -1,10 +1,10 @@
 //! The address ledger on disk: a SHA-256 checksum, followed by a bincode enum of versions.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use host_fs::atomic::AtomicFile;
 use net_cluster::codec;
 use net_cluster::key::sha256;
 use serde::{Deserialize, Serialize};
@@ -40,19 +40,17 @@ pub(super) fn read(dir: &Path) -> io::Result<Option<Ledger>> {
 /// Replaces the file durably.
 pub(super) fn write(dir: &Path, ledger: Ledger) -> io::Result<()> {
     let body = codec::encode(&Frame::V1(ledger));
-    let temp_path = dir.join(FILE).with_extension("new");
 
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
+    let mut file = AtomicFile::create(&dir.join(FILE), 0o600)?;
     file.write_all(&sha256(&[&body]))?;
     file.write_all(&body)?;
-    file.sync_data()?;
-
-    fs::rename(temp_path, dir.join(FILE))?;
-    File::open(dir)?.sync_all()
+    file.commit()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::pod::addresses::Pool;
 

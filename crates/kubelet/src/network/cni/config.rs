@@ -1,13 +1,15 @@
 //! The CNI configuration directory: Mesh's own files in it, and the plugins that it lists for a pod.
 
+use std::fs;
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use api::meta;
 use api::quantity::{Quantity, QuantityError};
 use api_json::{Value, json};
 use api_views::Pod;
+use host_fs::atomic::AtomicFile;
 use serde::{Deserialize, Serialize};
 
 use super::CniError;
@@ -94,10 +96,11 @@ esac
 }
 
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let partial = path.with_added_extension("new");
-    fs::write(&partial, text)?;
-    fs::set_permissions(&partial, fs::Permissions::from_mode(mode))?;
-    fs::rename(partial, path)
+    let mut file = AtomicFile::create(path, mode)?;
+    file.write_all(text.as_bytes())?;
+    // The mode must not depend on the umask.
+    file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
+    file.commit()
 }
 
 /// Returns the configuration of each plugin for a pod, from the first usable list. An invalid file is an error, because

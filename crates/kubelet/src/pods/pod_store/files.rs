@@ -3,19 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{io, thread};
+use std::thread;
 
 use api_json::Value;
+use host_fs::atomic::AtomicFile;
 use net_cluster::seal::SealKey;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::{Checkpoint, ObjectKey};
-use crate::pods::checkpoint;
 use crate::volumes::dirs::if_exists;
 
 /// The directory of version 2, in the data directory.
@@ -172,7 +173,12 @@ impl Files {
     fn write_file(&self, path: &Path, contents: Contents) -> io::Result<()> {
         let json = serde_json::to_vec(&Contents { version: DIR_VERSION, ..contents }).map_err(io::Error::other)?;
         let sealed = self.key.seal(CONTEXT, &json, &mut rand::rng());
-        checkpoint::write_synced(path, &sealed)
+
+        // The caller syncs the directory once for all files.
+        let mut file = AtomicFile::create(path, 0o600)?;
+        file.write_all(&sealed)?;
+        file.as_file().sync_data()?;
+        file.commit_unsynced()
     }
 }
 

@@ -16,6 +16,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use host_fs::atomic::AtomicFile;
 use serde::{Deserialize, Serialize};
 
 use super::pool::Pool;
@@ -178,14 +179,11 @@ impl Directory {
     }
 
     fn store(&mut self, record: Record) -> io::Result<()> {
-        let temporary = self.state.join("record.new");
-        let mut file = File::create(&temporary)?;
+        let mut file = AtomicFile::create(&self.state.join("record"), 0o644)?;
         write_frame(&mut file, &record)?;
-        file.sync_all()?;
         crash_point();
 
-        fs::rename(temporary, self.state.join("record"))?;
-        sync(&self.state)?;
+        file.commit()?;
         self.record = record;
         crash_point();
         Ok(())

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Seek, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags};
@@ -47,7 +47,14 @@ impl Pool {
         // Only a file that was created in the tree has its project ID and can be linked into it. A file without a name
         // leaves the tree unchanged.
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-        let file = File::from(rustix::fs::open(tree, flags, Mode::RUSR | Mode::WUSR)?);
+        let file = match rustix::fs::open(tree, flags, Mode::RUSR | Mode::WUSR) {
+            // NFS and FUSE have no unnamed files, but no project IDs either.
+            Err(Errno::NOTSUP) => {
+                return File::options().read(true).write(true).create_new(true).mode(0o600).open(self.path(slot));
+            }
+            opened => File::from(opened?),
+        };
+
         rustix::fs::linkat(CWD, proc_path(&file), CWD, self.path(slot), AtFlags::SYMLINK_FOLLOW)?;
         Ok(file)
     }
