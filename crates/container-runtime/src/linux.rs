@@ -3,6 +3,7 @@
 pub(crate) mod cgroup;
 pub mod freezer;
 pub(crate) mod host;
+pub(crate) mod id_map;
 pub(crate) mod pinned_namespaces;
 pub(crate) mod selinux;
 pub(crate) mod usage;

@@ -29,7 +29,7 @@ const SNAPSHOTTER_FIX: &str = "run `modprobe overlay`, keep containerd's root di
     containerd; or set containerd.snapshotter to `native` in the node's configuration";
 
 const RUNTIME_FIX: &str = "install current releases of runc and containerd, and check the default runtime in \
-    containerd's configuration; a node in a container needs --privileged";
+    containerd's configuration; a node in a container needs --privileged, or nesting in Proxmox and Incus";
 
 const LOG_PIPE_FIX: &str = "containerd must be able to open files in Mesh's state directory; with SELinux on Debian, \
     add the rules from docs/security/selinux.md";

@@ -41,6 +41,7 @@ impl Containerd {
         let pins = self.shared.pins.clone();
         let sandbox = id.clone();
         let mut pin_spec = spec.clone();
+        self.shared.host.clamp_sysctls(&mut pin_spec.sysctls);
         // The sandbox container is the first process in the shared PID namespace.
         pin_spec.namespaces.shared_pid &= !has_container;
         blocking("create a pod's namespaces", move || pins.create(&sandbox, &pin_spec)).await?;

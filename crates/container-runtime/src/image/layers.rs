@@ -9,7 +9,7 @@ mod copy;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Read;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
@@ -17,11 +17,16 @@ pub(crate) use copy::copy;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::Mode;
 
+use crate::linux::id_map::IdMap;
+
 /// Maximum symlinks followed, as in the kernel.
 const LINKS_MAX: usize = 40;
 
 /// The attribute that marks a directory as hiding those in lower layers.
 const OPAQUE: &str = "trusted.overlay.opaque";
+
+/// The same in a user namespace, where containerd mounts overlayfs with `userxattr`.
+const USER_OPAQUE: &str = "user.overlay.opaque";
 
 /// Reads a regular file from `layers`, which are ordered from top to bottom. Returns only the complete lines within
 /// `bytes_max`, or `None` if there is no such file.
@@ -124,9 +129,13 @@ fn lookup<'a>(layers: &'a [File], path: &Path) -> Option<(&'a File, fs::Metadata
 }
 
 fn is_opaque(dir: &File) -> bool {
-    let mut value = [0; 1];
-    let path = format!("/proc/self/fd/{}", dir.as_raw_fd());
-    rustix::fs::getxattr(path, OPAQUE, &mut value).is_ok_and(|length| value[..length] == *b"y")
+    let path = host_fs::descriptor_path(dir);
+    let is_set = |attribute: &str| {
+        let mut value = [0; 1];
+        rustix::fs::getxattr(&path, attribute, &mut value).is_ok_and(|length| value[..length] == *b"y")
+    };
+
+    is_set(OPAQUE) || (is_set(USER_OPAQUE) && IdMap::read_groups().is_ok_and(|map| !map.is_initial_namespace()))
 }
 
 /// Opens a path in a layer without following symlinks. The last component may be a symlink.

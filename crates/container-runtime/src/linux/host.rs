@@ -1,9 +1,12 @@
-//! What the host can grant a container: capabilities and OOM score adjustments.
+//! What the host can grant a container: capabilities, OOM score adjustments and group IDs.
 //!
 //! A host without `CAP_SYS_RESOURCE`, such as most containers, rejects values that an ordinary host allows. Requests
 //! are clamped to what is possible. The runtime is assumed to have the same restrictions as this process.
 
+use std::collections::BTreeMap;
 use std::{fs, io};
+
+use super::id_map::IdMap;
 
 /// Capabilities in numeric order. See `capabilities(7)`.
 const CAPABILITIES: &[&str] = &[
@@ -65,6 +68,7 @@ pub(crate) struct Host {
     seccomp: bool,
     /// The `thermal_throttle` directories of the CPUs, which are a side channel between containers.
     thermal_throttles: Vec<String>,
+    groups: IdMap,
 }
 
 impl Host {
@@ -75,20 +79,21 @@ impl Host {
         let throttles = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
         let thermal_throttles = throttles.map(|path| path.display().to_string()).collect();
 
-        Ok(Self { thermal_throttles, ..Self::parse(&read("status")?, &read("oom_score_adj")?) })
+        Ok(Self { thermal_throttles, ..Self::parse(&read("status")?, &read("oom_score_adj")?, IdMap::read_groups()?) })
     }
 
-    fn parse(status: &str, oom_score_adj: &str) -> Self {
+    fn parse(status: &str, oom_score_adj: &str, groups: IdMap) -> Self {
         let bounding = status.lines().find_map(|line| line.strip_prefix("CapBnd:"));
         let bounding = bounding.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
         let capabilities = CAPABILITIES.iter().enumerate().filter(|(bit, _)| bounding & (1 << bit) != 0);
         let capabilities: Vec<&'static str> = capabilities.map(|(_, name)| *name).collect();
 
-        let restricted = !capabilities.contains(&"SYS_RESOURCE");
+        // Root in a user namespace has the capability, but the kernel requires it in the initial namespace.
+        let restricted = !capabilities.contains(&"SYS_RESOURCE") || !groups.is_initial_namespace();
         let oom_score_adj_min = if restricted { oom_score_adj.trim().parse().unwrap_or(0) } else { OOM_SCORE_ADJ_MIN };
 
         let seccomp = status.lines().any(|line| line.starts_with("Seccomp:"));
-        Self { capabilities, oom_score_adj_min, seccomp, thermal_throttles: Vec::new() }
+        Self { capabilities, oom_score_adj_min, seccomp, thermal_throttles: Vec::new(), groups }
     }
 
     /// Returns the host-specific paths to mask in unprivileged containers.
@@ -111,6 +116,15 @@ impl Host {
         requested.clamp(self.oom_score_adj_min, OOM_SCORE_ADJ_MAX)
     }
 
+    /// Limits the groups that may use ping to those that exist.
+    pub(crate) fn clamp_sysctls(&self, sysctls: &mut BTreeMap<String, String>) {
+        if let Some(range) = sysctls.get_mut("net.ipv4.ping_group_range")
+            && let Some(clamped) = self.groups.clamp_range(range)
+        {
+            *range = clamped;
+        }
+    }
+
     /// Returns whether `name` is a known capability, without the `CAP_` prefix.
     pub(crate) fn is_capability(name: &str) -> bool {
         CAPABILITIES.contains(&name)
@@ -123,18 +137,28 @@ mod tests {
 
     #[test]
     fn restricted_host_clamps_requests() {
-        let restricted = Host::parse("CapBnd:\t000001fffeffffff\n", "200\n");
+        let restricted = Host::parse("CapBnd:\t000001fffeffffff\n", "200\n", IdMap::default());
         assert_eq!(restricted.clamp_oom_score_adj(-997), 200);
         assert_eq!(restricted.clamp_oom_score_adj(900), 900);
 
-        let ordinary = Host::parse("CapBnd:\t000001ffffffffff\n", "200\n");
+        let ordinary = Host::parse("CapBnd:\t000001ffffffffff\n", "200\n", IdMap::default());
         assert_eq!(ordinary.clamp_oom_score_adj(-997), -997);
     }
 
     #[test]
     fn parses_capability_names() {
-        let host = Host::parse("CapBnd:\t0000000000000401\n", "");
+        let host = Host::parse("CapBnd:\t0000000000000401\n", "", IdMap::default());
         assert_eq!(host.capabilities(), ["CHOWN", "NET_BIND_SERVICE"]);
         assert_eq!(CAPABILITIES.len(), 41);
+    }
+
+    #[test]
+    fn user_namespace_clamps_requests_despite_all_capabilities() {
+        let host = Host::parse("CapBnd:\t000001ffffffffff\n", "0\n", IdMap::parse("0 100000 65536\n"));
+        assert_eq!(host.clamp_oom_score_adj(-997), 0);
+
+        let mut sysctls = BTreeMap::from([("net.ipv4.ping_group_range".to_owned(), "0 2147483647".to_owned())]);
+        host.clamp_sysctls(&mut sysctls);
+        assert_eq!(sysctls["net.ipv4.ping_group_range"], "0 65535");
     }
 }

@@ -101,7 +101,11 @@ fn copy_attributes(source: &Path, target: &Path) -> Result<(), Errno> {
 
     for name in names[..length].split(|byte| *byte == 0) {
         // These belong to the host, not to the image.
-        if name.is_empty() || name == b"security.selinux" || name.starts_with(b"trusted.") {
+        if name.is_empty()
+            || name == b"security.selinux"
+            || name.starts_with(b"trusted.")
+            || name.starts_with(b"user.overlay.")
+        {
             continue;
         }
 

@@ -18,7 +18,7 @@ pub(super) async fn check() -> HostReport {
         report.problems.push(blocker(HostPart::Veth, format!("cannot create a pod's network: {error}"), fix));
     }
     if let Err(error) = tun {
-        let fix = "run `modprobe tun`; in a container, add --device /dev/net/tun";
+        let fix = "run `modprobe tun`; in Docker, add --device /dev/net/tun; in Proxmox, pass that device through";
         report.problems.push(blocker(HostPart::Tun, format!("cannot open /dev/net/tun: {error}"), fix));
     }
     report
