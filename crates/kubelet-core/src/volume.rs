@@ -25,6 +25,7 @@ mod referenced_objects;
 mod resolv_conf;
 mod token;
 
+pub use claim::IGNORE_FS_GROUP;
 pub use csi::{CsiVolume, EXPANSION_FAILED, Expansion, Secrets};
 pub use csi_driver::{CsiDriverSpec, UnsupportedMode};
 pub use error::{ClaimError, MediumError, VolumeError};

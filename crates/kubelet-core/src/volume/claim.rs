@@ -19,6 +19,9 @@ use super::{ClaimError, CsiVolume, Export, HostCheck, Source, VolumeError};
 use crate::env::Sources;
 use crate::model::{NfsSource, Pod, Volume};
 
+/// The annotation with which a volume of the built-in driver keeps its owners and modes, as a host path does.
+pub const IGNORE_FS_GROUP: &str = "local.mesh.dev/ignore-fs-group";
+
 pub(super) fn locate(sources: &Sources<'_>, spec: &Volume, claim_name: &str) -> Result<Location, VolumeError> {
     let claim = require(sources.references.claim(claim_name), "persistentvolumeclaim", claim_name)?;
     let claim = PersistentVolumeClaim::of(claim);
@@ -152,6 +155,7 @@ fn built_in(sources: &Sources<'_>, volume: &PersistentVolume) -> Result<Location
         path: sources.node.volumes_dir.join(handle),
         source: Some(source),
         read_only: volume.spec().csi().read_only(),
+        ignores_fs_group: annotation(IGNORE_FS_GROUP) == Some("true"),
         export: Some(Export::LocalCsi { name: name.to_owned(), handle: handle.to_owned() }),
     })
 }

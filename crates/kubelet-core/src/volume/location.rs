@@ -21,6 +21,7 @@ pub(super) struct Location {
     pub(super) source: Option<Source>,
     /// Whether all containers must mount it read-only.
     pub(super) read_only: bool,
+    pub(super) ignores_fs_group: bool,
     pub(super) export: Option<Export>,
 }
 
@@ -91,6 +92,7 @@ pub(super) fn nfs(sources: &Sources<'_>, spec: &Volume, source: &NfsSource, mut 
         source: Some(Source::Nfs { from, options }),
         read_only: source.read_only,
         export: Some(Export::directory("nfs", &spec.name)),
+        ..Location::default()
     }
 }
 
@@ -103,6 +105,7 @@ pub(super) fn csi(sources: &Sources<'_>, mut volume: CsiVolume) -> Location {
         // The driver mounts a file system where agents expect it.
         export: volume.is_device.then(|| Export::device("csi", &volume.name)),
         source: Some(Source::Csi(Box::new(volume))),
+        ..Location::default()
     }
 }
 

@@ -33,7 +33,7 @@ pub fn plan(
 
     let takes_group = match source {
         Source::Host { .. } | Source::Image { .. } | Source::Nfs { .. } => false,
-        Source::Persistent { .. } => !location.read_only,
+        Source::Persistent { .. } => !location.read_only && !location.ignores_fs_group,
         Source::Empty { .. } | Source::Files { .. } | Source::Csi(_) => true,
     };
     let fs_group = if takes_group { sources.pod.spec.security_context.fs_group } else { None };

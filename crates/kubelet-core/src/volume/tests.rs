@@ -264,6 +264,9 @@ fn claim_resolves_to_bound_volume() {
     let mut used = ours("pvc-1");
     used["metadata"] = json!({"annotations": {"local.mesh.dev/initialized": "true"}});
     check(used, Ok(("/volumes/pvc-1", persistent(false), Some(7))));
+    let mut imported = ours("pvc-1");
+    imported["metadata"] = json!({"annotations": {"local.mesh.dev/ignore-fs-group": "true"}});
+    check(imported, Ok(("/volumes/pvc-1", persistent(true), None)));
     let no_driver = "no volume plugin matched: this node has no driver for this kind of volume";
     for handle in ["..", "a/b", "/etc", ".hidden", ""] {
         check(ours(handle), Err(no_driver));
