@@ -1,5 +1,7 @@
 //! Compares the objects that move with those that the target already has.
 
+mod leftovers;
+
 use api::kinds::read::items;
 use api::meta;
 use api_json::Value;
@@ -9,6 +11,7 @@ use crate::model::Severity;
 use crate::object::{SYSTEM_NAMESPACE, built_in_id, built_in_kind, is_custom, is_history, remove, template};
 use crate::portable::is_token;
 use crate::selection::Release;
+use crate::workloads::is_record;
 
 /// Sets how each object arrives, and drops those that need not or cannot be written.
 pub(crate) fn resolve(draft: &mut Draft<'_>) {
@@ -29,6 +32,8 @@ pub(crate) fn resolve(draft: &mut Draft<'_>) {
         }
         draft.moves.insert(id, Move { arrival, ..moved });
     }
+
+    leftovers::report(draft);
 }
 
 /// Reports the objects that an unfinished import created, and that the source has deleted since.
@@ -107,6 +112,13 @@ fn arrival<'a>(draft: &mut Draft<'a>, moved: &Move<'a>) -> Option<Arrival<'a>> {
 
 fn has_release_started(draft: &Draft<'_>, record: &Value) -> bool {
     let Some(release) = Release::of(record) else { return false };
+
+    // After a rollback, the user deletes a release's workloads, but may leave its other objects.
+    let mut workloads = draft.source.workloads.clone();
+    workloads.retain(|workload| Release::of(workload) == Some(release) && !is_record(workload));
+    if !workloads.is_empty() {
+        return workloads.iter().any(|workload| draft.has_started(workload));
+    }
 
     // A release's roles, bindings and cluster-scoped objects can arrive earlier, with another namespace.
     let mut neighbours = draft.source.iter().filter(|(id, _)| id.namespace == meta::namespace(record));

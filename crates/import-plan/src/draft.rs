@@ -1,6 +1,6 @@
 //! The unfinished plan, which each part of the planner refines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::meta;
 use api_json::Value;
@@ -8,6 +8,7 @@ use api_json::Value;
 use crate::inventory::Inventory;
 use crate::model::{Findings, Options, Resource};
 use crate::object::ObjectId;
+use crate::risk::Assessment;
 
 /// The annotation that identifies the cluster from which an object was imported.
 pub const IMPORTED_FROM: &str = "mesh.dev/imported-from";
@@ -23,7 +24,10 @@ pub(crate) struct Draft<'a> {
     pub(crate) target: &'a Inventory<'a>,
     pub(crate) options: &'a Options,
     pub(crate) moves: BTreeMap<ObjectId, Move<'a>>,
+    /// The objects of the add-ons whose job Mesh does.
+    pub(crate) replaced: BTreeSet<ObjectId>,
     pub(crate) findings: Findings,
+    pub(crate) assessment: Assessment,
 }
 
 /// An object that moves.
@@ -48,7 +52,15 @@ pub(crate) enum Arrival<'a> {
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(source: &'a Inventory<'a>, target: &'a Inventory<'a>, options: &'a Options) -> Self {
-        Self { source, target, options, moves: BTreeMap::new(), findings: Findings::default() }
+        Self {
+            source,
+            target,
+            options,
+            moves: BTreeMap::new(),
+            replaced: BTreeSet::new(),
+            findings: Findings::default(),
+            assessment: Assessment::default(),
+        }
     }
 
     /// Returns whether the user chose a namespace.

@@ -7,6 +7,7 @@ use api_json::Value;
 use serde::{Deserialize, Serialize};
 
 use crate::object::ObjectId;
+use crate::risk::Assessment;
 
 /// The user's choices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +29,10 @@ pub struct Plan {
     pub moves: Vec<ObjectId>,
     /// What the user must know before confirming, most severe first.
     pub findings: Vec<Finding>,
+    /// What must be fixed, tested or accepted before the source stops.
+    pub assessment: Assessment,
+    /// The changes that the user's manifests need afterwards.
+    pub edits: Vec<ManifestEdit>,
     /// The target node for each source node.
     pub nodes: BTreeMap<String, String>,
     /// The volumes whose data must be copied.
@@ -103,6 +108,27 @@ pub struct Step {
     pub resource: Resource,
     /// The request.
     pub action: Action,
+    /// The steps that it waits for. `None` means all earlier steps, as in the journals of release 0.3.0.
+    #[serde(default)]
+    pub after: Option<Dependencies>,
+}
+
+/// The objects whose earlier steps a step waits for. It always waits for those of its own object.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Dependencies {
+    /// The step never runs without these.
+    pub required: BTreeSet<ObjectId>,
+    /// The webhooks that fail open. The step waits for them only for a while.
+    pub preferred: BTreeSet<ObjectId>,
+}
+
+/// A change to the manifest of one object.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ManifestEdit {
+    /// The object.
+    pub object: ObjectId,
+    /// A JSON merge patch, or `None` if Mesh replaces the object and its manifest must be left out.
+    pub patch: Option<Value>,
 }
 
 /// The parts of an import, in order.

@@ -9,10 +9,13 @@ use api_views::{Node, NodeSelector, NodeSelectorRequirement};
 use crate::draft::Draft;
 use crate::inventory::Inventory;
 use crate::model::Severity;
-use crate::object::{built_in_id, is_history, template_pointer};
+use crate::object::{built_in_id, template_pointer};
 
 /// The label by which pods and volumes usually name a node.
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// The labels that Mesh gives its voters when a workload requires them.
+pub(crate) const ROLE_LABELS: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
 
 /// The target node's name for each source node's name.
 pub(crate) type NodeMap = BTreeMap<String, String>;
@@ -55,6 +58,11 @@ pub(crate) fn usable<'a>(cluster: &Inventory<'a>) -> Vec<&'a str> {
     cluster.list("Node").into_iter().filter(is_usable).map(meta::name).collect()
 }
 
+/// Returns whether a node exists and is not Ready.
+pub(crate) fn is_down(cluster: &Inventory<'_>, name: &str) -> bool {
+    cluster.named("Node", "", name).is_some_and(|node| !condition::holds(node, "Ready"))
+}
+
 /// Returns a node's hostname label, which can differ from its name.
 pub(crate) fn hostname(cluster: &Inventory<'_>, name: &str) -> String {
     cluster.named("Node", "", name).and_then(|node| meta::label(node, HOSTNAME)).unwrap_or(name).to_owned()
@@ -68,18 +76,12 @@ pub(crate) fn rewrite(draft: &mut Draft<'_>, names: &NodeMap) {
     for moved in draft.moves.values_mut() {
         let template = template_pointer(&moved.object).and_then(|pointer| moved.object.pointer_mut(pointer));
         let Some(spec) = template.and_then(|template| template.get_mut("spec")) else { continue };
-        let before = spec.clone();
 
         rename(spec.get_mut("nodeName"), names);
         rename(spec.get_mut("nodeSelector").and_then(|selector| selector.get_mut(HOSTNAME)), &hostnames);
         if let Some(affinity) = spec.pointer_mut("/affinity/nodeAffinity") {
             rename_in_requirements(affinity, HOSTNAME, &hostnames);
             rename_in_requirements(affinity, "metadata.name", names);
-        }
-
-        if *spec != before && !is_history(moved.original) {
-            let message = "now names the target's nodes; change its manifest or Helm values before the next upgrade";
-            draft.findings.warn(moved.original, message);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use api::catalog::Catalog;
 use api::kinds::read::items;
 use api::meta;
-use api_json::Value;
+use api_json::{Value, json};
 use api_views::{PodTemplateSpec, Service};
 use serde::{Deserialize, Serialize};
 
@@ -143,4 +143,17 @@ pub(crate) fn remove(object: &mut Value, parent: &str, names: &[&str]) {
 /// Applies a JSON merge patch. Unlike an assignment by index, it accepts an object of any shape.
 pub(crate) fn merge(object: &mut Value, patch: Value) {
     api::patch::merge_parsed(object, &patch);
+}
+
+/// Returns the JSON merge patch that turns `old` into `new`.
+pub(crate) fn difference(old: &Value, new: &Value) -> Value {
+    let (Some(old_fields), Some(new_fields)) = (old.as_object(), new.as_object()) else { return new.clone() };
+
+    let mut patch = json!({});
+    for name in old_fields.keys().chain(new_fields.keys()).map(String::as_str) {
+        if old[name] != new[name] && patch.get(name).is_none() {
+            patch[name] = difference(&old[name], &new[name]);
+        }
+    }
+    patch
 }

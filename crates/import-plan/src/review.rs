@@ -10,6 +10,7 @@ mod storage;
 use api::meta;
 use api_json::Value;
 use ingress_classes::ClassInventory;
+pub(crate) use storage::unsupported_volume;
 
 use crate::inventory::Inventory;
 use crate::model::{Finding, Findings, Severity};

@@ -3,7 +3,7 @@
 mod components;
 mod dependencies;
 mod ingress_controllers;
-mod parts;
+pub(crate) mod parts;
 mod system;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,8 +64,9 @@ fn check_options(draft: &mut Draft<'_>) {
 
 /// Returns the objects of all namespaces that belong to neither the source itself nor a component that Mesh replaces.
 fn applications<'a>(draft: &mut Draft<'a>) -> BTreeMap<ObjectId, &'a Value> {
-    let mut left = components::replaced(draft);
-    left.extend(system::objects(draft));
+    let mut left = system::objects(draft);
+    draft.replaced = &components::replaced(draft) - &left;
+    left.extend(draft.replaced.iter().cloned());
 
     let mut candidates = BTreeMap::new();
     for (id, object) in draft.source.iter() {

@@ -1,5 +1,7 @@
 //! Orders the requests to the target.
 
+mod dependencies;
+
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -10,10 +12,13 @@ use controllers::load_balancer::settings::is_settings;
 
 use crate::conflicts::content;
 use crate::draft::{Arrival, Draft, IMPORTED_FROM, Move, PENDING, STARTED};
-use crate::model::{Action, Findings, Owner, Resource, Stage, Step};
-use crate::object::{ObjectId, built_in_kind, called_services, is_custom, is_history, merge, remove, template};
+use crate::model::{Action, Owner, Resource, Stage, Step};
+use crate::object::{
+    ObjectId, built_in_kind, called_services, difference, is_custom, is_history, merge, remove, template,
+};
 use crate::portable::{is_token, portable};
 use crate::services::is_load_balancer;
+use crate::webhooks::has_server;
 use crate::workloads::{hold, is_finished_job};
 
 /// The groups of requests, in order.
@@ -43,6 +48,8 @@ enum Phase {
     Quotas,
     Owners,
     Completion,
+    /// A webhook whose server does not run, as in the source, could reject any of the steps above.
+    IdleWebhooks,
 }
 
 impl Phase {
@@ -95,8 +102,10 @@ pub(crate) fn creation_order(draft: &Draft<'_>) -> Vec<ObjectId> {
 /// Returns all requests for the objects in `order`.
 pub(crate) fn build(draft: &mut Draft<'_>, order: &[ObjectId]) -> Vec<Step> {
     let webhooks = draft.moves.values().filter(|moved| moved.resource.id.kind.ends_with("WebhookConfiguration"));
-    let webhook_services = webhooks.flat_map(|moved| called_services(&moved.object)).collect();
-    let mut builder = Builder { draft, webhook_services, steps: Vec::new(), findings: Findings::default() };
+    let is_idle = |id: &ObjectId| draft.moves.get(id).is_some_and(|moved| !has_server(moved.original, draft.source));
+    let (idle_services, webhook_services) =
+        webhooks.flat_map(|moved| called_services(&moved.object)).partition(is_idle);
+    let mut builder = Builder { draft, webhook_services, idle_services, steps: Vec::new(), outdated: Vec::new() };
 
     let moves = order.iter().filter_map(|id| draft.moves.get(id));
     for moved in moves.clone() {
@@ -111,22 +120,41 @@ pub(crate) fn build(draft: &mut Draft<'_>, order: &[ObjectId]) -> Vec<Step> {
         builder.complete(moved);
     }
 
-    let Builder { mut steps, findings, .. } = builder;
-    draft.findings.extend(findings.into_sorted());
+    let Builder { mut steps, outdated, .. } = builder;
+    for original in outdated.iter().filter_map(|id| draft.source.get(id)) {
+        let message = "has changed since the import began, and cannot be updated; repeat the change in Mesh";
+        draft.assessment.add(ObjectId::of(original), original, message);
+    }
+
     steps.sort_by_key(|(phase, _)| *phase);
-    steps.into_iter().map(|(_, step)| step).collect()
+    let mut steps: Vec<Step> = steps.into_iter().map(|(_, step)| step).collect();
+    dependencies::add(draft, &mut steps);
+    steps
 }
 
 struct Builder<'a> {
     draft: &'a Draft<'a>,
+    /// The webhooks' Services that have a server, and those that have none.
     webhook_services: BTreeSet<ObjectId>,
+    idle_services: BTreeSet<ObjectId>,
     steps: Vec<(Phase, Step)>,
-    findings: Findings,
+    /// The objects whose change in the source cannot be repeated in the target.
+    outdated: Vec<ObjectId>,
 }
 
 impl Builder<'_> {
     fn push(&mut self, phase: Phase, resource: &Resource, action: Action) {
-        self.steps.push((phase, Step { stage: phase.stage(), resource: resource.clone(), action }));
+        let phase = if self.is_idle_webhook(&resource.id) { Phase::IdleWebhooks } else { phase };
+        self.steps.push((phase, Step { stage: phase.stage(), resource: resource.clone(), action, after: None }));
+    }
+
+    fn is_idle_webhook(&self, id: &ObjectId) -> bool {
+        if !id.kind.ends_with("WebhookConfiguration") {
+            return false;
+        }
+
+        let services = called_services(&self.draft.moves[id].object);
+        !services.is_empty() && services.iter().all(|service| self.idle_services.contains(service))
     }
 
     /// A webhook's server may need its neighbours, so its whole namespace starts early.
@@ -153,7 +181,7 @@ impl Builder<'_> {
         if built_in_kind(&moved.object) == "CustomResourceDefinition" {
             self.push(Phase::Configuration, &moved.resource, Action::AwaitEstablished);
         }
-        if self.webhook_services.contains(&moved.resource.id) {
+        if self.webhook_services.contains(&moved.resource.id) && moved.object["spec"]["type"] != "ExternalName" {
             self.push(Phase::WebhookEndpoints, &moved.resource, Action::AwaitEndpoints);
         }
     }
@@ -180,7 +208,7 @@ impl Builder<'_> {
         // These have fields that are immutable, or that the target has assigned.
         let kinds = ["Job", "PersistentVolume", "PersistentVolumeClaim", "Pod", "Service"];
         if kinds.contains(&built_in_kind(existing)) || is_token(existing) || existing["immutable"] == true {
-            self.findings.warn(moved.original, "has changed since the import began; repeat the change in the target");
+            self.outdated.push(moved.resource.id.clone());
             return;
         }
 
@@ -298,17 +326,4 @@ fn digest(original: &Value) -> String {
     content(&portable(original)).to_string().hash(&mut hasher);
     meta::labels(original).for_each(|label| label.hash(&mut hasher));
     format!("{:016x}", hasher.finish())
-}
-
-/// Returns the JSON merge patch that turns `old` into `new`.
-fn difference(old: &Value, new: &Value) -> Value {
-    let (Some(old_fields), Some(new_fields)) = (old.as_object(), new.as_object()) else { return new.clone() };
-
-    let mut patch = json!({});
-    for name in old_fields.keys().chain(new_fields.keys()).map(String::as_str) {
-        if old[name] != new[name] && patch.get(name).is_none() {
-            patch[name] = difference(&old[name], &new[name]);
-        }
-    }
-    patch
 }

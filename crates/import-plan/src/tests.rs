@@ -1,6 +1,9 @@
 //! Fixtures, and a target that executes a plan's steps.
 
 mod addresses;
+mod dependencies;
+mod edits;
+mod handover;
 mod review;
 mod selection;
 mod volumes;
@@ -49,10 +52,55 @@ fn workload(id: &str, image: &str) -> Value {
     workload
 }
 
+/// Returns a workload and one ready pod of it on the node `old`. `spec` is added to the pod's spec.
+fn running(id: &str, spec: &str) -> Vec<Value> {
+    let workload = with(workload(id, "app"), &format!("spec: {{template: {{spec: {{{spec}}}}}}}"));
+    vec![pod_of(&workload, 0), workload]
+}
+
+fn pod_of(workload: &Value, ordinal: usize) -> Value {
+    let id = format!("Pod/{}/{}-{ordinal}", meta::namespace(workload), meta::name(workload));
+    let mut pod = object(&id, "spec: {nodeName: old}, status: {phase: Running}");
+    merge(&mut pod, workload["spec"]["template"].clone());
+    owned(with(pod, "status: {conditions: [{type: Ready, status: 'True'}]}"), workload)
+}
+
+/// Returns the claim `a/NAME` and its volume.
+fn claim(name: &str, source: &str) -> Vec<Value> {
+    let spec = format!("spec: {{claimRef: {{namespace: a, name: {name}}}, {source}}}");
+    vec![
+        object(&format!("PersistentVolume/{name}"), &spec),
+        object(&format!("PersistentVolumeClaim/a/{name}"), &format!("spec: {{volumeName: {name}}}")),
+    ]
+}
+
+/// Returns `Database/a/db`, its definition, and its operator in the namespace `b`.
+fn database() -> Vec<Value> {
+    let binding =
+        "subjects: [{kind: ServiceAccount, namespace: b, name: default}], roleRef: {kind: ClusterRole, name: r}";
+    vec![
+        object("Database/a/db", "apiVersion: a.test/v1"),
+        definition("a.test", "Database", "databases"),
+        workload("Deployment/b/operator", "operator"),
+        object("ClusterRole/r", "rules: [{apiGroups: [a.test], resources: [databases/status], verbs: [update]}]"),
+        object("ClusterRoleBinding/r", binding),
+    ]
+}
+
+/// Returns a webhook for new pods, and its Service, which selects `Deployment/b/hook`.
+fn webhook(fields: &str) -> Vec<Value> {
+    let rules = "rules: [{apiGroups: [''], resources: [pods], operations: [CREATE]}]";
+    let entry = with(with(json!({}), rules), "clientConfig: {service: {namespace: b, name: hook}}");
+
+    let mut configuration = object("MutatingWebhookConfiguration/hook", "");
+    configuration["webhooks"] = json!([with(entry, fields)]);
+    vec![configuration, object("Service/b/hook", "spec: {selector: {app: hook}}")]
+}
+
 fn node(name: &str) -> Value {
     let mut node = object(&format!("Node/{name}"), "status: {conditions: [{type: Ready, status: 'True'}]}");
     node["metadata"]["labels"] = json!({ "kubernetes.io/hostname": name });
-    node
+    with(node, "status: {allocatable: {cpu: '2', memory: 4Gi, pods: '110'}}")
 }
 
 fn definition(group: &str, kind: &str, plural: &str) -> Value {

@@ -2,16 +2,16 @@
 
 use api::kinds::persistent_volume::{PROTECTION, PROVISIONED_BY, REMOVE_DATA, fit};
 use api::kinds::persistent_volume_claim as claims;
-use api::kinds::pod::is_terminal;
 use api::kinds::storage_class::{self, DEFAULT_ANNOTATION, LOCAL, LOCAL_NODE};
 use api::meta;
 use api::quantity::Quantity;
 use api_json::{Value, json};
 use api_views::{PersistentVolume, PersistentVolumeClaim, Pod, StorageClass};
+use kubelet_core::volume::IGNORE_FS_GROUP;
 
 use crate::draft::Draft;
 use crate::inventory::Inventory;
-use crate::model::{Resource, VolumeCopy};
+use crate::model::VolumeCopy;
 use crate::nodes::{self, HOSTNAME, NodeMap};
 use crate::object::{ObjectId, is_controlled_by};
 
@@ -51,7 +51,7 @@ pub(crate) fn convert_classes(draft: &mut Draft<'_>) {
 }
 
 /// Rewrites the claims and their volumes, and returns those whose data must be copied.
-pub(crate) fn plan(draft: &mut Draft<'_>, nodes: &NodeMap, stops: &[Resource]) -> Vec<VolumeCopy> {
+pub(crate) fn plan(draft: &mut Draft<'_>, nodes: &NodeMap) -> Vec<VolumeCopy> {
     drop_unclaimed_volumes(draft);
 
     let mut copies = Vec::new();
@@ -73,7 +73,6 @@ pub(crate) fn plan(draft: &mut Draft<'_>, nodes: &NodeMap, stops: &[Resource]) -
         make_local(draft, claim, volume, &copy.target_node);
 
         if !draft.has_started(claim) {
-            check_writers(draft, claim, &users, stops);
             copies.push(copy);
         }
     }
@@ -138,7 +137,13 @@ fn rebind<'a>(draft: &mut Draft<'a>, claim: &Value) -> Option<&'a PersistentVolu
     Some(PersistentVolume::of(volume))
 }
 
-fn is_share(volume: &PersistentVolume) -> bool {
+/// Returns the volume that a claim names.
+pub(crate) fn bound_volume<'a>(cluster: &Inventory<'a>, namespace: &str, claim: &str) -> Option<&'a PersistentVolume> {
+    let claim = PersistentVolumeClaim::of(cluster.named("PersistentVolumeClaim", namespace, claim)?);
+    cluster.named("PersistentVolume", "", claim.spec().volume_name()).map(PersistentVolume::of)
+}
+
+pub(crate) fn is_share(volume: &PersistentVolume) -> bool {
     volume.spec().nfs_opt().is_some() || SHARE_DRIVERS.contains(&volume.spec().csi().driver())
 }
 
@@ -172,6 +177,8 @@ enum Obstacle {
     UnknownNode,
     #[error("the target has no ready node without taints; choose one with --node SOURCE=TARGET")]
     NoTargetNode,
+    #[error("cannot be copied, because the node {0} is not Ready; bring that node back")]
+    NodeDown(String),
 }
 
 /// Finds the nodes between which a volume is copied.
@@ -208,6 +215,12 @@ fn locate(
     let mapped = source_node.and_then(|name| nodes.get(name)).map(String::as_str);
     let target_node = earlier.or(mapped).or(nodes::usable(draft.target).first().copied());
 
+    for (cluster, node) in [(draft.source, source_node), (draft.target, target_node)] {
+        if let Some(node) = node.filter(|node| nodes::is_down(cluster, node)) {
+            return Err(Obstacle::NodeDown(node.to_owned()));
+        }
+    }
+
     let capacity = spec.capacity().get("storage").and_then(|size| Quantity::from_json(size).ok());
     Ok(VolumeCopy {
         namespace: meta::namespace(claim).to_owned(),
@@ -238,7 +251,7 @@ pub(crate) fn pinned_node<'a>(cluster: &Inventory<'a>, volume: &'a PersistentVol
 fn make_local(draft: &mut Draft<'_>, claim: &Value, volume: &PersistentVolume, node: &str) {
     let spec = volume.spec();
     if meta::annotation(volume.as_value(), PROVISIONED_BY).is_none() {
-        let message = "becomes a local volume with its own copy of the data; its manifest can no longer be applied";
+        let message = "becomes a local volume with its own copy of the data";
         draft.findings.warn(volume.as_value(), message);
     } else if spec.csi_opt().is_some_and(|csi| csi.driver() != LOCAL) {
         let message = format!("becomes a local volume without replicas, so all its pods run on {node}; back it up");
@@ -260,27 +273,37 @@ fn make_local(draft: &mut Draft<'_>, claim: &Value, volume: &PersistentVolume, n
         "volumeMode": "Filesystem",
     });
 
+    if spec.csi().read_only() {
+        moved.object["spec"]["csi"]["readOnly"] = true.into();
+    }
+
     // If the source is Mesh too, these describe the directory there.
     if let Some(annotations) = moved.object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
         annotations.retain(|key, _| !key.starts_with(LOCAL));
     }
-    let metadata = json!({ "annotations": { PROVISIONED_BY: LOCAL }, "finalizers": [PROTECTION, REMOVE_DATA] });
+    let mut metadata = json!({ "annotations": { PROVISIONED_BY: LOCAL }, "finalizers": [PROTECTION, REMOVE_DATA] });
+    if ignores_fs_group(draft.source, volume) {
+        metadata["annotations"][IGNORE_FS_GROUP] = "true".into();
+    }
     draft.patch(volume.as_value(), json!({ "metadata": metadata }));
 }
 
-/// Blocks the import if a pod would still write to a claim during the last copy.
-fn check_writers(draft: &mut Draft<'_>, claim: &Value, users: &[&Pod], stops: &[Resource]) {
-    for pod in users {
-        let mut mounts = pod.spec().volumes().iter().map(|volume| volume.persistent_volume_claim());
-        let writes = mounts.any(|mount| mount.claim_name() == meta::name(claim) && !mount.read_only());
+/// Returns whether the source leaves a volume's owners and modes alone. An `fsGroup` would make private keys
+/// group-writable.
+fn ignores_fs_group(source: &Inventory<'_>, volume: &PersistentVolume) -> bool {
+    let spec = volume.spec();
+    let Some(csi) = spec.csi_opt() else { return spec.host_path_opt().is_some() };
+    if csi.driver() == LOCAL {
+        return meta::annotation(volume.as_value(), IGNORE_FS_GROUP) == Some("true");
+    }
 
-        let mut owners = draft.source.controllers(pod.as_value()).map(ObjectId::of);
-        let is_stopped = owners.any(|owner| stops.iter().any(|stop| stop.id == owner));
-
-        if writes && !is_stopped && !is_terminal(pod.as_value()) {
-            let name = pod.metadata().name();
-            let message = format!("pod {name} writes to it, and the import cannot stop that pod; stop it first");
-            draft.findings.block(claim, message);
+    let driver = source.named("CSIDriver", "", csi.driver());
+    match driver.and_then(|driver| driver["spec"]["fsGroupPolicy"].as_str()) {
+        Some("None") => true,
+        Some("File") => false,
+        _ => {
+            let mut modes = spec.access_modes().iter().filter_map(Value::as_str);
+            csi.fs_type().is_empty() || !modes.any(|mode| mode.starts_with("ReadWriteOnce"))
         }
     }
 }

@@ -7,15 +7,11 @@ use api_json::{Value, json};
 use api_views::{Deployment, StatefulSet};
 
 use crate::draft::Draft;
-use crate::model::{Resource, Severity};
-use crate::object::{ObjectId, built_in_kind, images, is_custom, is_history, template};
+use crate::model::Resource;
+use crate::object::{ObjectId, built_in_kind, images, is_custom, is_history};
 
 /// Parts of the image names of storage drivers, which the source needs to mount the volumes for the last copy.
 const STORAGE_IMAGES: &[&str] = &["csi-attacher", "csi-node-driver-registrar", "csi-provisioner"];
-
-/// Host paths that hold no application data.
-const SYSTEM_PATHS: &[&str] =
-    &["/dev", "/etc/localtime", "/lib", "/proc", "/run", "/sys", "/var/lib/kubelet", "/var/log", "/var/run"];
 
 /// Keeps a workload from starting pods until the source has stopped.
 pub(crate) struct Hold {
@@ -87,13 +83,15 @@ pub(crate) fn stops(draft: &mut Draft<'_>) -> Vec<Resource> {
     workloads.retain(|workload| draft.moves.contains_key(&ObjectId::of(workload)));
     workloads.retain(|workload| !is_custom(workload) && !is_finished_job(workload));
 
+    // A pod without a controller cannot be stopped, which the assessment reports.
+    workloads.retain(|workload| built_in_kind(workload) != "Pod");
+
     // An operator must stop first, or it would scale its workloads up again.
     workloads.sort_by_key(|workload| meta::controller_of(workload).is_some());
 
     let mut stops = Vec::new();
     for workload in workloads {
         report_differences(draft, workload);
-        report_host_paths(draft, workload);
 
         match reason_to_keep_running(draft, workload) {
             Some(reason) => draft.findings.warn(workload, format!("will run in both clusters, because {reason}")),
@@ -104,16 +102,17 @@ pub(crate) fn stops(draft: &mut Draft<'_>) -> Vec<Resource> {
 }
 
 fn reason_to_keep_running(draft: &Draft<'_>, workload: &Value) -> Option<&'static str> {
-    if built_in_kind(workload) == "Pod" {
-        return Some("only deletion stops a pod without a controller");
-    }
     if !draft.includes(meta::namespace(workload)) {
         return Some("the source's other namespaces need it");
     }
-    if images(workload).any(|image| STORAGE_IMAGES.iter().any(|part| image.contains(part))) {
+    if is_storage_driver(workload) {
         return Some("the source's volumes need it");
     }
     None
+}
+
+pub(crate) fn is_storage_driver(workload: &Value) -> bool {
+    images(workload).any(|image| STORAGE_IMAGES.iter().any(|part| image.contains(part)))
 }
 
 fn report_differences(draft: &mut Draft<'_>, workload: &Value) {
@@ -130,27 +129,6 @@ fn report_differences(draft: &mut Draft<'_>, workload: &Value) {
     if has_operator && !draft.options.namespaces.is_empty() {
         let message = "an operator may start it again in the source; pause the operator, or import its namespace too";
         draft.findings.warn(workload, message);
-    }
-}
-
-/// An application that keeps its data in a host path would start with an empty directory.
-fn report_host_paths(draft: &mut Draft<'_>, workload: &Value) {
-    let Some(pod) = template(workload).map(|template| template.spec()) else { return };
-
-    for volume in pod.volumes() {
-        let path = volume.host_path().path();
-        let is_below = |parent: &&str| format!("{path}/").starts_with(&format!("{parent}/"));
-        if ["", "/"].contains(&path) || SYSTEM_PATHS.iter().any(is_below) {
-            continue;
-        }
-
-        let containers = pod.containers().iter().chain(pod.init_containers());
-        let mut mounts = containers.flat_map(|container| container.volume_mounts());
-        let is_writable = mounts.any(|mount| mount.name() == volume.name() && !mount.read_only());
-
-        let severity = if is_writable { Severity::Failure } else { Severity::Warning };
-        let message = format!("the host path {path} is not copied; provide it on Mesh's nodes");
-        draft.findings.add(severity, ObjectId::of(workload), message);
     }
 }
 

@@ -199,7 +199,7 @@ pub(crate) async fn wait(
     Ok(())
 }
 
-async fn pause(started: Instant) {
+pub(crate) async fn pause(started: Instant) {
     sleep((started.elapsed() / 10).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The plan is saved before the first workload stops, because a stopped source no longer shows what was running.
 
+use std::collections::BTreeSet;
+
 use import_plan::{Stage, Step};
 use tokio::time::Instant;
 
@@ -11,7 +13,7 @@ use crate::journal::{Entry, Journal, Part, Phase};
 use crate::prepare::Prepared;
 use crate::session::{Goal, Session};
 use crate::workloads::{Record, Workloads};
-use crate::{Error, pods, rollback, steps};
+use crate::{Error, pods, report, rollback, start};
 
 struct Cutover<'a> {
     session: &'a Session,
@@ -29,6 +31,8 @@ pub(crate) async fn begin(session: &Session, journal: &mut Journal<'_>, prepared
         target_url: session.target.server.url(),
         namespaces: session.settings.options.namespaces.clone(),
         phase: Phase::Stopping,
+        done_ahead: BTreeSet::new(),
+        skipped: BTreeSet::new(),
     };
 
     journal.write_part(Part::Steps, &steps).await?;
@@ -37,8 +41,8 @@ pub(crate) async fn begin(session: &Session, journal: &mut Journal<'_>, prepared
     journal.save().await?;
 
     let started = Instant::now();
-    Cutover { session, entry, record: survey.record, steps }.run(journal, Some(copier)).await?;
-    session.say(format!("The import is complete. The workloads were down for {} s.", started.elapsed().as_secs()));
+    let outcome = Cutover { session, entry, record: survey.record, steps }.run(journal, Some(copier)).await?;
+    session.say(format!("{outcome} The workloads were down for {} s.", started.elapsed().as_secs()));
     Ok(())
 }
 
@@ -58,33 +62,68 @@ pub(crate) async fn resume(session: &Session, journal: &mut Journal<'_>, entry: 
 
     let record = journal.read_part(&entry.id, Part::Record).await?;
     let steps = journal.read_part(&entry.id, Part::Steps).await?;
-    Cutover { session, entry, record, steps }.run(journal, None).await?;
-    session.say("The import is complete.");
+    session.say(Cutover { session, entry, record, steps }.run(journal, None).await?);
     Ok(())
 }
 
+/// Waits for the workloads of earlier imports, so that repeating the command does not turn a failure into a success.
+pub(crate) async fn confirm_earlier(session: &Session, journal: &Journal<'_>) -> Result<(), Error> {
+    for entry in &journal.state.entries {
+        if entry.target_uid == session.target.uid && entry.namespaces == session.settings.options.namespaces {
+            let record = journal.read_part(&entry.id, Part::Record).await?;
+            print_remaining_work(session, entry, &record);
+            wait_until_ready(session, entry, &record).await?;
+        }
+    }
+
+    Ok(())
+}
+
+fn print_remaining_work(session: &Session, entry: &Entry, record: &Record) {
+    report::print_edits(&*session.console, &record.edits);
+
+    let skipped = entry.skipped.iter().map(|object| format!("{object}: skipped after the stop"));
+    report::print_section(&*session.console, "Left for you to check", skipped.chain(record.exceptions.clone()));
+}
+
+async fn wait_until_ready(session: &Session, entry: &Entry, record: &Record) -> Result<(), Error> {
+    let settings = &session.settings;
+    let waived = &(&settings.accept | &settings.options.skip) | &entry.skipped;
+
+    let target = record.workloads(&session.target, &*session.console);
+    target.wait_until_ready(&waived).await.map_err(|cause| Error::NotReady(cause.into()))
+}
+
 impl Cutover<'_> {
-    async fn run(&self, journal: &mut Journal<'_>, copier: Option<Copier<'_>>) -> Result<(), Error> {
-        let first_step = if let Phase::Starting { next_step } = self.entry.phase {
+    /// Returns the sentence that reports the outcome.
+    async fn run(mut self, journal: &mut Journal<'_>, copier: Option<Copier<'_>>) -> Result<&'static str, Error> {
+        if self.entry.phase.has_started() {
             // If the source has run since the interruption, the copies are outdated.
             self.source().require_stopped(&self.record.volumes).await.map_err(diverged)?;
-            next_step
         } else {
             if let Err(cause) = self.stop_and_copy(journal, copier).await {
                 return Err(self.revert(journal, cause).await);
             }
-            0
-        };
+            self.entry.phase = Phase::Starting { next_step: 0 };
+        }
 
-        self.start(journal, first_step).await.map_err(source_stopped)?;
+        self.start(journal).await.map_err(source_stopped)?;
 
-        let target = Workloads { cluster: &self.session.target, ..self.source() };
-        target.wait_until_ready().await.map_err(|cause| Error::NotReady(cause.into()))?;
-        self.source().require_stopped(&self.record.volumes).await.map_err(diverged)
+        // A source that runs again matters more than a workload that is not ready.
+        let readiness = wait_until_ready(self.session, &self.entry, &self.record).await;
+        self.source().require_stopped(&self.record.volumes).await.map_err(diverged)?;
+        readiness?;
+
+        print_remaining_work(self.session, &self.entry, &self.record);
+        if self.record.exceptions.is_empty() && self.entry.skipped.is_empty() {
+            return Ok("The import is complete.");
+        }
+
+        Ok("The import is complete, except for the items above.")
     }
 
     fn source(&self) -> Workloads<'_> {
-        Workloads { cluster: &self.session.source, holds: &self.record.holds, console: &*self.session.console }
+        self.record.workloads(&self.session.source, &*self.session.console)
     }
 
     async fn stop_and_copy(&self, journal: &Journal<'_>, copier: Option<Copier<'_>>) -> Result<(), Error> {
@@ -120,20 +159,10 @@ impl Cutover<'_> {
         }
     }
 
-    async fn start(&self, journal: &mut Journal<'_>, first_step: usize) -> Result<(), Error> {
-        let session = self.session;
-        journal.set_phase(&self.entry.id, Phase::Starting { next_step: first_step }).await?;
-        session.say("Starting the workloads in Mesh");
-
-        for (index, step) in self.steps.iter().enumerate().skip(first_step) {
-            let object = step.resource.to_string();
-            session.console.progress(&format!("Step {} of {}: {object}", index + 1, self.steps.len()));
-            if !session.settings.options.skip.contains(&object) {
-                steps::execute(&session.target, step).await?;
-            }
-
-            journal.set_phase(&self.entry.id, Phase::Starting { next_step: index + 1 }).await?;
-        }
+    async fn start(&mut self, journal: &mut Journal<'_>) -> Result<(), Error> {
+        journal.update(&self.entry).await?;
+        self.session.say("Starting the workloads in Mesh");
+        start::run(self.session, journal, &mut self.entry, &self.steps).await?;
 
         journal.set_phase(&self.entry.id, Phase::Moved).await?;
         journal.save_and_prune().await

@@ -3,16 +3,16 @@
 //! A dry run lacks the objects of the steps before it, so only rejections that cannot depend on those are certain.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 
 use api::meta;
 use api_json::{Value, json};
 use http::{Method, StatusCode};
-use import_plan::{Action, ObjectId, Plan, Stage};
+use import_plan::{Action, ObjectId, Plan, Risk, Stage};
 
 use crate::Error;
 use crate::cluster::{Cluster, collection, collection_in, items, path, text};
 use crate::preflight::Survey;
+use crate::report::by_cause;
 
 /// Precedes the level and the violations in a rejection. The status code is the same as for a quota.
 const VIOLATION: &str = "violates PodSecurity";
@@ -23,12 +23,14 @@ pub(crate) struct Rejections {
     /// Those that would also happen during the downtime.
     pub(crate) certain: BTreeSet<String>,
     /// Those that may be due to the dry run itself.
-    pub(crate) possible: BTreeSet<String>,
+    pub(crate) possible: BTreeSet<Risk>,
+    /// Those of workloads without a running pod.
+    pub(crate) warnings: BTreeSet<String>,
 }
 
 impl Rejections {
     /// Adds a rejection whose meaning does not depend on the kind of request.
-    fn add(&mut self, subject: impl Display, error: &Error) {
+    fn add(&mut self, object: ObjectId, error: &Error) {
         if let Some(explanation) = broken_webhook(error) {
             self.certain.insert(explanation);
             return;
@@ -36,20 +38,23 @@ impl Rejections {
 
         // An earlier step creates what is missing, and an earlier run has created what exists.
         if !matches!(error.code(), Some(StatusCode::NOT_FOUND | StatusCode::CONFLICT)) {
-            self.possible.insert(format!("{subject} may not start in Mesh, because its dry run failed: {error}"));
+            let cause = error.rejection().unwrap_or_default();
+            let message = format!("may not start in Mesh, because its dry run failed: {cause}");
+            self.possible.insert(Risk { name: Some(object.to_string()), message, object });
         }
     }
 }
 
 /// Sends all dry runs.
 pub(crate) async fn check(target: &Cluster, survey: &Survey) -> Result<Rejections, Error> {
-    let mut rejections = Rejections::default();
-
+    let mut idle = Rejections::default();
     for workload in survey.idle_workloads() {
-        check_pod(target, workload, &mut rejections).await?;
+        check_pod(target, workload, &mut idle).await?;
     }
+
     // None of these is certain, because a template lacks the changes that the source's webhooks make to a pod.
-    rejections.possible.append(&mut rejections.certain);
+    let mut rejections = Rejections { warnings: idle.certain, ..Rejections::default() };
+    rejections.warnings.extend(by_cause(idle.possible.iter().map(|risk| (&risk.object, risk.message.clone()))));
 
     check_steps(target, &survey.plan, &mut rejections).await?;
 
@@ -76,14 +81,14 @@ async fn check_steps(target: &Cluster, plan: &Plan, rejections: &mut Rejections)
                 let is_invalid =
                     matches!(error.code(), Some(StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY));
                 if !is_invalid {
-                    rejections.add(&step.resource, &error);
+                    rejections.add(step.resource.id.clone(), &error);
                 } else if target.find(&step.resource).await?.is_none() {
                     rejections.certain.insert(format!("{}: {error}", step.resource));
                 }
             }
             Action::Patch(patch) => {
                 if let Some(error) = rejection(target, Method::PATCH, &path(&step.resource), patch).await? {
-                    rejections.add(&step.resource, &error);
+                    rejections.add(step.resource.id.clone(), &error);
                 }
             }
             _ => {}
@@ -142,9 +147,14 @@ fn new_pod(object: &Value) -> Option<Value> {
 async fn rejection(target: &Cluster, method: Method, url: &str, body: &Value) -> Result<Option<Error>, Error> {
     match target.without_retries().send(method, &format!("{url}?dryRun=All"), body).await {
         Ok(_) => Ok(None),
-        Err(error) if was_checked(error.code()) || broken_webhook(&error).is_some() => Ok(Some(error)),
+        Err(error) if is_about_request(&error) => Ok(Some(error)),
         Err(error) => Err(error),
     }
+}
+
+/// Returns whether Mesh rejected this particular request, so that others can still succeed.
+pub(crate) fn is_about_request(error: &Error) -> bool {
+    was_checked(error.code()) || broken_webhook(error).is_some()
 }
 
 /// Returns whether a status is about the request itself, and not about the caller or the server's availability.

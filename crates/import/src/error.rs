@@ -21,6 +21,8 @@ pub enum Error {
     Blocked(Vec<String>),
     #[error("the source keeps running, as these would fail in Mesh; fix them or pass --skip:\n  {}", .0.join("\n  "))]
     WouldFail(Vec<String>),
+    #[error("nothing was stopped. Fix each of these, or waive it with the flag in brackets:\n  {}", .0.join("\n  "))]
+    Risks(Vec<String>),
     #[error("the plan changed during the copy ({0}), so the source keeps running: run the command again")]
     PlanChanged(String),
     #[error("not confirmed: type yes at the prompt, or pass --yes")]
@@ -55,6 +57,8 @@ pub enum Error {
     Diverged(Box<Error>),
     #[error("{object}: {cause}\nTo continue without this object, add --skip {object}")]
     Step { object: String, cause: Box<Error> },
+    #[error("the import is incomplete. Fix these in Mesh, or leave one out with --skip OBJECT:\n  {}", .0.join("\n  "))]
+    Stuck(Vec<String>),
     #[error("{0}\nEverything has moved. Check the pods in Mesh, or add --rollback to start the source again.")]
     NotReady(Box<Error>),
     #[error("{0}\nIf the workloads cannot be running in Mesh, add --source-only to start the source regardless.")]

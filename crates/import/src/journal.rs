@@ -57,6 +57,12 @@ pub(crate) struct Entry {
     /// Empty means all.
     pub(crate) namespaces: BTreeSet<String>,
     pub(crate) phase: Phase,
+    /// The steps after `next_step` that are done too. Repeating one later could undo a change in Mesh.
+    #[serde(default)]
+    pub(crate) done_ahead: BTreeSet<usize>,
+    /// The objects that the user left out after the stop.
+    #[serde(default)]
+    pub(crate) skipped: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +125,20 @@ impl Entry {
 
     pub(crate) fn require_target(&self, target: &Cluster) -> Result<(), Error> {
         if self.target_uid == target.uid { Ok(()) } else { Err(Error::OtherTarget(self.target_url.clone())) }
+    }
+
+    pub(crate) fn is_done(&self, step: usize) -> bool {
+        matches!(self.phase, Phase::Starting { next_step } if step < next_step) || self.done_ahead.contains(&step)
+    }
+
+    pub(crate) fn mark_done(&mut self, step: usize) {
+        self.done_ahead.insert(step);
+
+        if let Phase::Starting { next_step } = &mut self.phase {
+            while self.done_ahead.remove(next_step) {
+                *next_step += 1;
+            }
+        }
     }
 
     fn needs(&self, secret: &str) -> bool {
@@ -184,6 +204,14 @@ impl<'a> Journal<'a> {
     pub(crate) async fn set_phase(&mut self, id: &str, phase: Phase) -> Result<(), Error> {
         if let Some(entry) = self.state.entries.iter_mut().find(|entry| entry.id == id) {
             entry.phase = phase;
+        }
+
+        self.save().await
+    }
+
+    pub(crate) async fn update(&mut self, entry: &Entry) -> Result<(), Error> {
+        if let Some(stored) = self.state.entries.iter_mut().find(|stored| stored.id == entry.id) {
+            stored.clone_from(entry);
         }
 
         self.save().await
@@ -296,6 +324,29 @@ mod tests {
         assert_eq!(state.outdated[0].resource, core("Service", "blog", "web"));
 
         assert!(serde_json::from_str::<Versioned>(&VERSION_1.replacen("v1", "v2", 1)).is_err());
+    }
+
+    #[test]
+    fn reads_a_record_of_release_0_3() {
+        let stored = r#"{"volumes": [], "started": [], "holds": [{"uid": "u", "wave": "independent", "wasReady": true,
+            "generation": 1, "managedFields": [], "changes": [{"field": ["replicas"], "original": 2, "held": 0}],
+            "resource": {"apiVersion": "apps/v1", "plural": "deployments",
+                         "id": {"group": "apps", "kind": "Deployment", "namespace": "blog", "name": "web"}}}]}"#;
+        let record: crate::workloads::Record = serde_json::from_str(stored).unwrap();
+
+        assert_eq!(record.holds[0].undo_patch(&json!({ "spec": { "replicas": 0 } }))["spec"]["replicas"], 2);
+    }
+
+    #[test]
+    fn the_next_step_is_the_first_that_is_not_done() {
+        let Versioned::V1(mut state) = serde_json::from_str(VERSION_1).unwrap();
+        let entry = &mut state.entries[0];
+
+        entry.mark_done(4);
+        assert_eq!([2, 3, 4, 5].map(|step| entry.is_done(step)), [true, false, true, false]);
+
+        entry.mark_done(3);
+        assert_eq!(entry.phase, Phase::Starting { next_step: 5 });
     }
 
     #[test]

@@ -12,12 +12,15 @@ mod error;
 mod images;
 mod inventory;
 mod journal;
+mod mount_tests;
 mod pods;
 mod preflight;
 mod prepare;
 mod report;
+mod risks;
 mod rollback;
 mod session;
+mod start;
 mod steps;
 mod workloads;
 
@@ -27,7 +30,6 @@ pub use error::Error;
 pub use import_plan::Options;
 pub use session::{Goal, Settings};
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kubeconfig_client::Server;
@@ -71,14 +73,14 @@ async fn start_or_resume(session: &Session) -> Result<(), Error> {
     }
 }
 
-/// Stops the imported workloads in `target`, and starts them in the source again. Empty `namespaces` means all.
+/// Stops the imported workloads in `target`, and starts them in the source again.
 ///
 /// # Errors
 /// After any error, the rollback can be run again.
 pub async fn roll_back(
     source: Server,
     target: Option<Server>,
-    namespaces: &BTreeSet<String>,
+    settings: &Settings,
     console: Arc<dyn Console>,
 ) -> Result<(), Error> {
     let source = Cluster::source(source).await?;
@@ -87,5 +89,5 @@ pub async fn roll_back(
         None => None,
     };
 
-    rollback::run(&source, target.as_ref(), namespaces, &console).await
+    rollback::run(&source, target.as_ref(), settings, &console).await
 }

@@ -16,6 +16,7 @@ use crate::copy::{SourceVolume, mounts};
 use crate::error::{Error, unless};
 use crate::inventory::Inventory;
 use crate::journal::{Journal, OutdatedCopy, Part};
+use crate::report::{self, by_cause};
 use crate::session::Session;
 use crate::workloads::ownership::Owners;
 use crate::workloads::{Record, webhook_servers};
@@ -39,8 +40,7 @@ impl Survey {
     }
 
     pub(crate) fn blockers(&self) -> impl Iterator<Item = String> {
-        let blockers = self.plan.findings.iter().filter(|finding| finding.severity == Severity::Blocker);
-        blockers.map(|finding| format!("{}: {}", finding.object, finding.message))
+        report::findings(&self.plan, Severity::Blocker).into_iter()
     }
 
     /// Returns the source's workloads that stop there and start in Mesh.
@@ -91,7 +91,7 @@ impl Survey {
         let copies = journal.state.outdated.iter().filter(|copy| is_here(copy) && is_selected(copy));
 
         let advice = "is left from an import that was rolled back: save any data that you need, and delete it in Mesh";
-        copies.map(|copy| format!("{} {advice}", copy.resource)).collect()
+        by_cause(copies.map(|copy| (&copy.resource.id, advice.to_owned())))
     }
 
     /// Reports what would move a second time: a workload without its replicas, or a claim with outdated data.
@@ -101,12 +101,11 @@ impl Survey {
             let record: Record = journal.read_part(&entry.id, Part::Record).await?;
             let claims =
                 record.volumes.iter().map(|volume| core("PersistentVolumeClaim", &volume.namespace, &volume.claim));
-            let moved = record.started.iter().cloned().chain(claims);
+            let mut moved: Vec<_> = record.started.iter().cloned().chain(claims).collect();
+            moved.retain(|resource| self.plan.moves.contains(&resource.id));
 
-            for resource in moved.filter(|resource| self.plan.moves.contains(&resource.id)) {
-                let scope = entry.scope();
-                problems.push(format!("{resource} was moved by the import {scope}: roll that back, or pass --skip"));
-            }
+            let cause = format!("was moved by the import {}: roll that back, or pass --skip", entry.scope());
+            problems.extend(by_cause(moved.iter().map(|resource| (&resource.id, cause.clone()))));
         }
 
         Ok(problems)

@@ -2,14 +2,17 @@
 //!
 //! None of it is recorded. After an interruption the next run plans again, and finds the copied data by comparing.
 
-use import_plan::{Plan, Resource, Stage};
+use std::collections::BTreeSet;
+
+use import_plan::{Plan, Resource, Risk, Stage};
 
 use crate::console::confirm;
 use crate::copy::{self, Copier};
 use crate::journal::Journal;
+use crate::mount_tests::MountTester;
 use crate::preflight::Survey;
 use crate::session::{Goal, Session};
-use crate::{Error, dry_runs, images, pods, report, steps};
+use crate::{Error, cutover, dry_runs, images, pods, report, risks, steps};
 
 /// An import whose cutover the user has confirmed.
 pub(crate) struct Prepared<'a> {
@@ -23,9 +26,12 @@ pub(crate) async fn run<'a>(session: &'a Session, journal: &mut Journal<'_>) -> 
     report::print_plan(session, &survey);
     survey.check(session, journal).await?;
     if survey.plan.steps.is_empty() {
+        cutover::confirm_earlier(session, journal).await?;
         session.say("There is nothing left to import.");
         return Ok(None);
     }
+
+    risks::review(&survey.plan.assessment.risks, &session.settings, &*session.console)?;
 
     session.console.progress("Measuring the volumes");
     let abandoned_pods = pods::list(&session.source).await?;
@@ -33,6 +39,7 @@ pub(crate) async fn run<'a>(session: &'a Session, journal: &mut Journal<'_>) -> 
     report::print_volumes(session, &volumes);
     survey.check_space(session, &volumes).await?;
     if session.settings.goal == Goal::Plan {
+        session.say("Mounts, images and admission are tested before the copy, also with --copy-only.");
         session.say("The import can start. Nothing was changed.");
         return Ok(None);
     }
@@ -44,7 +51,7 @@ pub(crate) async fn run<'a>(session: &'a Session, journal: &mut Journal<'_>) -> 
     pods::delete_all_and_wait(&session.target).await?;
 
     create_objects(session, &survey.plan).await?;
-    rehearse(session, &survey).await?;
+    let mut accepted = rehearse(session, &survey).await?;
 
     let copier = Copier::open(session, journal, volumes).await?;
     copier.copy_ahead().await?;
@@ -57,7 +64,9 @@ pub(crate) async fn run<'a>(session: &'a Session, journal: &mut Journal<'_>) -> 
     journal.save().await?;
     copier.catch_up().await?;
 
-    let survey = refresh(session, &survey.plan).await?;
+    let mut survey = refresh(session, &survey.plan).await?;
+    accepted.extend(survey.plan.assessment.risks.iter().cloned());
+    survey.record.exceptions.extend(risks::accepted(&accepted, &session.settings.accept));
     Ok(Some(Prepared { survey, copier }))
 }
 
@@ -71,17 +80,27 @@ async fn create_objects(session: &Session, plan: &Plan) -> Result<(), Error> {
     Ok(())
 }
 
-/// Finds the objects and images that would fail during the downtime.
-async fn rehearse(session: &Session, survey: &Survey) -> Result<(), Error> {
+/// Finds the objects, images and mounts that would fail during the downtime. Returns the risks among them.
+async fn rehearse(session: &Session, survey: &Survey) -> Result<BTreeSet<Risk>, Error> {
     let rejections = dry_runs::check(&session.target, survey).await?;
-    for rejection in rejections.possible.difference(&rejections.certain) {
+    for rejection in rejections.warnings.difference(&rejections.certain) {
         session.say(format!("warning: {rejection}"));
     }
 
     let mut failures = rejections.certain;
     failures.extend(images::pull(session, survey).await?);
 
-    if failures.is_empty() { Ok(()) } else { Err(Error::WouldFail(failures.into_iter().collect())) }
+    if !failures.is_empty() {
+        return Err(Error::WouldFail(failures.into_iter().collect()));
+    }
+
+    let Session { target, run_id, settings, console, .. } = session;
+    let tester = MountTester { cluster: target, run_id, settings, console: &**console };
+    let mut risks = rejections.possible;
+    risks.extend(tester.run(&survey.plan.assessment).await?);
+
+    risks::review(&risks, settings, &**console)?;
+    Ok(risks)
 }
 
 /// Plans again, because the source's objects may have changed during hours of copying.
@@ -90,6 +109,7 @@ async fn refresh(session: &Session, confirmed: &Plan) -> Result<Survey, Error> {
     if let Some(change) = survey.blockers().next().or_else(|| unconfirmed_change(confirmed, &survey.plan)) {
         return Err(Error::PlanChanged(change));
     }
+    risks::require_accepted(&survey.plan.assessment.risks, &session.settings.accept)?;
 
     create_objects(session, &survey.plan).await?;
     Ok(survey)
@@ -99,6 +119,12 @@ async fn refresh(session: &Session, confirmed: &Plan) -> Result<Survey, Error> {
 fn unconfirmed_change(confirmed: &Plan, current: &Plan) -> Option<String> {
     if confirmed.volumes != current.volumes {
         return Some("the volumes differ".to_owned());
+    }
+
+    for (key, test) in &current.assessment.mount_tests {
+        if confirmed.assessment.mount_tests.get(key).is_none_or(|tested| !test.nodes.is_subset(&tested.nodes)) {
+            return Some(format!("{} is not tested on all its nodes", test.name));
+        }
     }
 
     // CronJobs create Jobs all the time.

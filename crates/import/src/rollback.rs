@@ -1,6 +1,7 @@
 //! Returns to the source: stops the imported workloads in Mesh, and then starts the source's again.
 
 mod extensions;
+mod preflight;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use self::extensions::Extensions;
 use crate::cluster::{Cluster, SYSTEM_NAMESPACE, core};
 use crate::console::confirm;
 use crate::journal::{Entry, Journal, OutdatedCopy, Part, Phase};
-use crate::session::new_run_id;
+use crate::mount_tests::MountTester;
+use crate::session::{Settings, new_run_id};
 use crate::workloads::hold::{Hold, Wave};
 use crate::workloads::ownership::Owners;
 use crate::workloads::{Record, Workloads};
@@ -28,12 +30,12 @@ struct Rollback<'a> {
 pub(crate) async fn run(
     source: &Cluster,
     target: Option<&Cluster>,
-    namespaces: &BTreeSet<String>,
+    settings: &Settings,
     console: &Arc<dyn Console>,
 ) -> Result<(), Error> {
     let run_id = new_run_id();
     let mut journal = Journal::read(source, &run_id).await?;
-    let entries = select(&journal.state.entries, namespaces)?;
+    let entries = select(&journal.state.entries, &settings.options.namespaces)?;
 
     let mut rollbacks = Vec::new();
     for entry in &entries {
@@ -48,6 +50,12 @@ pub(crate) async fn run(
         extensions.print(&**console);
         rollbacks.push(Rollback { entry, record, extensions });
     }
+
+    let tester = MountTester { cluster: source, run_id: &run_id, settings, console: &**console };
+    let unstoppable_pods = match target {
+        Some(target) => preflight::check(&tester, target, &rollbacks).await?,
+        None => BTreeSet::new(),
+    };
 
     if entries.iter().any(|entry| entry.phase.has_started()) {
         console.print("Data that was written in Mesh stays there. The source continues with its data from the stop.");
@@ -70,11 +78,13 @@ pub(crate) async fn run(
         if let Some(target) = target.filter(|_| entry.phase.has_started()) {
             console.print("Stopping the workloads in Mesh");
             extensions.delete(target).await.map_err(Error::target_not_stopped)?;
-            stop_target(target, record, &journal, console).await.map_err(Error::target_not_stopped)?;
+            stop_target(target, record, &unstoppable_pods, &journal, console)
+                .await
+                .map_err(Error::target_not_stopped)?;
             release_addresses(source, target, entry).await.map_err(Error::target_not_stopped)?;
         }
 
-        start_source(Workloads { cluster: source, holds: &record.holds, console }, &mut journal, entry, record).await?;
+        start_source(record.workloads(source, console), &mut journal, entry, record).await?;
     }
 
     pods::delete(source, &pods::list(source).await?).await?;
@@ -83,7 +93,7 @@ pub(crate) async fn run(
     }
 
     for Rollback { record, .. } in &rollbacks {
-        Workloads { cluster: source, holds: &record.holds, console }.wait_until_ready().await?;
+        record.workloads(source, console).wait_until_ready(&settings.accept).await?;
     }
 
     console.print(if entries.is_empty() {
@@ -113,6 +123,7 @@ fn select(entries: &[Entry], namespaces: &BTreeSet<String>) -> Result<Vec<Entry>
 async fn stop_target(
     target: &Cluster,
     record: &Record,
+    unstoppable_pods: &BTreeSet<String>,
     journal: &Journal<'_>,
     console: &dyn Console,
 ) -> Result<(), Error> {
@@ -138,7 +149,7 @@ async fn stop_target(
     }
     holds.sort_by_key(|hold| hold.wave);
 
-    Workloads { cluster: target, holds: &holds, console }.stop(&record.volumes, journal).await
+    Workloads { cluster: target, holds: &holds, unstoppable_pods, console }.stop(&record.volumes, journal).await
 }
 
 /// Keeps Mesh from assigning the addresses that the source is about to announce again.
@@ -208,6 +219,8 @@ mod tests {
             target_url: String::new(),
             namespaces: set(names),
             phase: Phase::Moved,
+            done_ahead: BTreeSet::new(),
+            skipped: BTreeSet::new(),
         });
 
         let cases =

@@ -1,5 +1,6 @@
 //! The settings and connections of one run of the command.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use import_plan::Options;
@@ -12,6 +13,8 @@ use crate::cluster::Cluster;
 pub struct Settings {
     /// The objects to move, and where to.
     pub options: Options,
+    /// The names of the risks that do not prevent a stop.
+    pub accept: BTreeSet<String>,
     /// How far to go.
     pub goal: Goal,
     /// The image of the pods that copy volumes. It needs `sh`, `sleep`, `uname`, `dd` and `chmod`.

@@ -1,5 +1,7 @@
 //! Sends the plan's requests to Mesh.
 
+pub(crate) mod backlog;
+
 use std::time::Duration;
 
 use api::meta;
@@ -11,31 +13,34 @@ use crate::cluster::{Cluster, collection_in, items, path, wait};
 use crate::error::{Error, unless};
 
 /// How long a definition may take to be served, or a webhook's pod to become ready.
-const AWAIT_LIMIT: Duration = Duration::from_secs(300);
+pub(crate) const AWAIT_LIMIT: Duration = Duration::from_secs(300);
 
+/// Runs a step, and waits until it is done.
 pub(crate) async fn execute(target: &Cluster, step: &Step) -> Result<(), Error> {
-    let mut result = send(target, step).await;
-
-    // Controllers are running by then, and may have removed an old revision or a finished Job.
-    if step.stage == Stage::Finish || matches!(step.action, Action::SetOwners(_)) {
-        result = unless(StatusCode::NOT_FOUND, result).map(drop);
-    }
-
+    let result = wait(AWAIT_LIMIT, async || attempt(target, step).await).await;
     result.map_err(|cause| Error::Step { object: step.resource.to_string(), cause: cause.into() })
 }
 
-async fn send(target: &Cluster, step: &Step) -> Result<(), Error> {
+/// Runs a step once, and describes what it still waits for.
+pub(crate) async fn attempt(target: &Cluster, step: &Step) -> Result<Option<String>, Error> {
     let resource = &step.resource;
-    match &step.action {
+    let mut result = match &step.action {
         Action::Create(object) => target.create(resource, object).await,
         Action::Patch(patch) => target.patch(resource, patch).await.map(drop),
         Action::PatchStatus(patch) => {
             target.send(Method::PATCH, &format!("{}/status", path(resource)), patch).await.map(drop)
         }
         Action::SetOwners(owners) => set_owners(target, resource, owners).await,
-        Action::AwaitEstablished => wait(AWAIT_LIMIT, async || definition_obstacle(target, resource).await).await,
-        Action::AwaitEndpoints => wait(AWAIT_LIMIT, async || service_obstacle(target, resource).await).await,
+        Action::AwaitEstablished => return definition_obstacle(target, resource).await,
+        Action::AwaitEndpoints => return service_obstacle(target, resource).await,
+    };
+
+    // Controllers are running by then, and may have removed an old revision or a finished Job.
+    if step.stage == Stage::Finish || matches!(step.action, Action::SetOwners(_)) {
+        result = unless(StatusCode::NOT_FOUND, result).map(drop);
     }
+
+    result.map(|()| None)
 }
 
 /// The garbage collector deletes an object whose owners are missing, so only existing owners are set.
@@ -65,5 +70,5 @@ async fn service_obstacle(target: &Cluster, service: &Resource) -> Result<Option
 
     let mut endpoints = slices.iter().flat_map(|slice| items(&slice["endpoints"]));
     let is_ready = endpoints.any(|endpoint| endpoint["conditions"]["ready"] != false);
-    Ok((!is_ready).then(|| "it has no ready endpoint".to_owned()))
+    Ok((!is_ready).then(|| "it has no ready endpoint; if you skip it, skip its webhook configuration too".to_owned()))
 }

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use api::meta;
 use http::StatusCode;
-use import_plan::{Options, Plan, Resource, VolumeCopy};
+use import_plan::{ManifestEdit, Options, Plan, Resource, Severity, VolumeCopy};
 use serde::{Deserialize, Serialize};
 
-use self::hold::{Hold, Wave, is_ready};
+use self::hold::{Hold, Wave};
 use self::ownership::{Owners, may_write};
 use crate::cluster::{Cluster, collection_in, core, is_own, text, wait};
 use crate::error::{Error, unless};
 use crate::inventory::Inventory;
 use crate::journal::Journal;
-use crate::{Console, pods};
+use crate::{Console, pods, report};
 
 /// How long pods may take to stop. None is ever forced, because it might still be writing.
 const STOP_LIMIT: Duration = Duration::from_secs(600);
@@ -34,6 +34,15 @@ pub(crate) struct Record {
     pub(crate) volumes: Vec<VolumeCopy>,
     /// The workloads and LoadBalancer Services that the import creates in Mesh.
     pub(crate) started: Vec<Resource>,
+    /// The UIDs of the source's pods that the user has agreed to leave running.
+    #[serde(default)]
+    unstoppable_pods: BTreeSet<String>,
+    /// The predicted failures and the accepted risks, for the final report.
+    #[serde(default)]
+    pub(crate) exceptions: Vec<String>,
+    /// A later plan cannot derive these, because their objects no longer move.
+    #[serde(default)]
+    pub(crate) edits: Vec<ManifestEdit>,
 }
 
 impl Record {
@@ -63,7 +72,18 @@ impl Record {
         let is_selected = |name: &str| options.namespaces.is_empty() || options.namespaces.contains(name);
         started.retain(|resource| plan.moves.contains(&resource.id) && is_selected(&resource.id.namespace));
 
-        Self { holds, volumes: plan.volumes.clone(), started }
+        Self {
+            holds,
+            volumes: plan.volumes.clone(),
+            started,
+            unstoppable_pods: plan.assessment.unstoppable_pods.clone(),
+            exceptions: report::findings(plan, Severity::Failure),
+            edits: plan.edits.clone(),
+        }
+    }
+
+    pub(crate) fn workloads<'a>(&'a self, cluster: &'a Cluster, console: &'a dyn Console) -> Workloads<'a> {
+        Workloads { cluster, holds: &self.holds, unstoppable_pods: &self.unstoppable_pods, console }
     }
 }
 
@@ -73,6 +93,8 @@ pub(crate) struct Workloads<'a> {
     pub(crate) cluster: &'a Cluster,
     /// Sorted by wave.
     pub(crate) holds: &'a [Hold],
+    /// The UIDs of the pods that a stop does not wait for.
+    pub(crate) unstoppable_pods: &'a BTreeSet<String>,
     pub(crate) console: &'a dyn Console,
 }
 
@@ -138,7 +160,8 @@ impl Workloads<'_> {
         let is_writer =
             |pod| volumes.iter().any(|volume| volume.namespace == namespace && may_write(pod, &volume.claim));
 
-        let mut running = pods.iter().filter(|pod| !is_own(pod) && !pods::has_finished(pod));
+        let awaited = pods.iter().filter(|pod| !self.unstoppable_pods.contains(meta::uid(pod)));
+        let mut running = awaited.filter(|pod| !is_own(pod) && !pods::has_finished(pod));
         Ok(running.find(|pod| owners.control(pod) || is_writer(pod)).map(|pod| meta::name(pod).to_owned()))
     }
 
@@ -164,12 +187,23 @@ impl Workloads<'_> {
         self.wait(START_LIMIT, attempt).await
     }
 
-    /// Waits for the workloads that were ready before the import.
-    pub(crate) async fn wait_until_ready(self) -> Result<(), Error> {
-        for hold in self.holds.iter().filter(|hold| hold.was_ready) {
+    /// Waits for the workloads that served before the import, except those named in `waived`.
+    pub(crate) async fn wait_until_ready(self, waived: &BTreeSet<String>) -> Result<(), Error> {
+        let mut unready: Vec<&Hold> = self.holds.iter().collect();
+        unready.retain(|hold| !waived.contains(&hold.resource.to_string()));
+
+        // Many workloads start slowly on a small machine, so each one that recovers renews the limit.
+        while !unready.is_empty() {
+            let count = unready.len();
             let obstacle = async || {
-                let unready = self.cluster.find(&hold.resource).await?.filter(|workload| !is_ready(workload));
-                Ok(unready.map(|_| format!("{} in {} is not ready", hold.resource, self.cluster.name)))
+                for hold in std::mem::take(&mut unready) {
+                    if !hold.has_recovered(&self.cluster.find(&hold.resource).await?.unwrap_or_default()) {
+                        unready.push(hold);
+                    }
+                }
+
+                let names: Vec<String> = unready.iter().map(|hold| hold.resource.to_string()).collect();
+                Ok((names.len() == count).then(|| format!("not ready in {}: {}", self.cluster.name, names.join(", "))))
             };
             self.wait(START_LIMIT, obstacle).await?;
         }

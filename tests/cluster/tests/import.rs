@@ -2,6 +2,7 @@
 
 mod admission;
 mod clusters;
+mod handover;
 
 use std::collections::BTreeSet;
 
@@ -59,15 +60,20 @@ fn moves_a_helm_release_with_postgres_from_upstream() {
         clusters.run(&format!("{UPGRADE} --kubeconfig k3s.yaml --set replicas=2 && old rollout status deploy/web"))
     });
     step("the outdated copies block another import", || {
-        clusters.fails_with(IMPORT, &["PersistentVolumeClaim/shop/files is left from an import"])?;
+        clusters.fails_with(IMPORT, &["PersistentVolumeClaim/shop/files, ", ": is left from an import"])?;
         clusters.run("new delete namespace shop && new delete pv --all")
     });
     step("the manual's walk-through works", || follow_manual(clusters));
+    step("a pod that cannot stop and a missing mount prevent the stop", || handover::refuses_risks(clusters));
+    step("the manifests apply after the printed edits", || handover::edited_manifests_apply(clusters));
+    step("a rollback checks both clusters first", || handover::rollback_refuses_risks(clusters));
     step("a pod that the hardened profile rejects keeps running in the source", || {
         admission::checks_pod_security(clusters)
     });
     step("a webhook without a server blocks the import", || admission::checks_webhooks(clusters));
-    step("a policy that denies a pod causes a warning", || admission::warns_about_policies(clusters));
+    step("a policy that denies a pod prevents the stop, but not the copy", || {
+        admission::warns_about_policies(clusters)
+    });
     step("a webhook's server stops last", || admission::stops_webhook_server_last(clusters));
     step("a rollback deletes only the extensions that it lists", || admission::rollback_deletes_extensions(clusters));
 }

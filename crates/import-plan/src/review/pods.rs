@@ -2,16 +2,13 @@
 
 use api::meta;
 use api_json::{Value, json};
-use api_views::{PersistentVolume, PersistentVolumeClaim, PodSpec};
+use api_views::PodSpec;
 
 use crate::inventory::Inventory;
 use crate::model::Findings;
-use crate::nodes;
+use crate::nodes::{self, ROLE_LABELS};
 use crate::object::{built_in_kind, merge, template};
-use crate::volumes::pinned_node;
-
-/// The labels that Mesh gives its voters when a workload requires them.
-const ROLE_LABELS: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
+use crate::volumes::{bound_volume, pinned_node};
 
 pub(super) fn check(object: &Value, cluster: &Inventory<'_>, findings: &mut Findings) {
     let Some(template) = template(object) else { return };
@@ -79,7 +76,5 @@ fn fits(spec: &PodSpec, node: &Value) -> bool {
 }
 
 fn node_of_claim<'a>(cluster: &Inventory<'a>, namespace: &str, name: &str) -> Option<&'a str> {
-    let claim = PersistentVolumeClaim::of(cluster.named("PersistentVolumeClaim", namespace, name)?);
-    let volume = cluster.named("PersistentVolume", "", claim.spec().volume_name())?;
-    pinned_node(cluster, PersistentVolume::of(volume))
+    pinned_node(cluster, bound_volume(cluster, namespace, name)?)
 }

@@ -80,9 +80,14 @@ pub(super) fn check(object: &Value, cluster: &Inventory<'_>, findings: &mut Find
     }
 }
 
+/// Returns a volume's type if Mesh cannot mount it.
+pub(crate) fn unsupported_volume(source: &Value) -> Option<&'static str> {
+    UNSUPPORTED_VOLUMES.iter().copied().find(|kind| source.get(*kind).is_some())
+}
+
 /// Checks a pod's volume or a PersistentVolume's spec, which have the same fields for their source.
 fn check_source(object: &Value, source: &Value, findings: &mut Findings) {
-    if let Some(kind) = UNSUPPORTED_VOLUMES.iter().find(|kind| source.get(**kind).is_some()) {
+    if let Some(kind) = unsupported_volume(source) {
         findings.fail(object, format!("{kind} volumes are not supported; use a CSI driver"));
     }
 

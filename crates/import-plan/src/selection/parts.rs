@@ -102,18 +102,18 @@ fn references(workload: &Value) -> Vec<ObjectId> {
 }
 
 /// Returns a workload's ServiceAccount, unless it is the namespace's default.
-pub(super) fn account_of(workload: &Value) -> Option<ObjectId> {
+pub(crate) fn account_of(workload: &Value) -> Option<ObjectId> {
     match template(workload)?.spec().service_account_name() {
         "" | "default" => None,
         name => Some(built_in_id("ServiceAccount", meta::namespace(workload), name)),
     }
 }
 
-pub(super) fn bindings<'a>(source: &Inventory<'a>) -> Vec<&'a Value> {
+pub(crate) fn bindings<'a>(source: &Inventory<'a>) -> Vec<&'a Value> {
     [source.list("ClusterRoleBinding"), source.list("RoleBinding")].concat()
 }
 
-pub(super) fn subjects(binding: &Value) -> Vec<ObjectId> {
+pub(crate) fn subjects(binding: &Value) -> Vec<ObjectId> {
     let id = |subject: &Value| {
         let namespace = subject["namespace"].as_str().unwrap_or(meta::namespace(binding));
         built_in_id(text(subject, "/kind"), namespace, text(subject, "/name"))
@@ -121,7 +121,7 @@ pub(super) fn subjects(binding: &Value) -> Vec<ObjectId> {
     items(binding, "/subjects").iter().map(id).collect()
 }
 
-pub(super) fn role_of(binding: &Value) -> ObjectId {
+pub(crate) fn role_of(binding: &Value) -> ObjectId {
     let kind = text(binding, "/roleRef/kind");
     let namespace = if kind == "Role" { meta::namespace(binding) } else { "" };
     built_in_id(kind, namespace, text(binding, "/roleRef/name"))

@@ -52,15 +52,35 @@ fn a_share_is_retained_instead_of_copied() {
 
 #[test]
 fn a_copy_that_could_lose_data_blocks() {
-    let writer = object("Pod/a/p", "spec: {nodeName: old, volumes: [{persistentVolumeClaim: {claimName: data}}]}");
+    let dead = with(node("old"), "status: {conditions: []}");
 
     for (volume, extra, expected) in [
         ("spec: {volumeMode: Block}", None, "block volume"),
         (HOST_PATH, Some(node("second")), "not tied to one node"),
-        (HOST_PATH, Some(writer), "cannot stop that pod"),
+        (HOST_PATH, Some(dead), "old is not Ready"),
     ] {
         let mut clusters = bound(volume);
         clusters.source.extend(extra);
         assert_finding(&clusters.plan().findings, Severity::Blocker, expected);
+    }
+}
+
+#[test]
+fn a_copy_ignores_fs_group_if_its_original_did() {
+    for (volume, policy, is_ignored) in [
+        (HOST_PATH, "null", true),
+        ("spec: {local: {path: /data}}", "null", false),
+        ("spec: {csi: {driver: d, fsType: ext4}, accessModes: [ReadWriteOnce]}", "null", false),
+        ("spec: {csi: {driver: d, fsType: ext4}, accessModes: [ReadWriteOnce]}", "None", true),
+        ("spec: {csi: {driver: d, fsType: ext4}, accessModes: [ReadWriteMany]}", "null", true),
+        ("spec: {csi: {driver: d}}", "File", false),
+        ("spec: {csi: {driver: local.mesh.dev}}", "null", false),
+    ] {
+        let mut clusters = bound(volume);
+        clusters.source.push(object("CSIDriver/d", &format!("spec: {{fsGroupPolicy: {policy}}}")));
+        clusters.run(Stage::Finish);
+
+        let annotation = meta::annotation(clusters.get("PersistentVolume/v"), kubelet_core::volume::IGNORE_FS_GROUP);
+        assert_eq!(annotation.is_some(), is_ignored, "{volume} {policy}");
     }
 }

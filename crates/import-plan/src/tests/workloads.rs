@@ -87,13 +87,3 @@ fn an_operator_starts_after_its_objects_and_before_its_webhook() {
     assert!(order.is_sorted_by_key(|id| position(&plan, Stage::Start, id)));
     assert_eq!(clusters.get("Database/a/db")["status"]["initialized"], true);
 }
-
-#[test]
-fn a_host_path_fails_if_it_is_writable() {
-    for (is_read_only, severity) in [(false, Severity::Failure), (true, Severity::Warning)] {
-        let mut pod = object("Pod/a/p", "spec: {volumes: [{name: data, hostPath: {path: /srv}}]}");
-        pod["spec"]["containers"] = json!([{ "volumeMounts": [{ "name": "data", "readOnly": is_read_only }] }]);
-
-        assert_finding(&Clusters::new([pod]).plan().findings, severity, "/srv is not copied");
-    }
-}

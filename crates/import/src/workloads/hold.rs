@@ -16,7 +16,10 @@ pub(crate) struct Hold {
     pub(crate) uid: String,
     pub(crate) wave: Wave,
     /// Whether the workload had all its pods ready, so that the same can be expected when it starts.
-    pub(crate) was_ready: bool,
+    was_ready: bool,
+    /// Whether it had any ready pod.
+    #[serde(default)]
+    was_serving: bool,
     changes: Vec<Change>,
     generation: i64,
     managed_fields: Vec<Value>,
@@ -56,6 +59,7 @@ impl Hold {
             uid: meta::uid(object).to_owned(),
             wave,
             was_ready: is_ready(object),
+            was_serving: ready_pods(object) > 0,
             changes: changes(&resource.id.kind, object),
             generation: meta::generation(object),
             managed_fields: meta::managed_fields(object).to_vec(),
@@ -66,6 +70,15 @@ impl Hold {
     /// Returns one merge patch for all changes, so that no controller sees a part of them.
     pub(crate) fn patch(&self) -> Value {
         merge_patch(self.changes.iter().map(|change| (change, &change.held)))
+    }
+
+    /// Returns whether a started workload is about as healthy as it was before the stop. Null means that it is missing.
+    pub(crate) fn has_recovered(&self, workload: &Value) -> bool {
+        if is_ready(workload) {
+            return true;
+        }
+
+        !self.was_ready && (!self.was_serving || ready_pods(workload) > 0)
     }
 
     pub(crate) fn is_applied(&self, object: &Value) -> bool {
@@ -130,13 +143,17 @@ fn merge_patch<'a>(values: impl Iterator<Item = (&'a Change, &'a Value)>) -> Val
 }
 
 /// Returns whether a workload's controller has seen its spec, and all its pods are ready. Jobs are never ready.
-pub(crate) fn is_ready(workload: &Value) -> bool {
+fn is_ready(workload: &Value) -> bool {
     let status = &workload["status"];
     let desired = workload["spec"]["replicas"].as_i64().or(status["desiredNumberScheduled"].as_i64());
-    let ready = status["readyReplicas"].as_i64().or(status["numberReady"].as_i64()).unwrap_or(0);
 
     status["observedGeneration"].as_i64() >= Some(meta::generation(workload))
-        && desired.is_some_and(|desired| ready >= desired)
+        && desired.is_some_and(|desired| ready_pods(workload) >= desired)
+}
+
+fn ready_pods(workload: &Value) -> i64 {
+    let status = &workload["status"];
+    status["readyReplicas"].as_i64().or(status["numberReady"].as_i64()).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -185,6 +202,17 @@ mod tests {
 
         assert!(!hold.is_applied(&started));
         assert!(hold.undo_patch(&started)["spec"].get("replicas").is_none());
+    }
+
+    #[test]
+    fn a_workload_that_served_must_serve_again() {
+        let with_ready = |pods: i64| json!({ "spec": { "replicas": 3 }, "status": { "observedGeneration": 1, "readyReplicas": pods } });
+
+        for (before, after, expected) in [(3, 3, true), (3, 2, false), (2, 1, true), (2, 0, false), (0, 0, true)] {
+            let hold = Hold::new(core("Deployment", "shop", "web"), &with_ready(before));
+            assert_eq!(hold.has_recovered(&with_ready(after)), expected, "{before} {after}");
+            assert_eq!(hold.has_recovered(&Value::Null), before == 0);
+        }
     }
 
     #[test]

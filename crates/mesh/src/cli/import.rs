@@ -23,6 +23,9 @@ pub(crate) struct ImportArgs {
     /// Leave an object in the source. Can be repeated
     #[arg(long, value_name = "KIND/[NAMESPACE/]NAME")]
     pub(crate) skip: Vec<String>,
+    /// Stop the workloads despite the risk with this name, which the command prints. Can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) accept: Vec<String>,
     /// Check and print the plan. This only starts temporary pods, which measure volumes and disks
     #[arg(long, group = "mode")]
     pub(crate) dry_run: bool,

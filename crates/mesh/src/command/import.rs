@@ -31,7 +31,7 @@ pub(crate) async fn run(args: ImportArgs) -> Result<()> {
     let result = if args.rollback {
         let advice = "cannot reach Mesh (if the workloads cannot be running there, add --source-only)";
         let target = if args.source_only { None } else { Some(target(&args).await.context(advice)?) };
-        Box::pin(import::roll_back(source, target, &settings.options.namespaces, terminal)).await
+        Box::pin(import::roll_back(source, target, &settings, terminal)).await
     } else {
         Box::pin(import::run(source, target(&args).await?, settings, terminal)).await
     };
@@ -58,7 +58,7 @@ fn settings(args: &ImportArgs) -> Settings {
         _ => Goal::Move,
     };
 
-    Settings { options, goal, helper_image: args.helper_image.clone() }
+    Settings { options, accept: args.accept.iter().cloned().collect(), goal, helper_image: args.helper_image.clone() }
 }
 
 struct Terminal {

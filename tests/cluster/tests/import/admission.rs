@@ -47,6 +47,7 @@ pub(super) fn warns_about_policies(clusters: &mut Clusters) -> Result<()> {
     let warnings: Vec<&str> = output.lines().filter(|line| line.contains("its dry run failed")).collect();
     let is_expected = |line: &str| line.contains("Pod/legacy/worker-") && line.contains("workers are not allowed");
     ensure!(matches!(warnings[..], [warning] if is_expected(warning)), "{output}");
+    clusters.fails_with(&format!("{IMPORT} --yes"), &["nothing was stopped", "[--accept Pod/legacy/worker-"])?;
 
     clusters.run("new delete -f fixtures/policy.yaml").map(drop)
 }
