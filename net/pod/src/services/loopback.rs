@@ -13,6 +13,10 @@ use super::skeleton::{NodeNetwork, TABLE, ranges};
 /// Matches the packets of a connection between two loopback addresses.
 const CONNECTION: &str = "ct original ip saddr 127.0.0.0/8 ct original ip daddr 127.0.0.0/8";
 
+/// The link that carries the traffic for 127.0.0.1 in WSL 2's mirrored networking, both from Windows and within Linux.
+/// Rules match its name, because it can appear after they were loaded.
+pub(super) const WSL_LOOPBACK: &str = "loopback0";
+
 /// Renders the rules. The rest of the table's static part must come first.
 pub(super) fn text(network: &NodeNetwork) -> String {
     if !network.supports_address_rewrite {
@@ -23,7 +27,7 @@ pub(super) fn text(network: &NodeNetwork) -> String {
     let Some(pods) = ranges(&network.all_pods, Family::V4) else { return String::new() };
 
     let translated = format!("ct status dnat ct status snat {CONNECTION}");
-    let request = format!("oif lo ct direction original {translated}");
+    let request = format!("ct direction original {translated} ip saddr set ct reply ip daddr");
     let reply = format!("iif != lo ct direction reply {translated}");
 
     // A DNS server's host port must not take 127.0.0.53 from the host's own resolver.
@@ -44,7 +48,8 @@ pub(super) fn text(network: &NodeNetwork) -> String {
         format!("add rule {TABLE} leaving {CONNECTION} ip saddr {stand_in} ip daddr {pods} snat ip to {stand_in}"),
         // Later packets get the result of SNAT early, before DNAT routes them.
         format!("chain {TABLE} loopback_requests {{ type filter hook output priority -101; }}"),
-        format!("add rule {TABLE} loopback_requests {request} ip saddr set ct reply ip daddr"),
+        format!("add rule {TABLE} loopback_requests oif lo {request}"),
+        format!("add rule {TABLE} loopback_requests oifname {WSL_LOOPBACK} {request}"),
         // A reply keeps the destination that it arrived with until it has been routed.
         format!("add rule {TABLE} incoming_unserved ip daddr 127.0.0.0/8 {reply} ip daddr set ct reply ip daddr"),
         format!("chain {TABLE} loopback_replies {{ type filter hook input priority 101; }}"),

@@ -118,12 +118,13 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     for (hook, word) in [("prerouting", "incoming"), ("output", "own")] {
         let at = |kind: &str, priority: i32| format!("type {kind} hook {hook} priority {priority}; policy accept;");
         // Other software, such as kube-proxy, may have left `route_localnet` set.
-        let martians = (hook == "prerouting").then_some("iifname != lo ip daddr 127.0.0.0/8 drop");
+        let martians = (hook == "prerouting")
+            .then(|| format!("ip daddr 127.0.0.0/8 iifname != lo iifname != {} drop", loopback::WSL_LOOPBACK));
         // Skip the socket match on output, where it would find the sender's socket instead of the listener.
         let owned: Vec<String> =
             if hook == "prerouting" { both(&|family| listeners(node_network, family)) } else { Vec::new() };
         let rules = |own: Vec<String>, last: &str| [owned.clone(), own, vec![last.to_owned()]].concat();
-        let mut refused = martians.into_iter().map(str::to_owned).collect::<Vec<_>>();
+        let mut refused = Vec::from_iter(martians);
         refused.push(format!(
             "ct mark {RESET_PENDING}-{RESET_SENT} ct direction original ct mark set {RESET_SENT} goto refuse"
         ));

@@ -123,4 +123,36 @@ fn loopback_stays_private_with_and_without_rules_as_root() {
 
     lab.node.shell("echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet");
     assert_eq!(arrivals(&lab), [true; 2], "the test detects an exposure");
+
+    set_node_port(&mut lab, &pod_address.to_string(), "Cluster");
+    assert_eq!(arrivals(&lab), [false; 2], "with the rules, although other software has set route_localnet");
+}
+
+#[test]
+fn localhost_works_with_wsl_mirrored_networking_as_root() {
+    let mut lab = Lab::start();
+    let (pod, address) = lab.pod("a");
+    serve(&pod, "pod", 8080);
+    serve(&lab.node, "host", 9000);
+    set_node_port(&mut lab, &address.to_string(), "Cluster");
+
+    // WSL routes packets for 127.0.0.1 to Windows, which sends them back. A bridge port in hairpin mode does the same.
+    lab.node.shell(
+        "ip link add loopback0 up type veth peer name reflector
+        ip link add windows up type bridge
+        ip link set reflector master windows up
+        ip link set reflector type bridge_slave hairpin on
+        ip link set loopback0 arp off
+        cd /proc/sys/net
+        [ ! -d bridge ] || echo 0 >bridge/bridge-nf-call-iptables
+        echo 1 | tee ipv4/conf/loopback0/route_localnet ipv4/conf/loopback0/accept_local
+        echo 0 | tee ipv4/conf/loopback0/rp_filter ipv4/conf/all/rp_filter
+        ip route add 127.0.0.1 dev loopback0 src 127.0.0.1 table 127
+        ip rule add priority 1 iif lo lookup 127
+        ip rule add priority 2 lookup local
+        ip rule delete priority 0",
+    );
+
+    assert_eq!(query(&lab.node, "127.0.0.1:9000").unwrap(), "host 127.0.0.1");
+    assert_eq!(query(&lab.node, "127.0.0.1:30080").unwrap(), "pod 10.42.0.1");
 }
