@@ -45,6 +45,11 @@ fn local_address(entry: InterfaceAddress) -> Option<LocalAddress> {
     let network = IpNet::with_netmask(ip, netmask).ok()?;
 
     let can_broadcast = entry.flags.contains(InterfaceFlags::IFF_BROADCAST);
+    if can_broadcast && ip.is_loopback() {
+        // The link of every pod has such a placeholder.
+        return None;
+    }
+
     let broadcast_interface = if can_broadcast { if_nametoindex(entry.interface_name.as_str()).ok() } else { None };
     Some(LocalAddress { network, broadcast_interface })
 }

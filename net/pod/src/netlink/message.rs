@@ -72,6 +72,10 @@ pub(super) fn address(link: u32, address: IpAddr) -> AddressMessage {
     message.header.index = link;
     message.header.family = family(address);
     message.header.prefix_len = bits(address);
+    if address.is_loopback() {
+        message.header.scope = AddressScope::Host;
+    }
+
     // The address is unique, and duplicate address detection would make it unusable for a second.
     message.header.flags = AddressHeaderFlags::Nodad;
     message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];

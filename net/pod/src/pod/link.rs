@@ -1,6 +1,6 @@
 //! Configures a pod's namespace, veth pair, addresses and routes in the kernel. Every step is idempotent.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::{fs, io};
 
@@ -20,6 +20,12 @@ pub const HOST_LINK_PREFIX: &str = "pod";
 
 /// The name of the pod's end.
 pub const POD_LINK: &str = "eth0";
+
+/// The address of every host end. dnsmasq closes TCP connections that arrive on a link without any IPv4 address.
+///
+/// A loopback address is already local, and the kernel never selects it as a source for the link. The gateway's address
+/// would stay in use while the pod network is suspended for a LAN that needs it (ADR 139).
+const HOST_END_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 255, 255, 254));
 
 /// A pod to attach.
 pub(super) struct Pod<'a> {
@@ -92,6 +98,7 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     set(&format!("ipv4/conf/{name}/proxy_arp"), "1")?;
     set(&format!("ipv4/neigh/{name}/proxy_delay"), "0")?;
 
+    netlink.add_address(link, HOST_END_ADDRESS)?;
     if pod.addresses.iter().any(IpAddr::is_ipv6) {
         enable_ipv6(name)?;
     }

@@ -313,3 +313,13 @@ fn pod_of_an_earlier_release_keeps_working_as_root() {
     assert_eq!(node.attach("old").addresses, old_addresses, "a repair leaves one address");
     old.stream(&new, new_addresses[0], 10).unwrap();
 }
+
+#[test]
+fn host_end_has_an_ipv4_address_that_is_never_a_source() {
+    let node = Node::start(&["10.42.1.0/24"]);
+    node.machine.add_address("lo", parse("192.0.2.1"));
+    let (pod, addresses) = node.pod("a");
+
+    assert!(node.machine.shell(&format!("ip -4 address show dev {}", host_link("a"))).contains("inet "));
+    assert_eq!(node.machine.datagram(None, &pod, addresses[0], 1), Some(parse("192.0.2.1")));
+}
