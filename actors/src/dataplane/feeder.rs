@@ -23,7 +23,7 @@ use net_pod::services::Pools;
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::{info, warn};
 
 use super::address_survey::AddressSurveyor;
@@ -190,9 +190,22 @@ impl Feeder {
     ) -> Result<(), Error> {
         let resync_at = Instant::now() + RESYNC_INTERVAL.mul_f64(rand::random_range(0.5..1.0));
 
-        let feed = members.borrow_and_update().clone();
-        *self.aliases.lock() = self.aliases(feed.as_deref());
+        let mut feed = members.borrow_and_update().clone();
         let mut sent_feed = self.send_members(commands, None, feed.clone()).await?;
+
+        // The objects come from a voter. A node that starts without one still learns of joins and removals by gossip.
+        loop {
+            tokio::select! {
+                () = self.objects_synced() => break,
+                () = sleep_until(resync_at) => return Ok(()),
+                changed = members.changed() => changed?,
+            }
+
+            feed = members.borrow_and_update().clone();
+            sent_feed = self.send_members(commands, sent_feed, feed.clone()).await?;
+        }
+
+        *self.aliases.lock() = self.aliases(feed.as_deref());
         let mut changes = self.send_objects(commands, feed.as_deref()).await?;
 
         let mut routes = self.handles.routes.subscribe();
@@ -268,12 +281,14 @@ impl Feeder {
         Ok(Some(feed))
     }
 
-    /// Sends all objects, and returns subscriptions to their later changes.
-    async fn send_objects(&self, commands: &mut CommandSender, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
+    async fn objects_synced(&self) {
         for collection in &self.collections {
             collection.informer.wait_synced().await;
         }
+    }
 
+    /// Sends all objects, and returns subscriptions to their later changes.
+    async fn send_objects(&self, commands: &mut CommandSender, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
         let mut changes = self.collections.each_ref().map(|collection| collection.informer.changes());
         send(commands, DataplaneCommand::Begin).await?;
         send_all(commands, [pools(feed), self.network(feed), node_names::message(feed)]).await?;

@@ -167,7 +167,7 @@ fn lost_quorum(members: &[MemberHealth]) -> Option<Problem> {
         return None;
     }
 
-    let message = format!("there is no quorum, so the API fails; unreachable voters: {}", name_some(&lost));
+    let message = format!("this node reaches no quorum, so its API fails; unreachable voters: {}", name_some(&lost));
 
     // Outdated voters may have a quorum among themselves, so a recovery would split the cluster.
     let fix = if voters.iter().any(|health| health.is_outdated) {

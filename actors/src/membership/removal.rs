@@ -26,9 +26,9 @@ use crate::membership::voters::quorum;
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The suggested fix for a cluster without a quorum. `mesh remove` is no fix, because it needs one.
-pub const NO_QUORUM_FIX: &str = "start the voters that are down, or repair the network to them; only if half or more of \
-     the voters are permanently lost, stop mesh on one surviving voter or standby and run `mesh recover` there (see \
-     docs/operate/quorum-loss.md)";
+pub const NO_QUORUM_FIX: &str = "start the voters that are down, or repair the network to them (`mesh status` on a \
+     voter shows whether only this node is cut off); only if half or more of the voters are permanently lost, stop mesh \
+     on one surviving voter or standby and run `mesh recover` there (see docs/operate/quorum-loss.md)";
 
 declare_calls! {
     /// Requests the removal of the caller. The response confirms that it is removed.

@@ -97,10 +97,14 @@ impl Cluster {
     /// Fails on timeout.
     pub fn settle(&self) -> Result<()> {
         for node in self.nodes.iter().filter(|node| node.is_running()) {
-            let members = node.ready()?["members"].as_array().map_or(0, Vec::len);
-            let want = if members < 3 { 1 } else { 3 };
-            eventually(&format!("{want} voters according to {}", node.name), QUORUM_LIMIT, || {
+            node.ready()?;
+
+            eventually(&format!("the voters have settled according to {}", node.name), QUORUM_LIMIT, || {
+                // A node learns of the latest join a moment later, so both counts must come from one status.
                 let status = node.status()?;
+                let members = status["members"].as_array().map_or(0, Vec::len);
+                let want = if members < 3 { 1 } else { 3 };
+
                 let voters = named(&status, "voter");
                 ensure!(voters.len() == want, "voters are {voters:?}");
                 ensure!(status["leader"].is_string(), "there is no leader");

@@ -87,6 +87,11 @@ fn voters(status: &Status) -> Option<CheckResult> {
     let message = format!("{} of {} reachable, {margin}", voters.len() - unreachable.len(), voters.len());
 
     match (unreachable.is_empty(), voters.len()) {
+        (true, 1) if status.members.len() > 2 => warn(
+            message,
+            "writes stop if the only voter fails: if this persists, check that maxVoters is at least 3, and that three \
+             members joined without a worker token or `--voter never`",
+        ),
         (true, 1) if status.members.len() > 1 => {
             warn(message, "a two-member cluster has one voter, and writes stop if it fails: add a third member")
         }

@@ -1,5 +1,6 @@
 //! Tests that a worker without any path to a voter follows the membership through its neighbors.
 
+use cluster::Program;
 use serde_json::Value;
 
 use super::*;
@@ -53,11 +54,25 @@ fn worker_learns_of_a_join_and_a_removal_from_its_neighbor() {
         sees(&sandbox, leaver, VOTER, Listing::Unreachable)?;
         sees(&sandbox, leaver, worker, Listing::Reachable)
     });
+    step("the worker restarts while it is cut off", || {
+        sandbox.dev(&format!("kill {worker}"))?;
+
+        // The command would wait for the node to be ready, which needs a voter.
+        let mut start =
+            Program::new(cluster::mesh(), &format!("dev start {worker} --name {}", sandbox.name)).spawn()?;
+        let started = sees(&sandbox, worker, leaver, Listing::Reachable);
+        start.kill()?;
+        start.wait()?;
+        started
+    });
     step("a node joins: both learn of it, and talk to it", || {
         sees(&sandbox, worker, NEWCOMER, Listing::NoMember)?;
         sandbox.dev(&format!("start {NEWCOMER}"))?;
         sees(&sandbox, leaver, NEWCOMER, Listing::Reachable)?;
-        sees(&sandbox, worker, NEWCOMER, Listing::Reachable)
+        sees(&sandbox, worker, NEWCOMER, Listing::Reachable)?;
+        eventually("the worker reaches it over the pod network", LIMIT, || {
+            sandbox.on(worker, &format!("ping {NEWCOMER} -c 1")).run()?.prints(&[])
+        })
     });
     step("the standby is removed while it runs: the worker learns of it, and refuses it", || {
         sandbox.on(VOTER, &format!("remove {leaver} --force")).run()?.prints(&[])?;
