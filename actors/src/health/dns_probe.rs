@@ -78,7 +78,7 @@ async fn resolve(server: IpAddr, name: &str) -> Result<(), DnsProbeError> {
     }
 }
 
-fn dns_query(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
+pub(super) fn dns_query(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
     // The header: recursion desired, one question.
     let mut dns_query = [id.as_slice(), &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
     for label in name.trim_end_matches('.').split('.') {

@@ -1,17 +1,26 @@
 //! Checks that the host forwards the packets of pods, and turns forwarding on again if it was turned off (ADR 158).
+//!
+//! Also checks that it accepts their DNS queries. Firewalls exempt the node's own, which arrive on the loopback link.
 
 use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use net_pod::forwarding::{ForwardChain, ForwardingProbe, ProbeOutcome, foreign_chains};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
+use super::dns_probe::dns_query;
 use super::{HealthList, PROBE_TIMEOUT, name_some};
+use crate::handles::feed::{Feed, dns_addresses};
 use crate::handles::problems::Problem;
 
 const CHECK: &str = "forwarding";
+
+/// The first wait for a DNS response. It doubles until the timeout.
+const FIRST_DNS_WAIT: Duration = Duration::from_millis(2);
 
 /// Sends one packet for each of this node's pod ranges in each round.
 #[derive(Debug, Default)]
@@ -20,7 +29,8 @@ pub(super) struct ForwardingChecker {
 }
 
 impl ForwardingChecker {
-    pub(super) async fn check(&mut self, health: &HealthList) -> Vec<Problem> {
+    /// `is_dns_up` says whether the node's own query was answered, so that only a firewall can explain a failure.
+    pub(super) async fn check(&mut self, health: &HealthList, is_dns_up: bool) -> Vec<Problem> {
         let Some(feed) = health.members.feed.get() else { return Vec::new() };
         let Some(member) = feed.member(health.members.local_id) else { return Vec::new() };
         let node = &member.name;
@@ -32,6 +42,10 @@ impl ForwardingChecker {
             let all_pods = *cluster_ranges.find(|all| all.contains(&range)).unwrap_or(&range);
 
             match self.send(range).await {
+                Ok(ProbeOutcome::Forwarded) if is_dns_up => {
+                    let server = self.unreachable_dns(&feed, range).await;
+                    problems.extend(server.map(|server| dns_blocked(node, all_pods, server)));
+                }
                 Ok(ProbeOutcome::Forwarded | ProbeOutcome::NotApplicable) => {}
                 Ok(ProbeOutcome::Enabled { sysctl }) => {
                     warn!(
@@ -51,6 +65,27 @@ impl ForwardingChecker {
         problems
     }
 
+    /// Returns the cluster's DNS address if a pod in `range` gets no response from it.
+    async fn unreachable_dns(&self, feed: &Feed, range: IpNet) -> Option<SocketAddr> {
+        let probe = self.probe.as_ref()?;
+        let cluster = feed.cluster.as_ref()?;
+        let server = SocketAddr::new(*dns_addresses(cluster).first()?, 53);
+
+        let name = format!("kubernetes.default.svc.{}", cluster.domain);
+        probe.send_to(range, server, &dns_query(rand::random(), &name, server.is_ipv4())).ok()?;
+
+        let mut wait = FIRST_DNS_WAIT;
+        while wait < PROBE_TIMEOUT / 2 {
+            sleep(wait).await;
+            if probe.has_reply(server) {
+                return None;
+            }
+            wait *= 2;
+        }
+
+        Some(server)
+    }
+
     async fn send(&mut self, range: IpNet) -> io::Result<ProbeOutcome> {
         if self.probe.as_ref().is_some_and(|probe| probe.is_forwarded(range)) {
             return Ok(ProbeOutcome::Forwarded);
@@ -67,6 +102,11 @@ impl ForwardingChecker {
         self.probe = Some(probe);
         Ok(outcome)
     }
+}
+
+fn dns_blocked(node: &str, pods: IpNet, server: SocketAddr) -> Problem {
+    let fix = format!("on {node}, allow UDP and TCP ports 53 and 10053 from {pods} to {}", server.ip());
+    Problem::fail("dns", "the host's firewall drops or rejects the DNS queries of pods", fix)
 }
 
 fn disabled(node: &str, pods: IpNet, sysctl: &str) -> Problem {

@@ -127,7 +127,8 @@ impl Monitor {
             return OverlayState::Off;
         }
 
-        suspected.extend(history.forwarding.check(health).await);
+        let is_dns_up = !suspected.iter().any(|problem| problem.name == "dns");
+        suspected.extend(history.forwarding.check(health, is_dns_up).await);
 
         let paths = self.handles.paths.get().unwrap_or_default();
         // The members' records only decide who reports a dead path.

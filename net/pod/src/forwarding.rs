@@ -2,13 +2,15 @@
 //!
 //! A TUN device stands in for a pod. It has a name like a pod's link, and the last address of the node's pod range,
 //! which no pod gets. A packet from that address to itself passes the routing table and every forward chain, and
-//! returns to the device. It never leaves the machine.
+//! returns to the device. It never leaves the machine. A datagram to one of the node's own addresses tests the input
+//! chains in the same way.
 
 mod chains;
 mod packet;
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::thread;
 use std::time::Duration;
@@ -71,16 +73,34 @@ impl ForwardingProbe {
     /// Sends a packet in one of the node's pod ranges, and returns whether it came back. Never blocks.
     pub fn is_forwarded(&self, range: IpNet) -> bool {
         let Some(address) = probe_address(range) else { return false };
-        (&self.0).write_all(&packet::syn(address)).is_ok() && self.has_received(range)
+        (&self.0).write_all(&packet::syn(address)).is_ok() && self.has_received(|reply| packet::is_syn(reply, address))
     }
 
-    fn has_received(&self, range: IpNet) -> bool {
+    /// Sends a datagram to a server on this node, once [`Self::is_forwarded`] is true for the range.
+    ///
+    /// # Errors
+    /// Fails if the server's address is not the node's, because the datagram would then leave the machine.
+    pub fn send_to(&self, range: IpNet, server: SocketAddr, payload: &[u8]) -> io::Result<()> {
+        let address = probe_address(range).filter(|address| address.is_ipv4() == server.is_ipv4());
+        let address = address.ok_or(io::ErrorKind::InvalidInput)?;
+
+        // The bind also picks a new port. With a fixed one, a firewall would accept the datagram as established.
+        let port = UdpSocket::bind((server.ip(), 0))?.local_addr()?.port();
+        (&self.0).write_all(&packet::datagram(SocketAddr::new(address, port), server, payload))
+    }
+
+    /// Returns whether a reply to [`Self::send_to`] has arrived. Never blocks.
+    pub fn has_reply(&self, server: SocketAddr) -> bool {
+        self.has_received(|reply| packet::is_reply(reply, server))
+    }
+
+    fn has_received(&self, is_expected: impl Fn(&[u8]) -> bool) -> bool {
         let mut buffer = [0; packet::BYTES_MAX];
         let mut has_received = false;
 
         for _ in 0..READ_PACKETS_MAX {
             let Ok(length) = (&self.0).read(&mut buffer) else { break };
-            has_received |= packet::is_syn(&buffer[..length], range.addr());
+            has_received |= is_expected(&buffer[..length]);
         }
         has_received
     }

@@ -65,6 +65,13 @@ fn paths(diagnostics: &Diagnostics) -> Option<CheckResult> {
 fn dns(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let fix = "the data plane serves DNS: see the dataplane check, and make sure that the firewall allows port 53 \
      and port 10053 of the cluster DNS address";
+
+    // The node's own query passes a firewall that blocks those of pods. The health monitor tests that path.
+    let mut problems = diagnostics.problems.iter().flatten();
+    if let Some(problem) = problems.find(|problem| problem.name == "dns" && problem.node == diagnostics.status.name) {
+        return fail(problem.message.clone(), problem.suggested_fix.clone());
+    }
+
     match diagnostics.dns.as_ref()? {
         Ok(micros) => high(*micros, DNS_LIMITS, format!("resolved in {:.1} ms", *micros as f64 / 1000.0), fix),
         Err(why) => fail(format!("cannot resolve kubernetes.default: {why}"), fix),

@@ -44,6 +44,7 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
 
     // The forwarding probe would be dropped as an unknown pod.
     hooks.forwarded.push(format!(r#"iifname "{PROBE_LINK}" oifname "{PROBE_LINK}" accept"#));
+    hooks.dns.push(format!(r#"iifname "{PROBE_LINK}" accept"#));
 
     // Accept loopback traffic, because the node's overlay address is inside its pod CIDR.
     hooks.received.extend([ESTABLISHED, "iifname lo accept", NEIGHBOUR_DISCOVERY].map(str::to_owned));

@@ -55,7 +55,7 @@ fn blocked_forwarding_is_repaired_or_listed() {
         sandbox.newest(NODE).prints("apply -f -", &format!("---\n{DENY_ALL}"), &["created"])?;
         shell(&sandbox, ADVISED_RULES)?;
 
-        holds_for(LISTED_WITHIN, || lists_none(&sandbox, NODE, CHECK))?;
+        holds_for(LISTED_WITHIN, || lists_none(&sandbox, NODE, CHECK).and(lists_none(&sandbox, NODE, "dns")))?;
         shell(&sandbox, "nft delete table inet advised")
     });
 
@@ -65,6 +65,22 @@ fn blocked_forwarding_is_repaired_or_listed() {
             ensure!(!shell(&sandbox, "sysctl -n net.ipv4.ip_forward net.ipv6.conf.all.forwarding")?.contains('0'));
             Ok(())
         })
+    });
+
+    step("a firewall that blocks only the DNS queries of pods is listed", || {
+        let rules = "iif lo accept; ct state established accept; udp dport 10053 reject";
+        shell(
+            &sandbox,
+            &format!("nft 'table inet host {{ chain input {{ type filter hook input priority 0; {rules}; }}; }}'"),
+        )?;
+        eventually("the check fails", LIMIT, || {
+            let checked = sandbox.on(NODE, "check").run()?.stdout;
+            ensure!(checked.contains("DNS queries of pods"), "{checked}");
+            Ok(())
+        })?;
+
+        shell(&sandbox, "nft delete table inet host")?;
+        eventually("the problem ends", LIMIT, || lists_none(&sandbox, NODE, "dns"))
     });
 
     step("a rule that rejects is listed with its fix", || advice_repairs(&sandbox, "reject"));
