@@ -40,7 +40,7 @@ pub(crate) fn run(path: &Path, output: Output) -> Result<()> {
     report.differences.sort_by_key(|difference| difference.state != State::Fail);
     output.print(&report.differences, report.render(manifests.len()))?;
 
-    let failed = report.differences.iter().filter(|difference| difference.state == State::Fail).count();
+    let failed = report.failures();
     ensure!(failed == 0, "{failed} of the differences will keep a manifest from working");
 
     // A failed export leaves an empty file, which must not look like a clean result.

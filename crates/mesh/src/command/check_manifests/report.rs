@@ -13,6 +13,9 @@ const PLACEHOLDERS: [&str; 2] = ["${", "{{"];
 
 pub(super) const HAS_VARIABLES: &str = "not checked until its variables are replaced";
 
+/// The advice for Traefik's objects. The rest of the message depends on their kind and API version.
+const INSTALL_TRAEFIK: &str = "install Traefik (see";
+
 /// One difference.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Difference {
@@ -24,13 +27,28 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    /// Returns the table row for this object and a number of others.
-    fn row(&self, others: usize) -> Vec<String> {
-        let state = if self.state == State::Fail { "FAIL" } else { "warn" };
-        let objects = if others == 0 { self.object.clone() } else { format!("{} and {others} more", self.object) };
-
-        [state, self.file.as_str(), objects.as_str(), self.message.as_str()].map(printable).to_vec()
+    /// Returns a text that is equal for differences with the same fix.
+    fn cause(&self) -> &str {
+        if self.message.contains(INSTALL_TRAEFIK) { INSTALL_TRAEFIK } else { &self.message }
     }
+}
+
+/// Returns the table row for one or more differences with the same cause.
+fn row(similar: &[&Difference]) -> Vec<String> {
+    let first = similar[0];
+    let state = if first.state == State::Fail { "FAIL" } else { "warn" };
+
+    let and_others = |name: fn(&Difference) -> &str| {
+        let names: BTreeSet<&str> = similar.iter().map(|difference| name(difference)).collect();
+        match names.len() - 1 {
+            0 => name(first).to_owned(),
+            others => format!("{} and {others} more", name(first)),
+        }
+    };
+    let files = and_others(|difference| &difference.file);
+    let objects = and_others(|difference| &difference.object);
+
+    [state, files.as_str(), objects.as_str(), first.message.as_str()].map(printable).to_vec()
 }
 
 #[derive(Default)]
@@ -91,8 +109,13 @@ impl Report {
     }
 
     pub(super) fn render(&self, objects: usize) -> String {
+        let rows = self.rows();
         let plural = if objects == 1 { "" } else { "s" };
-        let mut summary = format!("Checked {objects} object{plural}. Differences: {}.", self.differences.len());
+
+        let mut summary = format!("Checked {objects} object{plural}. Differences: {}.", rows.len());
+        if rows.len() < self.differences.len() {
+            summary += " Add `-o json` to list every affected object.";
+        }
         if self.skipped_files > 0 {
             summary += &format!(" Skipped files that are not manifests: {}.", self.skipped_files);
         }
@@ -100,24 +123,29 @@ impl Report {
             return summary;
         }
 
-        format!("{}\n{summary}", table(&["STATE", "FILE", "OBJECT", "DIFFERENCE"], self.rows().into_iter()))
+        format!("{}\n{summary}", table(&["STATE", "FILE", "OBJECT", "DIFFERENCE"], rows.into_iter()))
     }
 
-    /// Objects that were not checked for the same reason share a row, because they would bury the other differences.
+    /// Returns the number of causes that keep a manifest from working.
+    pub(super) fn failures(&self) -> usize {
+        let failed = self.differences.iter().filter(|difference| difference.state == State::Fail);
+        failed.map(Difference::cause).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Differences with one cause share a row, because they would bury the others.
     fn rows(&self) -> Vec<Vec<String>> {
-        let mut rows = Vec::new();
-        let mut unchecked: BTreeMap<&str, Vec<&Difference>> = BTreeMap::new();
+        let mut causes: Vec<Vec<&Difference>> = Vec::new();
+        let mut positions: BTreeMap<&str, usize> = BTreeMap::new();
 
         for difference in &self.differences {
-            if !difference.object.is_empty() && difference.message.starts_with("not checked") {
-                unchecked.entry(&difference.message).or_default().push(difference);
-            } else {
-                rows.push(difference.row(0));
+            let position = *positions.entry(difference.cause()).or_insert(causes.len());
+            match causes.get_mut(position) {
+                Some(similar) => similar.push(difference),
+                None => causes.push(vec![difference]),
             }
         }
 
-        rows.extend(unchecked.values().map(|similar| similar[0].row(similar.len() - 1)));
-        rows
+        causes.iter().map(|similar| row(similar)).collect()
     }
 }
 
@@ -125,4 +153,32 @@ impl Report {
 fn quotes_placeholder(message: &str) -> bool {
     let mut quoted = message.split('"').skip(1).step_by(2);
     quoted.any(|value| PLACEHOLDERS.iter().any(|start| value.contains(start)))
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    #[test]
+    fn one_cause_has_one_row() {
+        let mut report = Report::default();
+
+        for (name, version) in [("a", "traefik.io/v1alpha1"), ("b", "traefik.containo.us/v1alpha1")] {
+            let route = json!({ "apiVersion": version, "kind": "IngressRoute", "metadata": { "name": name } });
+            let job = json!({ "apiVersion": "batch/v1beta1", "kind": "Job", "metadata": { "name": name } });
+
+            report.add_finding(name, import_plan::unknown_kind(&route));
+            report.add_finding(name, import_plan::unknown_kind(&job));
+            for finding in import_plan::review(&[route], &[]) {
+                report.add_finding(name, finding);
+            }
+        }
+
+        let text = report.render(4);
+        assert_eq!(report.failures(), 2, "{text}");
+        assert_eq!(text.matches("install Traefik").count(), 1, "{text}");
+        assert!(text.contains("Job/a and 1 more"), "{text}");
+    }
 }
