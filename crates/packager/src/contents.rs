@@ -16,9 +16,17 @@ const FILES: &[(&str, &str)] = &[
     ("packaging/package/modules.conf", "usr/lib/modules-load.d/mesh.conf"),
     ("packaging/package/sysctl.conf", "usr/lib/sysctl.d/60-mesh.conf"),
     ("packaging/package/settings", "etc/default/mesh"),
-    ("README.md", "usr/share/doc/mesh/README.md"),
     ("LICENSE", "usr/share/doc/mesh/copyright"),
 ];
+
+/// Where the documents are installed. They keep their paths below it, because messages and links name those.
+pub(crate) const DOC_DIR: &str = "usr/share/doc/mesh";
+
+/// The manual, and the files and directories that it links to.
+const DOCUMENTS: &[&str] = &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "SECURITY.md", "docs", "examples"];
+
+/// Other files there are source code, or something that a developer left behind, such as a kubeconfig.
+const DOCUMENT_EXTENSIONS: &[&str] = &["md", "png", "svg", "yaml", "yml"];
 
 /// Shell completions: shell and destination.
 const COMPLETIONS: &[(&str, &str)] = &[
@@ -86,7 +94,10 @@ impl Contents {
         for (shell, to) in COMPLETIONS {
             files.push(File::new(*to, 0o644, run_binary(native, &["completion", shell])?));
         }
-        files.extend(manual(native)?);
+        for path in DOCUMENTS {
+            files.extend(documents(root, Path::new(path))?);
+        }
+        files.extend(man_pages(native)?);
         files.sort_by(|one, other| one.path.cmp(&other.path));
         let script =
             |name: &str| Ok::<_, anyhow::Error>(String::from_utf8(read(&root.join("packaging/package").join(name))?)?);
@@ -111,7 +122,24 @@ impl Contents {
     }
 }
 
-fn manual(binary: &Path) -> Result<Vec<File>> {
+/// Returns the documents at or below `path`, which is relative to `root`.
+fn documents(root: &Path, path: &Path) -> Result<Vec<File>> {
+    let source = root.join(path);
+    let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+    let mut files = Vec::new();
+
+    if source.is_dir() {
+        for entry in fs::read_dir(&source)? {
+            files.extend(documents(root, &path.join(entry?.file_name()))?);
+        }
+    } else if DOCUMENT_EXTENSIONS.contains(&extension) {
+        files.push(File::new(format!("{DOC_DIR}/{}", path.display()), 0o644, read(&source)?));
+    }
+
+    Ok(files)
+}
+
+fn man_pages(binary: &Path) -> Result<Vec<File>> {
     let dir = tempfile::tempdir()?;
     run_binary(binary, &["manual", &dir.path().display().to_string()])?;
     let pages = fs::read_dir(dir.path())?.map(|page| {
@@ -143,6 +171,18 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn manual_keeps_the_paths_that_messages_cite() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let contents = Contents::gather(&root, Path::new("/bin/true"), None).expect("the contents");
+        let paths: Vec<&str> = contents.files.iter().map(|file| file.path.as_str()).collect();
+
+        assert!(paths.contains(&"usr/share/doc/mesh/docs/operate/quorum-loss.md"), "{paths:?}");
+        assert!(!paths.contains(&"usr/share/doc/mesh/examples/app/Cargo.toml"));
+    }
+
     #[test]
     fn parent_directories_come_first() {
         let (_, contents) = crate::sample();

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use rpm::{BuildConfig, CompressionWithLevel, Dependency, FileOptions, PackageBuilder};
 
-use crate::contents::{Contents, File};
+use crate::contents::{Contents, DOC_DIR, File};
 use crate::{DESCRIPTION, MAINTAINER, Release, SUMMARY};
 
 /// The same dependencies as the Debian package, under their Fedora and Red Hat names. Docker's `containerd.io` provides
@@ -15,9 +15,6 @@ const SELINUX_POLICY: &str = "container-selinux";
 
 /// Paths that differ from Debian's.
 const PATH_OVERRIDES: &[(&str, &str)] = &[("usr/share/zsh/vendor-completions/", "usr/share/zsh/site-functions/")];
-
-/// A directory that only this package uses. It needs an owner, or it would remain after removal.
-const OWN_DIR: &str = "/usr/share/doc/mesh";
 
 /// Returns the package's file name.
 pub(crate) fn name(release: &Release) -> String {
@@ -34,7 +31,11 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
     }
     package.requires(Dependency::any("libc.so.6(GLIBC_2.34)(64bit)"));
     package.recommends(Dependency::any(SELINUX_POLICY));
-    package.with_dir_entry(FileOptions::dir(OWN_DIR))?;
+
+    // A directory that only this package uses needs an owner, or it would remain after removal.
+    for dir in contents.dirs().iter().filter(|dir| dir.starts_with(DOC_DIR)) {
+        package.with_dir_entry(FileOptions::dir(format!("/{dir}")))?;
+    }
     for file in &contents.files {
         package.with_file_contents(file.content.clone(), options(file))?;
     }
@@ -64,12 +65,14 @@ mod tests {
 
     #[test]
     fn package_lists_files_and_is_reproducible() {
-        let (release, contents) = crate::sample();
+        let (release, mut contents) = crate::sample();
+        contents.files.push(File::new(format!("{DOC_DIR}/docs/README.md"), 0o644, Vec::new()));
+
         let bytes = package(&release, &contents).expect("packed");
         assert_eq!(bytes, package(&release, &contents).expect("packed"));
         let read = rpm::Package::parse(&mut bytes.as_slice()).expect("a package");
         let paths = read.metadata.get_file_paths().expect("paths");
-        assert_eq!(paths.len(), 3, "{paths:?}");
+        assert_eq!(paths.len(), 5, "expected three files and the manual's two directories: {paths:?}");
         assert_eq!(name(&release), "mesh-1.2.3-1.x86_64.rpm");
     }
 }
