@@ -63,3 +63,10 @@ pub(crate) fn packager(root: &Path, binary: Option<&Path>, target: Option<&str>)
 fn mesh(mut built: BTreeMap<String, PathBuf>) -> Result<PathBuf> {
     built.remove("mesh").context("cargo did not build mesh")
 }
+
+/// Unpacks a Debian package into `dir`, and returns the path of its `mesh` binary.
+pub(crate) fn unpack_binary(package: &Path, dir: &Path) -> Result<PathBuf> {
+    std::fs::create_dir_all(dir)?;
+    system::run(Command::new("dpkg-deb").arg("--extract").args([package, dir]))?;
+    Ok(dir.join("usr/bin/mesh"))
+}

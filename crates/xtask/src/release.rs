@@ -15,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 use text::Stage;
 
 use crate::build::cargo;
+use crate::package::unpack_binary;
 use crate::{package, prerequisites, system, workspace};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -73,7 +74,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     artifacts::check_glibc(&staging)?;
 
     if stage == Stage::Final {
-        run_checks(&staging.join(format!("mesh_{VERSION}_amd64.deb")))?;
+        run_checks(&root, &staging)?;
     }
 
     fs::write(staging.join("NOTES.md"), notes)?;
@@ -95,16 +96,26 @@ fn ensure_checks_can_run(root: &Path) -> Result<()> {
     Ok(())
 }
 
-fn run_checks(package: &Path) -> Result<()> {
+fn run_checks(root: &Path, packages: &Path) -> Result<()> {
+    let package = packages.join(format!("mesh_{VERSION}_amd64.deb"));
     ensure!(package.is_file(), "the release checks need the x86-64 packages; add their directory to --packages");
 
     // Without this database, `verify` leaves out the advisories.
     system::run(&mut cargo(&["deny", "fetch", "db"]))?;
 
     system::run(&mut strict_xtask(&["verify", "--all"]))?;
+
+    // Some tests install the binary in Debian 12, where one that was built with a newer glibc does not start.
+    let binary = unpack_binary(&package, &root.join("target/unpacked-amd64"))?;
     // This includes `upgrade-test`.
-    system::run(&mut strict_xtask(&["test", "--all"]))?;
-    system::run(strict_xtask(&["vm-test", "--package"]).arg(package))
+    system::run(strict_xtask(&["test", "--all", "--binary"]).arg(binary))?;
+
+    let mut vm_test = strict_xtask(&["vm-test"]);
+    let arm64_package = packages.join(format!("mesh_{VERSION}_arm64.deb"));
+    if arm64_package.is_file() {
+        vm_test.arg("--arm64-binary").arg(unpack_binary(&arm64_package, &root.join("target/unpacked-arm64"))?);
+    }
+    system::run(vm_test.arg("--package").arg(package))
 }
 
 /// Returns an xtask command that fails if a prerequisite is missing, instead of skipping a check.

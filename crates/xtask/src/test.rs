@@ -4,6 +4,8 @@
 
 use std::env;
 use std::ffi::OsString;
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -23,6 +25,7 @@ pub(crate) const NGINX: RequiredTool =
 /// The programs that the default tests need.
 const TEST_PACKAGES: &[RequiredTool] = &[
     NGINX,
+    RequiredTool { program: "bindfs", package: "bindfs", reason: "stands in for NFS" },
     RequiredTool { program: "curl", package: "curl", reason: "calls a cluster from outside" },
     RequiredTool { program: "docker-registry", package: "docker-registry", reason: "serves images to pull" },
     RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
@@ -58,6 +61,9 @@ pub(crate) struct Options {
     /// Include the slow tests, such as those of packages, Compose, S3 and upgrades
     #[arg(long)]
     all: bool,
+    /// Run the cluster tests with this `mesh` binary
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,11 +82,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     if options.all {
         packages::install(&[PACKAGES, TEST_PACKAGES, SLOW_PACKAGES].concat())?;
         python_client::install(&root.join("target/tools"))?;
-        Suite::build(&root)?.run(Tier::All, &options.filters)?;
+        Suite::build(&root, options.binary.as_deref())?.run(Tier::All, &options.filters)?;
         if options.filters.is_empty() { doc_tests(&root) } else { Ok(()) }
     } else {
         packages::install(&[PACKAGES, TEST_PACKAGES].concat())?;
-        Suite::build(&root)?.run(Tier::Default, &options.filters)
+        Suite::build(&root, options.binary.as_deref())?.run(Tier::Default, &options.filters)
     }
 }
 
@@ -98,7 +104,7 @@ pub(crate) fn upgrade() -> Result<()> {
     ensure!(system::is_root(), "upgrade-test needs root: {}", prerequisites::ROOT_ADVICE);
     packages::install(PACKAGES)?;
 
-    Suite::build(&workspace::root()?)?.run(Tier::All, &[UPGRADE_TESTS.to_owned()])
+    Suite::build(&workspace::root()?, None)?.run(Tier::All, &[UPGRADE_TESTS.to_owned()])
 }
 
 /// The compiled tests and their tools.
@@ -111,13 +117,18 @@ struct Suite {
 }
 
 impl Suite {
-    fn build(root: &Path) -> Result<Self> {
+    fn build(root: &Path, binary: Option<&Path>) -> Result<Self> {
         let tools = root.join("target/tools");
         let provided = [kubectl::dir(&tools)?, traefik::dir(&tools)?];
         let path = env::join_paths(provided.into_iter().flatten().chain(system::search_path()))?;
         let nextest = nextest::program(&tools)?;
 
-        let mesh = build::build(root, "fast", &TARGETS)?.remove("mesh").context("cargo did not build mesh")?;
+        let mut programs = build::build(root, "fast", &TARGETS)?;
+        let built = programs.remove("mesh").context("cargo did not build mesh")?;
+        let mesh = match binary {
+            Some(binary) => stage(binary, programs, &root.join("target/test-programs"))?,
+            None => built,
+        };
 
         Ok(Self { root: root.to_owned(), nextest, path, mesh })
     }
@@ -186,6 +197,22 @@ impl Suite {
     }
 }
 
+/// Copies `binary` to `dir` and links the helper programs there, because the tests look for them next to `mesh`.
+fn stage(binary: &Path, helpers: impl IntoIterator<Item = (String, PathBuf)>, dir: &Path) -> Result<PathBuf> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    fs::create_dir_all(dir)?;
+
+    for (name, path) in helpers {
+        symlink(path, dir.join(name))?;
+    }
+
+    let mesh = dir.join("mesh");
+    fs::copy(binary, &mesh).with_context(|| format!("cannot read {}", binary.display()))?;
+    Ok(mesh)
+}
+
 /// The tests that match the filters.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Selection {
@@ -237,5 +264,19 @@ mod tests {
         } } } });
 
         assert_eq!(Selection::of(&listing), Selection { names: vec!["quick".to_owned()], slow: 1 });
+    }
+
+    #[test]
+    fn given_binary_replaces_an_earlier_one_next_to_the_helpers() {
+        let dir = tempfile::tempdir().unwrap();
+        let binary = dir.path().join("released");
+
+        for content in ["first", "second"] {
+            fs::write(&binary, content).unwrap();
+            let mesh = stage(&binary, [("hello".to_owned(), "/bin/sh".into())], &dir.path().join("staged")).unwrap();
+
+            assert_eq!(fs::read_to_string(&mesh).unwrap(), content);
+            assert!(mesh.with_file_name("hello").is_file());
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! The machine has what most users have and the other tests' host may lack: systemd, cgroup v2, AppArmor and loadable
 //! modules. Most scenarios share one machine with one node. Its files are in `target/vm`.
 
+mod arm64;
 mod clusters;
 mod containers;
 mod guest;
@@ -46,6 +47,9 @@ pub(crate) struct Options {
     /// Use this binary of `tests/csi-driver` instead of building one
     #[arg(long, value_name = "FILE")]
     csi_driver: Option<PathBuf>,
+    /// The arm64 build of `mesh`. Without it, the `arm64` scenario is left out
+    #[arg(long, value_name = "FILE")]
+    arm64_binary: Option<PathBuf>,
 }
 
 /// A test that starts without pods, and restores the settings of the machine that it changes.
@@ -108,10 +112,16 @@ const TOOLS: &[RequiredTool] = &[
 /// # Errors
 /// Fails if the machine cannot be set up or a scenario fails.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let scenarios = select(&options.filters, options.upgrade_from.is_some())?;
+    let mut scenarios = select(&options.filters, options.upgrade_from.is_some())?;
+    if options.arm64_binary.is_none() && scenarios.contains(&arm64::NAME) {
+        ensure!(scenarios.len() > 1, "the arm64 scenario needs --arm64-binary");
+        println!("left out: the arm64 scenario, which needs --arm64-binary");
+        scenarios.retain(|name| *name != arm64::NAME);
+    }
+
     ensure!(system::is_root(), "vm-test needs root to build the machine's image");
     ensure!(std::env::consts::ARCH == "x86_64", "vm-test needs an x86-64 host");
-    packages::install(TOOLS)?;
+
     let root = Workspace::load(Features::Default)?.root;
     let dir = root.join("target/vm");
     let kubectl = kubectl::dir(&root.join("target/tools"))?.unwrap_or_default().join("kubectl");
@@ -119,7 +129,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Some(package) => package.clone(),
         None => build_package(&root, options.binary.as_deref(), &dir.join("package"))?,
     };
-    image::ensure_built(&dir)?;
+
+    if scenarios != [arm64::NAME] {
+        packages::install(TOOLS)?;
+        image::ensure_built(&dir)?;
+    }
     if scenarios.contains(&"iscsi") {
         share_csi_driver(&root, options.csi_driver.clone(), &dir.join("share"))?;
     }
@@ -174,6 +188,17 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         report(installer::NAME, started, installer::run(&guest, &root, &package));
     }
 
+    if let Some(arm64_mesh) = &options.arm64_binary
+        && scenarios.contains(&arm64::NAME)
+    {
+        println!("booting an arm64 machine");
+        let native_mesh = package::unpack_binary(&package, &dir.join("unpacked"))?;
+        let programs = arm64::Programs { native_mesh: &native_mesh, arm64_mesh, kubectl: &kubectl };
+
+        let started = Instant::now();
+        report(arm64::NAME, started, arm64::run(&dir.join("arm64"), &programs));
+    }
+
     ensure!(failed.is_empty(), "{} of {} scenarios failed: {}", failed.len(), scenarios.len(), failed.join(", "));
     println!("{} scenarios passed", scenarios.len());
     Ok(())
@@ -183,7 +208,7 @@ fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
     let mut names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
     names.extend(HOST_SCENARIOS.iter().map(|scenario| scenario.name));
     names.extend(CLUSTER_SCENARIOS.iter().map(|(name, _)| *name));
-    names.push(installer::NAME);
+    names.extend([installer::NAME, arm64::NAME]);
 
     for filter in filters {
         let is_known = names.iter().any(|name| name.contains(filter));

@@ -18,11 +18,16 @@ const STAGES: [(&str, &str); 4] = [
 
 /// Ensures that `dir` has an up-to-date `base.raw`, `vmlinuz` and `initrd`.
 pub(super) fn ensure_built(dir: &Path) -> Result<()> {
+    run_stages(dir, &STAGES)
+}
+
+/// Runs the first stage whose script has changed, and all later ones.
+pub(super) fn run_stages(dir: &Path, stages: &[(&str, &str)]) -> Result<()> {
     fs::create_dir_all(dir)?;
     // A stamp holds the script that last succeeded.
     let stamp = |name: &str| dir.join(format!("{name}.done"));
     let is_current = |(name, script): &&(&str, &str)| fs::read_to_string(stamp(name)).is_ok_and(|done| done == *script);
-    let outdated: Vec<_> = STAGES.iter().skip_while(is_current).collect();
+    let outdated: Vec<_> = stages.iter().skip_while(is_current).collect();
     for (name, _) in &outdated {
         fs::write(stamp(name), "")?;
     }
