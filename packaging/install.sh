@@ -178,13 +178,8 @@ install_kubectl() {
     mv /usr/local/bin/kubectl.partial /usr/local/bin/kubectl
 }
 
-# Takes the arguments of `mesh`.
+# Takes the arguments of `mesh`, which decides what they mean in the machine's state.
 start_node() {
-    if [ -e /var/lib/mesh/member.json ] && systemctl is-active --quiet mesh; then
-        echo "This machine already runs a node, so \`mesh $1\` and its flags were skipped. See \`mesh status\`."
-        return
-    fi
-
     # RPM distributions do not start a service when they install it.
     systemctl enable --quiet --now containerd
 
@@ -205,9 +200,25 @@ write_kubeconfig() {
 
     umask 077
     mkdir -p "${kubeconfig%/*}"
-    mesh kubeconfig > "$kubeconfig.partial"
+
+    # A node that may never vote gets no kubeconfig, and is installed all the same.
+    if ! reason=$(mesh kubeconfig 2>&1 > "$kubeconfig.partial"); then
+        rm -f "$kubeconfig.partial"
+        echo "Wrote no kubeconfig: ${reason#error: }"
+        return
+    fi
+
     mv "$kubeconfig.partial" "$kubeconfig"
     echo "Wrote an administrator kubeconfig to $kubeconfig. Try: sudo kubectl get nodes"
+}
+
+print_next_step() {
+    case $(mesh machine-state) in
+        new | creating | uninstalled)
+            echo "Next, run \`mesh up --service\` to create a cluster, or the join command of an existing one."
+            ;;
+        *) echo "Mesh has been used on this machine before. \`mesh status\` shows the state of its node." ;;
+    esac
 }
 
 main() {
@@ -248,12 +259,12 @@ main() {
     [ ! -e "$downloads/kubectl" ] || install_kubectl
 
     if [ $# = 0 ]; then
-        echo "Next, run \`mesh up --service\` to create a cluster, or the join command of an existing one."
+        print_next_step
         return
     fi
 
     start_node "$@"
-    [ "$1" != up ] || write_kubeconfig
+    write_kubeconfig
 }
 
 # With the braces, a part of this line is a syntax error instead of a call without arguments.

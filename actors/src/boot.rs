@@ -2,6 +2,7 @@
 //! anything is changed.
 
 use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,11 +16,13 @@ use net_cluster::token::CaHash;
 use net_cluster::{Endpoint, EndpointConfig, Identity, PeerTable, Token};
 use supervisor::{ActorSystem, Mailbox};
 use tokio::net::TcpListener;
+use tracing::warn;
 
 use crate::boot::rollback::OUTDATED;
 use crate::config::Config;
 use crate::data_dir::marker::NodeMarker;
-use crate::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, MEMBERSHIP, Membership};
+use crate::data_dir::state::{MachineState, StartCommand, Transition};
+use crate::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, IDENTITY, Membership};
 use crate::handles::feed::Feed;
 use crate::handles::network::JoinedNetwork;
 use crate::handles::{LocalNode, NodeInfo, Store};
@@ -29,7 +32,6 @@ use crate::store_lifecycle::{self, Lifecycle, Open, SetRole, raft_dir};
 
 mod bootstrap;
 mod containers;
-pub(crate) mod empty_dir;
 mod error;
 pub(crate) mod former_node;
 pub mod ip_family;
@@ -44,7 +46,7 @@ pub use error::StartError;
 /// How a node starts.
 #[derive(Debug)]
 pub enum StartMode {
-    /// Resume as an existing member, or bootstrap a cluster in an empty data directory.
+    /// Resume as an existing member, or bootstrap a cluster on a new machine.
     Up,
     /// Join a cluster through one of the given addresses.
     Join {
@@ -55,6 +57,28 @@ pub enum StartMode {
         /// Take over the name of a member that no longer exists.
         replace: bool,
     },
+}
+
+impl StartMode {
+    /// Decides what this mode does with a data directory. Changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the machine's state does not allow the mode, or if a member is told to join another cluster.
+    pub fn plan(&self, data_dir: &Path) -> Result<Transition, StartError> {
+        let command = match self {
+            Self::Up => StartCommand::Up,
+            Self::Join { replace: false, .. } => StartCommand::Join,
+            Self::Join { replace: true, .. } => StartCommand::Replace,
+        };
+        let transition = MachineState::read(data_dir)?.transition(command, data_dir)?;
+
+        if let (Transition::Resume, Self::Join { token, .. }) = (transition, self)
+            && let Some(membership) = DataDir::open(data_dir)?.membership()?
+        {
+            check_same_cluster(data_dir, &membership, token)?;
+        }
+        Ok(transition)
+    }
 }
 
 /// How a started node became a member of its cluster.
@@ -106,16 +130,13 @@ pub(crate) async fn boot(
     raft_dir::check(config.log_dir.as_deref())?;
     let socket = net_cluster::bind(config.listen, "--listen")?;
 
-    if matches!(mode, StartMode::Join { replace: true, .. }) {
+    if mode.plan(&config.data_dir)? == Transition::ArchiveAndJoin {
         former_node::archive(&config.data_dir)
             .map_err(|source| DataDirError::Io { path: config.data_dir.clone(), source })?;
     }
-    if !config.data_dir.join(MEMBERSHIP).exists() {
-        empty_dir::check(&config.data_dir, matches!(mode, StartMode::Up))?;
-    }
 
     let data_dir = DataDir::open(&config.data_dir)?;
-    let identity = Arc::new(Identity::load_or_create(&data_dir.path("identity"), &mut rand::rng())?);
+    let identity = Arc::new(Identity::load_or_create(&data_dir.path(IDENTITY), &mut rand::rng())?);
     let resources = Resources { store_branch, config, data_dir, identity, socket };
     let Resources { config, data_dir, identity, .. } = &resources;
 
@@ -123,13 +144,13 @@ pub(crate) async fn boot(
         (None, StartMode::Up) => return bootstrap::bootstrap(resources).await,
         (Some(saved), StartMode::Up) => (saved, Origin::Resumed),
         (None, StartMode::Join { addresses, token, replace }) => {
-            empty_dir::begin(data_dir)?;
+            data_dir.mark_joining()?;
+            data_dir.begin_attempt()?;
             let membership = join::join(config, data_dir, identity, &addresses, &token, replace).await?;
             data_dir.save_membership(&membership)?;
             (membership, Origin::Joined)
         }
         (Some(saved), StartMode::Join { addresses, token, .. }) => {
-            check_same_cluster(config, &saved, &token)?;
             let membership = join::rejoin(config, data_dir, identity, &addresses, &token, saved).await?;
             data_dir.save_membership(&membership)?;
             (membership, Origin::AlreadyMember)
@@ -140,12 +161,12 @@ pub(crate) async fn boot(
     Ok((booted, origin))
 }
 
-fn check_same_cluster(config: &Config, membership: &Membership, token: &Token) -> Result<(), StartError> {
+fn check_same_cluster(data_dir: &Path, membership: &Membership, token: &Token) -> Result<(), StartError> {
     let saved_ca = net_cluster::key::of_certificate(&membership.authority).map(|key| CaHash::of(&key));
     if saved_ca == Some(token.ca) {
         return Ok(());
     }
-    Err(StartError::OtherCluster { path: config.data_dir.display().to_string(), cluster: membership.cluster.clone() })
+    Err(StartError::OtherCluster { path: data_dir.display().to_string(), cluster: membership.cluster.clone() })
 }
 
 pub(crate) fn node_name(config: &Config) -> Result<String, StartError> {
@@ -173,7 +194,11 @@ async fn resume(resources: Resources<'_>, membership: &Membership) -> Result<Boo
         return Err(rejection.into());
     }
 
-    empty_dir::end(data_dir)?;
+    if !config.name.is_empty() && config.name != membership.name {
+        warn!(name = membership.name, ignored = config.name, "a member keeps the name under which it joined");
+    }
+
+    data_dir.end_attempt()?;
     NodeMarker::write(&config.data_dir, membership);
 
     let cluster_key = cluster_key::load(data_dir)?;

@@ -11,19 +11,23 @@
 //!
 //! The directory has mode 0700 and its files 0600.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use host_fs::atomic;
 use net_cluster::peers::{Peer, Removed};
 use serde::{Deserialize, Serialize};
+use volume_tasks::disk::LOST_AND_FOUND;
 use wal::KeyId;
 
+mod attempt;
 mod clear;
 pub(crate) mod learned;
 mod log_positions;
 pub mod marker;
+pub mod state;
 
 /// Maximum size of a file that is read into memory, in bytes. Enough for thousands of members.
 const FILE_LIMIT: u64 = 16 << 20;
@@ -47,6 +51,12 @@ pub const FEED: &str = "feed.json";
 /// its volume data. While it exists, no other node depends on the Raft log and its keys, so they may be deleted.
 pub const STARTED_MARKER: &str = "begun";
 
+/// Marker of a machine that was told to join a cluster, and is not a member yet.
+const JOINING: &str = "joining";
+
+/// Directory of the node's ID and key.
+pub const IDENTITY: &str = "identity";
+
 /// Staging directory of a restore. The node does not start while it exists.
 pub const UNFINISHED: &str = "restoring";
 
@@ -56,8 +66,41 @@ pub(crate) const DUPLICATE: &str = "duplicate";
 /// Directory of the Raft log and snapshots.
 pub(crate) const LOG: &str = "raft";
 
+/// Staging directory of the log that a recovery or a restore writes.
+pub(crate) const NEW_LOG: &str = "raft.new";
+
+/// Temporary name during a move of the log: first the new location, then the old one until it is deleted.
+pub(crate) const MOVING_LOG: &str = "raft.moving";
+
 /// ID of the key that encrypts the log and snapshots. A future key gets the next ID.
 pub(crate) const DISK_KEY_ID: KeyId = KeyId(1);
+
+/// Holds one numbered directory for each former node.
+pub(crate) const ARCHIVE: &str = "former";
+
+/// Entries that belong to the machine or its pods, and stay in place for the next node.
+const INHERITED: [&str; 14] = [
+    ARCHIVE,
+    LOST_AND_FOUND,
+    STARTED_MARKER,
+    "audit",
+    "backups",
+    "claims.json",
+    "cni",
+    "device-resources",
+    "history",
+    "logs",
+    "places.json",
+    "pods",
+    "seccomp",
+    "volumes",
+];
+
+/// Returns whether an entry stays in place for the next node. Recovery keys do, because operators delete the archive
+/// and no backup can be read without its key.
+pub(crate) fn is_inherited(name: &str) -> bool {
+    INHERITED.contains(&name) || name.starts_with(RECOVERY_KEY)
+}
 
 /// A 256-bit key.
 pub type KeyBytes = [u8; 32];
@@ -209,20 +252,19 @@ impl DataDir {
         }
     }
 
-    /// Writes a file atomically: writes a temporary file, syncs it, renames it and syncs the directory.
+    /// Writes a file atomically and durably.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
         let path = self.path(name);
-        let temporary = self.path(&format!("{name}.new"));
-
-        let write = || {
-            let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
-            std::fs::rename(&temporary, &path)?;
-            File::open(&self.0)?.sync_all()
-        };
-        write().map_err(|source| DataDirError::Io { path: path.clone(), source })
+        atomic::write(&path, bytes, 0o600).map_err(|source| DataDirError::Io { path, source })
     }
+}
+
+/// Ensures that [`LOG`] is in place after a crash during its replacement.
+pub(crate) fn repair_log_exchange(data_dir: &Path) -> io::Result<()> {
+    for staged in [NEW_LOG, MOVING_LOG] {
+        host_fs::repair_exchange(&data_dir.join(staged), &data_dir.join(LOG))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ use tracing::info;
 use crate::boot::{self, StartError};
 use crate::config::Config;
 use crate::data_dir::DISK_KEY;
+use crate::data_dir::state::MachineState;
 use crate::handles::feed::{Feed, dns_addresses};
 use crate::handles::{LocalApi, LocalNode, Members};
 use crate::kubelet::images::PeerImages;
@@ -53,7 +54,7 @@ pub async fn check(config: &Config) -> Result<(), StartError> {
     }
 
     // A restarted member serves the API while it waits for containerd. A new node fails instead, to tell the operator.
-    if config.data_dir.join("member.json").exists() {
+    if MachineState::is_member_at(&config.data_dir) {
         return Ok(());
     }
 

@@ -108,6 +108,9 @@ impl Node {
         // Boxed, so that it is compiled in this crate (ADR 112).
         Box::pin(async move {
             config.check()?;
+            // A wrong state comes first, because it can be the reason why another check fails.
+            mode.plan(&config.data_dir)?;
+
             let members = if let StartMode::Join { addresses, .. } = &mode { addresses.as_slice() } else { &[] };
             boot::ip_family::adapt(&mut config, members);
 

@@ -2,8 +2,8 @@
 
 pub(crate) mod certificate;
 pub(crate) mod cluster_key;
-pub mod dashboard_token;
 pub(crate) mod dates;
+pub mod issuance;
 pub mod recovery_key;
 pub mod revocation;
 pub mod rotation;

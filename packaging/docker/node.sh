@@ -8,7 +8,6 @@
 set -eu
 
 token=/join/token
-data=/var/lib/mesh
 cgroups=/sys/fs/cgroup
 
 # Waits up to a minute for a command to succeed.
@@ -31,7 +30,7 @@ offer() {
 }
 
 start() {
-    if [ -e $data/member.json ]; then
+    if [ "$(mesh machine-state)" = member ]; then
         exec mesh up
     elif [ "${MESH_FOUND:-}" = yes ]; then
         offer &

@@ -2,8 +2,11 @@
 # Failures are reported, but do not fail dpkg.
 if [ -x /var/lib/mesh-nodes/uninstall ]; then
     /var/lib/mesh-nodes/uninstall uninstall --yes || true
-    if [ -e /var/lib/mesh/begun ]; then
+    if [ "$(/var/lib/mesh-nodes/uninstall machine-state)" != new ]; then
         echo "To use or delete the data in /var/lib/mesh with the mesh command, install the package again."
     fi
 fi
-rm -rf /var/lib/mesh-nodes
+
+# The directory may also hold the markers of nodes with other data directories.
+rm -f /var/lib/mesh-nodes/uninstall
+rmdir /var/lib/mesh-nodes 2> /dev/null || true

@@ -14,6 +14,15 @@ use crate::handles::api_address;
 const FIXED: [&str; 6] =
     ["localhost", "127.0.0.1", "::1", "kubernetes", "kubernetes.default", "kubernetes.default.svc"];
 
+/// How much of the cluster's random ID is in its default name.
+const NAME_ID_DIGITS: usize = 6;
+
+/// Returns the cluster's name, or `None` on a node without a copy of the state.
+pub fn cluster_name(view: &View) -> Option<String> {
+    let id = member::cluster(view)?.id;
+    Some(api_address::settings(view).name.unwrap_or_else(|| format!("mesh-{id:.NAME_ID_DIGITS$}")))
+}
+
 /// Returns the URL that does not depend on one node, if the cluster has one.
 pub fn stable_url(view: &View) -> Option<String> {
     let settings = api_address::settings(view);

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::ranges::{self, Ranges};
-use super::{Booted, Origin, Resources, StartError, empty_dir, node_name, start_member, token_record};
+use super::{Booted, Origin, Resources, StartError, node_name, start_member, token_record};
 use crate::config::Config;
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::{CLUSTER_KEY, MEMBERSHIP_VERSION, Membership};
@@ -32,7 +32,7 @@ pub(super) async fn bootstrap(resources: Resources<'_>) -> Result<(Booted, Origi
     let ranges = ranges::for_new_cluster(config)?;
     info!(pods = ?ranges.pods, services = ?ranges.services, "creating a cluster with these ranges");
 
-    empty_dir::begin(data_dir)?;
+    data_dir.begin_attempt()?;
     let cluster = cluster(config, ranges);
     let secrets = Secrets::create(&cluster.id, clock::system())?;
     let key = SealKey::random(&mut rand::rng());
@@ -63,7 +63,7 @@ pub(super) async fn bootstrap(resources: Resources<'_>) -> Result<(Booted, Origi
     }
 
     booted.node.data_dir.save_membership(&membership)?;
-    empty_dir::end(&booted.node.data_dir)?;
+    booted.node.data_dir.end_attempt()?;
     NodeMarker::write(&booted.node.config.data_dir, &membership);
     Ok((booted, Origin::Bootstrapped(token)))
 }

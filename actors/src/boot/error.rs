@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use crate::config::ConfigError;
 use crate::data_dir::DataDirError;
+use crate::data_dir::state::{MachineState, WrongState};
 use crate::membership::duplicate::DuplicateError;
 use crate::pki::secrets::SecretsError;
 use crate::store_lifecycle::OpenError;
@@ -37,7 +38,8 @@ pub enum StartError {
     /// The data directory belongs to another cluster.
     #[error(
         "{path} holds a node of cluster {cluster}, but the token is for another cluster; leave the current \
-         cluster with `mesh leave`, or choose another directory with --data-dir"
+         cluster with `mesh leave`, or choose another directory with --data-dir. If this node is its only member, \
+         `mesh uninstall` deletes that cluster"
     )]
     OtherCluster {
         /// The data directory.
@@ -45,37 +47,18 @@ pub enum StartError {
         /// The cluster it belongs to.
         cluster: String,
     },
-    /// `mesh restore` was interrupted.
-    #[error("{} holds the remains of an interrupted restore: run `mesh restore` again", .0.display())]
-    UnfinishedRestore(PathBuf),
-    /// The data directory holds node data but no `member.json`.
-    #[error(
-        "{} holds {found} but no member.json, so it is not a member of a cluster. If that file was lost, put it back. \
-         To rejoin a cluster and keep the volumes here, run `mesh join --replace`. To create a new cluster, choose another \
-         directory with --data-dir", path.display()
-    )]
-    NoMember {
-        /// The data directory.
-        path: PathBuf,
-        /// One of the entries found in it.
-        found: String,
-    },
-    /// The data directory is empty, but a node used it before.
-    #[error(
-        "{} is empty, but it was the data directory of node {node:?} in cluster {cluster:?}: is its disk \
-         mounted? If the data is permanently lost, run `mesh join --replace` to rejoin the cluster. To create \
-         a new cluster, delete {} and start again", path.display(), note.display()
-    )]
-    DataMissing {
-        /// The data directory.
-        path: PathBuf,
-        /// The node that ran here.
-        node: String,
-        /// Its cluster.
-        cluster: String,
-        /// The marker file that records this.
-        note: PathBuf,
-    },
+    /// The machine's state does not allow the command.
+    #[error(transparent)]
+    State(#[from] WrongState),
+    /// Nothing responded at the addresses to join through.
+    #[error("{0}. Use the address that `mesh token create` prints, whose port (7443 by default) is not the API's")]
+    Unreachable(net_cluster::JoinError),
+    /// The cluster kept telling the node to try again later.
+    #[error("the cluster is busy or has no quorum; check `mesh status` on a member, and run the same command again")]
+    ClusterBusy,
+    /// The cluster admitted an interrupted join, and has removed that node since.
+    #[error("the node of an earlier, unfinished join was removed from the cluster; run the same command again")]
+    RemovedWhileJoining,
     /// The disk was rolled back to before the other members joined.
     #[error(
         "this data directory was rolled back to a state from before other members joined, and they continued \
@@ -140,6 +123,18 @@ pub enum StartError {
         /// The connection error.
         why: String,
     },
+}
+
+impl StartError {
+    /// Returns whether every further start fails in the same way until an operator acts.
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            // The real data directory may yet be mounted.
+            Self::State(error) => !matches!(error.state, MachineState::DataMissing(_) | MachineState::Foreign(_)),
+            Self::Duplicate(_) | Self::RolledBack(_) => true,
+            _ => false,
+        }
+    }
 }
 
 fn listen_hint(error: &std::io::Error) -> &'static str {

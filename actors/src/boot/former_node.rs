@@ -10,52 +10,17 @@ use std::path::Path;
 
 use tracing::info;
 
-use super::empty_dir::{LOST_AND_FOUND, STARTED_MARKER};
-use crate::data_dir::{DISK_KEY, MEMBERSHIP, UNFINISHED};
-use crate::pki::recovery_key;
+use crate::data_dir::{ARCHIVE, DISK_KEY, UNFINISHED, is_inherited};
 
-/// Holds one numbered directory for each former node.
-const ARCHIVE: &str = "former";
-
-/// Entries that belong to the machine or its pods, and stay in place for the next node.
-const INHERITED: [&str; 14] = [
-    ARCHIVE,
-    LOST_AND_FOUND,
-    STARTED_MARKER,
-    "audit",
-    "backups",
-    "claims.json",
-    "cni",
-    "device-resources",
-    "history",
-    "logs",
-    "places.json",
-    "pods",
-    "seccomp",
-    "volumes",
-];
-
-/// Returns whether an entry stays in place for the next node. Recovery keys do, because operators delete the archive
-/// and no backup can be read without its key.
-pub(crate) fn is_inherited(name: &str) -> bool {
-    INHERITED.contains(&name) || name.starts_with(recovery_key::FILE)
-}
-
-/// Whether the directory holds the remains of a node or of an interrupted restore.
-pub(crate) fn is_present(data_dir: &Path) -> bool {
-    let has = |name: &str| data_dir.join(name).exists();
-    if has(MEMBERSHIP) {
-        return false;
+/// Moves a former node's identity, keys and Raft log, if any, into `former/N`. The machine's state must allow that.
+pub(crate) fn archive(data_dir: &Path) -> io::Result<()> {
+    if !data_dir.try_exists()? {
+        return Ok(());
     }
 
-    // With the marker, the key is left from a join or bootstrap that never completed.
-    let was_member = has(DISK_KEY) && !has(STARTED_MARKER);
-    was_member || has(UNFINISHED)
-}
-
-/// Moves a former node's identity, keys and Raft log into `former/N`. Does nothing in any other directory.
-pub(crate) fn archive(data_dir: &Path) -> io::Result<()> {
-    if !is_present(data_dir) {
+    let mut names = fs::read_dir(data_dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    names.retain(|name| !is_inherited(&name.to_string_lossy()));
+    if names.is_empty() {
         return Ok(());
     }
 
@@ -64,9 +29,7 @@ pub(crate) fn archive(data_dir: &Path) -> io::Result<()> {
     let target = numbered.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
     fs::create_dir_all(&target)?;
 
-    let mut names = fs::read_dir(data_dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-    names.retain(|name| !is_inherited(&name.to_string_lossy()));
-    // The entries that `is_present` looks for go last, so that an interrupted run is continued.
+    // The entries that decide the machine's state go last, so that an interrupted run is continued.
     names.sort_by_key(|name| name == DISK_KEY || name == UNFINISHED);
     for name in names {
         fs::rename(data_dir.join(&name), target.join(&name))?;
@@ -105,9 +68,6 @@ mod tests {
             ["backups", "former", "recovery.key", "recovery.key.1"]
         );
         assert_eq!(after_archiving(&["identity", "restoring"]), ["former"]);
-        let untouched: [&[&str]; 3] = [&["disk.key", "member.json", "raft"], &["begun", "disk.key"], &["photos"]];
-        for entries in untouched {
-            assert_eq!(after_archiving(entries), entries);
-        }
+        assert_eq!(after_archiving(&["begun", "volumes"]), ["begun", "volumes"]);
     }
 }

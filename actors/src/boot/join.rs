@@ -11,11 +11,14 @@ use tracing::info;
 use super::ranges::RangesError;
 use super::{StartError, check_feature_level, node_name};
 use crate::config::Config;
-use crate::data_dir::{DataDir, MEMBERSHIP_VERSION, Membership};
+use crate::data_dir::{DataDir, IDENTITY, MEMBERSHIP_VERSION, Membership};
 use crate::handles::network::JoinedNetwork;
 
 /// How long a joining node retries while the cluster is busy.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a joining node retries while no member responds. That is long enough for a member's restart.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long an existing member that is told to join again waits for confirmation.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,10 +38,35 @@ pub(super) async fn join(
     let networks = if config.pods { crate::host_networks::read().map_err(RangesError::from)? } else { Vec::new() };
 
     info!(?addresses, "joining");
-    let joined =
-        net_cluster::join(identity, token, addresses, request, &networks, clock::system(), JOIN_TIMEOUT).await?;
+    let attempt = |time_limit| {
+        net_cluster::join(identity, token, addresses, request.clone(), &networks, clock::system(), time_limit)
+    };
+
+    // Hundreds of simulated nodes can keep their one process from responding.
+    let contact_timeout = if config.machine.is_some() { JOIN_TIMEOUT } else { CONTACT_TIMEOUT };
+    let outcome = match attempt(contact_timeout).await {
+        Err(JoinError::Refused(JoinRejection::Busy { .. }) | JoinError::Broken(_) | JoinError::NoResponse) => {
+            attempt(JOIN_TIMEOUT).await
+        }
+        outcome => outcome,
+    };
+
+    let joined = match outcome {
+        Ok(joined) => joined,
+        Err(error @ JoinError::Unreachable { .. }) => return Err(StartError::Unreachable(error)),
+        Err(JoinError::Refused(JoinRejection::Busy { .. })) => return Err(StartError::ClusterBusy),
+        Err(JoinError::Refused(JoinRejection::Removed(_))) => {
+            data_dir.discard(IDENTITY)?;
+            return Err(StartError::RemovedWhileJoining);
+        }
+        Err(error) => return Err(error.into()),
+    };
     let response = save_network(data_dir, joined)?;
     check_feature_level(response.feature_level)?;
+
+    // An interrupted join may have been admitted under another name.
+    let admitted = response.members.iter().find(|member| member.id == identity.id());
+    let name = admitted.map_or(name, |member| member.name.clone());
 
     info!(cluster = %response.cluster, already = response.already, "joined");
     Ok(membership(response, name))

@@ -4,6 +4,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
 
+mod requester;
 mod serving;
 
 use std::net::IpAddr;
@@ -15,6 +16,7 @@ use api::kinds::certificate_signing_request::signer::{self, Purpose};
 use api::kinds::certificate_signing_request::{CERTIFICATE_SIGNING_REQUEST, Request};
 use api_json::{Value, json};
 use api_views::{CertificateSigningRequest, SubjectAccessReview};
+use apiserver::credentials::issued;
 use apiserver::{Client, object};
 use auth::User;
 use base64::Engine;
@@ -23,7 +25,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use membership::features;
 use net_cluster::ca::{Ca, Profile, San};
-use store::{Scope, View};
+use store::{Op, Scope, View};
 use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
 
@@ -97,11 +99,21 @@ impl CertificateRequests {
         let key = self.cluster_key.get().ok_or("this node does not hold the cluster key")?;
         let secrets = Secrets::open(view, &key)?;
 
-        let certificate = match validated {
+        let is_for_client = matches!(validated, Ok((Purpose::Client, _)));
+        let mut certificate = match validated {
             Ok((purpose, request)) => sign(view, &secrets.api, &csr, purpose, &request),
             Err(invalid) => Err(invalid.into()),
         };
-        write_status(client, csr, certificate, now).await
+
+        if is_for_client && let Ok(der) = &certificate {
+            // In this order, a concurrent revocation either finds the record or is seen here.
+            requester::record(&self.store, view, &secrets, &csr, der).await?;
+            if requester::is_revoked(&self.store.view().await?, &csr) {
+                self.store.write(Vec::new(), vec![Op::Delete(issued::key(csr.metadata().uid()))]).await?;
+                certificate = Err("the requester's credential was revoked".into());
+            }
+        }
+        write_status(client, csr, certificate.map(|der| pem("CERTIFICATE", &der)), now).await
     }
 }
 
@@ -144,14 +156,14 @@ async fn approve(
     Ok(())
 }
 
-/// Issues the requested certificate, in PEM format.
+/// Issues the requested certificate, in DER format.
 fn sign(
     view: &View,
     ca: &Ca,
     csr: &CertificateSigningRequest,
     purpose: Purpose,
     request: &Request,
-) -> Result<String, Error> {
+) -> Result<Vec<u8>, Error> {
     if purpose == Purpose::Server {
         serving::check(view, csr.spec().username(), request)?;
     }
@@ -162,8 +174,7 @@ fn sign(
 
     let is_short = validity < SHORT_LIVED && features::lacking(view, features::SHORT_BACKDATE).is_empty();
     let issue = if is_short { Ca::issue_short_lived } else { Ca::issue_from_csr };
-    let certificate = issue(ca, &profile(purpose, request), &request.der, valid_from, validity)?;
-    Ok(pem("CERTIFICATE", &certificate))
+    Ok(issue(ca, &profile(purpose, request), &request.der, valid_from, validity)?)
 }
 
 /// Stores the certificate in the request, or sets its `Failed` condition.

@@ -8,11 +8,10 @@ use volume_data::remove::remove_around_mounts;
 use volume_tasks::disk::{Disk, PROTECTED};
 use volume_tasks::erase::{Disposal, vacate};
 
-use super::marker::NodeMarker;
-use super::{DataDir, DataDirError, LOG, RECOVERY_KEY, STARTED_MARKER};
+use super::{DISK_KEY, DataDir, DataDirError, LOG, MEMBERSHIP, RECOVERY_KEY, STARTED_MARKER};
 
 impl DataDir {
-    /// Deletes the directory's contents and the node marker outside it. Volumes, backups and recovery keys stay unless
+    /// Deletes the directory's contents. Volumes, backups and recovery keys stay unless
     /// `disposal` covers them, and mounts always do. Returns the paths of what stayed.
     ///
     /// # Errors
@@ -26,10 +25,13 @@ fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
     // A pod that did not stop in time still has persistent data mounted in its directory.
     ::kubelet::volumes::cleanup::remove_all_pods(dir)?;
 
+    // In this order, an interruption leaves a former member, which can be replaced.
+    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    entries.sort_by_key(|entry| (entry.file_name() != MEMBERSHIP, entry.file_name() == DISK_KEY));
+
     let mut kept = Vec::new();
     let mut keys = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
+    for entry in entries {
         let name = entry.file_name().to_string_lossy().into_owned();
 
         if name.starts_with(RECOVERY_KEY) {
@@ -38,7 +40,6 @@ fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
             kept.extend(remove_entry(&entry.path())?);
         }
     }
-    NodeMarker::remove(dir);
 
     // The marker lets a new node start beside the remaining data, and lets `mesh uninstall` recognize the directory.
     File::create(dir.join(STARTED_MARKER))?;

@@ -6,10 +6,11 @@
 //! accept either location. Writing is best effort: the node runs even if both fail.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use host_fs::atomic;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -34,6 +35,8 @@ pub struct NodeMarker {
     pub node: String,
     /// The cluster ID.
     pub cluster: String,
+    /// Whether the node has left the cluster.
+    pub left: bool,
 }
 
 impl NodeMarker {
@@ -45,7 +48,15 @@ impl NodeMarker {
     /// Records which node owns this data directory.
     pub fn write(data_dir: &Path, membership: &Membership) {
         if let Some(paths) = MarkerPaths::of(data_dir) {
-            paths.write(&membership.name, &membership.cluster);
+            paths.write(&membership.name, &membership.cluster, false);
+        }
+    }
+
+    /// Records that the node has left, so that a service manager's next `mesh up` creates no cluster.
+    pub(crate) fn write_left(data_dir: &Path) {
+        if let Some(paths) = MarkerPaths::of(data_dir) {
+            let (_, marker) = paths.find().unwrap_or_default();
+            paths.write(&marker.node, &marker.cluster, true);
         }
     }
 
@@ -99,8 +110,8 @@ impl MarkerPaths {
         is_ours.then_some(marker)
     }
 
-    fn write(&self, node: &str, cluster: &str) {
-        let marker = NodeMarker { data_dir: self.data_dir.clone(), node: node.into(), cluster: cluster.into() };
+    fn write(&self, node: &str, cluster: &str, left: bool) {
+        let marker = NodeMarker { data_dir: self.data_dir.clone(), node: node.into(), cluster: cluster.into(), left };
         if self.find().is_some_and(|(_, existing)| existing == marker) {
             return;
         }
@@ -109,6 +120,11 @@ impl MarkerPaths {
         let mut paths = [&self.beside, &self.machine];
         if !self.beside_outlives() {
             paths.reverse();
+        }
+
+        // An outdated marker in the other location could hide the new one.
+        if self.read(paths[1]).is_some() {
+            let _ = save(paths[1], &text);
         }
 
         let is_saved = paths.into_iter().any(|path| save(path, &text).is_ok());
@@ -147,13 +163,7 @@ fn save(path: &Path, text: &[u8]) -> std::io::Result<()> {
     let dir = path.parent().ok_or(ErrorKind::InvalidInput)?;
     std::fs::create_dir_all(dir)?;
 
-    let unfinished = path.with_extension("new");
-    let mut file = File::create(&unfinished)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-
-    std::fs::rename(&unfinished, path)?;
-    File::open(dir)?.sync_all()
+    atomic::write(path, text, 0o644)
 }
 
 #[cfg(test)]
@@ -167,7 +177,7 @@ mod tests {
         let paths = |name: &str| MarkerPaths::with(&dir.path().join(name), &machine).unwrap();
         assert!(paths("data").find().is_none());
         std::fs::create_dir(dir.path().join("data")).unwrap();
-        paths("data").write("n1", "c");
+        paths("data").write("n1", "c", false);
         std::fs::remove_dir(dir.path().join("data")).unwrap();
         let (path, marker) = paths("data/").find().unwrap();
         assert_eq!((path, marker.node.as_str()), (dir.path().join("data.node"), "n1"));
@@ -181,7 +191,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let machine = dir.path().join("machine");
         let paths = MarkerPaths::with(Path::new("/proc/mesh"), &machine).unwrap();
-        paths.write("n1", "c");
+        paths.write("n1", "c", false);
         assert_eq!(paths.find().unwrap().0, machine.join("proc-mesh.node"));
         // Another directory that maps to the same marker name.
         assert!(MarkerPaths::with(Path::new("/proc-mesh"), &machine).unwrap().find().is_none());

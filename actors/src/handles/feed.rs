@@ -241,9 +241,11 @@ pub fn feed_scopes() -> [Scope; 6] {
 }
 
 /// Returns whether an event may change the [`Feed`]. Consistency check records are excluded: every voter writes one per
-/// round, which would resend the feed to all nodes.
+/// round, which would resend the feed to all nodes. So would each issued credential.
 pub(crate) fn affects_feed(event: &Event) -> bool {
-    event.new.as_ref().or(event.old.as_ref()).is_some_and(|record| !record.key.starts_with(keys::CONSISTENCY_CHECK))
+    let record = event.new.as_ref().or(event.old.as_ref());
+    record
+        .is_some_and(|record| !record.key.starts_with(keys::CONSISTENCY_CHECK) && !record.key.starts_with(keys::ISSUED))
 }
 
 fn pod_ranges(view: &store::View) -> Vec<IpNet> {

@@ -180,7 +180,8 @@ pub(crate) async fn sync(
     Ok(updated)
 }
 
-fn successor(view: &View, key: &SealKey) -> Result<Option<KeyBytes>, Error> {
+/// Returns the next key that a rotation has stored.
+pub(super) fn successor(view: &View, key: &SealKey) -> Result<Option<KeyBytes>, Error> {
     let store_key = keys::secret(&format!("{NEXT}{SECRET}"));
     let Some(record) = view.get(&store_key) else { return Ok(None) };
 

@@ -1,18 +1,26 @@
-//! Revokes client certificates. Every API server rejects them from the next request on, and closes their open watches
-//! and shells.
+//! Revokes credentials. Every API server rejects them from the next request on, and closes their open watches and
+//! shells.
 //!
 //! A user's revoked certificates are distinguished from newer ones by [`Certificate::not_before`].
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api_json::Value;
+use apiserver::credentials::issued::{Credential, CredentialKind, Issuer};
+use apiserver::object;
+use auth::User;
 use auth::certificate::Certificate;
+use auth::user::MASTERS;
 use membership::trust::{RevokedCertificate, RevokedUser};
 use membership::{features, keys, member};
 use store::{Op, View};
 use supervisor::Error;
 use tracing::info;
 
-use crate::handles::{Store, unix_now};
+use crate::handles::{LocalApi, Store, unix_now};
+use crate::pki::Unavailable;
+use crate::pki::issuance::BATCH_MAX;
 use crate::pki::secrets::CERTIFICATE_VALIDITY;
 
 /// How far certificates are backdated, in seconds.
@@ -52,22 +60,64 @@ pub async fn user(store: &Store, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Revokes one certificate, given in DER, and returns its user.
+/// Revokes one certificate.
 ///
 /// # Errors
-/// Fails if it is not a client certificate or the revocation cannot be written.
-pub async fn certificate(store: &Store, der: &[u8]) -> Result<String, Error> {
-    let view = view_if_supported(store).await?;
-    let certificate = Certificate::read(der)?;
-    let user = certificate.user.name.clone();
+/// Fails if the revocation cannot be written.
+pub async fn certificate(store: &Store, certificate: &Certificate) -> Result<(), Error> {
+    credentials(store, &[Credential::of_certificate(certificate, Issuer::default())]).await
+}
 
-    let record = RevokedCertificate { user: user.clone(), expires: certificate.not_after };
-    let mut ops = delete_expired(&view);
-    ops.push(member::put(format!("{}{}", keys::REVOKED_CERTIFICATES, certificate.id).into(), &record));
-    store.write(Vec::new(), ops).await?;
+/// Revokes each of these credentials.
+///
+/// # Errors
+/// Fails if a revocation cannot be written.
+pub async fn credentials(store: &Store, credentials: &[Credential]) -> Result<(), Error> {
+    for batch in credentials.chunks(BATCH_MAX) {
+        let mut ops = delete_expired(&view_if_supported(store).await?);
+        ops.extend(batch.iter().flat_map(revoke));
+        store.write(Vec::new(), ops).await?;
 
-    info!(user, id = certificate.id, "revoked a certificate");
-    Ok(user)
+        for credential in batch {
+            info!(user = credential.user, id = credential.id, "revoked a credential");
+        }
+    }
+    Ok(())
+}
+
+fn revoke(credential: &Credential) -> Vec<Op> {
+    if credential.kind == CredentialKind::JoinToken {
+        return vec![Op::Delete(keys::token(&credential.id))];
+    }
+
+    let record = RevokedCertificate { user: credential.user.clone(), expires: credential.expires };
+    let put = |hash| member::put(format!("{}{hash}", keys::REVOKED_CERTIFICATES).into(), &record);
+    credential.hashes.iter().map(put).collect()
+}
+
+/// Deletes the ServiceAccount that all dashboard sessions shared until 0.3.0. Returns whether it existed.
+///
+/// # Errors
+/// Fails if it cannot be deleted.
+pub async fn shared_sessions(api: &LocalApi, view: &View) -> Result<bool, Error> {
+    const NAMESPACE: &str = "kube-system";
+    const NAME: &str = "mesh-ui";
+
+    if view.get(&object::key(&SERVICE_ACCOUNT, NAMESPACE, NAME)).is_none() {
+        return Ok(false);
+    }
+
+    let client = api.client().ok_or(Unavailable::ApiServer)?.as_user(User::new("mesh:ui", &[MASTERS]), "mesh");
+    match client.delete(&SERVICE_ACCOUNT, NAMESPACE, NAME, &Value::Null).await {
+        Err(error) if error.code() != 404 => Err(error.into()),
+        _ => Ok(true),
+    }
+}
+
+/// Returns the [`Credential::not_before`] of a user's new session, which earlier revocations do not cover.
+pub fn session_start(view: &View, user: &str) -> i64 {
+    let revoked_before = membership::trust::revoked_users(view).get(user).copied();
+    (unix_now() - BACKDATED).max(revoked_before.unwrap_or(i64::MIN))
 }
 
 /// Returns the issue time for a user's new certificate. This is `now`, except within the second of a revocation, when

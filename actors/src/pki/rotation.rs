@@ -5,6 +5,8 @@
 //! Kubelets renew their pods' tokens, and the leader renews those in Secrets. API servers keep their certificates from
 //! the old CA, and join tokens pin the old node CA, until [`finish`] removes it. Finishing is rejected while
 //! [`blockers`] finds anything that still depends on the old ones.
+//!
+//! In between, an old credential can obtain a new one. [`replace_now`] has no such period, and interrupts clients instead.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -28,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::handles::{ClusterKey, LocalApi, Members, Store, unix_now};
-use crate::pki::cluster_key::SECRET;
+use crate::pki::cluster_key::{self, SECRET};
 use crate::pki::secrets::{NAMES, NEXT, Secrets, sealed};
 use crate::pki::{Unavailable, token_secrets};
 
@@ -63,6 +65,9 @@ pub enum RotationError {
     /// The old CAs or keys are still in use.
     #[error("the old CAs and keys are still needed:\n{}\nresolve these first, or use --force to cut off their access", list(.0))]
     StillInUse(Vec<String>),
+    /// [`replace_now`] was interrupted after its first step.
+    #[error("old credentials are rejected, but the cluster key is not replaced yet: repeat the command")]
+    Unfinished(#[source] Box<Self>),
     /// The cluster could not be read or written.
     #[error(transparent)]
     Cluster(#[from] Error),
@@ -104,18 +109,60 @@ pub async fn begin(handles: &Handles) -> Result<(), RotationError> {
         return Err(RotationError::InProgress);
     }
 
-    let cluster = member::cluster(&view).ok_or_else(|| Error::from(Unavailable::ClusterRecord))?;
-    let next = Secrets::create(&cluster.id, clock::system()).map_err(Error::from)?;
-    let successor = SealKey::random(&mut rand::rng()).to_bytes();
-
-    let mut ops = vec![member::put(keys::ROTATION.into(), &Rotation { started_at: unix_now() })];
-    ops.extend(next.seal_as_next(&key).into_iter().map(|(name, sealed)| put_secret(&name, sealed)));
-    let name = format!("{NEXT}{SECRET}");
-    ops.push(put_secret(&name, sealed(&key, &name, &successor)));
-
+    let ops = stage(&create_secrets(&view)?, &key, unix_now());
     handles.store.write(vec![Guard::Absent(keys::ROTATION.into()), unchanged(&view)], ops).await?;
     info!("CA rotation started: the old and new CAs are both trusted");
     Ok(())
+}
+
+/// Replaces the CAs and keys in one write, including those of a rotation in progress.
+///
+/// # Errors
+/// See [`RotationError`].
+pub async fn replace_now(handles: &Handles) -> Result<(), RotationError> {
+    let (view, key) = view_and_key(handles).await?;
+    if features::level(&view) < features::TRUST {
+        return Err(RotationError::Level);
+    }
+
+    // The next cluster key must reach several disks before it encrypts anything. An ordinary rotation does that, with
+    // the same new CAs on both sides.
+    let secrets = create_secrets(&view)?;
+    let now = unix_now();
+    let mut ops = activate(&view, &secrets, &key, now);
+    ops.extend(stage(&secrets, &key, now));
+
+    handles.store.write(vec![unchanged(&view)], ops).await?;
+    info!("replaced the CAs: all earlier credentials are rejected");
+
+    finish(handles, true).await.map_err(|error| RotationError::Unfinished(error.into()))
+}
+
+fn create_secrets(view: &View) -> Result<Secrets, Error> {
+    let cluster = member::cluster(view).ok_or(Unavailable::ClusterRecord)?;
+    Ok(Secrets::create(&cluster.id, clock::system())?)
+}
+
+/// Returns the operations that start a rotation to `next` and to a new cluster key.
+fn stage(next: &Secrets, key: &SealKey, started_at: i64) -> Vec<Op> {
+    let mut ops = vec![member::put(keys::ROTATION.into(), &Rotation { started_at })];
+    ops.extend(next.seal_as_next(key).into_iter().map(|(name, sealed)| put_secret(&name, sealed)));
+
+    let name = format!("{NEXT}{SECRET}");
+    let successor = SealKey::random(&mut rand::rng()).to_bytes();
+    ops.push(put_secret(&name, sealed(key, &name, &successor)));
+    ops
+}
+
+/// Returns the operations that make `secrets` the current ones.
+fn activate(view: &View, secrets: &Secrets, key: &SealKey, since: i64) -> Vec<Op> {
+    let authorities = Authorities { node: secrets.node.fingerprint(), since };
+    let mut ops = vec![member::put(keys::AUTHORITIES.into(), &authorities)];
+    ops.extend(secrets.seal(key).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
+
+    // Join tokens pin the old CA, so they are no longer usable.
+    ops.extend(token::tokens(view).into_iter().map(|token| Op::Delete(keys::token(&token.id))));
+    ops
 }
 
 /// Removes the old CAs and keys. With `force`, does so even if they are still in use.
@@ -127,18 +174,16 @@ pub async fn finish(handles: &Handles, force: bool) -> Result<(), RotationError>
     if !force && !blockers.is_empty() {
         return Err(RotationError::StillInUse(blockers));
     }
-    wait_for_next_key(handles).await?;
 
     let (view, key) = view_and_key(handles).await?;
     let next = Secrets::open(&view, &key).map_err(Error::from)?.next.ok_or(RotationError::NotStarted)?;
-    let successor = key.successor().ok_or(RotationError::NotStarted)?;
+    let successor = SealKey::from_bytes(cluster_key::successor(&view, &key)?.ok_or(RotationError::NotStarted)?);
+    wait_for_next_key(handles, &key_hash(&successor)).await?;
 
-    let authorities = Authorities { node: next.secrets.node.fingerprint(), since: next.started };
-    let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &authorities)];
-    ops.extend(next.secrets.seal(&successor).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
+    // A join token may have been created during the wait.
+    let mut ops = activate(&handles.store.view().await?, &next.secrets, &successor, next.started);
+    ops.push(Op::Delete(keys::ROTATION.into()));
     ops.extend(without_next());
-    // Join tokens pin the old CA, so they are no longer usable.
-    ops.extend(token::tokens(&view).into_iter().map(|token| Op::Delete(keys::token(&token.id))));
 
     handles.store.write(vec![unchanged_at(&view, keys::ROTATION), unchanged(&view)], ops).await?;
     info!(force, "CA rotation finished: the old CAs were removed");
@@ -147,13 +192,13 @@ pub async fn finish(handles: &Handles, force: bool) -> Result<(), RotationError>
 
 /// Waits until this voter and a majority have saved the next cluster key, which each does shortly after [`begin`]. If
 /// only a few disks held the key, losing them would lose the secrets.
-async fn wait_for_next_key(handles: &Handles) -> Result<(), Error> {
+async fn wait_for_next_key(handles: &Handles, hash: &str) -> Result<(), Error> {
     let deadline = Instant::now() + KEY_TIMEOUT;
     loop {
         let others = query_voters(&handles.members, &handles.endpoint).await;
         let local = VoterStatus::local(&handles.api, &handles.cluster_key);
 
-        match next_key_is_durable(&local, &others) {
+        match next_key_is_durable(&local, &others, hash) {
             Err(_) if Instant::now() < deadline => sleep(KEY_POLL_INTERVAL).await,
             result => return Ok(result?),
         }
@@ -163,16 +208,21 @@ async fn wait_for_next_key(handles: &Handles) -> Result<(), Error> {
 fn next_key_is_durable(
     local: &VoterStatus,
     others: &BTreeMap<NodeId, Option<VoterStatus>>,
+    hash: &str,
 ) -> Result<(), NextKeyError> {
-    if !local.has_successor {
+    if !local.holds(hash) {
         return Err(NextKeyError::NotSaved);
     }
 
-    let holders = 1 + others.values().flatten().filter(|status| status.has_successor).count();
+    let holders = 1 + others.values().flatten().filter(|status| status.holds(hash)).count();
     if holders * 2 <= others.len() + 1 {
         return Err(NextKeyError::NoMajority);
     }
     Ok(())
+}
+
+fn key_hash(key: &SealKey) -> String {
+    auth::certificate::id(&key.to_bytes())
 }
 
 /// Returns the operations that delete the staged next secrets.
@@ -291,15 +341,23 @@ pub(crate) fn register(api: LocalApi, cluster_key: ClusterKey, handlers: &Handle
 struct VoterStatus {
     /// Whether its disk holds the next cluster key.
     has_successor: bool,
+    /// The hash of that key, which may still be that of a superseded rotation. Release 0.3.0 sends none.
+    successor_hash: Option<String>,
     /// When each user last authenticated with old and with new credentials, in Unix seconds.
     seen: BTreeMap<String, (i64, i64)>,
 }
 
 impl VoterStatus {
+    fn holds(&self, hash: &str) -> bool {
+        self.has_successor && self.successor_hash.as_deref().is_none_or(|held| held == hash)
+    }
+
     fn local(api: &LocalApi, cluster_key: &ClusterKey) -> Self {
         let usages = api.borrow().as_ref().map(|serving| serving.server.credential_usage()).unwrap_or_default();
+        let successor = cluster_key.get().and_then(|key| key.successor());
         Self {
-            has_successor: cluster_key.borrow().as_ref().is_some_and(|key| key.successor().is_some()),
+            has_successor: successor.is_some(),
+            successor_hash: successor.as_ref().map(key_hash),
             seen: usages.into_iter().map(|(user, usage)| (user, (usage.old, usage.new))).collect(),
         }
     }
@@ -336,8 +394,9 @@ async fn query_voter(endpoint: &Endpoint, voter: NodeId) -> Result<VoterStatus, 
 
 async fn view_and_key(handles: &Handles) -> Result<(View, SealKey), Error> {
     let view = handles.store.view().await?;
-    let key = handles.cluster_key.get().ok_or(Unavailable::ClusterKey)?;
-    Ok((view, key))
+    // Just after a rotation, the key in use is still held as the successor.
+    let key = handles.cluster_key.get().and_then(|held| Secrets::key_of(&view, &held));
+    Ok((view, key.ok_or(Unavailable::ClusterKey)?))
 }
 
 /// Returns a precondition that lets only one of two concurrent rotations succeed.
@@ -345,7 +404,7 @@ fn unchanged(view: &View) -> Guard {
     unchanged_at(view, &keys::secret(NAMES[0]))
 }
 
-pub(super) fn unchanged_at(view: &View, key: &str) -> Guard {
+pub(crate) fn unchanged_at(view: &View, key: &str) -> Guard {
     match view.get(key) {
         Some(record) => Guard::Unchanged(key.into(), record.modified),
         None => Guard::Present(key.into()),
@@ -362,12 +421,25 @@ mod tests {
     fn user_blocks_until_new_credentials_reach_any_voter() {
         let known = |seen: &[(&str, (i64, i64))]| VoterStatus {
             has_successor: true,
+            successor_hash: None,
             seen: seen.iter().map(|(user, seen)| ((*user).to_owned(), *seen)).collect(),
         };
         let statuses = [known(&[("ann", (10, 0)), ("bob", (10, 0))]), known(&[("ann", (0, 11))])];
         let merged = merged(statuses.iter());
         assert_eq!(merged["ann"], CredentialUsage { old: 10, new: 11 });
         assert!(merged["bob"].old > merged["bob"].new);
+    }
+
+    #[test]
+    fn key_of_a_superseded_rotation_does_not_count() {
+        for (status, expected) in [
+            (r#"{"hasSuccessor":true,"successorHash":"new"}"#, true),
+            (r#"{"hasSuccessor":true,"successorHash":"old"}"#, false),
+            (r#"{"hasSuccessor":true}"#, true),
+            (r#"{"hasSuccessor":false}"#, false),
+        ] {
+            assert_eq!(serde_json::from_str::<VoterStatus>(status).unwrap().holds("new"), expected, "{status}");
+        }
     }
 
     #[test]

@@ -3,8 +3,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub use self::kubeconfig_contexts::KubeconfigCluster;
+use apiserver::credentials::issued::AuthorityIds;
 use apiserver::http::tls::{self, TlsError};
-use auth::certificate::Certificate;
+use auth::certificate::{Certificate, key_id};
 pub use kubeconfig::KubeconfigUser;
 use membership::{NodeId, keys, trust};
 use net_cluster::ca::{Ca, CaError, CaKind, Profile, San};
@@ -14,6 +16,7 @@ use rustls_pki_types::UnixTime;
 use store::View;
 
 mod kubeconfig;
+mod kubeconfig_contexts;
 use crate::handles::feed::SETTLED_SECONDS;
 
 /// Validity of certificates issued to API clients and servers. Server certificates are reissued at each start and after
@@ -244,6 +247,11 @@ impl Secrets {
     /// Returns the trusted API CAs, oldest first.
     fn api_authorities(&self) -> impl Iterator<Item = &Ca> {
         std::iter::once(&self.api).chain(self.next.iter().map(|next| &next.secrets.api))
+    }
+
+    /// Returns the key identifiers of the trusted API CAs.
+    pub fn authority_ids(&self) -> AuthorityIds {
+        self.api_authorities().map(|ca| key_id(ca.certificate())).collect()
     }
 
     /// Parses a client certificate (DER) if a trusted API CA signed it and it is currently valid.

@@ -62,12 +62,13 @@ impl SecretTokens {
 
         let view = self.store.view().await?;
         let rotation = trust::rotation(&view);
-        if rotation.is_none() && trust::authorities(&view).is_none() {
+        let replaced_at = trust::authorities(&view).map(|authorities| authorities.since);
+        let Some(key_created_at) = rotation.map(|rotation| rotation.started_at).or(replaced_at) else {
             return Ok(Next::Done); // The key has never been rotated.
-        }
+        };
 
-        // Until then, some API servers may reject tokens signed with the new key.
-        let left = rotation.map_or(0, |rotation| rotation.started_at + SIGNED_SECONDS - unix_now());
+        // Until then, some API servers may reject the new tokens, or show them to a client whose CA was just removed.
+        let left = key_created_at + SIGNED_SECONDS - unix_now();
         if left > 0 {
             return Ok(Next::After(Duration::from_secs(left.unsigned_abs()).min(PERIOD)));
         }

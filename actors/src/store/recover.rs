@@ -1,6 +1,6 @@
 //! Implements `mesh recover`: makes one surviving node the only voter after the other voters are permanently lost.
 //!
-//! It runs while the node is stopped. The new Raft log is written next to the old one and swapped in atomically, so a
+//! It runs while the node is stopped. The new Raft log is written next to the old one and exchanged with it, so a
 //! crash leaves one of them intact. The old log is kept. A new incarnation distinguishes the two histories.
 
 use std::path::{Path, PathBuf};
@@ -14,20 +14,18 @@ use net_cluster::ca::Profile;
 use net_cluster::peers::Removed;
 use net_cluster::seal::SealKey;
 use net_cluster::{Identity, NodeId};
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use store::{Incarnation, Op, RECOVERY_JUMP, State, View};
 use wal::{FileDisk, KeyRing};
 
 use crate::audit;
-use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership};
+use crate::data_dir::{
+    DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership, NEW_LOG, repair_log_exchange,
+};
 use crate::handles::{request_id, unix_now};
 use crate::membership::join::peer;
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::pki::{cluster_key, recovery_key, rotation};
 use crate::store::removed_nodes;
-
-/// Staging directory of the new log and snapshot.
-pub(crate) const NEW_LOG: &str = "raft.new";
 
 /// Name prefix of the old log's directory after recovery. The new incarnation is appended.
 const OLD_LOG: &str = "raft.before-recovery-to";
@@ -109,6 +107,8 @@ impl Survivor {
     /// # Errors
     /// See [`RecoverError`]. Also fails if a node is running on this data directory.
     pub fn open(data_dir: &Path) -> Result<Self, RecoverError> {
+        with_path(data_dir, repair_log_exchange(data_dir))?;
+
         let no_node = || RecoverError::NoNode(data_dir.into());
         if !data_dir.join(LOG).is_dir() {
             return Err(no_node());
@@ -188,7 +188,8 @@ impl Survivor {
         let state = write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;
 
         let old_dir = data_dir.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
-        swap(&data_dir.path(NEW_LOG), &data_dir.path(LOG))?;
+        let log = data_dir.path(LOG);
+        with_path(&log, host_fs::exchange(&data_dir.path(NEW_LOG), &log))?;
         audit::spool::append(&data_dir.path(""), action);
 
         drop(old_media);
@@ -310,15 +311,6 @@ pub(crate) fn save_membership(
 fn media(data_dir: &DataDir, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Media, RecoverError> {
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(*disk_key));
     Ok(consensus::Media::new(Arc::new(FileDisk::open(&data_dir.path(name))?), keys))
-}
-
-/// Atomically exchanges two directories.
-fn swap(new: &Path, old: &Path) -> Result<(), RecoverError> {
-    let swapped = renameat2(AT_FDCWD, new, AT_FDCWD, old, RenameFlags::RENAME_EXCHANGE);
-    with_path(old, swapped.map_err(Into::into))?;
-
-    let dir = old.parent().unwrap_or(old);
-    with_path(dir, std::fs::File::open(dir).and_then(|dir| dir.sync_all()))
 }
 
 fn with_path(path: &Path, done: std::io::Result<()>) -> Result<(), RecoverError> {

@@ -16,10 +16,12 @@ use net_cluster::Identity;
 use net_cluster::seal::SealKey;
 use store::State;
 
-use crate::boot::empty_dir::first_entry;
 use crate::boot::{StartError, first_member, former_node, node_name};
 use crate::config::Config;
-use crate::data_dir::{CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, UNFINISHED};
+use crate::data_dir::state::MachineState;
+use crate::data_dir::{
+    CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, NEW_LOG, UNFINISHED,
+};
 use crate::handles::request_id;
 use crate::pki::recovery_key;
 use crate::pki::secrets::{Secrets, SecretsError};
@@ -127,9 +129,7 @@ impl Restore {
     /// See [`RestoreError`]. Nothing was deleted.
     pub fn open(path: &Path, config: &Config, progress: impl FnMut(u64)) -> Result<Self, RestoreError> {
         let into = &config.data_dir;
-        if !former_node::is_present(into) {
-            check_empty(into)?;
-        }
+        check_state(into)?;
 
         let name = node_name(config)?;
         let (header, state) = load(path, progress)?;
@@ -270,7 +270,7 @@ fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> 
         (CLUSTER_KEY, CLUSTER_KEY),
         (DISK_KEY, DISK_KEY),
         (recovery_key::FILE, recovery_key::FILE),
-        (recover::NEW_LOG, LOG),
+        (NEW_LOG, LOG),
         (MEMBERSHIP, MEMBERSHIP),
     ];
     for (from, to) in moves {
@@ -285,12 +285,14 @@ fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> 
     with_path(into, File::open(into).and_then(|dir| dir.sync_all()))
 }
 
-/// Rejects a data directory that holds anything except what a former node's pods left, such as volumes.
-fn check_empty(path: &Path) -> Result<(), RestoreError> {
-    match with_path(path, first_entry(path, former_node::is_inherited))? {
-        Some(found) => Err(RestoreError::NotEmpty { path: path.into(), found }),
-        None => Ok(()),
-    }
+/// Rejects a data directory that holds a member, or files that are not a node's.
+fn check_state(path: &Path) -> Result<(), RestoreError> {
+    let found = match MachineState::read(path)? {
+        MachineState::Member => MEMBERSHIP.to_owned(),
+        MachineState::Foreign(found) => found,
+        _ => return Ok(()),
+    };
+    Err(RestoreError::NotEmpty { path: path.into(), found })
 }
 
 /// Deletes the staging directory. If that fails, the remains keep a node from starting, with an error that says so.

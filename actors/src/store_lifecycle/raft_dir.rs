@@ -9,14 +9,10 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use tracing::info;
 use wal::{DiskError, FileDisk};
 
-use crate::data_dir::{DataDir, LOG};
-
-/// Temporary name during a move: first the new location, then the old one until it is deleted.
-const STAGING: &str = "raft.moving";
+use crate::data_dir::{DataDir, LOG, MOVING_LOG, repair_log_exchange};
 
 /// Maximum number of logs in one directory, from nodes that share it and from earlier recoveries.
 const MAX_LOGS: u32 = 100;
@@ -61,10 +57,11 @@ pub(crate) fn check(configured: Option<&Path>) -> Result<(), RaftDirError> {
 /// Ensures that the log is in a subdirectory of `configured`, or in the data directory if that is `None`.
 pub(super) fn ensure(data_dir: &DataDir, configured: Option<&Path>) -> Result<(), RaftDirError> {
     let log = data_dir.path(LOG);
-    let staging = data_dir.path(STAGING);
+    let staging = data_dir.path(MOVING_LOG);
     let configured = configured.map(|path| with_path(path, std::path::absolute(path))).transpose()?;
     check(configured.as_deref())?;
 
+    with_path(&log, repair_log_exchange(&data_dir.path("")))?;
     let current = fs::read_link(&log).ok();
     if let Some(location) = &current
         && !location.is_dir()
@@ -90,7 +87,7 @@ pub(super) fn ensure(data_dir: &DataDir, configured: Option<&Path>) -> Result<()
         return with_path(&log, sync(&data_dir.path("")));
     }
 
-    relocate(data_dir, configured.as_deref(), &log, &staging).inspect_err(|_| drop(discard(&staging)))
+    relocate(configured.as_deref(), &log, &staging).inspect_err(|_| drop(discard(&staging)))
 }
 
 /// Removes a directory, or a symlink together with its target directory.
@@ -107,8 +104,8 @@ pub(crate) fn discard(path: &Path) -> Result<(), RaftDirError> {
     with_path(path, ignore_missing(fs::remove_dir_all(path)))
 }
 
-fn relocate(data_dir: &DataDir, configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(), RaftDirError> {
-    let _lock = FileDisk::open(log)?;
+fn relocate(configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(), RaftDirError> {
+    let lock = FileDisk::open(log)?;
     let location = match configured {
         Some(dir) => {
             let location = unused_path(dir)?;
@@ -131,8 +128,10 @@ fn relocate(data_dir: &DataDir, configured: Option<&Path>, log: &Path, staging: 
     }
     with_path(&location, sync(&location))?;
 
-    with_path(log, renameat2(AT_FDCWD, staging, AT_FDCWD, log, RenameFlags::RENAME_EXCHANGE).map_err(io::Error::from))?;
-    with_path(log, sync(&data_dir.path("")))?;
+    with_path(log, host_fs::exchange(staging, log))?;
+
+    // NFS cannot remove a directory while one of its files is open.
+    drop(lock);
     discard(staging)
 }
 
@@ -197,5 +196,20 @@ mod tests {
         fs::rename(root.path().join("unmounted"), a).unwrap();
         ensure(&data_dir, None).unwrap();
         assert_eq!(written(), b"kept");
+    }
+
+    #[test]
+    fn log_survives_a_crash_between_the_renames_of_an_exchange() {
+        for staged in ["raft.new", "raft.moving"] {
+            let root = tempfile::tempdir().unwrap();
+            let data_dir = DataDir::open(root.path()).unwrap();
+            let displaced = data_dir.path(&format!("{staged}-displaced"));
+            fs::create_dir(data_dir.path(staged)).unwrap();
+            fs::create_dir(&displaced).unwrap();
+            fs::write(displaced.join("log"), b"kept").unwrap();
+
+            ensure(&data_dir, None).unwrap();
+            assert_eq!(fs::read(data_dir.path("raft/log")).unwrap(), b"kept", "{staged}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The order is authentication, audit, impersonation, authorization, timeout and flow control. No filter reads the request body.
 
-mod authentication;
+pub(crate) mod authentication;
 mod authorization;
 mod flow_control;
 mod impersonation;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use auth::audit::Stage;
 use auth::certificate::Certificate;
+use auth::user::CertificateError;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
@@ -16,10 +17,11 @@ use tracing::{Instrument, error};
 
 use crate::aggregation::proxy;
 use crate::credentials::client_certificates::RequestLifetime;
-use crate::filters::{self, Accepted, Rejection};
+use crate::filters::{self, Accepted, Rejection, authentication};
 use crate::http::accept::{Encoding, Format};
 use crate::http::body::{self, ReplyBody};
 use crate::http::connection::{Handler, Peer};
+use crate::http::tls;
 use crate::node_client::admin::AdminCall;
 use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::audit_trail::AuditTrail;
@@ -55,7 +57,13 @@ impl Handler for HttpHandler {
     type Session = Session;
 
     fn connected(&self, peer: Peer) -> Session {
-        let certificate = peer.certificates.first().map(|leaf| Certificate::read(leaf));
+        let certificate = peer.certificates.first().map(|leaf| {
+            // The holder of a CA's key can name any authority in a certificate, and a handshake can outlast its CA.
+            let signer = tls::signer_of(&peer.certificates, &self.0.trust.roots.load());
+            let authority_key_id =
+                signer.ok_or_else(|| CertificateError::Malformed("no trusted CA signed it".into()))?;
+            Ok(Certificate { authority_key_id, ..Certificate::read(leaf)? })
+        });
         Session { certificate, client: peer.address.map(|address| address.ip()), permit: Some(peer.permit) }
     }
 
@@ -130,8 +138,8 @@ async fn dispatch(
     (body, upgrade): (Incoming, Option<OnUpgrade>),
     (warnings, audit): (&Warnings, &mut AuditTrail),
 ) -> Result<Response<ReplyBody>, ApiError> {
-    // Taken before authentication, so that a revocation in between still ends the request.
-    let lifetime = shared.request_lifetime(session.certificate());
+    // Taken before authentication, so that a rotation in between still ends the request.
+    let token_authority = shared.trust.token_authority.load_full();
     let Accepted { caller, user, seats, timeout } = match filters::run(shared, session, head, route, audit).await {
         Ok(accepted) => accepted,
         Err(Rejection::Throttled(error)) => return Err(error),
@@ -142,7 +150,12 @@ async fn dispatch(
             return Err(error);
         }
     };
-    let (head, audit, lifetime) = (&*head, &*audit, lifetime.holding(audit.guard()));
+
+    let head = &*head;
+    let audit = &*audit;
+    let credential = Arc::new(authentication::presented(session, head, &caller, &token_authority));
+    let lifetime = authentication::lifetime(shared, credential.clone()).holding(audit.guard());
+
     match &route.destination {
         Destination::NonResource => discovery::handle(shared, session.client, head).await,
         Destination::Aggregated { remote, .. } => {
@@ -162,6 +175,7 @@ async fn dispatch(
                 operation: *operation,
                 user: User::clone(&caller),
                 impersonated: (user != caller).then(|| User::clone(&user)),
+                credential,
                 address: session.client,
                 body,
             };
@@ -228,6 +242,11 @@ async fn object(
         true => Bytes::new(),
         false => body::read(body, shared.config.body_timeout()).await?,
     };
+    // A client can delay its body until after a revocation.
+    if !verb.reads() && lifetime.is_withdrawn().await {
+        return Err(ApiError::unauthorized());
+    }
+
     let now = clock::now();
     let renderer = Renderer::new(&shared.cache, target.kind, format, &head.query, now)?;
     let user_agent = head.text(header::USER_AGENT).unwrap_or_default().to_owned();

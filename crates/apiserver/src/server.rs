@@ -85,6 +85,7 @@ impl ApiServer {
         let shared =
             Arc::new(ServerState::new(storage, config, pools, tokens, catalogs, secrets.serving_ca_pem.clone()));
         shared.trust.set(secrets);
+        shared.trust.set_token_authority(secrets);
         shared.front_proxy.store(secrets.front_proxy.clone().map(Arc::new));
         add_checks(&shared);
         shared.metrics.register(|registry| shared.audit.register(registry));
@@ -146,8 +147,12 @@ impl ApiServer {
     /// Fails if the secrets are unusable. Nothing changes in that case.
     pub fn set_serving(&self, secrets: &Secrets) -> Result<(), StartError> {
         let tls = server_config(secrets)?;
-        self.shared.tokens.set(&self.shared.config, &secrets.token_key_pem, &secrets.more_token_keys_pem)?;
+
+        // In this order, a request that old keys authenticated is withdrawn before a new key can sign a token for it.
         self.shared.trust.set(secrets);
+        self.shared.tokens.set(&self.shared.config, &secrets.token_key_pem, &secrets.more_token_keys_pem)?;
+        self.shared.trust.set_token_authority(secrets);
+
         self.shared.front_proxy.store(secrets.front_proxy.clone().map(Arc::new));
         self.acceptor.set_tls(tls);
         Ok(())

@@ -23,7 +23,6 @@ use std::sync::Arc;
 
 use api_json::Value;
 use arc_swap::ArcSwapOption;
-use auth::certificate::Certificate;
 use store::Storage;
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +36,7 @@ use self::rbac::Authorizers;
 use self::streams::Streams;
 use crate::config::Config;
 use crate::credentials::client_certificates::{ClientTrust, RequestLifetime};
+use crate::credentials::presented::PresentedCredential;
 use crate::credentials::secrets::FrontProxy;
 use crate::credentials::tokens::Tokens;
 use crate::flow_control::FlowControl;
@@ -132,9 +132,9 @@ impl std::fmt::Debug for Store {
 }
 
 impl ServerState {
-    /// Returns the lifetime of a long-running request made with `certificate`.
-    pub(crate) fn request_lifetime(&self, certificate: Option<&Certificate>) -> RequestLifetime {
-        self.trust.request_lifetime(&self.closing, certificate)
+    /// Returns the lifetime of a long-running request made with `credential`.
+    pub(crate) fn request_lifetime(&self, credential: Option<Arc<PresentedCredential>>) -> RequestLifetime {
+        self.trust.request_lifetime(&self.closing, credential)
     }
 
     /// Creates the shared state.

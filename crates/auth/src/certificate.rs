@@ -19,6 +19,8 @@ pub struct Certificate {
     pub user: Arc<User>,
     /// The credential ID: the certificate's SHA-256 hash in hexadecimal.
     pub id: String,
+    /// The same hash without the signature. An ECDSA signature has two valid forms, so a holder can change `id`.
+    pub content_id: String,
     /// An hour before it was issued, in Unix seconds. Its validity starts then, unless it is short-lived.
     pub not_before: i64,
     /// The end of its validity, in Unix seconds.
@@ -52,7 +54,16 @@ impl Certificate {
         });
         let (from, until) = (read.validity().not_before.timestamp(), read.validity().not_after.timestamp());
         let from = if read.raw_serial().len() == SHORT_LIVED_SERIAL_BYTES { from - 55 * 60 } else { from };
-        Ok(Self { user, id, not_before: from, not_after: until, authority_key_id: authority.unwrap_or_default() })
+
+        let content_id = self::id(read.tbs_certificate.as_ref());
+        let authority_key_id = authority.unwrap_or_default();
+        Ok(Self { user, id, content_id, not_before: from, not_after: until, authority_key_id })
+    }
+
+    /// Returns the IDs under which it can be revoked.
+    #[must_use]
+    pub fn ids(&self) -> Vec<String> {
+        vec![self.id.clone(), self.content_id.clone()]
     }
 }
 
@@ -61,6 +72,7 @@ impl Revoked {
     #[must_use]
     pub fn covers(&self, certificate: &Certificate) -> bool {
         self.certificates.contains(&certificate.id)
+            || self.certificates.contains(&certificate.content_id)
             || self.users.get(&certificate.user.name).is_some_and(|before| certificate.not_before < *before)
     }
 }
@@ -91,6 +103,7 @@ mod tests {
         let certificate = |user: &str, id: &str, from| Certificate {
             user: Arc::new(User::new(user, &[])),
             id: id.into(),
+            content_id: String::new(),
             not_before: from,
             not_after: from + 1,
             authority_key_id: Vec::new(),
@@ -101,6 +114,18 @@ mod tests {
         {
             assert_eq!(revoked.covers(&certificate(user, id, from)), expected, "{user}, {id}, {from}");
         }
+    }
+
+    #[test]
+    fn revocation_does_not_depend_on_the_signature() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let sign = || Certificate::read(rcgen::CertificateParams::default().self_signed(&key).unwrap().der()).unwrap();
+        let first = sign();
+        let second = sign();
+        assert_ne!(first.id, second.id);
+
+        let revoked = Revoked { certificates: first.ids().into_iter().collect(), ..Revoked::default() };
+        assert!(revoked.covers(&second));
     }
 
     #[test]

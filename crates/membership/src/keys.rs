@@ -28,6 +28,8 @@ pub const AUTHORITIES: &str = "mesh/authorities";
 pub const REVOKED_USERS: &str = "mesh/revoked/users/";
 /// Prefix of [`crate::trust::RevokedCertificate`] records.
 pub const REVOKED_CERTIFICATES: &str = "mesh/revoked/certificates/";
+/// Prefix of the records of issued credentials, which the API server defines.
+pub const ISSUED: &str = "mesh/issued/";
 
 /// Prefix of the feature levels that members support ([`crate::features`]).
 pub const FEATURES: &str = "mesh/features/";

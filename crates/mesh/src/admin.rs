@@ -22,12 +22,14 @@ pub(crate) mod credentials;
 mod dispatch;
 mod forward;
 pub(crate) mod images;
+mod issuance;
 mod leave;
 mod paths;
 pub(crate) mod ping;
 mod pod_ranges;
 mod raft;
 pub(crate) mod remote;
+pub(crate) mod revocation;
 mod secrets;
 pub(crate) mod server;
 pub(crate) mod status;
@@ -99,11 +101,15 @@ pub(crate) enum Request {
     RevokeUser {
         /// The user name.
         user: String,
+        /// If set, the response is a [`revocation::Report`]. Release 0.3.0 neither sends nor reads it.
+        issued: Option<revocation::IssuedAction>,
     },
     /// Revokes one client certificate.
     RevokeCertificate {
         /// The DER-encoded certificate.
         certificate: Vec<u8>,
+        /// As in [`Request::RevokeUser`].
+        issued: Option<revocation::IssuedAction>,
     },
     /// Starts a rotation by adding new CAs next to the old ones.
     BeginRotation,
@@ -114,6 +120,8 @@ pub(crate) enum Request {
         /// Remove them even if they are still in use.
         force: bool,
     },
+    /// Replaces the CAs and keys at once. Returns the names of the voters that run an older release.
+    RotateNow,
     /// Removes another member from the cluster.
     Remove {
         /// The member's name or ID.

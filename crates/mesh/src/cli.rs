@@ -1,6 +1,7 @@
 //! The command line. Doc comments on these types are the `--help` text.
 
 pub(crate) mod dev;
+mod help;
 pub(crate) mod image;
 pub(crate) mod import;
 #[cfg(test)]
@@ -12,7 +13,7 @@ pub(crate) mod target;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::target::{KubeconfigArgs, TargetArgs};
 use crate::text::Output;
@@ -23,7 +24,9 @@ First steps:
   mesh check           Check that this machine can run a node
   mesh up --service    Create a cluster, and print how to add nodes and set up kubectl
   mesh status          Show the cluster's health
-  mesh dev up          Or try a three-node cluster on this machine";
+  mesh dev up          Or try a three-node cluster on this machine
+
+Run `mesh help COMMAND` for details. Packages install the manual in /usr/share/doc/mesh/docs.";
 
 /// Mesh is a masterless Kubernetes cluster: every machine runs the same binary and serves the API.
 #[derive(Debug, Parser)]
@@ -35,6 +38,14 @@ pub(crate) struct Cli {
     /// The command to run
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Parses the process's arguments, or exits with the help or an error.
+    pub(crate) fn from_arguments() -> Self {
+        let matches = help::grouped(Self::command()).get_matches();
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -52,14 +63,15 @@ pub(crate) enum Command {
     },
     /// Join this machine to an existing cluster and start the node
     Join {
-        /// Control address of any voter, as printed by `mesh up` or `mesh token create`
+        /// Control address of any member, as printed by `mesh token create`. With the default ports, HOST and
+        /// `https://HOST:6443` also work
         #[arg(required = true, value_name = "ADDRESS:PORT")]
         addresses: Vec<String>,
         /// Join token from `mesh token create`. Other local users can briefly see it in the process list; use
         /// --token-file to avoid that
         #[arg(long, env = "MESH_TOKEN", hide_env_values = true, required_unless_present = "token_file")]
         token: Option<String>,
-        /// Read the join token from the first line of this file, or from standard input with `-`. The line may be the
+        /// Read the join token from this file, or from standard input with `-`. The file may hold the
         /// whole `mesh join` command
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
@@ -102,7 +114,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         client_args: ClusterArgs,
     },
-    /// Print a URL that signs you in to the dashboard as an administrator
+    /// Print a URL that signs you in to the dashboard with your own identity
     Ui {
         /// API server URL to use in the link [default: the kubeconfig's, or the cluster's stable address, or else a node's]
         #[arg(long, value_name = "https://HOST:PORT")]
@@ -119,7 +131,7 @@ pub(crate) enum Command {
     Events(crate::command::events::EventsArgs),
     /// Search the API audit logs of all nodes
     Audit(crate::command::audit::AuditArgs),
-    /// Revoke all of a user's client certificates, or those in the file given with --file
+    /// Revoke a user's client certificates and dashboard sessions, and list what the user issued
     #[command(group = clap::ArgGroup::new("which").required(true))]
     Revoke {
         /// User name, as shown by `kubectl auth whoami`. A plain `mesh kubeconfig` issues certificates for
@@ -129,10 +141,13 @@ pub(crate) enum Command {
         /// Revoke only the client certificates in this kubeconfig or PEM file
         #[arg(long, value_name = "FILE", group = "which")]
         file: Option<PathBuf>,
+        /// Also revoke the kubeconfigs and join tokens that the user issued, directly or indirectly
+        #[arg(long)]
+        issued: bool,
         #[command(flatten)]
         client_args: ClusterArgs,
     },
-    /// Rotate the cluster's CAs and keys while it runs, in two steps: `begin`, then `finish`
+    /// Rotate the cluster's CAs and keys while it runs
     #[command(subcommand)]
     Rotate(RotateCommand),
     /// Push images to the cluster, or import, list and remove the images on this node
@@ -294,6 +309,9 @@ pub(crate) enum Command {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
+    /// Print this machine's state as one word, for the installer and the package scripts
+    #[command(hide = true)]
+    MachineState(DataDirArgs),
     /// Generate man pages, for packaging
     #[command(hide = true)]
     Manual {
@@ -318,6 +336,14 @@ pub(crate) enum RotateCommand {
     /// Create new CAs and keys, and trust them alongside the old ones. Nodes, new pods and new kubeconfigs switch to
     /// them
     Begin {
+        #[command(flatten)]
+        client_args: ClusterArgs,
+    },
+    /// Replace the CAs and keys at once, after a machine was lost. Every kubeconfig and token stops working
+    Now {
+        /// Confirm that all kubeconfigs must be replaced, and pods that use the API restarted
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         client_args: ClusterArgs,
     },
@@ -429,7 +455,7 @@ pub(crate) struct DirArgs {
 /// Node settings. Flags override environment variables, which override the configuration file.
 #[derive(Debug, Default, Args)]
 pub(crate) struct NodeArgs {
-    /// YAML configuration file
+    /// YAML configuration file [default: /etc/mesh/config.yaml, if it exists]
     #[arg(long, env = "MESH_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Directory for the node's persistent data [default: /var/lib/mesh]

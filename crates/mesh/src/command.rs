@@ -19,10 +19,11 @@ mod kubeconfig;
 pub(crate) mod leader;
 mod leave;
 pub(crate) mod logs;
+mod machine_state;
 mod ping;
 pub(crate) mod pod_range;
 mod recover;
-mod remove;
+pub(crate) mod remove;
 pub(crate) mod restore;
 pub(crate) mod revoke;
 mod rotate;
@@ -105,8 +106,8 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
             restore::run(&source, new_authorities, output, &node)
         }
         Command::Rotate(rotate) => cli_runtime()?.block_on(rotate::run(rotate)),
-        Command::Revoke { user, file, client_args } => {
-            cli_runtime()?.block_on(revoke::run(user, file.as_deref(), &client_args))
+        Command::Revoke { user, file, issued, client_args } => {
+            cli_runtime()?.block_on(revoke::run(user, file.as_deref(), issued, &client_args))
         }
         Command::Leave { delete_volume_data, drain, client_args } => {
             cli_runtime()?.block_on(leave::run(&drain, delete_volume_data, &client_args))
@@ -115,6 +116,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Uninstall(args) => cli_runtime()?.block_on(uninstall::run(args)),
         Command::Version { client, client_args } => cli_runtime()?.block_on(version::run(client, &client_args)),
         Command::Completion { shell } => completion::complete(shell),
+        Command::MachineState(at) => machine_state::run(&at.data_dir),
         Command::Manual { dir } => completion::manual(&dir),
     }
 }

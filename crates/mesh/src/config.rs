@@ -1,6 +1,7 @@
 //! Loads a node's settings. Defaults are overridden by the file, then by `MESH_*` variables, then by flags. Unknown
 //! fields are rejected.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use actors::Config;
@@ -12,6 +13,9 @@ use figment::providers::Serialized;
 use crate::cli::NodeArgs;
 use crate::legacy;
 
+/// The configuration file that is read if none is given.
+const DEFAULT_FILE: &str = "/etc/mesh/config.yaml";
+
 /// Maximum size of the configuration file, in bytes.
 const FILE_LIMIT: u64 = 1 << 20;
 
@@ -22,8 +26,9 @@ const SHOWN_LIMIT: usize = 200;
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     let defaults = api_json::to_value(Config::default())?;
     let mut figment = Figment::from(Serialized::defaults(&defaults));
-    if let Some(path) = &args.config {
-        let file = read(path).with_context(|| format!("configuration file {}", path.display()))?;
+    if let Some(path) = args.config.as_deref().or_else(|| find_default(Path::new(DEFAULT_FILE))) {
+        let mut file = read(path).with_context(|| format!("configuration file {}", path.display()))?;
+        drop_empty_sections(&mut file, &defaults);
         known_fields(&file).with_context(|| format!("configuration file {}", path.display()))?;
         figment = figment.merge(Serialized::defaults(file));
     }
@@ -47,16 +52,47 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     Ok(config)
 }
 
+/// Returns the default file if there is one to read. A dangling symlink counts, because its disk may be mounted late.
+fn find_default(path: &Path) -> Option<&Path> {
+    match std::fs::File::open(path).map_err(|error| error.kind()) {
+        // A file that only root can read configures root's node.
+        Err(ErrorKind::PermissionDenied) if !nix::unistd::geteuid().is_root() => {
+            eprintln!("warning: ignoring {}, which this user cannot read", path.display());
+            None
+        }
+        Err(ErrorKind::NotFound) if !path.is_symlink() => {
+            let misspelled = path.with_extension("yml");
+            if misspelled.exists() {
+                eprintln!("warning: ignoring {}; to use it, rename it to {}", misspelled.display(), path.display());
+            }
+            None
+        }
+        _ => Some(path),
+    }
+}
+
+/// Removes the mappings and lists whose entries are all commented out, which YAML reads as null.
+fn drop_empty_sections(settings: &mut Value, defaults: &Value) {
+    let Some(settings) = settings.as_object_mut() else { return };
+
+    for (name, default) in defaults.as_object().into_iter().flatten() {
+        match settings.get_mut(name.as_str()) {
+            Some(Value::Null) if default.is_object() || default.is_array() => drop(settings.remove(name.as_str())),
+            Some(section) => drop_empty_sections(section, default),
+            None => {}
+        }
+    }
+}
+
 fn read(path: &Path) -> Result<Value> {
     use std::io::Read;
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(FILE_LIMIT + 1).read_to_end(&mut bytes)?;
     anyhow::ensure!(bytes.len() as u64 <= FILE_LIMIT, "larger than {FILE_LIMIT} bytes");
     let text = api::encoding::decode(&bytes).map_err(anyhow::Error::msg)?;
-    if text.trim().is_empty() {
-        return Ok(json!({}));
-    }
-    let mut value: Value = serde_saphyr::from_str(&text)?;
+
+    // A file without a document, such as one with only comments, sets nothing.
+    let Some(mut value) = serde_saphyr::from_str::<Option<Value>>(&text)? else { return Ok(json!({})) };
     anyhow::ensure!(value.is_object(), "not a mapping of settings");
     legacy::settings::translate(&mut value, str::to_owned)?;
     Ok(value)
@@ -87,6 +123,13 @@ fn variable(setting: &str) -> String {
         name.push(letter.to_ascii_uppercase());
     }
     name
+}
+
+/// Returns the variables in this process's environment that name a setting.
+pub(crate) fn variables_in_use() -> Result<Vec<String>> {
+    let defaults = api_json::to_value(Config::default())?;
+    let variables = defaults.as_object().into_iter().flatten().map(|(name, _)| variable(name));
+    Ok(variables.filter(|variable| std::env::var_os(variable).is_some()).collect())
 }
 
 /// Returns the settings that were given as flags.
@@ -144,6 +187,27 @@ mod tests {
         let config = load_with("name: file\nzone: z1\nconsensus:\n  cache_bytes: 1024\n", args).unwrap();
         assert_eq!((config.name.as_str(), config.zone.as_str(), config.consensus.cache_bytes), ("flag", "z1", 1024));
         assert_eq!(config.api_listen.port(), 6443);
+    }
+
+    #[test]
+    fn comments_set_nothing() {
+        let defaults = api_json::to_value(Config::default()).unwrap();
+        let sections = "labels:\n  # disk: ssd\ntlsSans:\n  # - a.test\ncontainerd:\n  registriesFiles:\n";
+
+        for file in ["", "# name: n1", "\u{feff}# name: n1\r\n\r\n", "---\n# name: n1\n", sections] {
+            let config = load_with(file, NodeArgs::default()).expect(file);
+            assert_eq!(api_json::to_value(config).unwrap(), defaults, "{file:?}");
+        }
+    }
+
+    #[test]
+    fn default_file_is_optional_unless_it_is_a_dangling_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.yaml");
+        assert_eq!(find_default(&path), None);
+
+        std::os::unix::fs::symlink("unmounted", &path).unwrap();
+        assert_eq!(find_default(&path), Some(&*path));
     }
 
     #[test]

@@ -17,11 +17,10 @@ mod host_paths;
 mod kernel_settings;
 mod legacy;
 mod memory;
+mod systemd;
 mod telemetry;
 mod text;
 mod throwaway;
-
-use clap::Parser;
 
 #[global_allocator]
 static ALLOCATOR: malloc_tuning::Allocator = malloc_tuning::Allocator;
@@ -35,7 +34,7 @@ fn main() -> std::process::ExitCode {
         return code;
     }
     malloc_tuning::tune_allocator();
-    let cli = cli::Cli::parse();
+    let cli = cli::Cli::from_arguments();
     if matches!(cli.command, cli::Command::Up { .. } | cli::Command::Join { .. } | cli::Command::Dataplane { .. }) {
         telemetry::start_queue();
     }
@@ -49,7 +48,7 @@ fn main() -> std::process::ExitCode {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {}", text::printable(&telemetry::chain(&error)));
-            std::process::ExitCode::FAILURE
+            systemd::exit_code(&error)
         }
     }
 }

@@ -16,6 +16,9 @@ const VOLUMES: &str = "volumes";
 pub(crate) const BACKUPS: &str = "backups";
 const TRASH: &str = ".deleted";
 
+/// Created by ext4 at the top of each file system.
+pub const LOST_AND_FOUND: &str = "lost+found";
+
 /// The entries of a data directory that only [`crate::erase`] may delete.
 pub const PROTECTED: [&str; 2] = [VOLUMES, BACKUPS];
 
@@ -60,7 +63,7 @@ impl Disk {
         let mut items = Vec::new();
 
         let is_internal = |path: &Path| [WORK, SET_ASIDE, TRASH].iter().any(|name| path.ends_with(name));
-        for path in entries(&volumes)?.iter().filter(|path| !is_internal(path)) {
+        for path in entries(&volumes)?.iter().filter(|path| !is_internal(path) && !is_unused_lost_and_found(path)) {
             items.push(self.directory(path, Kind::Live, &file_name(path))?);
         }
 
@@ -127,13 +130,19 @@ impl Disk {
                 is_replica: false,
             });
         } else if depth < REPOSITORY_DEPTH_MAX {
-            for child in entries(dir)?.iter().filter(|child| child.is_dir()) {
+            for child in entries(dir)?.iter().filter(|child| child.is_dir() && !is_unused_lost_and_found(child)) {
                 self.find_repositories(child, depth + 1, items)?;
             }
         }
 
         Ok(())
     }
+}
+
+/// A dedicated disk has this directory, which only root can read. It counts as data once `fsck` has put files there.
+fn is_unused_lost_and_found(path: &Path) -> bool {
+    path.ends_with(LOST_AND_FOUND)
+        && is_empty(path).unwrap_or_else(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }
 
 /// Returns the complete copies that are not installed yet. One that was a replica may be the only copy.

@@ -140,6 +140,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn lost_and_found_is_data_only_if_it_has_files() {
+        let root = tempfile::tempdir().unwrap();
+        let disk = Disk(root.path().to_owned());
+        let dir = root.path().join("volumes/lost+found");
+        fs::create_dir_all(&dir).unwrap();
+        assert!(disk.survey().unwrap().items.is_empty());
+
+        fs::write(dir.join("#12"), "data").unwrap();
+        assert_eq!(vacate(&disk, &Disposal::default()).unwrap().len(), 1);
+    }
+
+    #[test]
     fn leaving_keeps_a_received_copy_only_if_it_is_complete() {
         for is_complete in [false, true] {
             let root = tempfile::tempdir().unwrap();

@@ -117,6 +117,11 @@ impl Node {
                 arguments.extend([flag.into(), value]);
             }
         }
+
+        // The default file belongs to this machine's real node.
+        if !more.contains("--config") {
+            arguments.push("--config=/dev/null".into());
+        }
         arguments.push("--no-pods".into());
         arguments.extend(more.split_whitespace().map(Into::into));
         arguments

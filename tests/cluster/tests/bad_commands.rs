@@ -10,7 +10,7 @@ use cluster::{Cluster, Launch, Node, Program, ProgramOutput, eventually, mesh, s
 
 /// Command lines that need no cluster, and the expected parts of their errors.
 const LINES: &[(&str, &[&str])] = &[
-    ("", &["Usage:", "Commands:", "join"]),
+    ("", &["Usage:", "Run this machine:", "join"]),
     ("up --no-such-flag", &["--no-such-flag", "--help"]),
     ("uup", &["uup", "up"]),
     ("up --listen nowhere", &["nowhere", "--listen"]),
@@ -113,8 +113,8 @@ fn join_to_unreachable_address_names_it() {
     let node = Node::new(root.path(), "lonely").unwrap();
     let unused_address = Node::new(root.path(), "nobody").unwrap().ports.control.to_string();
     let line = format!("mesh join {unused_address} --token {FOREIGN}");
-    let ended = node.program(Launch::Join(&line), "").limit(Duration::from_secs(90)).run().unwrap();
-    expect_failure(ended, &["no member responds", &unused_address, "its UDP port is open"]).unwrap();
+    let ended = node.program(Launch::Join(&line), "").limit(Duration::from_secs(20)).run().unwrap();
+    expect_failure(ended, &["no member responds", &unused_address, "its UDP port is open", "7443 by default"]).unwrap();
 }
 
 fn expect_failure(ended: ProgramOutput, parts: &[&str]) -> Result<()> {

@@ -62,6 +62,13 @@ fn search(sandbox: &Sandbox) -> Result<()> {
         let program = program.arg("--kubeconfig").arg(sandbox.kubeconfig(&node));
         program.run()?.prints(&["gone/main order 17 is paid\ngone/main order 18 is paid\n", "!order 16"])?;
     }
+
+    // One word is a pod's name or a label.
+    for word in ["gone", "pod/gone", "app"] {
+        let program = sandbox.on("node-1", &format!("logs {word}")).env("KUBECONFIG", sandbox.kubeconfig("node-1"));
+        program.run()?.prints(&["gone/main order 17 is paid"])?;
+    }
+
     // Without a kubeconfig, the command queries the local node.
     let alone = sandbox.on("node-1", "logs --tail 1 --pod gone -o json").env("HOME", "/nowhere").env("KUBECONFIG", "");
     alone.run()?.prints(&["\"order 20 is paid\""]).map(drop)

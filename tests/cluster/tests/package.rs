@@ -2,6 +2,7 @@
 //! are searched for with ordinary system tools.
 
 mod installer;
+mod service;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use net_cluster::ca::{CaError, Profile};
 
+use super::kubeconfig_contexts::{Entries, KubeconfigCluster};
 use super::{CERTIFICATE_VALIDITY, Secrets, SecretsError, pem};
 
 /// The default user of `mesh kubeconfig`, named as in kubeadm.
@@ -28,28 +29,16 @@ impl KubeconfigUser {
     pub fn administrator() -> Self {
         Self { user: ADMIN_USER.into(), groups: vec![ADMIN_GROUP.into()], validity: CERTIFICATE_VALIDITY }
     }
-
-    /// Returns the name of the kubeconfig's user entry.
-    fn label(&self) -> String {
-        if self.user == ADMIN_USER {
-            return "admin@mesh".into();
-        }
-
-        // Quote it, because a user name may contain any printable ASCII, including YAML syntax.
-        api_json::Value::from(format!("{}@mesh", self.user)).to_string()
-    }
 }
 
 impl Secrets {
-    /// Generates a kubeconfig for `holder` and `server` (`https://host:port`). Each node name and server in `others`
-    /// becomes a fallback context. The kubeconfig stays valid after a CA rotation that is in progress.
+    /// Generates a kubeconfig for `holder`. It stays valid after a CA rotation that is in progress.
     ///
     /// # Errors
     /// Fails if the certificate cannot be issued.
     pub fn kubeconfig(
         &self,
-        server: &str,
-        others: &[(String, String)],
+        cluster: &KubeconfigCluster,
         holder: &KubeconfigUser,
         now: SystemTime,
     ) -> Result<String, SecretsError> {
@@ -62,22 +51,13 @@ impl Secrets {
         // The fabric8 Java client takes the algorithm from the PEM label, and assumes RSA for PKCS#8.
         let key = base64(&pem("EC PRIVATE KEY", &issued.key.to_sec1().map_err(CaError::from)?));
 
-        let label = holder.label();
-        let first = ("mesh".to_owned(), server);
-        let others = others.iter().map(|(node, server)| (format!("mesh-{node}"), server.as_str()));
-
-        let mut clusters = String::new();
-        let mut contexts = String::new();
-        for (name, server) in std::iter::once(first).chain(others) {
-            clusters += &format!(
-                "- name: {name}\n  cluster:\n    server: {server}\n    certificate-authority-data: {authority}\n"
-            );
-            contexts += &format!("- name: {name}\n  context:\n    cluster: {name}\n    user: {label}\n");
-        }
+        let user = Some(holder.user.as_str()).filter(|user| *user != ADMIN_USER);
+        let Entries { clusters, contexts, user, current_context } = cluster.entries(user, &authority);
 
         Ok(format!(
-            "apiVersion: v1\nkind: Config\nclusters:\n{clusters}users:\n- name: {label}\n  user:\n    \
-             client-certificate-data: {certificate}\n    client-key-data: {key}\ncontexts:\n{contexts}current-context: mesh\n"
+            "apiVersion: v1\nkind: Config\nclusters:\n{clusters}users:\n- name: {user}\n  user:\n    \
+             client-certificate-data: {certificate}\n    client-key-data: {key}\ncontexts:\n{contexts}\
+             current-context: {current_context}\n"
         ))
     }
 }
@@ -93,8 +73,9 @@ mod tests {
 
     fn kubeconfig(holder: &KubeconfigUser) -> String {
         let secrets = Secrets::create("c", SystemTime::now()).unwrap();
-        let others = [("n2".to_owned(), "https://127.0.0.2:6443".to_owned())];
-        secrets.kubeconfig("https://127.0.0.1:6443", &others, holder, SystemTime::now()).unwrap()
+        let nodes = vec![("n2".to_owned(), "https://127.0.0.2:6443".to_owned())];
+        let cluster = KubeconfigCluster { name: "home".into(), server: "https://127.0.0.1:6443".into(), nodes };
+        secrets.kubeconfig(&cluster, holder, SystemTime::now()).unwrap()
     }
 
     #[test]
@@ -103,10 +84,10 @@ mod tests {
         for part in [
             "server: https://127.0.0.1:6443",
             &format!("client-key-data: {}", base64("-----BEGIN EC PRIVATE KEY--")),
-            "    user: admin@mesh\n",
-            "current-context: mesh\n",
-            "- name: mesh-n2\n  cluster:\n    server: https://127.0.0.2:6443\n",
-            "    cluster: mesh-n2\n    user: admin@mesh\n",
+            "users:\n- name: \"admin@home\"\n",
+            "current-context: \"home\"\n",
+            "- name: \"home-n2\"\n  cluster:\n    server: https://127.0.0.2:6443\n",
+            "- name: \"mesh-n2\"\n  context:\n    cluster: \"home-n2\"\n    user: \"admin@home\"\n",
         ] {
             assert!(text.contains(part), "{part} is missing in {text}");
         }
@@ -116,6 +97,6 @@ mod tests {
     fn kubeconfig_names_its_user() {
         let holder =
             KubeconfigUser { user: "ann:#'".into(), groups: vec!["dev".into()], ..KubeconfigUser::administrator() };
-        assert!(kubeconfig(&holder).contains("- name: \"ann:#'@mesh\"\n"));
+        assert!(kubeconfig(&holder).contains("- name: \"ann:#'@home\"\n"));
     }
 }

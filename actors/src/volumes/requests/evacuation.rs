@@ -17,6 +17,7 @@ use volume_tasks::erase::Disposal;
 
 use super::{change, load};
 use crate::data_dir::DataDirError;
+use crate::data_dir::marker::NodeMarker;
 use crate::handles::{ClusterKey, WriteRejected};
 use crate::pki::recovery_key;
 use crate::volumes::inventory::{Inventory, InventoryReader, LEAVING_TIMEOUT};
@@ -118,6 +119,8 @@ impl Evacuator {
     /// # Errors
     /// Fails on an I/O error.
     pub fn clear_data_dir(&self) -> Result<(), DataDirError> {
+        NodeMarker::write_left(&self.inventory.node.config.data_dir);
+
         let data_dir = &self.inventory.node.data_dir;
         let deletable = self.deletable.lock();
         recovery_key::remove_files(data_dir, &deletable.keys)?;

@@ -4,6 +4,7 @@
 
 mod anonymous;
 mod client_certificate;
+mod dashboard_session;
 mod external_token;
 mod service_account;
 
@@ -17,6 +18,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::BoxFuture;
 use http::{HeaderMap, header};
 
+use crate::credentials::client_certificates::RequestLifetime;
+use crate::credentials::presented::PresentedCredential;
+use crate::credentials::session_token::SessionToken;
 use crate::http::origin;
 use crate::request::User;
 use crate::request::head::{self, Head, Session, TOKEN_PROTOCOL};
@@ -27,6 +31,7 @@ use crate::verbs::token_use::StaleToken;
 /// The authenticators, in the order in which they are tried. To add one, add a file beside them and an entry here.
 const AUTHENTICATORS: &[Authenticator] = &[
     client_certificate::authenticate,
+    dashboard_session::authenticate,
     service_account::authenticate,
     external_token::authenticate,
     anonymous::authenticate,
@@ -71,6 +76,29 @@ pub(super) async fn user(
         }
     }
     Err(ApiError::unauthorized())
+}
+
+/// Returns the credential that authenticated `caller`. `authority` is the oldest API CA before that happened.
+pub(crate) fn presented(session: &Session, head: &Head, caller: &Arc<User>, authority: &[u8]) -> PresentedCredential {
+    if let Some(certificate) = session.certificate().filter(|certificate| Arc::ptr_eq(&certificate.user, caller)) {
+        return PresentedCredential::Certificate(certificate.clone());
+    }
+
+    let text = bearer(head).ok().flatten().unwrap_or_default();
+    match SessionToken::parse(&text) {
+        Some(token) => PresentedCredential::Session(token),
+        None => PresentedCredential::Token { text: text.into_owned(), authority: authority.to_vec() },
+    }
+}
+
+/// Returns the lifetime of a request that was authenticated with `credential`.
+pub(crate) fn lifetime(shared: &Arc<ServerState>, credential: Arc<PresentedCredential>) -> RequestLifetime {
+    match &*credential {
+        PresentedCredential::Session(token) => {
+            shared.request_lifetime(None).in_session(dashboard_session::check(shared.clone(), token.clone()))
+        }
+        _ => shared.request_lifetime(Some(credential)),
+    }
 }
 
 /// Returns the bearer token from the `Authorization` header or the WebSocket subprotocols.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use auth::certificate::key_id;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier};
@@ -73,6 +74,18 @@ pub fn signed_by(client_roots: &[CertificateDer<'static>]) -> Result<Arc<dyn Cli
     let (roots, provider) = (roots(client_roots)?, rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into()).allow_unauthenticated();
     Ok(verifier.build()?)
+}
+
+/// Returns the key identifier of the root that signed a client's chain.
+pub(crate) fn signer_of(chain: &[CertificateDer<'_>], client_roots: &[CertificateDer<'static>]) -> Option<Vec<u8>> {
+    let (leaf, intermediates) = chain.split_first()?;
+    let now = clock::for_tls().current_time()?;
+
+    let signer = client_roots.iter().find(|root| {
+        let verifier = signed_by(std::slice::from_ref(*root));
+        verifier.is_ok_and(|verifier| verifier.verify_client_cert(leaf, intermediates, now).is_ok())
+    });
+    signer.map(|root| key_id(root))
 }
 
 /// Returns a verifier that accepts no certificate, or any certificate whose key the client holds. The caller must

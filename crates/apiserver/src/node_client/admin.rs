@@ -1,6 +1,7 @@
 //! The interface through which the API server hands cluster commands to its node, and their permissions (ADR 147).
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use auth::{Attributes, User};
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use futures::future::BoxFuture;
 use tokio::io::DuplexStream;
 
 use super::images::GROUP;
+use crate::credentials::presented::PresentedCredential;
 
 /// A class of cluster commands that need the same permission. The URL names it, because no filter reads a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +44,7 @@ impl Operation {
     pub const MANAGE_JOIN_TOKENS: Self = Self::privileged("manage-join-tokens", "manage", "jointokens");
     /// Issues or revokes client certificates.
     pub const MANAGE_KUBECONFIGS: Self = Self::privileged("manage-kubeconfigs", "manage", "kubeconfigs");
-    /// Issues an administrator's token for the dashboard.
+    /// Opens a dashboard session.
     pub const CREATE_DASHBOARD_TOKEN: Self = Self::privileged("create-dashboard-token", "create", "dashboardtokens");
     /// Begins, inspects or finishes a rotation of the CAs.
     pub const MANAGE_ROTATION: Self = Self::privileged("manage-rotation", "manage", "rotations");
@@ -99,6 +101,8 @@ pub struct AdminCall {
     pub operation: Operation,
     /// The authenticated user.
     pub user: User,
+    /// The credential that authenticated `user`.
+    pub credential: Arc<PresentedCredential>,
     /// The user that `user` acts as.
     pub impersonated: Option<User>,
     /// The address of the client's connection.

@@ -55,6 +55,11 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     }
 
     let token = mint(shared, &request, &view, &account, &mut spec)?;
+    // Admission can take long enough for the signing key to be replaced.
+    if request.lifetime.is_withdrawn().await {
+        return Err(ApiError::unauthorized());
+    }
+
     token_request["spec"]["expirationSeconds"] = json!(spec.seconds);
     token_request["status"] =
         json!({ "token": token, "expirationTimestamp": meta::time(expiry(request.now, spec.seconds)) });

@@ -22,6 +22,7 @@ mod protobuf;
 mod proxy;
 mod replay;
 mod responses;
+mod revocation;
 mod routes;
 mod shutdown;
 mod streams;

@@ -86,7 +86,9 @@ impl Access {
             Request::Ui { .. } => Cluster(Operation::CREATE_DASHBOARD_TOKEN, Adds),
 
             Request::Rotation => Cluster(Operation::MANAGE_ROTATION, Reads),
-            Request::BeginRotation | Request::FinishRotation { .. } => Cluster(Operation::MANAGE_ROTATION, Disrupts),
+            Request::BeginRotation | Request::FinishRotation { .. } | Request::RotateNow => {
+                Cluster(Operation::MANAGE_ROTATION, Disrupts)
+            }
 
             Request::Backup => Cluster(Operation::EXPORT_BACKUP, Adds),
             Request::BackupKey(KeyRequest::List) => Cluster(Operation::MANAGE_RECOVERY_KEYS, Reads),

@@ -53,8 +53,13 @@ impl AdminBackend for Backend {
             let Ok(permit) = permits.clone().try_acquire_owned() else { return AdminReply::Busy };
 
             // A client that disconnects must not stop a change before its audit event.
-            let caller =
-                Caller { user: call.user, impersonated: call.impersonated, address: call.address, forwarder: None };
+            let caller = Caller {
+                user: call.user,
+                credential: Some(call.credential),
+                impersonated: call.impersonated,
+                address: call.address,
+                forwarder: None,
+            };
             let task = tokio::spawn(execute(node, request, caller, permit));
             task.await.unwrap_or_else(|_| AdminReply::Failed("the command was aborted; see the node's log".into()))
         })

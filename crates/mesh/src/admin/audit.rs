@@ -13,6 +13,7 @@ use volume_plan::Action;
 
 use super::Request;
 use super::backup_key::KeyRequest;
+use super::revocation::IssuedAction;
 use crate::command::revoke::certificates;
 
 /// Describes a request to the node `here`. `response` is null unless the request has succeeded. Returns `None` only if
@@ -31,14 +32,13 @@ pub(super) fn describe(request: &Request, response: &Value, here: &str) -> Optio
 
         Request::Kubeconfig { .. } => kubeconfig("", text),
         Request::KubeconfigFor { user, .. } => kubeconfig(user.as_deref().unwrap_or_default(), text),
-        Request::RevokeUser { user } => AuditAction::new("revoke", "kubeconfigs", user),
-        Request::RevokeCertificate { certificate } => {
-            AuditAction::new("revoke", "kubeconfigs", "").with_certificate(certificate)
-        }
+        Request::RevokeUser { user, issued } => revocation(user, *issued),
+        Request::RevokeCertificate { certificate, issued } => revocation("", *issued).with_certificate(certificate),
         Request::Ui { ttl_seconds, .. } => {
             AuditAction::new("create", "dashboardtokens", "").with("ttl", format_args!("{ttl_seconds}s"))
         }
         Request::BeginRotation => AuditAction::new("begin", "rotations", ""),
+        Request::RotateNow => AuditAction::new("replace", "rotations", ""),
         Request::FinishRotation { force } => AuditAction::new("finish", "rotations", "").with("force", force),
 
         Request::Remove { node, force } => AuditAction::new("remove", "members", node).with("force", force),
@@ -98,6 +98,10 @@ fn token_id(text: &str) -> String {
     let word = text.split_whitespace().next_back().unwrap_or_default();
     let id = word.parse::<Token>().map(|token| token.id).or_else(|_| word.parse::<TokenId>());
     id.map(|id| id.to_string()).unwrap_or_default()
+}
+
+fn revocation(user: &str, issued: Option<IssuedAction>) -> AuditAction {
+    AuditAction::new("revoke", "kubeconfigs", user).with("issued", issued == Some(IssuedAction::Revoke))
 }
 
 fn generation(response: &Value) -> String {

@@ -1,8 +1,11 @@
 //! The sender of an admin request.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use apiserver::AuditAction;
+use apiserver::credentials::issued::Issuer;
+use apiserver::credentials::presented::PresentedCredential;
 use auth::User;
 use membership::Member;
 
@@ -10,6 +13,8 @@ use membership::Member;
 #[derive(Debug, Default)]
 pub(super) struct Caller {
     pub(super) user: User,
+    /// The credential of an API client.
+    pub(super) credential: Option<Arc<PresentedCredential>>,
     /// The user that an API client acts as.
     pub(super) impersonated: Option<User>,
     /// The address of an API client.
@@ -19,6 +24,14 @@ pub(super) struct Caller {
 }
 
 impl Caller {
+    /// Returns the issuer of the credentials that this caller obtains. Impersonation does not change it.
+    pub(super) fn issuer(&self) -> Issuer {
+        match &self.credential {
+            Some(credential) => credential.issuer(&self.user),
+            None => Issuer::of(&self.user),
+        }
+    }
+
     /// Attributes an action to this caller.
     pub(super) fn attribute(&self, action: AuditAction) -> AuditAction {
         let action = action.by(self.user.clone()).impersonating(self.impersonated.clone()).with_address(self.address);

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::data_dir::MEMBERSHIP;
+use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, anyhow, bail};
 use net_cluster::Channel;
 use serde::de::DeserializeOwned;
@@ -82,16 +82,10 @@ async fn connect(data_dir: &Path) -> Result<UnixStream> {
     let path = data_dir.join(SOCKET);
     match UnixStream::connect(&path).await {
         Ok(stream) => Ok(stream),
-        // Without a member, `mesh up` would create a new cluster.
-        Err(error) if is_absent(&error) && !data_dir.join(MEMBERSHIP).exists() => bail!(
-            "mesh is not running, and {} holds no member of a cluster: set --data-dir to the node's data directory",
-            data_dir.display()
-        ),
-        Err(error) if is_absent(&error) => bail!(
-            "mesh is not running (cannot connect to {}): start it with `mesh up`, or set --data-dir to its \
-             data directory",
-            path.display()
-        ),
+        Err(error) if is_absent(&error) => {
+            let state = MachineState::read(data_dir).context("mesh is not running")?;
+            bail!("mesh is not running: {}", state.explain(data_dir))
+        }
         Err(error) => Err(error).with_context(|| {
             format!("cannot connect to {} (run this command as the user that runs mesh)", path.display())
         }),

@@ -1,19 +1,20 @@
-//! The server side of `mesh kubeconfig`, `mesh ui`, `mesh revoke` and `mesh rotate`. These need the cluster's secrets,
+//! The server side of `mesh kubeconfig`, `mesh ui` and `mesh rotate`. These need the cluster's secrets,
 //! so a voter serves them.
 
 use std::time::Duration;
 
 use actors::Node;
 use actors::api::names;
-use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser};
-use actors::pki::{dashboard_token, revocation, rotation};
+use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigCluster, KubeconfigUser};
+use actors::pki::{revocation, rotation};
 use anyhow::{Result, anyhow, ensure};
 use api_json::{Value, json};
 use membership::Member;
 
 use super::addresses::AddressView;
-use super::ping;
-use super::secrets::voter_secrets;
+use super::caller::Caller;
+use super::secrets::{view_and_secrets, voter_secrets};
+use super::{issuance, ping};
 
 /// How many other nodes a kubeconfig lists. With this node, that equals the maximum number of voters.
 const OTHER_SERVERS_MAX: usize = 4;
@@ -53,8 +54,11 @@ pub(crate) async fn kubeconfig(
         }
     };
 
+    let name = names::cluster_name(&view).ok_or_else(|| anyhow!("this node has not loaded the cluster's state"))?;
+    let cluster = KubeconfigCluster { name, server, nodes: others };
+
     let now = revocation::valid_from(&view, &holder.user, clock::system());
-    Ok(json!(secrets.kubeconfig(&server, &others, &holder, now)?))
+    Ok(json!(secrets.kubeconfig(&cluster, &holder, now)?))
 }
 
 /// Returns the names and API URLs of other members, the most useful first.
@@ -80,31 +84,29 @@ pub(super) async fn certificate_names(node: &Node) -> Result<Value> {
 }
 
 /// Returns the dashboard URL. The token is in the fragment, which browsers do not send to the server.
-pub(super) async fn dashboard(
-    node: &Node,
-    forwarder: Option<&Member>,
-    server: Option<String>,
-    ttl_seconds: i64,
-) -> Result<Value> {
-    voter_secrets(node).await?;
-    let token = dashboard_token::token(&node.api, ttl_seconds).await?;
-
+pub(super) async fn dashboard(node: &Node, caller: &Caller, server: Option<String>, ttl_seconds: i64) -> Result<Value> {
+    let token = issuance::session(node, caller, ttl_seconds).await?.expose();
     let view = node.store.view().await.map_err(|error| anyhow!(error))?;
-    let server = server.or_else(|| names::stable_url(&view)).unwrap_or_else(|| api_url(node, forwarder));
+
+    let server = match server {
+        Some(server) => server,
+        // Another address could lead to a voter that rejects the token.
+        None if !issuance::outdated_voters(&view).is_empty() => api_url(node, None),
+        None => names::stable_url(&view).unwrap_or_else(|| api_url(node, caller.forwarder.as_ref())),
+    };
     Ok(json!(format!("{}/ui/#token={token}", server.trim_end_matches('/'))))
 }
 
-/// Revokes all client certificates of a user.
-pub(super) async fn revoke_user(node: &Node, user: &str) -> Result<Value> {
-    voter_secrets(node).await?;
-    revocation::user(&node.store, user).await.map_err(|error| anyhow!(error))?;
-    Ok(Value::Null)
-}
+/// Replaces the CAs and keys at once, and returns the voters that run an older release.
+pub(super) async fn rotate_now(node: &Node, caller: &Caller) -> Result<Value> {
+    ensure!(
+        caller.credential.is_none(),
+        "nothing was changed, because this kubeconfig would stop working too: run the command as root on a node"
+    );
 
-/// Revokes one certificate and returns its user name.
-pub(super) async fn revoke_certificate(node: &Node, der: &[u8]) -> Result<Value> {
-    voter_secrets(node).await?;
-    Ok(json!(revocation::certificate(&node.store, der).await.map_err(|error| anyhow!(error))?))
+    let (view, _) = view_and_secrets(node).await?;
+    rotation::replace_now(&node.rotation()).await?;
+    Ok(json!(issuance::outdated_voters(&view)))
 }
 
 /// Starts a rotation by adding new CAs next to the old ones.

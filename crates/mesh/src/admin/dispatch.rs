@@ -10,13 +10,15 @@ use anyhow::{Result, anyhow};
 use api_json::{Value, json};
 use net_cluster::Channel;
 
+use super::access::{Access, Effect};
 use super::caller::Caller;
 use super::leave::{leave, others};
 use super::secrets::voter_secrets;
 use super::{
-    AdminResponse, Down, NodeInfo, Request, audit, backup, credentials, images, paths, ping, pod_ranges, raft, status,
-    tokens, volumes,
+    AdminResponse, Down, NodeInfo, Request, audit, backup, credentials, images, issuance, paths, ping, pod_ranges,
+    raft, revocation, status, tokens, volumes,
 };
+use crate::command::remove::RemovedMember;
 use crate::telemetry::chain;
 
 /// The longest wait for a ping's reply that a client can request. The wait occupies a thread.
@@ -47,7 +49,8 @@ impl Reply {
 /// Handles a request, and audits it before the client receives anything.
 pub(super) async fn execute(node: &Node, request: &Request, caller: &Caller) -> Reply {
     let mut archive = None;
-    let outcome = Box::pin(handle(node, request.clone(), caller, &mut archive)).await;
+    let outcome = Box::pin(handle_while_valid(node, request, caller, &mut archive)).await;
+    let archive = archive.filter(|_| outcome.is_ok());
 
     if let Some(action) = audit::describe(request, outcome.as_ref().unwrap_or(&Value::Null), &node.local.name) {
         node.auditor.record(caller.attribute(action).with_success(outcome.is_ok())).await;
@@ -56,14 +59,33 @@ pub(super) async fn execute(node: &Node, request: &Request, caller: &Caller) -> 
     Reply { response: outcome.map_err(|error| chain(&error)), archive }
 }
 
+/// Like [`handle`], but an administrator's request fails if its credential has ended in the meantime.
+async fn handle_while_valid(
+    node: &Node,
+    request: &Request,
+    caller: &Caller,
+    archive: &mut Option<Backup>,
+) -> Result<Value> {
+    let privileged = Access::of(request).through_api().filter(|(operation, _)| operation.needs_administrator);
+    if privileged.is_some() {
+        issuance::confirm_caller(node, caller).await?;
+    }
+
+    let response = handle(node, request.clone(), caller, archive).await?;
+
+    // A new credential is on record by now. A concurrent revocation therefore either finds it, or is seen here.
+    if let Some((_, Effect::Adds)) = privileged {
+        issuance::confirm_caller(node, caller).await?;
+    }
+    Ok(response)
+}
+
 /// Returns the response. Sets `archive` if a backup follows it.
 async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Option<Backup>) -> Result<Value> {
-    let forwarder = caller.forwarder.as_ref();
-
     match request {
         Request::Status { wait_seconds } => Ok(api_json::to_value(status::of(node, wait_seconds).await?)?),
-        Request::CreateToken { ttl_seconds, once } => tokens::create(node, ttl_seconds, once, false).await,
-        Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(node, ttl_seconds, once, true).await,
+        Request::CreateToken { ttl_seconds, once } => tokens::create(node, caller, ttl_seconds, once, false).await,
+        Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(node, caller, ttl_seconds, once, true).await,
         Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
         Request::ProbePaths => Ok(json!(paths::probe(node).await)),
         Request::Problems => Ok(json!(*actors::health::problems(&node.scanner).await)),
@@ -79,21 +101,22 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::PodRanges => pod_ranges::list(node).await,
         Request::AddPodRange { range, node_prefix } => pod_ranges::add(node, range, node_prefix).await,
         Request::Kubeconfig { server } => {
-            credentials::kubeconfig(node, forwarder, server, KubeconfigUser::administrator()).await
+            issuance::kubeconfig(node, caller, server, KubeconfigUser::administrator()).await
         }
         Request::KubeconfigFor { server, user, groups, ttl_seconds } => {
-            credentials::kubeconfig(node, forwarder, server, credentials::holder(user, groups, ttl_seconds)?).await
+            issuance::kubeconfig(node, caller, server, credentials::holder(user, groups, ttl_seconds)?).await
         }
-        Request::Ui { server, ttl_seconds } => credentials::dashboard(node, forwarder, server, ttl_seconds).await,
-        Request::RevokeUser { user } => credentials::revoke_user(node, &user).await,
-        Request::RevokeCertificate { certificate } => credentials::revoke_certificate(node, &certificate).await,
+        Request::Ui { server, ttl_seconds } => credentials::dashboard(node, caller, server, ttl_seconds).await,
+        Request::RevokeUser { user, issued } => revocation::user(node, &user, issued).await,
+        Request::RevokeCertificate { certificate, issued } => revocation::certificate(node, &certificate, issued).await,
+        Request::RotateNow => credentials::rotate_now(node, caller).await,
         Request::BeginRotation => credentials::begin(node).await,
         Request::Rotation => credentials::rotation_blockers(node).await,
         Request::FinishRotation { force } => credentials::finish(node, force).await,
         Request::Remove { node: member, force } => {
             voter_secrets(node).await?;
             let removed = removal::remove(&node.local.config, &node.store, &node.members, &member, force).await?;
-            Ok(json!({ "name": removed.name, "id": removed.id.to_string() }))
+            Ok(api_json::to_value(RemovedMember::of(&removed))?)
         }
         Request::Leave => leave(node, false).await,
         Request::LeaveDeletingVolumes => leave(node, true).await,

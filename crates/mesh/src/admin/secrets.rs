@@ -7,6 +7,7 @@ use actors::pki::secrets::Secrets;
 use anyhow::{Result, anyhow, bail};
 use membership::{Role, member};
 use net_cluster::seal::SealKey;
+use store::View;
 use tokio::time::timeout;
 
 /// How long to wait for a cluster key that was rotated while this voter was down.
@@ -14,6 +15,11 @@ const KEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the cluster's secrets. Fails unless this node is a voter.
 pub(super) async fn voter_secrets(node: &Node) -> Result<Secrets> {
+    Ok(view_and_secrets(node).await?.1)
+}
+
+/// Like [`voter_secrets`], with the view that they were read from.
+pub(super) async fn view_and_secrets(node: &Node) -> Result<(View, Secrets)> {
     // A voter that was down may hold an outdated key. It receives the current one shortly after it starts.
     let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
     let is_voter = member::member(&view, node.local.id()).is_some_and(|member| member.role == Role::Voter);
@@ -22,7 +28,8 @@ pub(super) async fn voter_secrets(node: &Node) -> Result<Secrets> {
     let _ = timeout(KEY_TIMEOUT, key.wait_for(opens)).await;
     let key = node.cluster_key.borrow().clone();
     if let (true, Some(key)) = (is_voter, key) {
-        return Ok(Secrets::open(&view, &key)?);
+        let secrets = Secrets::open(&view, &key)?;
+        return Ok((view, secrets));
     }
 
     bail!("the role of node {} is changing, and it lacks the cluster's secrets: try again", node.local.name)

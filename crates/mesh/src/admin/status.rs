@@ -40,6 +40,9 @@ pub(crate) struct Status {
     pub(crate) why_not_ready: Option<String>,
     /// The cluster ID.
     pub(crate) cluster: String,
+    /// The cluster's name. Workers and older releases do not report it.
+    #[serde(default)]
+    pub(crate) cluster_name: Option<String>,
     /// The leader's name.
     pub(crate) leader: Option<String>,
     /// The highest Raft term seen.
@@ -217,6 +220,7 @@ async fn now(node: &Node) -> Result<Status> {
         id: node.local.id(),
         why_not_ready: why_not_ready(&node.store, &node.members, &node.api).map(str::to_owned),
         cluster: membership.cluster,
+        cluster_name: actors::api::names::cluster_name(&view),
         leader: raft.leader.map(|id| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone())),
         term: raft.term,
         // A node with a copy of the Raft log sees a new level there before it reaches the feed.

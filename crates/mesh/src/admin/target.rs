@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use actors::data_dir::MEMBERSHIP;
+use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail};
 use kubeconfig_client::Server;
 use net_cluster::Channel;
@@ -34,7 +34,7 @@ enum LocalNode {
 impl LocalNode {
     async fn find(data_dir: &Path) -> Self {
         match client::running(data_dir).await {
-            Ok(false) if !data_dir.join(MEMBERSHIP).exists() => Self::Absent,
+            Ok(false) if !MachineState::read(data_dir).is_ok_and(|state| state.has_node()) => Self::Absent,
             Ok(_) => Self::Present,
             Err(_) => Self::Inaccessible,
         }
@@ -45,6 +45,12 @@ impl Target {
     /// Chooses the target from the flags, or else the local node, or else the kubeconfig that kubectl would use.
     pub(crate) async fn select(args: &TargetArgs) -> Result<Self> {
         let Some(target) = Self::find(args).await? else {
+            if let Ok(state) = MachineState::read(args.data_dir())
+                && !matches!(state, MachineState::New | MachineState::Uninstalled)
+            {
+                bail!("mesh is not running: {}", state.explain(args.data_dir()));
+            }
+
             // The value is not printed, because some users set it to the file's contents, which include a key.
             let is_set = std::env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty());
             let searched = if is_set { "KUBECONFIG names no existing file" } else { "KUBECONFIG, ~/.kube/config" };

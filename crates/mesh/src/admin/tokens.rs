@@ -3,21 +3,24 @@
 use actors::Node;
 use actors::boot::token_record;
 use actors::handles::unix_now;
+use actors::pki::issuance;
 use anyhow::{Result, anyhow, bail, ensure};
 use api_json::{Value, json};
+use apiserver::credentials::issued::{Credential, CredentialKind};
+use auth::certificate::key_id;
 use membership::token::TokenRecord;
 use membership::{features, keys, member, token};
 use net_cluster::Token;
 use store::{Guard, Op};
 
 use super::addresses::AddressView;
+use super::caller::Caller;
 use super::ping;
-use super::secrets::voter_secrets;
+use super::secrets::{view_and_secrets, voter_secrets};
 
 /// Creates a join token and returns the `mesh join` command line. With `worker`, the joining node may never vote.
-pub(super) async fn create(node: &Node, ttl_seconds: i64, once: bool, worker: bool) -> Result<Value> {
-    let secrets = voter_secrets(node).await?;
-    let view = node.store.view().await.map_err(|error| anyhow!(error))?;
+pub(super) async fn create(node: &Node, caller: &Caller, ttl_seconds: i64, once: bool, worker: bool) -> Result<Value> {
+    let (view, secrets) = view_and_secrets(node).await?;
     ensure!(
         !worker || features::level(&view) >= features::TRUST,
         "some members do not support worker tokens: upgrade every member to this release first"
@@ -30,9 +33,22 @@ pub(super) async fn create(node: &Node, ttl_seconds: i64, once: bool, worker: bo
     );
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
     let record = TokenRecord { worker, ..token_record(&token, unix_now(), ttl_seconds, once) };
+    let credential = Credential {
+        id: record.id.clone(),
+        hashes: Vec::new(),
+        kind: CredentialKind::JoinToken,
+        user: String::new(),
+        issuer: caller.issuer(),
+        not_before: record.created,
+        expires: record.expires,
+        authority: key_id(secrets.api.certificate()),
+    };
+
     let key = keys::token(&record.id);
-    let written = node.store.write(vec![Guard::Absent(key.clone())], vec![member::put(key, &record)]).await;
-    written.map_err(|error| anyhow!(error))?;
+    let mut ops = issuance::record(&view, &secrets.authority_ids(), &credential)?;
+    ops.push(member::put(key.clone(), &record));
+    node.store.write(vec![Guard::Absent(key)], ops).await.map_err(|error| anyhow!(error))?;
+
     let members = ping::members(node);
     let is_live = |id| node.members.liveness.unreachable_for(id).is_none();
     let outside = AddressView::of(node.local.id(), &members).and_then(|view| view.join_address(is_live));

@@ -13,6 +13,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("mesh completion", "prints a shell script"),
     ("mesh import", "an interactive procedure that reports its progress"),
     ("mesh test", "prints a kubeconfig, or runs a command"),
+    ("mesh machine-state", "prints one word for shell scripts"),
     ("mesh manual", "writes files"),
     ("mesh dataplane", "a long-running process that only logs"),
 ];

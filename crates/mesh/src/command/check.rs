@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use actors::data_dir::MEMBERSHIP;
+use actors::data_dir::state::MachineState;
 use actors::handles::problems::Problem;
 use anyhow::{Result, bail};
 use serde::Serialize;
@@ -85,7 +85,11 @@ async fn find_target(api: KubeconfigArgs, node: &NodeArgs, data_dir: &Path) -> R
 
     match Target::find(&args).await {
         // A stopped member does not get the preflight checks: the user should see that it is not running.
-        Ok(Some(Target::Local(dir))) if !dir.join(MEMBERSHIP).exists() && !client::running(&dir).await? => Ok(None),
+        Ok(Some(Target::Local(dir)))
+            if !MachineState::read(&dir).is_ok_and(|state| state.has_node()) && !client::running(&dir).await? =>
+        {
+            Ok(None)
+        }
         // A machine that is about to become a node often has the kubeconfig of an earlier cluster.
         Err(error) if !args.api.is_given() => {
             eprintln!("warning: {}", printable(&format!("{error:#}")));

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::admin::{Down, Request, client};
 use crate::cli::DirArgs;
 use crate::host_paths::HostPaths;
+use crate::systemd::{self, NODE_UNIT};
 use crate::text::Output;
 
 /// How long the control process may take to drain requests and transfer leadership.
@@ -32,6 +33,11 @@ pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {
         Some(down) => {
             state_dir = down.state_dir;
             format!("node {} is down; it is still a member of the cluster", name.insert(down.name))
+        }
+        // Otherwise the node would come up later, when its disk or address arrives.
+        None if systemd::manages(&here.data_dir) && NODE_UNIT.is_started() => {
+            NODE_UNIT.run("stop")?;
+            format!("stopped {NODE_UNIT}, which was trying to start the node")
         }
         None => format!("mesh is not running at {}", here.data_dir.display()),
     };

@@ -10,8 +10,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail, ensure};
-use net_cluster::Token;
+use anyhow::{Context, Result, bail};
+use net_cluster::{Token, TokenError};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use tracing::warn;
 
@@ -24,47 +24,62 @@ const FLAG: &str = "--token";
 /// The path prefix of this process's open files. It also works for a pipe whose write end is closed.
 const OPEN_FILES: &str = "/proc/self/fd/";
 
-/// Maximum length of the token line in bytes. The line from `mesh token create` has about 120.
-const LINE_LIMIT: u64 = 4096;
+/// How much of a file is searched, in bytes. The line from `mesh token create` has about 120.
+const FILE_LIMIT: u64 = 64 << 10;
 
 /// Returns the token from `file` (`-` is standard input) or from `given`. For a token given directly, first re-executes
 /// the process without it.
 pub(super) fn take(given: Option<&str>, file: Option<&Path>) -> Result<Token> {
-    let text = match (file, given) {
-        (Some(file), _) => read(file).with_context(|| format!("--token-file {}", file.display()))?,
+    match (file, given) {
+        (Some(file), _) => read(file).with_context(|| format!("--token-file {}", file.display())),
         (None, Some(given)) => {
-            let token: Token = given.trim().parse()?;
+            let token = token_in(given.as_bytes())?;
             let Err(error) = conceal(&token);
             warn!(%error, "cannot remove the token from this process's arguments, so every local user can read it");
-            return Ok(token);
+            Ok(token)
         }
         (None, None) => {
             bail!("no join token: pass --token-file or --token, or set {VARIABLE}; create one with `mesh token create`")
         }
-    };
-    Ok(text.parse()?)
+    }
 }
 
-/// Reads the token from a file's first line, which may be a whole `mesh join` command.
-fn read(path: &Path) -> Result<String> {
+fn read(path: &Path) -> Result<Token> {
     if path == Path::new("-") {
         return token_in(std::io::stdin().lock());
     }
-    let text = token_in(BufReader::new(File::open(path)?));
+    let token = token_in(BufReader::new(File::open(path)?));
     // This is the pipe from before the re-exec. Close it, so that child processes do not inherit it.
     if let Some(open) = path.to_str().and_then(|path| path.strip_prefix(OPEN_FILES)).and_then(|open| open.parse().ok())
     {
         nix::unistd::close::<std::os::fd::RawFd>(open)?;
     }
-    text
+    token
 }
 
-fn token_in(lines: impl BufRead) -> Result<String> {
-    let mut line = String::new();
-    lines.take(LINE_LIMIT).read_line(&mut line)?;
-    let token = line.split_whitespace().last().map(str::to_owned);
-    ensure!(token.is_some(), "the first line is empty; expected the output of `mesh token create`");
-    Ok(token.unwrap_or_default())
+/// Returns the first token outside a comment. Stops reading there, because a terminal or a pipe may stay open.
+fn token_in(input: impl BufRead) -> Result<Token> {
+    let mut closest = TokenError::Prefix;
+
+    for line in input.take(FILE_LIMIT).split(b'\n') {
+        // A token is ASCII, which UTF-16 only pads with zeros. Byte order marks and quotes then separate words.
+        let mut line = line?;
+        line.retain(|byte| *byte != 0);
+        let line = String::from_utf8_lossy(&line);
+
+        let uncommented = line.split('\r').filter_map(|line| line.split('#').next());
+        for word in
+            uncommented.flat_map(|text| text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.'))
+        {
+            match word.parse() {
+                Ok(token) => return Ok(token),
+                Err(TokenError::Prefix) => {}
+                Err(error) => closest = error,
+            }
+        }
+    }
+
+    Err(closest.into())
 }
 
 /// Re-executes this binary with the token in a pipe. The process ID stays the same for the benefit of the parent.
@@ -118,11 +133,39 @@ mod tests {
         }
     }
 
+    const TOKEN: &str = "mesh1.utylbb4ad2uhox5d2rq33iea6a.bpr3p4vz.3pyxwjyh2niuh5xq3bftu5tfh4";
+
     #[test]
-    fn finds_token_in_join_command() {
-        for text in ["T", "T\n", "  T \nmore", "mesh join 10.0.0.1:7443 --token T\n"] {
-            assert_eq!(token_in(text.as_bytes()).unwrap(), "T", "{text:?}");
+    fn finds_token_however_it_was_saved() {
+        let layouts = [
+            "@",
+            "\u{feff}@\r\n",
+            "\n  @ \nmore",
+            "MESH_TOKEN=\"@\"",
+            "# Zoë's old one: mesh1.utylbb4ad2uhox5d2rq33iea6a.aaaaaaaa.3pyxwjyh2niuh5xq3bftu5tfh4\r@",
+            "Run this:\n\n  mesh join mesh1.example.test:7443 --token\u{a0}@ --service\n",
+        ];
+
+        for text in layouts.map(|layout| layout.replace('@', TOKEN)) {
+            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+
+            for bytes in [text.as_bytes(), &little, &big] {
+                assert_eq!(token_in(bytes).unwrap().to_string(), TOKEN, "{bytes:?}");
+            }
         }
-        assert!(token_in(&b"\nT"[..]).is_err());
+    }
+
+    #[test]
+    fn damaged_token_is_rejected_without_being_shown() {
+        for at in 0..TOKEN.len() {
+            assert!(token_in(&TOKEN.as_bytes()[..at]).is_err());
+
+            for byte in (0..=u8::MAX).filter(|byte| !byte.is_ascii_alphanumeric() && *byte != b'.') {
+                let mut bytes = TOKEN.as_bytes().to_vec();
+                bytes[at] = byte;
+                assert!(!token_in(&*bytes).unwrap_err().to_string().contains("3pyx"));
+            }
+        }
     }
 }

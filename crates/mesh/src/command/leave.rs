@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use actors::data_dir::state::MachineState;
 use actors::membership::drain::{Options, Pass};
 use actors::volumes::requests::evacuation;
 use anyhow::{Context, Result, bail, ensure};
@@ -17,6 +18,7 @@ use volume_plan::evacuation::Evacuation;
 use crate::admin::target::Target;
 use crate::admin::{Request, client};
 use crate::cli::{ClientArgs, DrainArgs};
+use crate::systemd::{self, NODE_UNIT};
 use crate::text::printable;
 
 /// How often to poll for terminating pods.
@@ -36,18 +38,23 @@ pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &C
     let data_dir = &client_args.at.data_dir;
     let name = leave(args, deletes_volumes, data_dir).await?;
 
+    if systemd::manages(data_dir) && NODE_UNIT.is_enabled() {
+        match NODE_UNIT.run("disable") {
+            Ok(()) => eprintln!("disabled {NODE_UNIT}"),
+            Err(error) => eprintln!("warning: {error:#}"),
+        }
+    }
+
     let message = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
     client_args.output.print(&json!({ "name": name }), message)
 }
 
 /// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.
 pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path) -> Result<String> {
-    let is_member = data_dir.join(actors::data_dir::MEMBERSHIP).try_exists().unwrap_or(true);
-    ensure!(
-        is_member,
-        "no node is running on {}, and it holds no member of a cluster; the node may have left already",
-        data_dir.display()
-    );
+    // Otherwise the next step would claim that a node that has left already is still a member.
+    if !client::running(data_dir).await? {
+        bail!("mesh is not running: {}", MachineState::read(data_dir)?.explain(data_dir));
+    }
 
     if !args.no_drain {
         if !deletes_volumes {

@@ -1,5 +1,7 @@
 //! `mesh logs`: searches container logs on all nodes, including those of deleted pods.
 
+mod subject;
+
 use anyhow::{Context, Result};
 use api_json::Value;
 use clap::Args;
@@ -21,7 +23,8 @@ const COLOURS: [u8; 6] = [31, 32, 33, 34, 35, 36];
 /// The filters of `mesh logs`.
 #[derive(Debug, Args)]
 pub(crate) struct LogsArgs {
-    /// Label selector for the pods, such as `app=web,tier!=cache` [default: all pods]
+    /// A pod's name, or a label selector such as `app=web,tier!=cache` [default: all pods]
+    #[arg(value_name = "POD|SELECTOR")]
     pub(crate) selector: Option<String>,
     /// Namespace [default: the kubeconfig's namespace]
     #[arg(short, long)]
@@ -42,7 +45,7 @@ pub(crate) struct LogsArgs {
     #[arg(long, value_name = "REGEX")]
     pub(crate) grep: Vec<String>,
     /// Start time: a duration such as 90s or 1h30m, or a timestamp such as 2026-01-02T15:04:05Z [default: 1h, or all
-    /// retained logs with --tail]
+    /// retained logs with POD or --tail]
     #[arg(long)]
     pub(crate) since: Option<String>,
     /// End time, in the same format as --since
@@ -61,9 +64,18 @@ pub(crate) struct LogsArgs {
     pub(crate) reader: ClusterArgs,
 }
 
+impl LogsArgs {
+    /// Returns `None` for all namespaces.
+    fn searched_namespace<'a>(&'a self, default: &'a str) -> Option<&'a str> {
+        (!self.all_namespaces).then(|| self.namespace.as_deref().unwrap_or(default))
+    }
+}
+
 /// Prints log lines as they arrive.
-pub(crate) async fn run(args: LogsArgs) -> Result<()> {
+pub(crate) async fn run(mut args: LogsArgs) -> Result<()> {
     let server = server(&args.reader).await?;
+    subject::resolve(&server, &mut args).await?;
+
     let style = Style {
         json: args.reader.output == Output::Json,
         namespaces: args.all_namespaces,
@@ -107,8 +119,8 @@ pub(super) async fn server(args: &ClusterArgs) -> Result<Server> {
 fn path(args: &LogsArgs, namespace: &str) -> String {
     let mut query = Vec::new();
     let mut add = |name: &str, value: &str| query.push(format!("{name}={}", escape(value)));
-    if !args.all_namespaces {
-        add("namespace", args.namespace.as_deref().unwrap_or(namespace));
+    if let Some(namespace) = args.searched_namespace(namespace) {
+        add("namespace", namespace);
     }
     let named = [
         ("labelSelector", &args.selector),

@@ -1,6 +1,7 @@
 //! `mesh remove`: removes a permanently lost member from the cluster.
 
 use anyhow::Result;
+use membership::{Member, Role, VoterPreference};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::Request;
@@ -9,9 +10,62 @@ use crate::cli::ClusterArgs;
 
 /// The member that was removed.
 #[derive(Debug, Serialize, Deserialize)]
-struct RemovedMember {
+pub(crate) struct RemovedMember {
     name: String,
     id: String,
+    #[serde(default)]
+    holds: DiskContents,
+}
+
+impl RemovedMember {
+    pub(crate) fn of(member: &Member) -> Self {
+        Self {
+            name: member.name.clone(),
+            id: member.id.to_string(),
+            holds: DiskContents::of(member.role, member.voter),
+        }
+    }
+}
+
+/// The secrets that stay on a removed machine.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum DiskContents {
+    ClusterKeys,
+    ClusterState,
+    /// Earlier roles are not recorded, and release 0.3.0 does not report the last one either.
+    #[default]
+    PossiblyClusterKeys,
+    PodSecrets,
+}
+
+impl DiskContents {
+    fn of(role: Role, preference: VoterPreference) -> Self {
+        match (role, preference) {
+            (Role::Voter, _) => Self::ClusterKeys,
+            (Role::Standby, _) => Self::ClusterState,
+            (Role::Worker, VoterPreference::Barred) => Self::PodSecrets,
+            (Role::Worker, _) => Self::PossiblyClusterKeys,
+        }
+    }
+
+    fn advice(self) -> String {
+        let contents = match self {
+            Self::ClusterKeys => "still holds the cluster's keys and all Secrets",
+            Self::ClusterState => "still holds all Secrets, and the cluster's keys if it was ever a voter",
+            Self::PossiblyClusterKeys => {
+                "still holds the cluster's keys if it was ever a voter, and may hold Secrets or an administrator's kubeconfig"
+            }
+            Self::PodSecrets => {
+                return "the machine never had the cluster's keys; if it is lost, replace the Secrets that it used"
+                    .into();
+            }
+        };
+        format!(
+            "warning: the machine {contents}. Erase its disk before it leaves your control. If it is lost or stolen, \
+             rotate the keys: see docs/security/lost-machine.md"
+        )
+    }
 }
 
 /// Requests the removal.
@@ -21,8 +75,35 @@ pub(crate) async fn run(node: String, force: bool, client_args: &ClusterArgs) ->
         "node {} ({}) is removed and can never use its ID and key again; its Node object is deleted now, and \
          its pods within a minute\nto add the machine again and keep its volumes, delete member.json in its \
          data directory and run `mesh join --replace`\nbefore you discard its disk, check `mesh volume list` for \
-         volumes and backups that were on it",
-        removed.name, removed.id
+         volumes and backups that were on it\n{}",
+        removed.name,
+        removed.id,
+        removed.holds.advice()
     );
     client_args.output.print(&removed, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_worker_token_rules_out_the_keys() {
+        for (role, preference, expected) in [
+            (Role::Voter, VoterPreference::Auto, "keys and all Secrets"),
+            (Role::Standby, VoterPreference::Prefer, "holds all Secrets"),
+            (Role::Worker, VoterPreference::Auto, "ever a voter"),
+            (Role::Worker, VoterPreference::Never, "ever a voter"),
+            (Role::Worker, VoterPreference::Barred, "never had"),
+        ] {
+            let advice = DiskContents::of(role, preference).advice();
+            assert!(advice.contains(expected), "{advice}");
+        }
+    }
+
+    #[test]
+    fn response_of_an_older_voter_gets_a_warning() {
+        let removed: RemovedMember = serde_json::from_str(r#"{"name":"n3","id":"1"}"#).unwrap();
+        assert!(removed.holds.advice().contains("rotate the keys"));
+    }
 }

@@ -10,29 +10,100 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::admin::Request;
+use crate::admin::revocation::{IssuedAction, IssuedCredential, Report};
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
+use crate::text::{age, printable, table};
 
 /// Maximum number of bytes read from the file. A kubeconfig has a few thousand per user.
 const FILE_LIMIT: u64 = 1 << 20;
 
-/// Revokes a user's certificates, or those in a file.
-pub(crate) async fn run(user: Option<String>, file: Option<&Path>, client_args: &ClusterArgs) -> Result<()> {
-    let target = Target::select(&client_args.at).await?;
+/// How many characters of an ID the table shows. A join token's ID is never longer.
+const ID_WIDTH: usize = 16;
 
-    if let Some(user) = user {
-        let () = target.call(&Request::RevokeUser { user: user.clone() }).await?;
-        let message = format!("all certificates issued to {user} so far are revoked");
-        return client_args.output.print(&json!({ "users": [user], "all": true }), message);
+/// Revokes a user's certificates, or those in a file. With `revokes_issued`, also revokes what they have issued.
+pub(crate) async fn run(
+    user: Option<String>,
+    file: Option<&Path>,
+    revokes_issued: bool,
+    client_args: &ClusterArgs,
+) -> Result<()> {
+    let target = Target::select(&client_args.at).await?;
+    let action = if revokes_issued { IssuedAction::Revoke } else { IssuedAction::List };
+
+    let mut reports = Vec::new();
+    let mut lines = Vec::new();
+    if let Some(user) = &user {
+        let response = target.call(&Request::RevokeUser { user: user.clone(), issued: Some(action) }).await?;
+        reports.push(decode(response, user, action)?);
+        lines.push(format!("all certificates issued to {user} so far are revoked"));
     }
-    let Some(file) = file else { return Ok(()) };
-    let mut users = Vec::new();
-    for certificate in read(file).with_context(|| file.display().to_string())? {
-        let user: String = target.call(&Request::RevokeCertificate { certificate }).await?;
-        users.push(user);
+    if let Some(file) = file {
+        for certificate in read(file).with_context(|| file.display().to_string())? {
+            let response = target.call(&Request::RevokeCertificate { certificate, issued: Some(action) }).await?;
+            let report = decode(response, "", action)?;
+            lines.push(format!("a certificate of {} is revoked", report.user));
+            reports.push(report);
+        }
     }
-    let message: Vec<_> = users.iter().map(|user| format!("a certificate of {user} is revoked")).collect();
-    client_args.output.print(&json!({ "users": users, "all": false }), message.join("\n"))
+
+    let users: Vec<_> = reports.iter().map(|report| &report.user).collect();
+    let issued: Vec<_> = reports.iter().flat_map(|report| &report.issued).collect();
+    let warnings: Vec<_> = reports.iter().flat_map(|report| &report.warnings).collect();
+    if !issued.is_empty() {
+        lines.push(render(&issued, action));
+    }
+
+    let json = json!({
+        "users": users,
+        "all": user.is_some(),
+        "issued": issued,
+        "issuedRevoked": revokes_issued,
+        "warnings": warnings,
+    });
+    client_args.output.print(&json, printable(&lines.join("\n")))?;
+
+    for warning in warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
+    Ok(())
+}
+
+/// Release 0.3.0 ignores `action`, and responds with null or the certificate's user.
+fn decode(response: Value, user: &str, action: IssuedAction) -> Result<Report> {
+    const OUTDATED: &str = "the node runs an older release, so dashboard links and what the user issued stay valid: \
+                            upgrade the cluster, and repeat the command";
+
+    if response.is_object() {
+        return Ok(api_json::from_value(response)?);
+    }
+
+    ensure!(action == IssuedAction::List, "the revocation is incomplete, because {OUTDATED}");
+    Ok(Report { user: response.as_str().unwrap_or(user).into(), issued: Vec::new(), warnings: vec![OUTDATED.into()] })
+}
+
+fn render(issued: &[&IssuedCredential], action: IssuedAction) -> String {
+    let now = actors::handles::unix_now();
+    let rows = issued.iter().map(|credential| {
+        vec![
+            credential.kind.clone(),
+            credential.id.chars().take(ID_WIDTH).collect(),
+            credential.user.clone(),
+            credential.issued_by.clone(),
+            age(credential.expires - now),
+        ]
+    });
+    let table = table(&["KIND", "ID", "USER", "ISSUED BY", "EXPIRES IN"], rows);
+
+    let outcome = match action {
+        IssuedAction::List => "are still valid (repeat with --issued to revoke them)",
+        IssuedAction::Revoke => "are revoked too",
+    };
+    format!(
+        "the credentials that the user issued, directly or indirectly, {outcome}:\n{}\nServiceAccount tokens and \
+         nodes that have already joined are not listed: see docs/security/users.md",
+        table.trim_end()
+    )
 }
 
 fn read(file: &Path) -> Result<Vec<Vec<u8>>> {
@@ -55,4 +126,18 @@ pub(crate) fn certificates(text: &str) -> Vec<Vec<u8>> {
     }
     let found = pems.iter().filter_map(|pem| CertificateDer::from_pem_slice(pem).ok());
     found.map(|certificate| certificate.to_vec()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_node_does_not_pass_for_a_complete_revocation() {
+        for (response, requested) in [(Value::Null, "ann"), (json!("ann"), "")] {
+            let report = decode(response.clone(), requested, IssuedAction::List).unwrap();
+            assert_eq!((report.user.as_str(), report.warnings.len()), ("ann", 1));
+            assert!(decode(response, requested, IssuedAction::Revoke).is_err());
+        }
+    }
 }

@@ -1,6 +1,6 @@
-//! `mesh rotate begin|status|finish`.
+//! `mesh rotate begin|status|finish|now`.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use api_json::json;
 
 use crate::admin::Request;
@@ -18,9 +18,11 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
                 "New CAs are now trusted alongside the old ones. Next steps:\n- Replace existing kubeconfigs \
                  with `mesh kubeconfig`. They stop working when the old CAs are removed.\n- Restart pods that \
                  use the API with `kubectl rollout restart`.\n- Run `mesh rotate status` to see what still \
-                 needs the old CAs, then `mesh rotate finish` to remove them.",
+                 needs the old CAs, then `mesh rotate finish` to remove them.\nUntil then, old credentials can \
+                 obtain new ones. If any have leaked, see docs/security/lost-machine.md.",
             )
         }
+        RotateCommand::Now { force, client_args } => now(force, &client_args).await,
         RotateCommand::Status { client_args: ClusterArgs { output, at } } => {
             let blockers: Option<Vec<String>> = Target::select(&at).await?.call(&Request::Rotation).await?;
             let message = match blockers.as_deref() {
@@ -36,4 +38,26 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
             output.print(&json!({ "finished": true }), message)
         }
     }
+}
+
+async fn now(force: bool, client_args: &ClusterArgs) -> Result<()> {
+    ensure!(
+        force,
+        "nothing was changed: this command ends every kubeconfig and token, and pods that use the API must be \
+         restarted. Add --force to confirm, or use `mesh rotate begin` for a rotation without downtime"
+    );
+
+    let outdated_voters: Vec<String> = Target::select(&client_args.at).await?.call(&Request::RotateNow).await?;
+    for voter in &outdated_voters {
+        eprintln!(
+            "warning: voter {voter} runs an older release, which keeps the watches of old tokens open: restart it now"
+        );
+    }
+
+    client_args.output.print(
+        &json!({ "finished": true, "outdatedVoters": outdated_voters }),
+        "The CAs and keys are replaced, and all earlier kubeconfigs and tokens are rejected. Next steps:\n- Replace \
+         every kubeconfig with `mesh kubeconfig`.\n- Restart pods that use the API with `kubectl rollout restart`.\n\
+         - Replace the recovery key and the Secrets: see docs/security/lost-machine.md.",
+    )
 }

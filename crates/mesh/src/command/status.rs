@@ -154,7 +154,7 @@ fn render(
         format!("Node     {} ({}), {ready}", status.name, status.id),
         format!(
             "Cluster  {}, {} of {} members reachable",
-            status.cluster,
+            status.cluster_name.as_ref().map_or(status.cluster.clone(), |name| format!("{name} ({})", status.cluster)),
             status.reachable_count(),
             status.members.len()
         ),

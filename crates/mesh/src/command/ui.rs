@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use api_json::json;
+use apiserver::credentials::session_token;
 
 use super::kubeconfig::check_server;
 use crate::admin::Request;
@@ -25,10 +26,15 @@ pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &
     client_args
         .output
         .print(&with_both_names(&json!({ "address": address, "ttlSeconds": ttl_seconds }), fields::UI)?, &address)?;
+
+    let revocation = if address.contains(session_token::PREFIX) {
+        "It acts as you, and ends when your credential expires or `mesh revoke` revokes it."
+    } else {
+        "The node runs an older release: to revoke the URL, delete the ServiceAccount kube-system/mesh-ui."
+    };
     eprintln!(
-        "\nOpen this URL in a browser. It grants full access for {}, so protect it like a root password. To \
-         revoke it early, delete the ServiceAccount kube-system/mesh-ui.\nThe browser will warn about the \
-         certificate, because it does not trust the cluster's CA.",
+        "\nOpen this URL in a browser. It grants full access for up to {}, so protect it like a root password. \
+         {revocation}\nThe browser will warn about the certificate, because it does not trust the cluster's CA.",
         age(ttl_seconds)
     );
     Ok(())

@@ -14,6 +14,7 @@ use std::path::Path;
 
 use actors::data_dir::DataDir;
 use actors::data_dir::marker::NodeMarker;
+use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use report::UninstallReport;
@@ -72,7 +73,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         "removing containers and networks needs root: run `sudo mesh uninstall`"
     );
     let resources = NodeResources::find(&data_dir, paths);
-    if state == MemberState::NotMember && !resources.any() {
+    if state == MemberState::NotMember && !resources.any() && machine::known_units(&data_dir).is_empty() {
         return args.output.print(&UninstallReport::default(), "there is nothing to uninstall on this machine");
     }
     resources.check()?;
@@ -97,6 +98,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
             if let Some(pid) = pid {
                 down::wait_for_exit(pid).await?;
             }
+            machine::stop_units(&data_dir, &mut report)?;
         }
         _ => machine::stop_units(&data_dir, &mut report)?,
     }
@@ -130,16 +132,28 @@ async fn member_state(data_dir: &Path) -> Result<MemberState> {
         let status: Status = client::call(data_dir, &Request::Status { wait_seconds: None }).await?;
         return Ok(MemberState::Running { name: status.name, others: status.members.len().saturating_sub(1) });
     }
-    if !data_dir.exists() {
-        return Ok(MemberState::NotMember);
+
+    match MachineState::read(data_dir)? {
+        MachineState::Member | MachineState::FormerMember => {}
+        MachineState::DataMissing(last) => {
+            eprintln!(
+                "warning: {} holds no node; if its disk is not mounted, the node's keys and data stay on it",
+                data_dir.display()
+            );
+            return Ok(MemberState::Stopped { name: last.name, others: 1 });
+        }
+        _ => return Ok(MemberState::NotMember),
     }
+
     // If the membership file is unreadable, fall back to the note that records the node's name.
     let membership = DataDir::open(data_dir)?.membership().ok().flatten();
     Ok(match (membership, NodeMarker::find(data_dir)) {
         (Some(membership), _) => {
             MemberState::Stopped { others: membership.members.len().saturating_sub(1), name: membership.name }
         }
-        (None, Some((_, note))) if !note.node.is_empty() => MemberState::Stopped { name: note.node, others: 1 },
+        (None, Some((_, note))) if !note.left && !note.node.is_empty() => {
+            MemberState::Stopped { name: note.node, others: 1 }
+        }
         _ => MemberState::NotMember,
     })
 }

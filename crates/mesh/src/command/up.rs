@@ -1,5 +1,6 @@
 //! `mesh up` and `mesh join`: run the node in this process until a signal stops it.
 
+mod handoff;
 mod resolve;
 mod service;
 mod welcome;
@@ -10,15 +11,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::boot::rollback;
+use actors::data_dir::state::MachineState;
 use actors::membership::duplicate;
 use actors::{Config, Node, StartError, StartMode};
 use anyhow::{Context, Result, anyhow, bail};
+use net_pod::dataplane::LinkError;
 use nix::unistd::{AccessFlags, access};
 use supervisor::ActorSystem;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
-use welcome::Welcome;
 
+use self::handoff::{Outcome, Reporter};
+use self::welcome::Welcome;
 use super::dataplane::OverlayMode;
 use super::join_token;
 use crate::admin::server::ShutdownReason;
@@ -31,6 +35,7 @@ use crate::cli::NodeArgs;
 use crate::config;
 use crate::guard::{self, Guard};
 use crate::host_paths::HostPaths;
+use crate::systemd::Permanent;
 use crate::text::Output;
 
 /// How long an already running node may take to return its name. After that, the error omits the name.
@@ -38,14 +43,14 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `mesh up`.
 pub(crate) fn up((service, output): (bool, Output), args: &NodeArgs) -> Result<()> {
-    let config = config::load(args)?;
-    check_overlay_mode(&config, service)?;
-
     if service {
-        return service::run(&StartMode::Up, output, args);
+        return service::run(&load_config(args)?, &StartMode::Up, output, args);
     }
-    let start_mode = service::start_mode(&config)?;
-    serve(config, start_mode, output)
+
+    // This process may be the service, whose every error goes to the command that started it.
+    let (start_mode, reporter) = handoff::receive(args)?;
+    let result = load_config(args).and_then(|config| serve(config, start_mode, output, &reporter));
+    result.inspect_err(|error| reporter.send(&Outcome::Failed(crate::telemetry::chain(error))))
 }
 
 /// `mesh join`.
@@ -56,29 +61,48 @@ pub(crate) fn join(
     (service, output): (bool, Output),
     args: &NodeArgs,
 ) -> Result<()> {
-    let config = config::load(args)?;
-    check_overlay_mode(&config, service)?;
+    let config = load_config(args)?;
 
     // The node has joined, and its token could be read only once.
     if guard::is_replacement() {
-        return serve(config, StartMode::Up, output);
+        return serve(config, StartMode::Up, output, &Reporter::default());
     }
 
     let token = join_token::take(token, file)?;
     let addresses = resolve::join_addresses(addresses, &config.data_dir)?;
     let start_mode = StartMode::Join { addresses, token, replace };
-    if service { service::run(&start_mode, output, args) } else { serve(config, start_mode, output) }
+
+    // The cluster would only report that the name is taken.
+    if !replace && let Ok(state @ MachineState::DataMissing(_)) = MachineState::read(&config.data_dir) {
+        eprintln!("warning: {}", state.explain(&config.data_dir));
+    }
+
+    if service {
+        return service::run(&config, &start_mode, output, args);
+    }
+    serve(config, start_mode, output, &Reporter::default())
 }
 
-/// Fails if the data plane would exit because of its mode. The node would otherwise start without a pod network.
-fn check_overlay_mode(config: &Config, is_service: bool) -> Result<()> {
-    if !config.pods {
+fn load_config(args: &NodeArgs) -> Result<Config> {
+    let config = config::load(args)?;
+
+    // With an invalid mode the data plane would exit, and the node would start without a pod network.
+    if config.pods {
+        OverlayMode::from_environment()?;
+    }
+    Ok(config)
+}
+
+/// Fails if a new node's data plane could not bind its port. A member starts anyway, and reports the problem.
+async fn ensure_pod_port_is_free(config: &Config) -> Result<()> {
+    if !config.pods || MachineState::read(&config.data_dir)?.has_node() {
         return Ok(());
     }
 
-    let mode = OverlayMode::from_environment()?;
-    if mode.is_some() && is_service {
-        eprintln!("warning: the service does not inherit {}: set it in /etc/default/mesh", OverlayMode::VARIABLE);
+    // A running data plane holds the port itself.
+    let dataplane = net_pod::dataplane::connect(&config.state_dir, actors::dataplane::build()).await;
+    if matches!(dataplane, Err(LinkError::Absent(_))) {
+        net_cluster::bind(config.pods_listen, "--pods-listen")?;
     }
     Ok(())
 }
@@ -110,12 +134,12 @@ async fn ensure_not_running(data_dir: &Path) -> Result<()> {
     )
 }
 
-fn serve(config: Config, start_mode: StartMode, output: Output) -> Result<()> {
+fn serve(config: Config, start_mode: StartMode, output: Output, reporter: &Reporter) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = super::daemon_runtime("mesh", None)?;
     let system = ActorSystem::open(&runtime)?;
-    runtime.block_on(run(&system, config, start_mode, output))
+    runtime.block_on(run(&system, config, start_mode, output, reporter))
 }
 
 /// Starts the node. On a rejected clone, also stops the data plane, which systemd may have started from the copied state.
@@ -131,12 +155,19 @@ async fn start(system: &ActorSystem, config: Config, start_mode: StartMode) -> R
         warn!(%error, "failed to stop the data plane");
     }
 
-    Ok(started?)
+    started.map_err(|error| if error.is_permanent() { Permanent(error.into()).into() } else { error.into() })
 }
 
-async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output: Output) -> Result<()> {
+async fn run(
+    system: &ActorSystem,
+    config: Config,
+    start_mode: StartMode,
+    output: Output,
+    reporter: &Reporter,
+) -> Result<()> {
     ensure_not_running(&config.data_dir).await?;
     ensure_writable(&config.data_dir)?;
+    ensure_pod_port_is_free(&config).await?;
     crate::daemon::reset_umask(&config.data_dir)?;
     let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let socket = config.data_dir.join(admin::SOCKET);
@@ -160,9 +191,11 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
     }
 
     record_paths(paths, &node);
-    Welcome::of(&node).print(output)?;
     tokio::spawn(warn_about_firewall(node.clone()));
     let admin = admin::server::Server::open(&socket)?;
+    Welcome::of(&node).print(output)?;
+    reporter.send(&Outcome::Started);
+
     let serving = tokio::spawn(admin.run(node.clone()));
     // This future is polled on every heartbeat. As a task it runs on a worker thread; awaited here, it would wake the
     // main thread each time.
@@ -207,7 +240,8 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
         warn!(%error, "failed to stop the data plane");
     }
     match end {
-        StopReason::Broken(error) | StopReason::Removed(error) => Err(error),
+        StopReason::Broken(error) => Err(error),
+        StopReason::Removed(error) => Err(Permanent(error).into()),
         StopReason::Signal | StopReason::Down => Ok(()),
         // Clear the data directory last, because the node writes to it until it has stopped.
         StopReason::Left => Ok(node.evacuator.clear_data_dir()?),

@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
@@ -189,7 +190,7 @@ impl Node<'_> {
 
     /// Returns whether the node has already joined the cluster.
     pub(crate) fn is_member(&self) -> bool {
-        self.data_dir().join("member.json").exists()
+        MachineState::is_member_at(&self.data_dir())
     }
 
     /// Returns a component's process ID, if it is running.
@@ -350,6 +351,9 @@ impl Node<'_> {
         }
         if self.sandbox.config().exists() {
             command.arg("--config").arg(self.sandbox.config());
+        } else {
+            // The default file belongs to this machine's real node.
+            command.args(["--config", "/dev/null"]);
         }
         command.env("MESH_SHARED_DISK", "true");
         command.env("MESH_POD_LOGS", self.persistent_dir().join("var-log"));

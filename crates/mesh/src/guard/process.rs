@@ -11,6 +11,7 @@ use std::time::Duration;
 use std::{env, fs, io, thread};
 
 use actors::Config;
+use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result};
 use progress::{HeartbeatFile, PERIOD, Process, Role};
 use serde::{Deserialize, Serialize};
@@ -126,8 +127,8 @@ fn run(settings: &Settings) -> Result<()> {
 }
 
 fn needs_replacement(settings: &Settings, file: &HeartbeatFile) -> bool {
-    // A node that has not joined, or has left, would create a new cluster.
-    if !settings.data_dir.join(actors::data_dir::MEMBERSHIP).exists() {
+    // Only a member can start again without its original command.
+    if !MachineState::is_member_at(&settings.data_dir) {
         return false;
     }
 

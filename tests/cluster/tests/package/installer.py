@@ -11,6 +11,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import textwrap
@@ -26,6 +27,8 @@ URL = f"http://127.0.0.1:{PORT}"
 
 # How long a pod, a certificate or a node may take, in seconds.
 LIMIT = 180
+
+FOREIGN_TOKEN = "mesh1.utylbb4ad2uhox5d2rq33iea6a.bpr3p4vz.3pyxwjyh2niuh5xq3bftu5tfh4"
 
 
 def run(line, succeeds=True):
@@ -137,13 +140,19 @@ def rejects():
 
 def creates():
     """The first run creates a cluster, and later runs leave it alone."""
+    with socket.socket(type=socket.SOCK_DGRAM) as taken:
+        taken.bind(("0.0.0.0", 7444))
+        install("up", "--pods-listen", succeeds=False)
+
     install("up --name first", "Node first created a cluster")
     eventually("kubectl wait --for=condition=Ready node/first")
     assert run("stat -c %a /root/.kube/config") == "600"
 
     state = "systemctl show -P MainPID mesh containerd && sha256sum /root/.kube/config /etc/default/mesh"
     before = run(state)
-    install("up --name other", "already runs a node", {PACKAGE: None, KUBECTL: None})
+    install("up --name first", "is already running", {PACKAGE: None, KUBECTL: None})
+    install("up --name other", "cannot be renamed", succeeds=False)
+    install(f"join 127.0.0.1 --token {FOREIGN_TOKEN}", "the token is for another cluster", succeeds=False)
     newer = f"{'0' * 64}  mesh_99.0.0_{ARCHITECTURE}.deb\n".encode()
     install("up", "does not change versions", {"SHA256SUMS": newer}, succeeds=False)
     assert run(state) == before
@@ -193,10 +202,15 @@ def joins():
     data = "--data-dir /root/seed-data"
     with background(f"./seed up {data} --name seed --no-pods --listen 0.0.0.0:17443 --api-listen 0.0.0.0:16443"):
         join = re.search("mesh (join .*)", eventually(f"./seed token create {data}"))[1]
-        install(f"{join} --service --name second", "Node second joined the cluster")
-        install(join, "already runs a node")
+        install(f"{join} --name seed", "--replace", succeeds=False)
 
-    assert not Path("/root/.kube/config").exists()
+        install(f"{join} --name worker --voter never", "Wrote no kubeconfig")
+        assert not os.listdir("/root/.kube")
+        run("mesh uninstall --yes")
+
+        install(f"{join} --service --name second", "Node second joined the cluster")
+        eventually("kubectl get node second")
+        install(join, "already a member")
 
 
 STAGES = {stage.__name__: stage for stage in (rejects, creates, serves, joins)}

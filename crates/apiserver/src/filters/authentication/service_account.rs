@@ -27,7 +27,7 @@ pub(super) fn authenticate<'a>(
 
 /// Validates a token against local state first. If that fails, retries with a linearizable read, because the token may
 /// be bound to a newer object.
-async fn of_token(
+pub(super) async fn of_token(
     shared: &Arc<ServerState>,
     token: &str,
     stale_token: &OnceLock<StaleToken>,

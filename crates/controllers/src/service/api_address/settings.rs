@@ -1,4 +1,4 @@
-//! The API's stable address and the extra names of its certificate, read from the ConfigMap `kube-system/mesh-api`.
+//! The cluster's name, the API's stable address and its certificate's names, from the ConfigMap `kube-system/mesh-api`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,6 +7,9 @@ use std::num::NonZeroU16;
 use std::str::FromStr;
 
 use api_views::ConfigMap;
+
+/// The key of the cluster's name in kubeconfigs.
+const CLUSTER_NAME: &str = "clusterName";
 
 /// The key of the address that kubeconfigs use.
 const ADDRESS: &str = "address";
@@ -121,6 +124,8 @@ impl fmt::Display for Address {
 /// The parsed ConfigMap. Invalid entries are skipped.
 #[derive(Debug, Default)]
 pub struct ApiSettings {
+    /// The cluster's name.
+    pub name: Option<String>,
     /// The stable address.
     pub address: Option<Address>,
     /// The further names.
@@ -138,15 +143,19 @@ impl ApiSettings {
         for (key, value) in config.data() {
             let value = value.as_str().unwrap_or_default().trim();
             match key.as_str() {
-                ADDRESS if value.is_empty() => {}
+                ADDRESS | CLUSTER_NAME if value.is_empty() => {}
+                CLUSTER_NAME if api::names::dns1123_subdomain(value).is_empty() => settings.name = Some(value.into()),
+                CLUSTER_NAME => {
+                    settings.report(format!("{key}: {value:?} is not a lowercase DNS name, such as home-lab"))
+                }
                 ADDRESS => match value.parse() {
                     Ok(address) => settings.address = Some(address),
                     Err(error) => settings.report(format!("{key}: {value:?} {error}")),
                 },
                 TLS_SANS => settings.read_tls_sans(value),
-                _ => {
-                    settings.report(format!("{key}: there is no such setting; valid keys are {ADDRESS} and {TLS_SANS}"))
-                }
+                _ => settings.report(format!(
+                    "{key}: there is no such setting; valid keys are {ADDRESS}, {CLUSTER_NAME} and {TLS_SANS}"
+                )),
             }
         }
 

@@ -59,6 +59,8 @@ fn skips_and_reports_invalid_names() {
         (json!({ "address": "a.test", "tlsSans": "b.test, B.test,fd00::1" }), 3, 0),
         (json!({ "tlsSans": "- a.test\r\n- b.test:6443\r\n- bücher.test" }), 1, 2),
         (json!({ "address": "", "tls-san": "a.test" }), 0, 1),
+        (json!({ "clusterName": "home-lab\n" }), 0, 0),
+        (json!({ "clusterName": "Home Lab" }), 0, 1),
         (json!({ "tlsSans": too_many }), TLS_SANS_MAX, 1),
     ];
 

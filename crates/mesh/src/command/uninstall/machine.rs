@@ -3,17 +3,15 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use super::report::UninstallReport;
-
-/// The data directory that the units use.
-const DATA_DIR: &str = "/var/lib/mesh";
+use crate::systemd::{self, DATA_DIR, DATAPLANE_UNIT, NODE_UNIT, Unit};
 
 /// The units. A manual installation copies them to `/etc/systemd/system`; packages install theirs elsewhere.
-const UNITS: [&str; 2] = ["mesh.service", "mesh-dataplane.service"];
+const UNITS: [Unit; 2] = [NODE_UNIT, DATAPLANE_UNIT];
 const DIR: &str = "/etc/systemd/system";
 
 /// The path of the binary when it was installed from a package.
@@ -28,8 +26,8 @@ const DPKG: &str = "/var/lib/dpkg/info/mesh.list";
 /// Stops and disables the units.
 pub(super) fn stop_units(data_dir: &Path, report: &mut UninstallReport) -> Result<()> {
     for unit in known_units(data_dir) {
-        let ended = Command::new("systemctl").args(["disable", "--quiet", "--now", unit]).status();
-        ensure!(ended.context("cannot run systemctl")?.success(), "systemctl disable --now {unit} failed");
+        unit.run("disable")?;
+        unit.run("stop")?;
         report.note(format!("stopped {unit}"));
     }
     Ok(())
@@ -37,34 +35,23 @@ pub(super) fn stop_units(data_dir: &Path, report: &mut UninstallReport) -> Resul
 
 /// Removes the units of a manual installation.
 pub(super) fn remove_units(data_dir: &Path, report: &mut UninstallReport) -> Result<()> {
-    stop_units(data_dir, report)?;
     let mut removed = false;
-    for path in UNITS.map(|unit| Path::new(DIR).join(unit)) {
+    for path in UNITS.map(|unit| Path::new(DIR).join(unit.to_string())) {
         if data_dir == Path::new(DATA_DIR) && path.is_file() {
             fs::remove_file(&path).with_context(|| path.display().to_string())?;
             report.removed("unit", path.display().to_string());
             removed = true;
         }
     }
-    if removed && has_systemd() {
+    if removed && systemd::manages(data_dir) {
         Command::new("systemctl").arg("daemon-reload").status().context("cannot run systemctl")?;
     }
     Ok(())
 }
 
-/// Returns the units that are enabled or active.
-fn known_units(data_dir: &Path) -> Vec<&'static str> {
-    let is = |unit: &str, verb: &str| {
-        // systemctl prints an error for units that do not exist.
-        let outcome = Command::new("systemctl").args([verb, "--quiet", unit]).stderr(Stdio::null()).status();
-        outcome.is_ok_and(|status| status.success())
-    };
-    let ours = data_dir == Path::new(DATA_DIR) && has_systemd();
-    UNITS.into_iter().filter(|unit| ours && (is(unit, "is-enabled") || is(unit, "is-active"))).collect()
-}
-
-fn has_systemd() -> bool {
-    Path::new("/run/systemd/system").is_dir()
+/// Returns the units that are enabled or started.
+pub(super) fn known_units(data_dir: &Path) -> Vec<Unit> {
+    UNITS.into_iter().filter(|unit| systemd::manages(data_dir) && (unit.is_enabled() || unit.is_started())).collect()
 }
 
 /// Describes what is left to remove by hand, including this binary. Returns `None` during a package purge, which

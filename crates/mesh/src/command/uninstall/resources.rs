@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use actors::Config;
 use actors::data_dir::marker::NodeMarker;
-use actors::data_dir::{DataDir, FEED, MEMBERSHIP, STARTED_MARKER};
+use actors::data_dir::state::MachineState;
+use actors::data_dir::{DataDir, FEED, IDENTITY, MEMBERSHIP};
 use actors::dataplane::persist;
 use actors::handles::feed::Feed;
 use actors::kubelet::{LOGIND, remove_all_pods, unshare};
@@ -45,7 +46,7 @@ const VOLUMES: [&str; 2] = ["pods", "plugins/kubernetes.io/csi"];
 const DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 
 /// Every data directory that a node has used contains at least one of these.
-const DATA_MARKERS: [&str; 2] = ["identity", MEMBERSHIP];
+const DATA_MARKERS: [&str; 2] = [IDENTITY, MEMBERSHIP];
 
 /// What a node creates in its state directory, besides the files whose names start with `dataplane.`.
 const STATE_ENTRIES: [&str; 8] = [
@@ -66,11 +67,14 @@ fn pod_ranges(data_dir: &Path, name: &str) -> Option<Vec<IpNet>> {
     Some(feed.members.into_iter().find(|member| member.name == name)?.pod_ranges.clone())
 }
 
-/// Returns whether a custom data directory holds only what its former node has kept. The record of that node's other
-/// paths is gone, and the default ones may belong to another node.
+/// Returns whether a custom data directory holds only what a former node has kept, or an unfinished one has written. It
+/// has no record of other paths, and the default ones may belong to another node.
 pub(super) fn is_only_kept_data(data_dir: &Path) -> bool {
-    let has = |name: &str| data_dir.join(name).exists();
-    data_dir != Config::default().data_dir && has(STARTED_MARKER) && !DATA_MARKERS.into_iter().any(has)
+    use MachineState::{Creating, Joining, Left, Uninstalled};
+
+    data_dir != Config::default().data_dir
+        && HostPaths::find(data_dir).is_none()
+        && matches!(MachineState::read(data_dir), Ok(Creating | Joining | Left(_) | Uninstalled))
 }
 
 /// The locations of a node's resources, read before anything is removed.
@@ -105,7 +109,7 @@ impl NodeResources {
     /// Returns whether there is anything to remove.
     pub(super) fn any(&self) -> bool {
         let filled = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
-        filled(&self.data_dir) || self.state_dir().is_some_and(filled)
+        filled(&self.data_dir) || self.state_dir().is_some_and(filled) || NodeMarker::find(&self.data_dir).is_some()
     }
 
     /// Rejects directories that do not belong to a node, because they would be emptied and another node's containers

@@ -5,29 +5,34 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use actors::data_dir::state::MachineState;
+use anyhow::{Context, Result};
+use http::Uri;
 
 /// The default control port, used for addresses without a port.
 const CONTROL_PORT: u16 = 7443;
 
+/// The default port of the API, through which k3s and kubeadm join.
+const API_PORT: u16 = 6443;
+
 /// How long an existing member waits for DNS. With the line down, a resolver takes ten seconds or more for each name.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Resolves `ADDRESS[:PORT]` arguments. An existing member skips those that fail, because it has stored the members'
+/// Resolves `HOST[:PORT]` and URLs. An existing member skips those that fail, because it has stored the members'
 /// addresses, and containers repeat the join command at every start.
 pub(super) fn join_addresses(arguments: &[String], data_dir: &Path) -> Result<Vec<SocketAddr>> {
-    for address in arguments {
-        ensure!(
-            !address.contains('/'),
-            "invalid address {address:?}: expected ADDRESS:PORT, as printed by `mesh token create`"
-        );
+    let mut addresses = Vec::new();
+    for argument in arguments {
+        addresses.extend(candidates(argument).with_context(|| {
+            format!("invalid address {argument:?}: expected ADDRESS:PORT, as printed by `mesh token create`")
+        })?);
     }
 
-    let is_member = data_dir.join(actors::data_dir::MEMBERSHIP).exists();
+    let is_member = MachineState::is_member_at(data_dir);
     let deadline = Instant::now() + MEMBER_TIMEOUT;
     let mut resolved = Vec::new();
 
-    for address in arguments {
+    for address in &addresses {
         if !is_member {
             resolved.extend(look_up(address)?);
             continue;
@@ -39,6 +44,25 @@ pub(super) fn join_addresses(arguments: &[String], data_dir: &Path) -> Result<Ve
         }
     }
     Ok(resolved)
+}
+
+/// Returns the addresses that an argument may stand for. A guess is safe, because the token identifies the cluster.
+fn candidates(argument: &str) -> Option<Vec<String>> {
+    let at = |host: &str, port: u16| format!("{host}:{port}");
+
+    if argument.contains('/') {
+        let url = argument.parse::<Uri>().ok().filter(|url| url.scheme().is_some())?;
+        let host = url.host().filter(|host| !host.is_empty())?;
+        let other_port = url.port_u16().filter(|port| ![API_PORT, CONTROL_PORT].contains(port));
+        return Some(other_port.into_iter().chain([CONTROL_PORT]).map(|port| at(host, port)).collect());
+    }
+
+    Some(match argument.strip_suffix(&format!(":{API_PORT}")) {
+        // A member may really listen on that UDP port.
+        Some(host) if argument.parse::<IpAddr>().is_err() => vec![argument.to_owned(), at(host, CONTROL_PORT)],
+        _ if argument.ends_with(']') => vec![at(argument, CONTROL_PORT)],
+        _ => vec![argument.to_owned()],
+    })
 }
 
 fn look_up(address: &str) -> Result<Vec<SocketAddr>> {
@@ -61,6 +85,26 @@ fn look_up_until(address: &str, deadline: Instant) -> Result<Vec<SocketAddr>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn address_of_the_api_leads_to_the_control_port() {
+        let rows = [
+            ("https://n1:6443", Some("n1:7443")),
+            ("https://n1/", Some("n1:7443")),
+            ("https://[fd00::1]:6443", Some("[fd00::1]:7443")),
+            ("https://n1:8443", Some("n1:8443 n1:7443")),
+            ("n1:6443", Some("n1:6443 n1:7443")),
+            ("n1:16443", Some("n1:16443")),
+            ("fd00::6443", Some("fd00::6443")),
+            ("[fd00::1]", Some("[fd00::1]:7443")),
+            ("10.0.0.1/24", None),
+            ("https://:6443", None),
+        ];
+
+        for (argument, expected) in rows {
+            assert_eq!(candidates(argument).map(|found| found.join(" ")).as_deref(), expected, "{argument}");
+        }
+    }
 
     #[test]
     fn only_an_existing_member_starts_without_an_address() {

@@ -1,196 +1,291 @@
 //! `--service`: runs the node as a systemd service, now and at boot.
 //!
-//! The command's flags are written to the unit's environment file. Join parameters are passed in a temporary file.
+//! The service itself creates or joins the cluster, so that the unit's settings apply. The command waits for the outcome,
+//! and undoes its changes after a failure or an interruption.
 
-use std::fs::{self, OpenOptions};
-use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
+mod settings;
+
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
+use actors::data_dir::DataDir;
+use actors::data_dir::state::{MachineState, Transition};
 use actors::{Config, StartMode};
-use anyhow::{Context, Result, bail, ensure};
-use serde::{Deserialize, Serialize};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use membership::token::DEFAULT_TTL_SECONDS;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::handoff::{CommandLock, Listener, Outcome, Outcomes};
 use super::welcome::{MemberOrigin, Welcome};
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
 use crate::cli::NodeArgs;
+use crate::command::dataplane::OverlayMode;
+use crate::systemd::{self, DATA_DIR, NODE_UNIT};
 use crate::text::Output;
 
-/// The systemd unit.
-const UNIT: &str = "mesh.service";
+/// How long the unit's process may take to connect to this command.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The file that passes the join parameters to the service. Only root can read it, and a reboot removes it.
-const JOIN_FILE: &str = "/run/mesh-join.json";
+/// How often to check meanwhile that the process is still running.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long the node may take to start. A busy cluster can keep a joining node waiting for a minute.
-const START_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a start may take before the command says what it is waiting for.
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
 
-/// The lifetime of the join token printed for a new cluster: the default of one day.
-const TOKEN_SECONDS: i64 = 86_400;
+/// How much longer a started node may take to become ready. A member without a quorum does not, and keeps running.
+const READY_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The unit's environment file.
-const SETTINGS: &str = "/etc/default/mesh";
+/// How long a node that has closed its admin socket may take to stop its pods and report why.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The variable in that file that holds the node's flags.
-const FLAGS: &str = "NODE_FLAGS=";
+/// What the command does to the service, and what it needs to undo that.
+struct Change {
+    lock: CommandLock,
+    transition: Transition,
+    edit: Option<settings::Edit>,
+    was_enabled: bool,
+    was_started: bool,
+}
 
-/// Checks that the unit exists and writes the flags for it. Runs before anything is started.
-fn prepare(args: &NodeArgs) -> Result<()> {
-    let default_dir = Config::default().data_dir;
-    let elsewhere = args.data_dir.as_ref().is_some_and(|dir| *dir != default_dir);
-    ensure!(!elsewhere, "--service always uses the data directory {}: omit --data-dir", default_dir.display());
-    let output = Command::new("systemctl").args(["cat", "mesh.service"]).output();
+/// Starts the unit unless it already runs as requested, and prints the same message as `mesh up` or `mesh join`.
+pub(super) fn run(config: &Config, mode: &StartMode, output: Output, args: &NodeArgs) -> Result<()> {
+    check_machine(config, args)?;
+    warn_about_variables()?;
+
+    let change = Change {
+        lock: CommandLock::acquire()?,
+        transition: mode.plan(data_dir())?,
+        edit: settings::Edit::plan(args)?,
+        was_enabled: NODE_UNIT.is_enabled(),
+        was_started: NODE_UNIT.is_started(),
+    };
+
+    let welcome = crate::command::cli_runtime()?.block_on(change.execute(mode))?;
+    welcome.print(output)
+}
+
+fn data_dir() -> &'static Path {
+    Path::new(DATA_DIR)
+}
+
+fn check_machine(config: &Config, args: &NodeArgs) -> Result<()> {
+    // The unit overrides `dataDir`, so an existing member's configuration may have one that never applied.
+    let is_member = MachineState::is_member_at(data_dir());
     ensure!(
-        output.is_ok_and(|output| output.status.success()),
-        "--service needs mesh.service, which is not installed; the packages provide it (see \
-         docs/install/packages.md)"
+        config.data_dir == data_dir() || (is_member && args.data_dir.is_none()),
+        "--service always uses the data directory {DATA_DIR}, not {}: omit --data-dir and dataDir. To use another \
+         disk, mount it there",
+        config.data_dir.display()
     );
-    let flags = flags(args);
-    if let Some(value) = flags.iter().find(|flag| flag.contains(char::is_whitespace)) {
-        bail!("--service does not support values with whitespace, because systemd would split {value:?}");
-    }
-    if flags.is_empty() {
-        return Ok(());
-    }
-    let old = fs::read_to_string(SETTINGS).unwrap_or_default();
-    write(Path::new(SETTINGS), &with_flags(&old, &flags.join(" ")))
-}
 
-/// The join parameters for the service.
-#[derive(Debug, Serialize, Deserialize)]
-struct JoinParameters {
-    addresses: Vec<SocketAddr>,
-    token: String,
-    replace: bool,
-}
+    ensure!(systemd::manages(data_dir()), "--service needs systemd; omit it to run the node in the foreground");
+    ensure!(
+        NODE_UNIT.is_installed(),
+        "--service needs {NODE_UNIT}, which is not installed; the packages provide it (see docs/install/packages.md)"
+    );
+    ensure!(nix::unistd::geteuid().is_root(), "--service needs root: run the command with sudo");
 
-/// Starts the unit, waits for the node, and prints the same message as `mesh up` or `mesh join`.
-pub(super) fn run(start_mode: &StartMode, output: Output, args: &NodeArgs) -> Result<()> {
-    prepare(args)?;
-    let data_dir = Config::default().data_dir;
-    let runtime = super::super::cli_runtime()?;
-    if !is_active() {
-        runtime.block_on(super::ensure_not_running(&data_dir))?;
+    if is_member
+        && let Some(name) = &args.name
+        && let Some(membership) = DataDir::open(data_dir())?.membership()?
+    {
+        ensure!(
+            *name == membership.name,
+            "this machine is already node {0}, and a member cannot be renamed: pass --name {0}, or run `mesh leave` first",
+            membership.name
+        );
     }
-    let was_member = data_dir.join("member.json").exists();
-    if let StartMode::Join { addresses, token, replace } = start_mode {
-        let parameters = JoinParameters { addresses: addresses.clone(), token: token.to_string(), replace: *replace };
-        let _ = fs::remove_file(JOIN_FILE);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(JOIN_FILE).context(JOIN_FILE)?;
-        serde_json::to_writer(file, &parameters)?;
-    }
-    systemctl(&["enable", "--quiet", "--now", UNIT])?;
-    eprintln!("starting {UNIT}; follow its log with: journalctl -fu mesh");
-    let wait = Request::Status { wait_seconds: Some(START_TIMEOUT.as_secs()) };
-    let up = runtime.block_on(client::call_when_running::<Status>(&data_dir, &wait, START_TIMEOUT));
-    let _ = fs::remove_file(JOIN_FILE);
-    let status = match up {
-        Ok(status) => status,
-        Err(error) => {
-            systemctl(&["disable", "--quiet", "--now", UNIT])?;
-            return Err(error.context(
-                "the node failed to start, so the service was stopped and disabled (see journalctl -u mesh)",
-            ));
-        }
-    };
-    let (came, join) = match start_mode {
-        StartMode::Up if !was_member => {
-            let token = Request::CreateToken { ttl_seconds: TOKEN_SECONDS, once: false };
-            let line: String = runtime.block_on(client::call(&data_dir, &token))?;
-            (MemberOrigin::Bootstrapped, Some(format!("{line} --service")))
-        }
-        StartMode::Up => (MemberOrigin::Resumed, None),
-        StartMode::Join { .. } if was_member => (MemberOrigin::Member, None),
-        StartMode::Join { .. } => (MemberOrigin::Joined, None),
-    };
-    let end = "The node runs in the background and starts at boot. Check it with `mesh status`.";
-    let pods = status.dataplane.is_some();
-    Welcome { name: status.name, origin: came, join, pods, data_dir_flag: String::new(), end }.print(output)
-}
-
-/// Returns whether the service is already running, in which case only its flags can change.
-fn is_active() -> bool {
-    Command::new("systemctl").args(["is-active", "--quiet", UNIT]).status().is_ok_and(|status| status.success())
-}
-
-/// Returns how to start: by joining, if `mesh join --service` left join parameters, and otherwise as `mesh up`.
-pub(super) fn start_mode(config: &Config) -> Result<StartMode> {
-    if config.data_dir != Config::default().data_dir || !Path::new(JOIN_FILE).exists() {
-        return Ok(StartMode::Up);
-    }
-    let parameters: JoinParameters = serde_json::from_slice(&fs::read(JOIN_FILE)?).context(JOIN_FILE)?;
-    let token = parameters.token.parse()?;
-    Ok(StartMode::Join { addresses: parameters.addresses, token, replace: parameters.replace })
-}
-
-fn systemctl(arguments: &[&str]) -> Result<()> {
-    let status = Command::new("systemctl").args(arguments).status().context("cannot run systemctl")?;
-    ensure!(status.success(), "systemctl {} failed: see journalctl -u mesh", arguments.join(" "));
     Ok(())
 }
 
-fn write(path: &Path, text: &str) -> Result<()> {
-    fs::write(path, text).with_context(|| path.display().to_string())
-}
-
-/// Returns the environment file with the flags replaced.
-fn with_flags(old: &str, flags: &str) -> String {
-    let others: String = old.lines().filter(|line| !line.starts_with(FLAGS)).map(|line| format!("{line}\n")).collect();
-    format!("{others}{FLAGS}\"{flags}\"\n")
-}
-
-/// Converts the arguments back into command-line flags.
-fn flags(args: &NodeArgs) -> Vec<String> {
-    let path = |path: &Option<std::path::PathBuf>| path.as_ref().map(|path| path.display().to_string());
-    let text = |value: Option<&dyn ToString>| value.map(ToString::to_string);
-    let with_value = [
-        ("--config", path(&args.config)),
-        // Write the old name of `--raft-dir`, so that the unit still starts after a rollback to 0.1.0.
-        ("--log-dir", path(&args.log_dir).or(path(&args.legacy_log_dir))),
-        ("--name", args.name.clone()),
-        ("--listen", text(args.listen.as_ref().map(|one| one as _))),
-        ("--api-listen", text(args.api_listen.as_ref().map(|one| one as _))),
-        ("--pods-listen", text(args.pods_listen.as_ref().map(|one| one as _))),
-        ("--state-dir", path(&args.state_dir)),
-        ("--containerd-socket", path(&args.containerd_socket)),
-        ("--zone", args.zone.clone()),
-        ("--voter", args.voter.clone()),
-        ("--cloud-provider", args.cloud_provider.clone()),
-        ("--provider-id", args.provider_id.clone()),
-        ("--chaos-hooks", path(&args.chaos_hooks)),
-    ];
-    let given = with_value.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
-    let mut flags: Vec<String> = given.flatten().collect();
-    flags.extend(args.advertise.iter().flat_map(|address| ["--advertise".to_owned(), address.to_string()]));
-    flags.extend(args.tls_san.iter().flat_map(|name| ["--tls-san".to_owned(), name.clone()]));
-    flags.extend(args.metered.then(|| "--metered".to_owned()));
-    flags.extend(args.no_pods.then(|| "--no-pods".to_owned()));
-    flags
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::{Args, Parser};
-
-    use super::*;
-    use crate::cli::{Cli, Command};
-
-    #[test]
-    fn passes_given_flags_to_unit() {
-        let line = "--config /etc/m.yaml --name n1 --listen 0.0.0.0:1 --zone a --advertise 10.0.0.1 --advertise fd00::1 \
-                    --tls-san a.test --no-pods";
-        let Command::Up { node, .. } = Cli::parse_from(format!("mesh up {line}").split(' ')).command else { panic!() };
-        assert_eq!(flags(&node).join(" "), line);
-        assert_eq!(with_flags("# mine\nNODE_FLAGS=\nA=b\n", "--name n1"), "# mine\nA=b\nNODE_FLAGS=\"--name n1\"\n");
+fn warn_about_variables() -> Result<()> {
+    let mut variables = crate::config::variables_in_use()?;
+    if matches!(OverlayMode::from_environment(), Ok(Some(_))) {
+        variables.push(OverlayMode::VARIABLE.to_owned());
     }
 
-    #[test]
-    fn every_node_flag_is_passed_to_unit() {
-        let output = NodeArgs::augment_args(clap::Command::new("x"));
-        // `--data-dir` is not passed, because the unit always uses the default.
-        assert_eq!(output.get_arguments().count(), 19, "add the new node flag to `flags` as well");
+    for variable in variables {
+        eprintln!("warning: the service does not inherit {variable}: set it in {}", settings::FILE);
     }
+    Ok(())
+}
+
+impl Change {
+    async fn execute(self, mode: &StartMode) -> Result<Welcome> {
+        let is_join = matches!(mode, StartMode::Join { .. });
+
+        if !NODE_UNIT.is_active() {
+            super::ensure_not_running(data_dir()).await?;
+        } else if self.transition == Transition::Resume && self.edit.is_none() && client::running(data_dir()).await? {
+            self.enable()?;
+            let origin = if is_join { MemberOrigin::Member } else { MemberOrigin::Running };
+            return welcome(status(Duration::ZERO).await?, origin).await;
+        }
+
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let started = tokio::select! {
+            biased;
+            _ = interrupt.recv() => Err(anyhow!("interrupted")),
+            _ = terminate.recv() => Err(anyhow!("terminated")),
+            started = self.start(mode) => started,
+        };
+
+        let status = started.inspect_err(|_| match self.undo() {
+            Ok(summary) => eprintln!("{summary}"),
+            Err(error) => eprintln!("warning: failed to undo the changes to {NODE_UNIT}: {error:#}"),
+        })?;
+
+        let origin = match self.transition {
+            Transition::Create => MemberOrigin::Bootstrapped,
+            Transition::Join | Transition::ArchiveAndJoin => MemberOrigin::Joined,
+            Transition::Resume if is_join => MemberOrigin::StartedMember,
+            Transition::Resume => MemberOrigin::Resumed,
+        };
+        welcome(status, origin).await
+    }
+
+    fn enable(&self) -> Result<()> {
+        if !self.was_enabled {
+            NODE_UNIT.run("enable")?;
+            eprintln!("enabled {NODE_UNIT}");
+        }
+        Ok(())
+    }
+
+    async fn start(&self, mode: &StartMode) -> Result<Status> {
+        NODE_UNIT.run("stop")?;
+
+        // This comes before the unit is enabled, because the machine may lose power at any point from here on.
+        if self.transition == Transition::Join {
+            DataDir::open(data_dir())?.mark_joining()?;
+        }
+        if let Some(edit) = &self.edit {
+            edit.apply()?;
+            eprintln!("saved the flags in {}", settings::FILE);
+        }
+        self.enable()?;
+
+        eprintln!("starting {NODE_UNIT}; follow its log with: journalctl -fu mesh");
+        let listener = Listener::bind(&self.lock)?;
+        start_unit()?;
+        let mut outcomes = tokio::select! {
+            outcomes = listener.hand_off(mode) => outcomes?,
+            error = wait_for_silent_failure() => return Err(error),
+        };
+
+        wait_for_start(&mut outcomes).await?;
+        match wait_until_ready().await {
+            Ok(status) => Ok(status),
+            // A removed node, for example, learns that only after its start.
+            Err(error) => match timeout(EXIT_TIMEOUT, outcomes.next()).await {
+                Ok(Some(Outcome::Failed(message))) => bail!(message),
+                _ => Err(error),
+            },
+        }
+    }
+
+    /// Returns the service to how it was, as far as the machine's state allows, and describes the result.
+    fn undo(&self) -> Result<String> {
+        // The state can change until the node has stopped.
+        NODE_UNIT.run("stop")?;
+        let state = MachineState::read(data_dir())?;
+
+        if state == MachineState::Member && self.transition != Transition::Resume {
+            start_unit()?;
+            return Ok(format!("this machine has become a member, so {NODE_UNIT} stays enabled; see `mesh status`"));
+        }
+
+        if let Some(edit) = &self.edit {
+            edit.revert()?;
+            eprintln!("restored the previous flags");
+        }
+
+        let stays_enabled = self.was_enabled && state.has_node();
+        if !stays_enabled {
+            NODE_UNIT.run("disable")?;
+        }
+
+        if self.was_started && state.has_node() {
+            start_unit()?;
+            return Ok(format!("started {NODE_UNIT} again"));
+        }
+        Ok(format!("{NODE_UNIT} is stopped {}", if stays_enabled { "until the next boot" } else { "and disabled" }))
+    }
+}
+
+fn start_unit() -> Result<()> {
+    // The unit of an earlier release may have reached its start limit. This fails if the unit is not loaded.
+    let _ = NODE_UNIT.run("reset-failed");
+    NODE_UNIT.run("start")
+}
+
+/// Returns once the unit's process will not connect any more, for example because of an unknown flag.
+async fn wait_for_silent_failure() -> anyhow::Error {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+
+    while Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+        if !NODE_UNIT.is_active() {
+            return exit_error();
+        }
+    }
+    anyhow!("{NODE_UNIT} does not respond; check with `systemctl cat mesh` that it runs this release, as root")
+}
+
+fn exit_error() -> anyhow::Error {
+    anyhow!(
+        "{NODE_UNIT} has exited. Its flags are in {}, and its log ends with:\n{}",
+        settings::FILE,
+        NODE_UNIT.recent_log()
+    )
+}
+
+/// Has no time limit. The node limits a join itself, and the replay of a long log must not be cut short.
+async fn wait_for_start(outcomes: &mut Outcomes) -> Result<()> {
+    loop {
+        match timeout(QUIET_PERIOD, outcomes.next()).await {
+            Ok(Some(Outcome::Started)) => return Ok(()),
+            Ok(Some(Outcome::Failed(message))) => bail!(message),
+            Ok(None) => return Err(exit_error()),
+            Err(_) => eprintln!("still starting: {}", NODE_UNIT.recent_log().lines().last().unwrap_or_default()),
+        }
+    }
+}
+
+async fn wait_until_ready() -> Result<Status> {
+    let first = status(QUIET_PERIOD).await?;
+    let Some(reason) = &first.why_not_ready else { return Ok(first) };
+
+    eprintln!("waiting for the node to become ready: {reason}");
+    status(READY_TIMEOUT).await
+}
+
+async fn status(wait: Duration) -> Result<Status> {
+    client::call(data_dir(), &Request::Status { wait_seconds: Some(wait.as_secs()) }).await
+}
+
+async fn welcome(status: Status, origin: MemberOrigin) -> Result<Welcome> {
+    if let Some(reason) = &status.why_not_ready {
+        eprintln!("warning: the node is running, but is not ready ({reason}); see `mesh check`");
+    }
+
+    let mut join = None;
+    if origin == MemberOrigin::Bootstrapped {
+        let request = Request::CreateToken { ttl_seconds: DEFAULT_TTL_SECONDS, once: false };
+        let created = client::call::<String>(data_dir(), &request).await;
+        let line = created.context("the cluster was created, but no join token; run `mesh token create`")?;
+        join = Some(format!("{line} --service"));
+    }
+
+    Ok(Welcome {
+        name: status.name,
+        origin,
+        join,
+        pods: status.dataplane.is_some(),
+        data_dir_flag: String::new(),
+        end: "The node runs in the background and starts at boot. Check it with `mesh status`.",
+    })
 }

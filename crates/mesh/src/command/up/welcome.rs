@@ -25,6 +25,12 @@ pub(super) enum MemberOrigin {
     Member,
     /// It restarted as an existing member.
     Resumed,
+    /// It was running already. JSON reports this as earlier releases did.
+    #[serde(rename = "resumed")]
+    Running,
+    /// It was asked to join its own cluster, and its service was started.
+    #[serde(rename = "member")]
+    StartedMember,
 }
 
 /// The startup message.
@@ -95,18 +101,24 @@ impl Welcome {
 
     fn text(&self) -> String {
         let Self { name, data_dir_flag, .. } = self;
+        let kubectl = format!("  mesh kubeconfig{data_dir_flag} > kubeconfig && export KUBECONFIG=$PWD/kubeconfig");
+
         let mut text = match self.origin {
             MemberOrigin::Bootstrapped => {
                 let line = self.join.as_deref().unwrap_or("(the command that `mesh token create` prints on this node)");
                 format!(
                     "Node {name} created a cluster. To add a node, run this on another machine:\n\n  \
-                     {line}\n\nTo set up kubectl:\n\n  mesh kubeconfig{data_dir_flag} > kubeconfig && export \
-                     KUBECONFIG=$PWD/kubeconfig"
+                     {line}\n\nTo set up kubectl:\n\n{kubectl}"
                 )
             }
-            MemberOrigin::Joined => format!("Node {name} joined the cluster."),
+            MemberOrigin::Joined => format!(
+                "Node {name} joined the cluster.\n\nTo set up kubectl, unless this node may never vote:\n\n{kubectl}"
+            ),
+            MemberOrigin::Running => format!("Node {name} is already running."),
             MemberOrigin::Member => format!("Node {name} is already a member of this cluster; nothing changed."),
-            MemberOrigin::Resumed => format!("Node {name} restarted as a member of its cluster."),
+            MemberOrigin::Resumed | MemberOrigin::StartedMember => {
+                format!("Node {name} restarted as a member of its cluster.")
+            }
         };
         if !self.pods {
             text += "\n\nThis node runs no pods (--no-pods), so it appears in `mesh status` but not in `kubectl get \

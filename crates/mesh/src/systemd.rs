@@ -1,0 +1,93 @@
+//! Queries and controls the units in `packaging/`.
+
+use std::fmt;
+use std::path::Path;
+use std::process::{Command, ExitCode, Output};
+
+use anyhow::{Context, Result, ensure};
+
+/// The data directory that the units use.
+pub(crate) const DATA_DIR: &str = "/var/lib/mesh";
+
+pub(crate) const NODE_UNIT: Unit = Unit("mesh.service");
+pub(crate) const DATAPLANE_UNIT: Unit = Unit("mesh-dataplane.service");
+
+/// The unit's `RestartPreventExitStatus`, which is `EX_CONFIG` in sysexits.h.
+const NO_RESTART: u8 = 78;
+
+/// How many lines of the journal an error quotes. systemd adds several of its own after a failure.
+const LOG_LINES: &str = "15";
+
+/// An error that a restart of the node cannot fix.
+#[derive(Debug)]
+pub(crate) struct Permanent(pub(crate) anyhow::Error);
+
+impl fmt::Display for Permanent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&crate::telemetry::chain(&self.0))
+    }
+}
+
+impl std::error::Error for Permanent {}
+
+/// Returns the exit status for an error.
+pub(crate) fn exit_code(error: &anyhow::Error) -> ExitCode {
+    if error.is::<Permanent>() { NO_RESTART.into() } else { ExitCode::FAILURE }
+}
+
+/// Returns whether systemd is running, and the units would use this data directory.
+pub(crate) fn manages(data_dir: &Path) -> bool {
+    data_dir == Path::new(DATA_DIR) && Path::new("/run/systemd/system").is_dir()
+}
+
+/// A systemd unit, which need not be installed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unit(&'static str);
+
+impl Unit {
+    /// Runs `systemctl VERB` on the unit.
+    pub(crate) fn run(self, verb: &str) -> Result<()> {
+        let output = self.systemctl(verb)?;
+        ensure!(
+            output.status.success(),
+            "`systemctl {verb} {self}` failed: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
+        Ok(())
+    }
+
+    pub(crate) fn is_installed(self) -> bool {
+        self.run("cat").is_ok()
+    }
+
+    pub(crate) fn is_enabled(self) -> bool {
+        self.run("is-enabled").is_ok()
+    }
+
+    /// Returns whether the unit's process is running.
+    pub(crate) fn is_active(self) -> bool {
+        self.run("is-active").is_ok()
+    }
+
+    /// Returns whether the unit is active, or is waiting for its next restart.
+    pub(crate) fn is_started(self) -> bool {
+        self.systemctl("is-active").is_ok_and(|output| matches!(output.stdout.trim_ascii(), b"active" | b"activating"))
+    }
+
+    /// Returns the end of the unit's log, or nothing if the journal is unavailable.
+    pub(crate) fn recent_log(self) -> String {
+        let output =
+            Command::new("journalctl").args(["--unit", self.0, "--output", "cat", "--lines", LOG_LINES]).output();
+        output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
+    }
+
+    fn systemctl(self, verb: &str) -> Result<Output> {
+        Command::new("systemctl").args([verb, self.0]).output().context("cannot run systemctl")
+    }
+}
+
+impl fmt::Display for Unit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
+    }
+}
