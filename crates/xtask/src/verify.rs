@@ -48,6 +48,10 @@ const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
 /// The shell scripts that are linted.
 const SCRIPTS: &[&str] = &[
+    "crates/testkit/src/ledger.sh",
+    "crates/xtask/src/vm/arm64/init.sh",
+    "crates/xtask/src/vm/arm64/scenario.sh",
+    "crates/xtask/src/vm/arm64/unpack.sh",
     "crates/xtask/src/vm/install.sh",
     "crates/xtask/src/vm/configure.sh",
     "crates/xtask/src/vm/extend.sh",
