@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, StatxFlags};
 use rustix::io::Errno;
 
 use crate::context;
@@ -104,6 +104,14 @@ pub(crate) fn open_file(dir: &File, path: &Path) -> io::Result<Option<File>> {
 /// Returns a path to an open file, which stays valid if the file is renamed.
 pub(crate) fn proc_path(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+/// Returns a file's current number of hard links. Follows a symlink, so it also accepts a [`proc_path`].
+///
+/// A FUSE file system such as mergerfs caches the attributes of each name separately. A plain `stat` there misses a
+/// link that was just added or removed under another name.
+pub(crate) fn link_count(path: &Path) -> io::Result<u32> {
+    Ok(rustix::fs::statx(CWD, path, AtFlags::STATX_FORCE_SYNC, StatxFlags::NLINK)?.stx_nlink)
 }
 
 /// Returns the names in a directory, sorted bytewise.

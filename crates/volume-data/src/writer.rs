@@ -8,13 +8,13 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, MetadataExt, lchown};
+use std::os::unix::fs::{FileExt, lchown};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, Timespec, Timestamps, XattrFlags};
 
 use crate::entry::{Entry, Kind, as_path};
-use crate::scan::{DEPTH_MAX, attribute_names, is_copied_attribute, names, open_beneath, proc_path};
+use crate::scan::{DEPTH_MAX, attribute_names, is_copied_attribute, link_count, names, open_beneath, proc_path};
 use crate::{context, space, volume_dir};
 
 /// A run of this many zero bytes in a new file becomes a hole.
@@ -138,7 +138,7 @@ impl TreeWriter {
 
         // Updating a file that has other names would change those too.
         let kept = match fs::symlink_metadata(&path) {
-            Ok(old) if keeps_content && old.is_file() && old.nlink() == 1 => old.len().min(entry.stamp.size),
+            Ok(old) if keeps_content && old.is_file() && link_count(&path)? == 1 => old.len().min(entry.stamp.size),
             _ => {
                 volume_dir::remove(&path)?;
                 0

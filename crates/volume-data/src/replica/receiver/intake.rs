@@ -5,7 +5,6 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
-use std::os::unix::fs::MetadataExt;
 
 use super::ReplicaError;
 use super::directory::Directory;
@@ -16,6 +15,7 @@ use crate::entry::{Entry, Kind, write_frame};
 use crate::instant::next_data;
 use crate::replica::hashing::Digest;
 use crate::replica::protocol::{BUFFER_BYTES, CaptureId, Change, Content, RUN_BYTES_MAX, Slot, unexpected};
+use crate::scan::{link_count, proc_path};
 use crate::space;
 
 pub(super) struct Intake<'a> {
@@ -105,7 +105,7 @@ impl<'a> Intake<'a> {
     fn open(&mut self, slot: Slot, size: u64, path: &[u8]) -> io::Result<Option<Step>> {
         let mut file = self.dir.pool.open_or_create(slot, path, &self.dir.tree)?;
 
-        let is_in_tree = file.metadata()?.nlink() > 1;
+        let is_in_tree = link_count(&proc_path(&file))? > 1;
         if is_in_tree {
             // This fails if the file system does not support the size.
             file.seek(SeekFrom::Start(size))?;

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Seek, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags};
@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use crate::entry::{read_frame, write_frame};
 use crate::replica::hashing::Blocks;
 use crate::replica::protocol::{Content, Reply, Slot};
-use crate::scan::proc_path;
+use crate::scan::{link_count, proc_path};
 
 pub(super) struct Pool {
     pub(super) dir: PathBuf,
@@ -103,7 +103,7 @@ pub(super) fn write_name(names: &mut impl Write, slot: Slot, path: &[u8]) -> io:
 }
 
 pub(super) fn remove_if_unused(path: &Path) -> io::Result<()> {
-    if fs::metadata(path)?.nlink() == 1 { fs::remove_file(path) } else { Ok(()) }
+    if link_count(path)? == 1 { fs::remove_file(path) } else { Ok(()) }
 }
 
 pub(super) fn write_content(file: &File, offset: u64, content: &Content) -> io::Result<()> {
