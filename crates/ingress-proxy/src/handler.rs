@@ -24,14 +24,14 @@ use std::sync::{Arc, OnceLock};
 
 use connection_budget::Permit;
 use http::header::{self, HeaderValue};
-use http::{Request, Response, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 use ingress_routes::RouteMatch;
 use ingress_routes::options::Options;
 use ingress_routes::source::Filter;
 
 use crate::State;
-use crate::body::{Body, text};
+use crate::body::{Body, empty, text};
 use crate::client_certificates::Presented;
 use crate::forwarded::Origin;
 use crate::headers::{self, OriginText};
@@ -92,8 +92,16 @@ pub(crate) async fn handle_request(
     let mut observation = state.observer.begin(request, origin, table.settings.access_log);
     drop(table);
 
-    let response = try_handle(state, client, origin, request, body, &mut observation).await;
-    observation.finish(response.unwrap_or_else(Response::from))
+    // hyper leaves out the body of a response to HEAD only in HTTP/1. An HTTP/2 client treats it as a protocol error.
+    let must_omit_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+
+    let mut response =
+        try_handle(state, client, origin, request, body, &mut observation).await.unwrap_or_else(Response::from);
+    if must_omit_body {
+        *response.body_mut() = empty();
+    }
+
+    observation.finish(response)
 }
 
 async fn try_handle(

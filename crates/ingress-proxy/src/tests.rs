@@ -225,6 +225,21 @@ async fn grpc_trailers_are_preserved() {
 }
 
 #[tokio::test]
+async fn no_response_to_head_has_a_body_in_http2() {
+    let rules = vec![rule("/up", "web", BackendProtocol::Http1), rule("/down", "none", BackendProtocol::Http1)];
+    let (_proxy, port) = proxy(rules, &[("web", &[start("web").await]), ("none", &[])]).await;
+    let mut sender = streams::connect_http2(port).await;
+
+    for (path, status) in [("/up", 200), ("/down", 503), ("/unknown", 404)] {
+        let request = Request::head(format!("http://a.test{path}")).body(empty()).unwrap();
+        let response = sender.send_request(request).await.unwrap();
+
+        assert_eq!(response.status(), status, "{path}");
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "", "{path}");
+    }
+}
+
+#[tokio::test]
 async fn fails_over_from_dead_endpoint() {
     let (web, refusing) = (start("web").await, SocketAddr::from(([127, 0, 0, 1], free().await)));
     let (proxy, port) = proxy(vec![rule("/", "web", BackendProtocol::Http1)], &[("web", &[refusing, web])]).await;

@@ -10,7 +10,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Upload = UnboundedSender<Result<Frame<Bytes>, body::Error>>;
 
-async fn connect_http2(port: u16) -> SendRequest<Body> {
+pub(super) async fn connect_http2(port: u16) -> SendRequest<Body> {
     let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
