@@ -199,12 +199,21 @@ fn skips_checks_that_do_not_apply_to_the_node() {
 #[test]
 fn only_failures_of_this_node_or_the_cluster_fail_the_command() {
     use State::{Fail, Warn};
-    let listed = |node: &str| json!([Problem::fail("dns", "broken", "fix it").on(node)]);
+    let listed = |node: &str| json!([Problem::fail("forwarding", "broken", "fix it").on(node)]);
 
     check("/problems", listed("node-1"), &[("problems", Fail)]);
     check("/problems", listed(CLUSTER), &[("problems", Fail)]);
     check("/problems", listed("node-2"), &[("problems", Warn)]);
     check("/problems", Value::Null, &[("problems", Warn)]);
+}
+
+#[test]
+fn dns_check_fails_if_only_this_nodes_pods_are_blocked() {
+    use State::{Fail, Warn};
+    let listed = |node: &str| json!([Problem::fail("dns", "blocked", "allow it").on(node)]);
+
+    check("/problems", listed("node-1"), &[("dns", Fail), ("problems", Fail)]);
+    check("/problems", listed("node-2"), &[("problems", Warn)]);
 }
 
 #[test]
