@@ -83,7 +83,10 @@ fn of_traffic(node: &str, failures: &TrafficFailures) -> Vec<Problem> {
         problems.push(Problem::warn(
             "dns upstreams",
             format!("pods cannot resolve external names, because queries to {} fail", name_some(&servers)),
-            format!("repair the network from {node} to these servers, or replace them in its /etc/resolv.conf"),
+            format!(
+                "check that {node} reaches these servers and that they accept its queries, or replace them in its \
+                 /etc/resolv.conf or in the ConfigMap kube-system/coredns-custom"
+            ),
         ));
     }
 
