@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use membership::voters::{RemovalError, check_removable};
-use membership::{Member, NodeId, keys, member};
+use membership::{Member, NodeId, former, keys, member};
 use net_cluster::declare_calls;
 use net_cluster::rpc::{Empty, Handlers};
 use store::{Freshness, Guard, Scope, Storage};
@@ -136,10 +136,15 @@ pub(crate) fn register(store: Store, auditor: CallAuditor, handlers: &Handlers) 
 /// Marks a member as leaving and waits until it is removed. Succeeds if it is already gone.
 ///
 /// # Errors
-/// Fails if there is no quorum or the voter set does not change in time. The member stays marked.
+/// Fails if there is no quorum or the voter set does not change in time, and the member then stays marked. Also fails on
+/// a node whose state does not know the member.
 pub async fn forget(store: &Store, id: NodeId) -> Result<(), Error> {
     let view = store.view().await?;
-    let Some(member) = member::member(&view, id) else { return Ok(()) };
+    let Some(member) = member::member(&view, id) else {
+        // The member erases its data after a success. A worker has no state, so a missing record proves nothing.
+        let is_removed = former::removed(&view).iter().any(|(removed, _)| *removed == id);
+        return if is_removed { Ok(()) } else { Err("this node has no record of the member".into()) };
+    };
 
     let key = keys::member(id);
     let scope = Scope { prefix: key.clone(), index: None };

@@ -38,6 +38,51 @@ fn cluster_continues_after_node_leaves() {
 }
 
 #[test]
+fn only_voter_leaves_only_with_a_successor() {
+    let mut cluster = Cluster::start(1).unwrap();
+    let join = |name: &str, flags: &str| -> Result<Node> {
+        let mut node = Node::new(cluster.root(), name)?;
+        node.start(Launch::Join(&format!("{} {flags}", cluster.join_command)))?;
+        node.ready()?;
+        Ok(node)
+    };
+    let is_rejected = |reason: &str| {
+        for command in ["leave", "leave --no-drain --delete-volume-data"] {
+            cluster.nodes[0].command(command).run()?.fails_with(&["is the only voter", reason])?;
+        }
+        cluster.nodes[0].ready().map(drop)
+    };
+
+    let worker = join("worker", "--voter never").unwrap();
+    step("a worker cannot take over", || is_rejected("no other member may vote"));
+
+    let successor = join("successor", "").unwrap();
+    step("neither can an unreachable member", || {
+        successor.pause()?;
+        eventually("the voter notices", FORGET_LIMIT, || {
+            cluster.nodes[0].command("status").run()?.prints(&["2 of 3 members reachable"])
+        })?;
+        is_rejected("reaches no member")?;
+
+        successor.resume()?;
+        eventually("the voter reaches it again", FORGET_LIMIT, || {
+            cluster.nodes[0].command("status").run()?.prints(&["3 of 3 members reachable"])
+        })
+    });
+
+    step("the voter hands over, and leaves", || {
+        cluster.nodes[0].command("leave").run()?.prints(&["has left the cluster"])?;
+        cluster.nodes[0].wait_for_exit()?;
+
+        eventually("the worker follows the successor", FORGET_LIMIT, || {
+            let voters = named(&worker.status()?, "voter");
+            ensure!(voters == ["successor"], "the voters are {voters:?}");
+            Ok(())
+        })
+    });
+}
+
+#[test]
 fn leaving_node_drains_within_disruption_budget() {
     let sandbox = Sandbox::start("leave", 3).unwrap();
     let kubectl = sandbox.newest("node-1");

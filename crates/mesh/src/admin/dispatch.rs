@@ -12,7 +12,7 @@ use net_cluster::Channel;
 
 use super::access::{Access, Effect};
 use super::caller::Caller;
-use super::leave::{leave, others};
+use super::leave::{Departure, leave};
 use super::secrets::voter_secrets;
 use super::{
     AdminResponse, Down, NodeInfo, Request, audit, backup, credentials, images, issuance, paths, ping, pod_ranges,
@@ -121,7 +121,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::Leave => leave(node, false).await,
         Request::LeaveDeletingVolumes => leave(node, true).await,
         Request::Evacuate { request, options } => {
-            others(node)?;
+            Departure::plan(node)?;
             volumes::evacuate(node, request, options).await
         }
         Request::ListVolumes => volumes::list(node).await,
@@ -133,7 +133,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::RecoveryKey => volumes::recovery_key(node).await,
         Request::BackupKey(request) => super::backup_key::handle(node, request).await,
         Request::Drain { options } => {
-            others(node)?;
+            Departure::plan(node)?;
             Ok(api_json::to_value(node.drain(options).await?)?)
         }
         Request::DrainMember { node: member, options } => {

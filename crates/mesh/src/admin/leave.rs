@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use actors::Node;
 use actors::membership::removal;
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::{Value, json};
-use membership::Role;
+use membership::{Member, Role};
 use net_cluster::rpc::CallError;
 use tokio::time::timeout;
 
@@ -20,29 +20,60 @@ const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for one voter to remove this node.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Returns the other members. Fails if this node is the only one.
-pub(super) fn others(node: &Node) -> Result<Vec<Arc<net_cluster::Peer>>> {
-    let peers = node.members.peers.load();
-    let others: Vec<_> = peers.iter().filter(|peer| peer.id != node.local.id()).cloned().collect();
-    if others.is_empty() {
-        bail!(
-            "node {} is the only member and cannot leave: add another node first, or stop this one with `mesh down`. \
-             `mesh uninstall` deletes the cluster, and keeps only its volumes, backups and recovery key",
-            node.local.name
+/// The members that a leaving node asks for its removal.
+pub(super) struct Departure {
+    recipients: Vec<Arc<Member>>,
+    /// Whether the node is the only voter. The recipients are then its possible successors.
+    is_last: bool,
+}
+
+impl Departure {
+    /// Fails if the cluster could not continue without this node. Changes nothing.
+    pub(super) fn plan(node: &Node) -> Result<Self> {
+        let name = &node.local.name;
+        let feed = node.members.feed.get().context("this node does not know the members yet; see `mesh status`")?;
+
+        let mut others = feed.members.clone();
+        others.retain(|member| member.id != node.local.id());
+        ensure!(
+            !others.is_empty(),
+            "node {name} is the only member and cannot leave: add another node first, or stop this one with `mesh \
+             down`. `mesh uninstall` deletes the cluster, and keeps only its volumes, backups and recovery key"
         );
+
+        let is_last = node.store.raft.status().voters.iter().eq([&node.local.id()]);
+        if !is_last {
+            // In a cluster of two, the other member may have just taken over the vote.
+            let is_pair = others.len() == 1;
+            others.retain(|member| member.role == Role::Voter || is_pair);
+            return Ok(Self { recipients: others, is_last });
+        }
+
+        others.retain(|member| member.voter.may_vote() && !member.leaving);
+        ensure!(
+            !others.is_empty(),
+            "node {name} is the only voter, and no other member may vote: first join a node without a worker token or \
+             `--voter never`. To end the cluster, run `mesh uninstall` on the other nodes first"
+        );
+
+        others.retain(|member| node.members.liveness.unreachable_for(member.id).is_none());
+        ensure!(
+            !others.is_empty(),
+            "node {name} is the only voter, and reaches no member that could take over: start one of those first"
+        );
+        Ok(Self { recipients: others, is_last })
     }
-    Ok(others)
 }
 
 pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
-    let others = others(node)?;
+    let Departure { recipients, is_last } = Departure::plan(node)?;
     volumes::prepare_leave(node, deletes_volumes).await?;
+
     node.leaving.store(true, Ordering::Relaxed);
     let mut last = anyhow!("no other voter is known");
-    // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to
-    // another member.
-    let is_last = node.store.raft.status().voters.iter().eq([&node.local.id()]);
-    for voter in others.iter().filter(|peer| peer.role == Role::Voter || is_last || others.len() == 1) {
+    for voter in recipients {
+        // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to
+        // another member.
         if is_last {
             node.endpoint.trust_successor(voter.id);
         }

@@ -96,7 +96,12 @@ async fn serve_connection(node: &Node, stream: UnixStream) -> Result<Option<Shut
     }
 
     let reply = dispatch::execute(node, &request, &caller).await;
-    let has_succeeded = reply.response.is_ok();
-    reply.send(&mut channel).await?;
-    Ok(shutdown.filter(|_| has_succeeded))
+    let shutdown = shutdown.filter(|_| reply.response.is_ok());
+    let sent = reply.send(&mut channel).await;
+
+    // A node that has left must stop even if its command was interrupted meanwhile.
+    if shutdown.is_none() {
+        sent?;
+    }
+    Ok(shutdown)
 }

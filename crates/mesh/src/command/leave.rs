@@ -68,7 +68,7 @@ pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Pa
         evacuate(args, data_dir).await.context("this node has not left the cluster")?;
     }
 
-    eprintln!("leaving the cluster");
+    eprintln!("leaving the cluster; the node continues with this if you interrupt the command");
     let request = if deletes_volumes { Request::LeaveDeletingVolumes } else { Request::Leave };
     client::call_with_timeout(data_dir, &request, LEAVE_TIMEOUT).await
 }
