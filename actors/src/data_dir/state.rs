@@ -200,7 +200,8 @@ impl MachineState {
             ),
             Self::Restoring => format!("{dir} holds the remains of an interrupted restore: run `mesh restore` again"),
             Self::Member => format!(
-                "the node in {dir} is stopped or still starting; start it with `mesh up`, adding --service under systemd"
+                "the node is stopped or still starting; start it with `mesh up --data-dir {dir}` and its usual flags, or \
+                 with `mesh up --service` under systemd"
             ),
             Self::DataMissing(LastNode { name, cluster, marker }) => format!(
                 "{dir} holds no node, but it was the data directory of node {name:?} in cluster {cluster:?}: is its disk \

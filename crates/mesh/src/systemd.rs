@@ -1,6 +1,7 @@
 //! Queries and controls the units in `packaging/`.
 
 use std::fmt;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode, Output};
 
@@ -50,7 +51,8 @@ impl Unit {
         let output = self.systemctl(verb)?;
         ensure!(
             output.status.success(),
-            "`systemctl {verb} {self}` failed: {}",
+            "`systemctl {verb} {self}` failed ({}): {}",
+            output.status,
             String::from_utf8_lossy(&output.stderr).trim()
         );
         Ok(())
@@ -82,7 +84,8 @@ impl Unit {
     }
 
     fn systemctl(self, verb: &str) -> Result<Output> {
-        Command::new("systemctl").args([verb, self.0]).output().context("cannot run systemctl")
+        // A terminal sends Ctrl-C to the whole process group. A second one must not stop the undoing of a start.
+        Command::new("systemctl").args([verb, self.0]).process_group(0).output().context("cannot run systemctl")
     }
 }
 

@@ -129,7 +129,7 @@ async fn ensure_not_running(data_dir: &Path) -> Result<()> {
     let who = response.map_or_else(|_| "a node".into(), |status| format!("node {}", status.name));
     bail!(
         "{} is in use: {who} is already running there. Check it with `mesh status`, or stop it with `mesh \
-         down`",
+         down`, each with the same --data-dir",
         data_dir.display()
     )
 }

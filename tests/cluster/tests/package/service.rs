@@ -100,7 +100,9 @@ fn interrupted_joins(shell: &Shell) {
     step("Ctrl-C disables the service", || {
         begin()?;
         shell.fails(JOIN, &["another command"])?;
-        shell.run("systemctl kill --signal INT command")?;
+
+        // Unlike a terminal, systemd would also signal the processes that the command starts in response.
+        shell.run("systemctl kill --kill-who main --signal INT command")?;
         shell.wait_for(&format!("{IS_DISABLED} && ! systemctl is-active command"))
     });
     step("after a power cut, the boot creates no cluster", || {
