@@ -19,8 +19,8 @@ const SOURCES: &[&str] = &[
     "../dns/src",
     // It writes a format that the data plane reads.
     "../crates/network-policy/src",
-    "../crates/ingress-proxy/src",
-    "../crates/ingress-routes/src",
+    "../crates/ingress/src",
+    "../crates/ingress-core/src",
 ];
 
 fn main() {

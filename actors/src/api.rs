@@ -13,7 +13,7 @@ use apiserver::ApiServer;
 use apiserver::http::handshake::Remote;
 use auth::certificate::Revoked;
 use futures::future::BoxFuture;
-use membership::{Role, member, trust};
+use membership_core::{Role, member, trust};
 use net_cluster::ca::San;
 use net_cluster::pipe::{AcceptStream, PipeStream};
 use net_cluster::{Endpoint, KeyFingerprint, NodeId};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use controllers::verdict::sockets::{ClosedPorts, Listener, Transport};
 pub use controllers::verdict::{State, Verdict};
-use membership::{NodeId, Role};
+use membership_core::{NodeId, Role};
 use net_cluster::rpc::Handlers;
 use net_cluster::{Endpoint, Gossip};
 use tokio::sync::Mutex;

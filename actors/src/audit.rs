@@ -4,7 +4,7 @@ pub(crate) mod spool;
 
 use apiserver::AuditAction;
 use auth::User;
-use membership::NodeId;
+use membership_core::NodeId;
 use nix::unistd::Uid;
 
 use crate::handles::{ClusterKey, LocalApi, LocalNode, Members};

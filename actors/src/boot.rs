@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use container_runtime::ContainerRuntime;
 use kubelet::pull_records::{self, PullRecords};
-use membership::token::TokenRecord;
-use membership::{Role, features};
+use membership_core::token::TokenRecord;
+use membership_core::{Role, features};
 use net_cluster::router::{Audience, Topology};
 use net_cluster::seal::SealKey;
 use net_cluster::token::CaHash;

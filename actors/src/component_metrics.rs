@@ -18,7 +18,7 @@ use controllers::metrics_services::{self, CONTROLLER_MANAGER, Component, NAMESPA
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use membership::{Role, member};
+use membership_core::{Role, member};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};

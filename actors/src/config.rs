@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use container_runtime::RegistrySources;
 use controllers::api_address::settings::{Host, TLS_SANS_MAX};
 use ipnet::IpNet;
-use membership::VoterPreference;
-use membership::voters::Placement;
+use membership_core::VoterPreference;
+use membership_core::voters::Placement;
 use serde::{Deserialize, Serialize};
 
 use crate::config::machine::Machine;
@@ -142,7 +142,7 @@ impl Default for Config {
             service_ranges: Vec::new(),
             node_prefix: 24,
             domain: "cluster.local".into(),
-            max_voters: membership::voters::MAX_VOTERS,
+            max_voters: membership_core::voters::MAX_VOTERS,
             voter_placement: Placement::default(),
             relay: Relay::default(),
             metered: false,

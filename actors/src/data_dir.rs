@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use host_fs::atomic;
 use net_cluster::peers::{Peer, Removed};
 use serde::{Deserialize, Serialize};
-use volume_tasks::disk::LOST_AND_FOUND;
+use volume::disk::LOST_AND_FOUND;
 use wal::KeyId;
 
 mod attempt;
@@ -269,7 +269,7 @@ pub(crate) fn repair_log_exchange(data_dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use volume_tasks::erase::Disposal;
+    use volume::erase::Disposal;
 
     use super::*;
 

@@ -40,7 +40,7 @@ pub use self::store::{Store, WriteRejected, request_id};
 
 /// Requested certificates by Secret, each with the Secret's last modified revision if it exists.
 pub(crate) type RequestedCertificates =
-    BTreeMap<ingress_routes::Name, (ingress_routes::acme::DesiredCertificate, Option<::store::Revision>)>;
+    BTreeMap<ingress_core::Name, (ingress_core::acme::DesiredCertificate, Option<::store::Revision>)>;
 
 /// The metric history of this node and its pods.
 pub(crate) type MetricStore = Arc<parking_lot::Mutex<monitoring_tsdb::Store>>;

@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use dns::Upstream;
-use membership::ranges::host::{HostNetwork, Usage};
-use membership::reachability::is_private;
+use membership_core::ranges::host::{HostNetwork, Usage};
+use membership_core::reachability::is_private;
 use net_cluster::host::AddressMonitor;
 use tokio::time::{Instant, sleep};
 

@@ -17,8 +17,8 @@ use api_views::{ConfigMap, Ingress, IngressClass, PersistentVolumeClaim, Secret,
 use apiserver::object;
 use controllers::api_address;
 use controllers::api_address::settings::ApiSettings;
-use ingress_routes::ingress;
-use ingress_routes::settings::Settings;
+use ingress_core::ingress;
+use ingress_core::settings::Settings;
 use store::View;
 
 use crate::proxy::routes::custom_dns::{self, CustomDns};

@@ -9,7 +9,7 @@ pub(crate) mod raft_dir;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use membership::Role;
+use membership_core::Role;
 use net_cluster::{Endpoint, NodeId};
 use store::Revision;
 use supervisor::{ActorSystem, Mailbox, Respond};

@@ -1,7 +1,7 @@
 //! Backs up, moves and restores local volumes, and backs up the cluster's state (ADR 108).
 //!
-//! `leader` executes the plans of the `volume-plan` crate by sending tasks to nodes. `node` runs those tasks with the
-//! `volume-tasks` crate. [`requests`] serves the operator's commands, and [`recovery`] reads a backup without a cluster.
+//! `leader` executes the plans of the `volume-core` crate by sending tasks to nodes. `node` runs those tasks with the
+//! `volume` crate. [`requests`] serves the operator's commands, and [`recovery`] reads a backup without a cluster.
 //! `lease` keeps a volume that can fail over from having two writers.
 
 mod inventory;

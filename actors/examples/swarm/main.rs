@@ -23,7 +23,7 @@ use std::time::Instant;
 
 use actors::{Config, Node, StartMode};
 use anyhow::{Context, Result, bail};
-use membership::VoterPreference;
+use membership_core::VoterPreference;
 use net_cluster::Token;
 use supervisor::ActorSystem;
 use tokio::runtime::Runtime;

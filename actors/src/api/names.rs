@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ::api::address::nth;
 use controllers::api_address::settings::Host;
-use membership::{Member, member};
+use membership_core::{Member, member};
 use store::View;
 
 use crate::config::Config;

@@ -11,7 +11,7 @@ use auth::User;
 use controllers::api_address::settings::{ApiSettings, Host, TLS_SANS, TLS_SANS_MAX};
 use controllers::api_address::{NAME, NAMESPACE};
 use futures::future::BoxFuture;
-use membership::{NodeId, VoterPreference, member};
+use membership_core::{NodeId, VoterPreference, member};
 use net_cluster::rpc::{Handlers, Json};
 use net_cluster::{Endpoint, declare_calls};
 use serde::{Deserialize, Serialize};

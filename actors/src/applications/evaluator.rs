@@ -7,7 +7,7 @@ use api::kinds::{self, Kind};
 use apiserver::object;
 use controllers::verdict::{self, Evaluation, Observations};
 use futures::future::BoxFuture;
-use membership::Role;
+use membership_core::Role;
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::Instant;
@@ -142,7 +142,7 @@ fn publish(handles: &Applications, evaluation: &Arc<Evaluation>) {
 /// Takes time in proportion to the number of changes.
 fn has_relevant_change(view: &View, before: &View) -> bool {
     static PREFIXES: LazyLock<Vec<store::Key>> = LazyLock::new(|| {
-        KINDS.iter().map(|kind| object::prefix(kind, "")).chain([ingress_routes::gateway::GROUP.into()]).collect()
+        KINDS.iter().map(|kind| object::prefix(kind, "")).chain([ingress_core::gateway::GROUP.into()]).collect()
     });
 
     let mut changed = view.changes(before).filter_map(|(old, new)| new.or(old));

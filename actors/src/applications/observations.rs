@@ -7,7 +7,7 @@ use std::time::Duration;
 use controllers::verdict::sockets::ClosedPorts;
 use controllers::verdict::{HostFault, Observations, RouteFault};
 use futures::future::join_all;
-use membership::{NodeId, features};
+use membership_core::{NodeId, features};
 use net_cluster::gossip::Record;
 
 use super::{Applications, listeners};

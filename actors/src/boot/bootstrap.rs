@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use membership::token::DEFAULT_TTL_SECONDS;
-use membership::{Cluster, Member, Role, features, keys, member};
+use membership_core::token::DEFAULT_TTL_SECONDS;
+use membership_core::{Cluster, Member, Role, features, keys, member};
 use net_cluster::ca::Profile;
 use net_cluster::seal::SealKey;
 use net_cluster::{Identity, Token};
@@ -91,7 +91,7 @@ pub(crate) fn first_member(config: &Config, identity: &Identity, cluster: &Clust
         role: Role::Voter,
         voter: config.voter.unwrap_or_default(),
         zone: config.zone.clone(),
-        pod_ranges: membership::first_pod_ranges(cluster),
+        pod_ranges: membership_core::first_pod_ranges(cluster),
         leaving: false,
         reachability: Default::default(),
         labels: config.labels.clone(),
@@ -107,7 +107,7 @@ async fn commit_initial_state(
 ) -> Result<(), supervisor::Error> {
     store.raft.initialize().await?;
 
-    let mut command = membership::bootstrap(cluster, first, sealed, request_id());
+    let mut command = membership_core::bootstrap(cluster, first, sealed, request_id());
     command.ops.extend([features::set_level(features::AUTOMATIC), features::report(first.id, features::NEWEST)]);
     command.ops.push(member::put(format!("{RECORDS}{DEFAULT_BACKUPS}").into(), &true));
     let record = token_record(token, unix_now(), DEFAULT_TTL_SECONDS, false);

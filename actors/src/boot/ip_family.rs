@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use membership::ranges::host::Usage;
+use membership_core::ranges::host::Usage;
 use net_cluster::host::source_towards;
 
 use crate::config::{Config, default_route_address};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership::reachability::is_private;
+use membership_core::reachability::is_private;
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse};
 use net_cluster::{Identity, JoinError, Joined, Peer, Token};
 use tracing::info;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use membership::ranges::host::{self, Conflict, HostNetwork, Purpose};
+use membership_core::ranges::host::{self, Conflict, HostNetwork, Purpose};
 
 use crate::config::Config;
 
@@ -81,7 +81,7 @@ fn decide(config: &Config, networks: &[HostNetwork]) -> Result<Ranges, RangesErr
 
 #[cfg(test)]
 mod tests {
-    use membership::ranges::host::Usage;
+    use membership_core::ranges::host::Usage;
 
     use super::*;
 

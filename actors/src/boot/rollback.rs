@@ -3,7 +3,7 @@
 //! Such a node believes that it is the only voter, while the cluster continues elsewhere, and it knows no member that
 //! could correct it. It finds out when those members connect with certificates from the cluster's CA.
 
-use membership::former;
+use membership_core::former;
 use net_cluster::Endpoint;
 
 use crate::data_dir::{DataDir, DataDirError};

@@ -1,7 +1,7 @@
 //! Obtains ACME certificates (RFC 8555) for the Ingresses and Gateways that request them, once an operator has enabled
 //! it.
 //!
-//! Runs on the leader; every node serves the HTTP-01 challenges. `ingress_routes::acme` decides which certificates are due.
+//! Runs on the leader; every node serves the HTTP-01 challenges. `ingress_core::acme` decides which certificates are due.
 //!
 //! Retry backoff is kept in memory only. A new leader retries immediately, which stays within the CAs' rate limits.
 
@@ -28,10 +28,10 @@ use auth::User;
 use backoff::Failure;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use ingress_routes::Name;
-use ingress_routes::acme::settings::{NAME, Settings};
-use ingress_routes::acme::{self, DesiredCertificate, Due};
-use ingress_routes::gateway::GatewayEvaluator;
+use ingress_core::Name;
+use ingress_core::acme::settings::{NAME, Settings};
+use ingress_core::acme::{self, DesiredCertificate, Due};
+use ingress_core::gateway::GatewayEvaluator;
 use instant_acme::Account;
 use parking_lot::Mutex;
 use store::{Scope, View};

@@ -8,8 +8,8 @@ use std::time::Duration;
 use controllers::view::{Cluster, DefaultTolerations, Member, Outage};
 use futures::{FutureExt, StreamExt};
 use jiff::{SignedDuration, Timestamp};
-use membership::reachability::Layout;
-use membership::{NodeId, Role, member};
+use membership_core::reachability::Layout;
+use membership_core::{NodeId, Role, member};
 use store::{Event, Freshness, Revision, Scope, Storage, View};
 use supervisor::Error;
 
@@ -66,7 +66,7 @@ impl ClusterReader {
     }
 
     /// Returns the remote sites that have no reachable member.
-    fn sites_cut_off<'a>(&self, members: &'a [Arc<membership::Member>]) -> BTreeSet<&'a str> {
+    fn sites_cut_off<'a>(&self, members: &'a [Arc<membership_core::Member>]) -> BTreeSet<&'a str> {
         let Some(local) = members.iter().find(|member| member.id == self.node.id()) else { return BTreeSet::new() };
 
         let mut remote = BTreeSet::new();
@@ -98,7 +98,7 @@ impl ClusterReader {
 }
 
 /// Returns the site of each API address, or nothing if the cluster has one site.
-fn api_sites(members: &[Arc<membership::Member>], layout: Layout) -> BTreeMap<IpAddr, String> {
+fn api_sites(members: &[Arc<membership_core::Member>], layout: Layout) -> BTreeMap<IpAddr, String> {
     let mut sites = BTreeMap::new();
     if members.iter().all(|member| member.site() == members[0].site()) {
         return sites;

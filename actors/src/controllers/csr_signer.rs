@@ -23,7 +23,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use membership::features;
+use membership_core::features;
 use net_cluster::ca::{Ca, Profile, San};
 use store::{Op, Scope, View};
 use supervisor::{Error, Next, Rules, Work};

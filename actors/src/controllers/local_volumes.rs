@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::{sleep, timeout};
 use tracing::{warn, warn_span};
-use volume_plan::settings::{self, Settings};
-use volume_tasks::disk::Disk;
-use volume_tasks::trash::TICK;
+use volume::disk::Disk;
+use volume::trash::TICK;
+use volume_core::settings::{self, Settings};
 
 use crate::handles::local_volumes::LocalVolumes;
 use crate::handles::{LocalNode, Members, Store};

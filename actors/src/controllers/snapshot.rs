@@ -11,9 +11,9 @@ use apiserver::object;
 use clock::Timeline;
 use controllers::view::Calendar;
 use controllers::{Change, Cluster, Object};
-use ingress_routes::gateway::GatewayEvaluator;
+use ingress_core::gateway::GatewayEvaluator;
 use jiff::{SignedDuration, Timestamp};
-use membership::member;
+use membership_core::member;
 use parking_lot::Mutex;
 use store::{Record, Revision, View};
 

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use volume::disk::{Disk, PROTECTED};
+use volume::erase::{Disposal, vacate};
 use volume_data::remove::remove_around_mounts;
-use volume_tasks::disk::{Disk, PROTECTED};
-use volume_tasks::erase::{Disposal, vacate};
 
 use super::{DISK_KEY, DataDir, DataDirError, LOG, MEMBERSHIP, RECOVERY_KEY, STARTED_MARKER};
 

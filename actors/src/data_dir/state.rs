@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use volume_tasks::disk::LOST_AND_FOUND;
+use volume::disk::LOST_AND_FOUND;
 
 use super::marker::NodeMarker;
 use super::{ARCHIVE, DISK_KEY, DataDirError, IDENTITY, JOINING, MEMBERSHIP, STARTED_MARKER, UNFINISHED, is_inherited};

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use api_json::{Value, json};
 use api_views::Service;
 use auth::exposure::{self, PUBLIC};
-use membership::{Member, NodeId};
+use membership_core::{Member, NodeId};
 
 use crate::handles::feed::Feed;
 

@@ -14,7 +14,7 @@ use api_json::Value;
 use api_views::Pod;
 use controllers::load_balancer::EXCLUDED;
 use futures::future::BoxFuture;
-use membership::{Member, NodeId};
+use membership_core::{Member, NodeId};
 use net_pod::dataplane::socket::{CommandSender, ReportReceiver};
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::dataplane::{DataplaneCommand, DataplaneNode, DataplanePeer, ObjectKind, Report};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use ingress_proxy::Observer;
+use ingress::Observer;
 use ipnet::IpNet;
 use net_cluster::NodeId;
 use net_pod::dataplane::socket::{CommandReceiver, ReportSender, Server as Connection};

@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use controllers::metrics_services::{DNS, NAMESPACE};
 use http::{HeaderValue, Response, StatusCode, header};
-use ingress_proxy::bind_shared;
+use ingress::bind_shared;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use tokio::task::JoinSet;

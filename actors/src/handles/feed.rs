@@ -13,11 +13,11 @@ use controllers::api_address;
 use controllers::load_balancer::settings::{self, Settings};
 use ipnet::IpNet;
 use kubelet_core::config;
-use membership::decisions::{Roster, SettingsHash, amended};
-use membership::member::Cluster;
-use membership::reachability::Layout;
-use membership::trust::{self, Authorities, Rotation};
-use membership::{Member, NodeId, features, former, keys, member, ranges};
+use membership_core::decisions::{Roster, SettingsHash, amended};
+use membership_core::member::Cluster;
+use membership_core::reachability::Layout;
+use membership_core::trust::{self, Authorities, Rotation};
+use membership_core::{Member, NodeId, features, former, keys, member, ranges};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use store::{Event, Revision, Scope};
@@ -47,7 +47,7 @@ pub struct Feed {
     #[serde(default)]
     pub cluster: Option<Cluster>,
     /// IDs and keys of former members.
-    pub removed: Vec<(NodeId, membership::KeyFingerprint)>,
+    pub removed: Vec<(NodeId, membership_core::KeyFingerprint)>,
     /// The active feature level, or 0 if the sender knows none.
     #[serde(default)]
     pub feature_level: u32,
@@ -132,7 +132,7 @@ impl Feed {
 
     /// Builds the feed from a view. Returns `None` if the view predates the cluster's bootstrap.
     pub fn of(view: &store::View) -> Option<Self> {
-        let removed = membership::removed(view);
+        let removed = membership_core::removed(view);
         Some(Self { removed, ..Self::after(view, Revision(0))? })
     }
 
@@ -199,7 +199,7 @@ impl FeedUpdate {
     pub fn of(view: &store::View, after: Revision) -> Option<Self> {
         let mut changed = Feed::after(view, after)?;
         if former::is_removed_after(view, after) {
-            changed.removed = membership::removed(view);
+            changed.removed = membership_core::removed(view);
         }
         Some(Self { changed, members: member::count(view) })
     }

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use volume_plan::VolumeRef;
-use volume_tasks::Share;
+use volume::Share;
+use volume_core::VolumeRef;
 
 /// The common prefix of the store keys about volumes and backups.
 pub(crate) const RECORDS: &str = "mesh-volumes/";

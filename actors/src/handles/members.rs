@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::Member;
+use membership_core::Member;
 use net_cluster::{NodeId, PeerTable};
 use store::View;
 

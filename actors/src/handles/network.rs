@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use membership::reachability::{Layout, Reachability, is_private};
-use membership::{Member, NodeId};
+use membership_core::reachability::{Layout, Reachability, is_private};
+use membership_core::{Member, NodeId};
 use net_cluster::router::Topology;
 use net_cluster::wire::Barriers;
 use net_pod::dataplane::wire::Network;

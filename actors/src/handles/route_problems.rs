@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ingress_routes::Name;
+use ingress_core::Name;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of problems that `mesh status` prints.

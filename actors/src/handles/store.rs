@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use membership::{Role, member};
+use membership_core::{Role, member};
 use net_cluster::NodeId;
 use store::{Command, Freshness, Guard, Op, Outcome, RequestId, Storage, View};
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use membership::{NodeId, Role};
+use membership_core::{NodeId, Role};
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
 

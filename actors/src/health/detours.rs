@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use membership::NodeId;
+use membership_core::NodeId;
 use net_cluster::Endpoint;
 use net_cluster::router::{Path, Via};
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use membership::{Member, Role, features};
+use membership_core::{Member, Role, features};
 use net_cluster::gossip;
 use net_cluster::outdated::{self, PREVIOUS_RELEASE};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use membership::{NodeId, Role};
+use membership_core::{NodeId, Role};
 use net_cluster::Endpoint;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, ok};
-use membership::NodeId;
+use membership_core::NodeId;
 use net_cluster::rpc::{Bincode, Call, Encoding, Handlers, Nothing};
 use net_cluster::{Endpoint, declare_calls};
 use tokio::time::timeout;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership::NodeId;
+use membership_core::NodeId;
 
 use super::list::{Contact, MemberHealth};
 use super::name_some;

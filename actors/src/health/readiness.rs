@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
-use membership::Role;
+use membership_core::Role;
 use store::Storage;
 use tokio::net::TcpStream;
 use tokio::time::timeout;

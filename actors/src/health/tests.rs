@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api_json::json;
-use membership::NodeId;
+use membership_core::NodeId;
 use net_cluster::gossip::SECTION_BYTES_MAX;
 
 use super::list::{Contact, LISTED_MAX, combine};

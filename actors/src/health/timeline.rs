@@ -15,7 +15,7 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::pod::POD;
 use apiserver::object;
 use futures::{StreamExt, stream};
-use membership::Role;
+use membership_core::Role;
 use store::{Freshness, Scope, Storage};
 use supervisor::Error;
 use tracing::debug;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use api::kinds::secret::{SECRET, decoded};
 use apiserver::object;
 use futures::future::BoxFuture;
-use membership::{NodeId, Role};
+use membership_core::{NodeId, Role};
 use net_cluster::Endpoint;
 use serde::{Deserialize, Serialize};
 use supervisor::{Error, Next, Rules, Work};

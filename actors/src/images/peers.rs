@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use membership::{Member, Role};
+use membership_core::{Member, Role};
 use net_cluster::NodeId;
 
 use crate::handles::Members;

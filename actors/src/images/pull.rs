@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use container_runtime::{BlobSource, BlobStream, ContainerRuntime, Image, PullError};
-use membership::Role;
+use membership_core::Role;
 use net_cluster::declare_calls;
 use net_cluster::rpc::Handlers;
 use supervisor::Error;

@@ -17,7 +17,7 @@ use container_runtime::pushed::{Blob, Digest, JSON_BYTES_MAX, LAYERS_MAX, Manife
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
-use membership::Role;
+use membership_core::Role;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use store::{Freshness, Guard, Op, Storage, View};

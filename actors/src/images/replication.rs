@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use container_runtime::pushed::{Blob, Digest};
 use futures::future::{BoxFuture, join_all};
-use membership::Role;
+use membership_core::Role;
 use net_cluster::rpc::Handlers;
 use net_cluster::{NodeId, declare_calls};
 use rand::seq::SliceRandom;

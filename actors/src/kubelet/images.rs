@@ -15,7 +15,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesOrdered};
 use kubelet::pull_records::{FetchImage, ImageSource, PullRecords};
-use membership::Role;
+use membership_core::Role;
 use net_cluster::rpc::{CallError, Handlers, Json, Many, Raw, Receiver, Sender};
 use net_cluster::{Endpoint, NodeId, declare_calls};
 use serde::{Deserialize, Serialize};

@@ -10,12 +10,12 @@ use api_json::Value;
 use api_views::{Ingress, IngressClass};
 use apiserver::object;
 use controllers::ingress::{TRAEFIK_LABEL, TRAEFIK_MISSING};
-use ingress_routes::classes::handover::{self, Reason};
-use ingress_routes::classes::shared_ports::ROUTE_PLURALS;
-use ingress_routes::classes::{ADOPTED, ClassOwner, DEDICATED_CONTROLLER, RULES_ANNOTATION, parse_dialect};
-use ingress_routes::gateway::service::REQUESTED_IPS;
-use ingress_routes::ingress::{self, MIDDLEWARE_GROUPS};
-use ingress_routes::settings::Settings;
+use ingress_core::classes::handover::{self, Reason};
+use ingress_core::classes::shared_ports::ROUTE_PLURALS;
+use ingress_core::classes::{ADOPTED, ClassOwner, DEDICATED_CONTROLLER, RULES_ANNOTATION, parse_dialect};
+use ingress_core::gateway::service::REQUESTED_IPS;
+use ingress_core::ingress::{self, MIDDLEWARE_GROUPS};
+use ingress_core::settings::Settings;
 use store::View;
 
 use crate::proxy::routes::ingresses::read_settings;

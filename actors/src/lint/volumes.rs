@@ -9,8 +9,8 @@ use api_json::Value;
 use api_views::{PersistentVolume, PersistentVolumeClaim, Secret, StorageClass};
 use apiserver::object;
 use store::View;
-use volume_plan::policy::{PREFIX, Policy, parameters};
-use volume_plan::settings::{NAME, NAMESPACE, Settings};
+use volume_core::policy::{PREFIX, Policy, parameters};
+use volume_core::settings::{NAME, NAMESPACE, Settings};
 
 use crate::volumes::requests::ignored_request;
 

@@ -13,8 +13,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::NodeId;
-use membership::addresses::Addresses;
+use membership_core::NodeId;
+use membership_core::addresses::Addresses;
 use net_cluster::duplicate::Duplicate;
 use net_cluster::hints::Source;
 use net_cluster::hints::discovery::Discovery;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
-use membership::{NodeId, Role};
+use membership_core::{NodeId, Role};
 use net_cluster::Endpoint;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use membership::Role;
+use membership_core::Role;
 use net_cluster::liveness::SMALL_CLUSTER_MAX;
 use net_cluster::rpc::{Handlers, Json};
 use net_cluster::{Dial, Endpoint, NodeId, Peers, declare_calls};

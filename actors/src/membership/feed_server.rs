@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::select_all;
-use membership::member;
+use membership_core::member;
 use net_cluster::declare_calls;
 use net_cluster::rpc::{Handlers, Json};
 use store::{Freshness, Revision, Storage, View};

@@ -1,4 +1,4 @@
-//! Handles join requests. On a voter, [`membership::admit`] makes the decision, and this module commits it. Other
+//! Handles join requests. On a voter, [`membership_core::admit`] makes the decision, and this module commits it. Other
 //! members forward them.
 
 mod admitter;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use membership::{Member, NodeId, Role, member};
+use membership_core::{Member, NodeId, Role, member};
 use net_cluster::admit::{self, Arrival, Decision};
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse, WIRE};
 use net_cluster::{Endpoint, Peer, Removed};

@@ -1,6 +1,6 @@
 //! What the updates of a member's addresses, reachability and settings have in common.
 
-use membership::{Member, NodeId, keys, member};
+use membership_core::{Member, NodeId, keys, member};
 use net_cluster::Endpoint;
 use store::{Guard, View};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use membership::reachability::Barrier;
-use membership::{Member, NodeId};
+use membership_core::reachability::Barrier;
+use membership_core::{Member, NodeId};
 use net_cluster::Endpoint;
 use net_cluster::router::{Path, Via};
 use net_pod::dataplane::{DataplaneCommand, Report};

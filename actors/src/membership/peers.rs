@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use membership::decisions::{Follower, Step};
-use membership::features;
+use membership_core::decisions::{Follower, Step};
+use membership_core::features;
 use net_cluster::{Endpoint, Gossip};
 use parking_lot::Mutex;
 use store::{Revision, Storage};

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use membership::NodeId;
+use membership_core::NodeId;
 use net_cluster::rpc::{Handlers, Json, Nothing};
 use net_cluster::{Endpoint, declare_calls};
 use serde::{Deserialize, Serialize};

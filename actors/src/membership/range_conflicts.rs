@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use membership::ranges::host::{HostNetwork, Usage, conflict};
+use membership_core::ranges::host::{HostNetwork, Usage, conflict};
 use net_pod::host_networks::is_lan;
 use tokio::sync::watch;
 use tracing::warn;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use location::Location;
-use membership::reachability::Reachability;
-use membership::{Member, NodeId, features, sites};
+use membership_core::reachability::Reachability;
+use membership_core::{Member, NodeId, features, sites};
 use site::SiteDetector;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use membership::voters::{RemovalError, check_removable};
-use membership::{Member, NodeId, former, keys, member};
+use membership_core::voters::{RemovalError, check_removable};
+use membership_core::{Member, NodeId, former, keys, member};
 use net_cluster::declare_calls;
 use net_cluster::rpc::{Empty, Handlers};
 use store::{Freshness, Guard, Scope, Storage};

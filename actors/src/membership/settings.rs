@@ -1,6 +1,6 @@
 //! Records a member's zone, voter preference and feature level in the replicated state.
 
-use membership::{Member, NodeId, VoterPreference, features, keys, member};
+use membership_core::{Member, NodeId, VoterPreference, features, keys, member};
 use net_cluster::declare_calls;
 use net_cluster::rpc::{Empty, Handlers, Json};
 use serde::{Deserialize, Serialize};

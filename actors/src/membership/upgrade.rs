@@ -12,7 +12,7 @@ use api_views::Node;
 use apiserver::ApiError;
 use apiserver::client::{Client, PatchType};
 use auth::User;
-use membership::Role;
+use membership_core::Role;
 use net_cluster::Endpoint;
 use serde::{Deserialize, Serialize};
 

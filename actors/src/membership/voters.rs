@@ -1,7 +1,7 @@
 //! Manages the voter set on the leader: 1 voter for 1-2 members, 3 for 3-4, and 5 for more. It also raises the feature
 //! level to what all members support, and assigns missing pod ranges.
 //!
-//! [`membership::voters::plan`], [`membership::features::raise`] and [`membership::ranges::assign_missing_ranges`] make the
+//! [`membership_core::voters::plan`], [`membership_core::features::raise`] and [`membership_core::ranges::assign_missing_ranges`] make the
 //! decisions. Each run takes only one step, so that the next is based on its result.
 
 mod hung_disks;
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use apiserver::AuditAction;
 use futures::future::BoxFuture;
-use membership::voters::{Placement, Quorum, Step, plan, successor};
-use membership::{Member, NodeId, features, former, keys, member, ranges};
+use membership_core::voters::{Placement, Quorum, Step, plan, successor};
+use membership_core::{Member, NodeId, features, former, keys, member, ranges};
 use net_cluster::Endpoint;
 use net_cluster::rpc::CallError;
 use parking_lot::Mutex;
@@ -196,7 +196,7 @@ impl Voters {
             }
             Step::Remove(id) => {
                 let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(()) };
-                let mut command = membership::remove(member, request_id());
+                let mut command = membership_core::remove(member, request_id());
                 command.guards.push(Guard::Term(term));
                 self.handles.store.propose(command).await
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use container_runtime::ContainerRuntime;
-use ingress_routes::gateway::GatewayEvaluator;
+use ingress_core::gateway::GatewayEvaluator;
 use jiff::SignedDuration;
 use kubelet::pull_records::PullRecords;
 use net_cluster::duplicate::Duplicate;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use api_json::Value;
 use auth::certificate::Revoked;
 use bytes::Bytes;
-use membership::{NodeId, VoterPreference, member, trust};
+use membership_core::{NodeId, VoterPreference, member, trust};
 use net_cluster::ca::{Ca, CaKind, Profile, San, csr, csr_fingerprint};
 use net_cluster::rpc::{Call, Encoding, Handlers, Json, Raw};
 use net_cluster::{Endpoint, KeyPairP256, declare_calls, key};

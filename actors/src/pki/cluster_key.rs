@@ -7,7 +7,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use membership::keys;
+use membership_core::keys;
 use net_cluster::rpc::{Bincode, Empty, Handlers, Nothing};
 use net_cluster::seal::SealKey;
 use net_cluster::{Endpoint, NodeId, declare_calls};

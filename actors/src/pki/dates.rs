@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use membership::trust::{self, Authorities, Rotation};
-use membership::{keys, member};
+use membership_core::trust::{self, Authorities, Rotation};
+use membership_core::{keys, member};
 use net_cluster::key::certificate_validity;
 use net_cluster::seal::SealKey;
 use store::View;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apiserver::credentials::issued::{self, AuthorityIds, Credential};
-use membership::member;
+use membership_core::member;
 use store::{Op, View};
 
 /// Maximum number of records, at about 600 bytes each. They are exempt from the storage quota.

@@ -16,7 +16,7 @@ use api::kinds::event::CORE_EVENT;
 use api::meta;
 use api_json::json;
 use auth::User;
-use membership::member;
+use membership_core::member;
 use net_cluster::seal::SealKey;
 use serde::{Deserialize, Serialize};
 use store::View;

@@ -12,8 +12,8 @@ use apiserver::object;
 use auth::User;
 use auth::certificate::Certificate;
 use auth::user::MASTERS;
-use membership::trust::{RevokedCertificate, RevokedUser};
-use membership::{features, keys, member};
+use membership_core::trust::{RevokedCertificate, RevokedUser};
+use membership_core::{features, keys, member};
 use store::{Op, View};
 use supervisor::Error;
 use tracing::info;
@@ -116,14 +116,14 @@ pub async fn shared_sessions(api: &LocalApi, view: &View) -> Result<bool, Error>
 
 /// Returns the [`Credential::not_before`] of a user's new session, which earlier revocations do not cover.
 pub fn session_start(view: &View, user: &str) -> i64 {
-    let revoked_before = membership::trust::revoked_users(view).get(user).copied();
+    let revoked_before = membership_core::trust::revoked_users(view).get(user).copied();
     (unix_now() - BACKDATED).max(revoked_before.unwrap_or(i64::MIN))
 }
 
 /// Returns the issue time for a user's new certificate. This is `now`, except within the second of a revocation, when
 /// it is moved forward so that the new certificate is not revoked too.
 pub fn valid_from(view: &View, user: &str, now: SystemTime) -> SystemTime {
-    let Some(revoked_before) = membership::trust::revoked_users(view).get(user).copied() else { return now };
+    let Some(revoked_before) = membership_core::trust::revoked_users(view).get(user).copied() else { return now };
     let Ok(earliest_second) = u64::try_from(revoked_before + BACKDATED) else { return now };
 
     now.max(UNIX_EPOCH + Duration::from_secs(earliest_second))

@@ -8,7 +8,7 @@ use apiserver::credentials::issued::AuthorityIds;
 use apiserver::http::tls::{self, TlsError};
 use auth::certificate::{Certificate, key_id};
 pub use kubeconfig::KubeconfigUser;
-use membership::{NodeId, keys, trust};
+use membership_core::{NodeId, keys, trust};
 use net_cluster::ca::{Ca, CaError, CaKind, Profile, San};
 use net_cluster::seal::{OpenError, SealKey};
 use net_cluster::{KeyError, KeyPairP256};

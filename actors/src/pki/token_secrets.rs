@@ -14,7 +14,7 @@ use apiserver::{Client, object};
 use auth::User;
 use auth::token::Signer;
 use futures::future::BoxFuture;
-use membership::trust;
+use membership_core::trust;
 use net_cluster::KeyFingerprint;
 use parking_lot::Mutex;
 use store::View;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use api_json::{Value, json};
 use http::{HeaderValue, Response, StatusCode};
-use ingress_proxy::bind_shared;
+use ingress::bind_shared;
 use jiff::{SignedDuration, Timestamp};
 use net_pod::services::ObjectKey;
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use membership::VoterPreference;
+use membership_core::VoterPreference;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::dataplane::{DataplaneCommand, ObjectKind};
 use net_pod::pod::overlay_address;

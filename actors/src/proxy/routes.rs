@@ -26,7 +26,7 @@ pub(crate) use claims::CLAIMS;
 pub(crate) use follow::Follower;
 use futures::future::BoxFuture;
 use imbl::ordmap::DiffItem;
-use ingress_routes::Source;
+use ingress_core::Source;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 pub(crate) use publish::Publisher;

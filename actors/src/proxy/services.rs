@@ -6,8 +6,8 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use ingress_routes::Source;
-use ingress_routes::ingress::PORTS;
+use ingress_core::Source;
+use ingress_core::ingress::PORTS;
 use ipnet::IpNet;
 use net_pod::announce::ServiceAddress;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};

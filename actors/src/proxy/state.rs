@@ -7,7 +7,7 @@ use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use membership::ranges::host::HostNetwork;
+use membership_core::ranges::host::HostNetwork;
 use net_cluster::{NodeId, Router};
 use net_pod::announce::HeldAddresses;
 use net_pod::dataplane::wire::{DataplanePeer, LocalPod, Network, ObjectRef};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ipnet::IpNet;
-use membership::ranges::host::conflict;
+use membership_core::ranges::host::conflict;
 use net_pod::host_networks::is_lan;
 use net_pod::suspend;
 use supervisor::{Error, Next, Rules, Work};

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use membership::{Role, member};
+use membership_core::{Role, member};
 use net_cluster::seal::SealKey;
 use store::Snapshot;
 
@@ -72,7 +72,7 @@ impl Backup {
             release: env!("CARGO_PKG_VERSION").into(),
             created: unix_now(),
             revision: state.revision().0,
-            feature_level: membership::features::level(&view),
+            feature_level: membership_core::features::level(&view),
             cluster_key: cluster_key.to_bytes(),
         };
         Ok(Self { header, state })

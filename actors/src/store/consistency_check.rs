@@ -1,12 +1,12 @@
 //! The consistency check: compares hashes of the voters' state every few minutes and logs an error if they differ. The
-//! `membership` crate defines what is compared.
+//! `membership-core` crate defines what is compared.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use membership::{NodeId, consistency_check};
+use membership_core::{NodeId, consistency_check};
 use parking_lot::Mutex;
 use ring::digest::{Context as Hash, SHA256};
 use store::{Guard, Revision, Storage, View};

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apiserver::AuditAction;
-use membership::recover::{Recovery, RecoveryError, from_survivor};
-use membership::trust::{Authorities, put_secret};
-use membership::{keys, member, token};
+use membership_core::recover::{Recovery, RecoveryError, from_survivor};
+use membership_core::trust::{Authorities, put_secret};
+use membership_core::{keys, member, token};
 use net_cluster::ca::Profile;
 use net_cluster::peers::Removed;
 use net_cluster::seal::SealKey;
@@ -297,7 +297,7 @@ pub(crate) fn save_membership(
     let view = state.view();
     membership.incarnation = incarnation;
     membership.members = member::members(&view).iter().map(peer).collect();
-    membership.removed = membership::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect();
+    membership.removed = membership_core::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect();
     data_dir.save_membership(membership)?;
 
     // The feed is rebuilt from the log.

@@ -4,8 +4,8 @@ use api::kinds::node::NODE;
 use api::meta;
 use apiserver::object;
 use apiserver::saved_nodes::{self, SavedNode};
-use membership::member;
-use membership::recover::Recovery;
+use membership_core::member;
+use membership_core::recover::Recovery;
 use store::{Op, View};
 
 /// Extends the recovery's transaction, so that a node that rejoins under its name gets its labels and taints back.

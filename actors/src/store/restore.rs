@@ -10,8 +10,8 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
 use std::path::{Path, PathBuf};
 
-use membership::member;
-use membership::recover::{Recovery, RecoveryError, restore};
+use membership_core::member;
+use membership_core::recover::{Recovery, RecoveryError, restore};
 use net_cluster::Identity;
 use net_cluster::seal::SealKey;
 use store::State;
@@ -250,7 +250,7 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
 
     let members = member::members(&view).into_iter().map(|member| member.name).collect();
     let internal = [
-        membership::keys::ALL,
+        membership_core::keys::ALL,
         apiserver::saved_nodes::PREFIX,
         crate::proxy::routes::CLAIMS,
         crate::images::records::PREFIX,
@@ -307,7 +307,7 @@ fn load(path: &Path, progress: impl FnMut(u64)) -> Result<(Header, State), Resto
     let header = archive::read(BufReader::with_capacity(READ_BYTES, &mut source), |_| Ok(())).map_err(failed)?;
 
     let level = header.feature_level;
-    let ours = membership::features::NEWEST;
+    let ours = membership_core::features::NEWEST;
     if level > ours {
         return Err(RestoreError::Level { path: path.into(), level, ours, release: header.release });
     }

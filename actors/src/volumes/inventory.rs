@@ -18,14 +18,14 @@ use api_views::{PersistentVolume, PersistentVolumeClaim, StorageClass, Typed};
 use apiserver::object;
 use auth::backup_hook;
 use controllers::persistent_volume::{EPHEMERAL, is_ephemeral};
-use membership::{Role, features};
+use membership_core::{Role, features};
 use net_cluster::NodeId;
 use store::View;
 use supervisor::Error;
-use volume_plan::ownership::Series;
-use volume_plan::policy::parameters;
-use volume_plan::settings::{self, Settings};
-use volume_plan::{Cluster, Keys, Node, Pod, Record, STATE, Volume};
+use volume_core::ownership::Series;
+use volume_core::policy::parameters;
+use volume_core::settings::{self, Settings};
+use volume_core::{Cluster, Keys, Node, Pod, Record, STATE, Volume};
 
 use super::placement::Scheduling;
 use super::records::{self, Departures, Writer};
@@ -95,7 +95,7 @@ impl<'a> Inventory<'a> {
         let now = unix_now();
         let secret = view.get(&object::key(&SECRET, settings::NAMESPACE, settings::NAME));
         let cluster = Cluster {
-            id: membership::member::cluster(&view).map(|cluster| cluster.id).unwrap_or_default(),
+            id: membership_core::member::cluster(&view).map(|cluster| cluster.id).unwrap_or_default(),
             now,
             uptime: records::read(&view, records::UPTIME)?,
             revision: view.revision().0,

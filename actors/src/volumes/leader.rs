@@ -18,7 +18,7 @@ use store::Scope;
 use supervisor::{Error, Mailbox, Next, Rules, Work};
 use tokio::sync::{Mutex, watch};
 use tracing::debug;
-use volume_plan::{Cluster, Phase, Record, Stage, settings};
+use volume_core::{Cluster, Phase, Record, Stage, settings};
 
 pub(crate) use self::dispatch::Dispatcher;
 use self::objects::Objects;

@@ -1,4 +1,4 @@
-//! The node's side of [`volume_plan::lease`], which stops a volume's pods before another node starts them (ADR 153).
+//! The node's side of [`volume_core::lease`], which stops a volume's pods before another node starts them (ADR 153).
 //!
 //! `table` holds the leases, stores their terms in `files`, and passes their deadlines to the watchdog process.
 //! `renewal` extends them through `client`, whose calls `server` handles. `gate` keeps the kubelet from starting a pod
@@ -23,8 +23,8 @@ use kubelet::pods::pod_manager::PodManager;
 use kubelet_core::resources::cgroup_parent;
 use supervisor::Error;
 use tracing::{info, warn};
-use volume_plan::VolumeRef;
-use volume_plan::lease::Terms;
+use volume_core::VolumeRef;
+use volume_core::lease::Terms;
 
 pub(crate) use self::client::LeaseClient;
 pub(crate) use self::gate::Gate;

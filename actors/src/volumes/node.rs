@@ -20,11 +20,11 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument, Span};
+use volume::Request;
+use volume::disk::Disk;
+use volume_core::survey::Survey;
+use volume_core::{Lane, Report, Task, VolumeRef};
 use volume_data::job::{self, Job};
-use volume_plan::survey::Survey;
-use volume_plan::{Lane, Report, Task, VolumeRef};
-use volume_tasks::Request;
-use volume_tasks::disk::Disk;
 
 pub(crate) use self::freeze::thaw_leftovers;
 pub(crate) use self::kubelet_handles::KubeletHandles;
@@ -119,7 +119,7 @@ impl TaskRunner {
         let parts: Vec<PartRef> = std::iter::once(first).chain(others).collect();
         let lanes = lanes_of(&task);
         let request = Request { task, subjects: parts.iter().map(|part| part.subject.clone()).collect(), permit };
-        let work = move |worker: &Worker| Ok(volume_tasks::run(worker, &request));
+        let work = move |worker: &Worker| Ok(volume::run(worker, &request));
 
         Ok(Worker::spawn(self.clone(), parts, lanes, Job::new(bytes_per_second), CancellationToken::new(), work)
             .await?)

@@ -8,7 +8,7 @@ use api::kinds::stateful_set::STATEFUL_SET;
 use api::{condition, meta};
 use api_views::{Job, Node, Pod, ReplicaSet, StatefulSet, StorageClass, TopologySelectorLabelRequirement};
 use scheduler::{Relocation, RelocationError};
-use volume_plan::Placement;
+use volume_core::Placement;
 
 pub(super) use self::scheduling::Scheduling;
 use super::inventory::{Inventory, controller_of, node_of};

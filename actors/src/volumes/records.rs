@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use membership::member;
+use membership_core::member;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use store::{Guard, Key, Op, Scope, View};
 use supervisor::Error;
-use volume_plan::{Record, STATE, StoredRecord};
+use volume_core::{Record, STATE, StoredRecord};
 
 use crate::handles::Store;
 use crate::handles::local_volumes::RECORDS;
@@ -15,7 +15,7 @@ use crate::handles::local_volumes::RECORDS;
 /// The time at which the cluster was restored after losing all its machines.
 pub(super) const TOTAL_LOSS: &str = ".total-loss";
 
-/// The [`volume_plan::ownership::Ownership`] of a cluster that was restored or recovered.
+/// The [`volume_core::ownership::Ownership`] of a cluster that was restored or recovered.
 pub(super) const OWNERSHIP: &str = ".incarnation";
 
 /// The seconds for which the cluster has had a leader.

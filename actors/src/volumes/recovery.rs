@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use store::Op;
 use tokio::runtime::Handle;
+use volume_core::Backup;
+use volume_core::ownership::{Ownership, Series, stem};
+use volume_core::settings::S3;
 use volume_data::Store;
 use volume_data::job::{self, Job};
 use volume_data::key::RecoveryKey;
 use volume_data::repository::Repository;
 use volume_data::s3::Outage;
 use volume_data::store::Directory;
-use volume_plan::Backup;
-use volume_plan::ownership::{Ownership, Series, stem};
-use volume_plan::settings::S3;
 
 use super::records;
 use super::s3::{self, Bridge};
@@ -108,7 +108,7 @@ fn stores(
 
 fn open(store: Arc<dyn Store>, key: &RecoveryKey, name: &str, job: &Job) -> io::Result<Content> {
     let repository = Repository::open(store, &key.for_repository(name)?, job)?;
-    let backups = volume_tasks::tags::decode(&repository.snapshots()?);
+    let backups = volume::tags::decode(&repository.snapshots()?);
     Ok(Content { repository, backups })
 }
 

@@ -6,11 +6,11 @@ mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership::{NodeId, Role, member};
+use membership_core::{NodeId, Role, member};
 use serde::{Deserialize, Serialize};
 use store::{Freshness, Storage, View};
 use supervisor::Error;
-use volume_plan::{Action, Changes, STATE};
+use volume_core::{Action, Changes, STATE};
 
 pub(crate) use self::status::problems_by_volume;
 pub(crate) use self::status::unmanaged::ignored_request;

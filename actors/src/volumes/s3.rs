@@ -9,11 +9,11 @@ use http::{Request, Response};
 use http_client::{Client, Route, Trust};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
+use volume_core::settings;
 use volume_data::Store;
 use volume_data::job::Job;
 use volume_data::s3::{Account, Outage, S3, Transport, TransportError};
 use volume_data::store::FILE_BYTES_MAX;
-use volume_plan::settings;
 
 /// The slowest upload that does not time out, in bytes per second.
 const UPLOAD_RATE_MIN: u64 = 16 << 10;

@@ -14,7 +14,7 @@ use apiserver::client::PatchType;
 use apiserver::{ApiError, ApiServer, Client};
 use jiff::Timestamp;
 use store::{Scope, View};
-use volume_plan::{Backup, Origin, Pin, Target};
+use volume_core::{Backup, Origin, Pin, Target};
 
 pub(super) use self::objects::Content;
 use self::objects::{Class, Snapshot};

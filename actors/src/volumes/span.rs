@@ -1,7 +1,7 @@
 //! The tracing span of a volume task, which is the same on the leader and on the task's node.
 
 use tracing::{Span, warn_span};
-use volume_plan::{Task, VolumeRef};
+use volume_core::{Task, VolumeRef};
 
 /// Returns the span of a task. A task with several volumes is named after its first.
 pub(super) fn of_task(task: &Task, volume: &VolumeRef) -> Span {

@@ -7,8 +7,8 @@ use futures::{StreamExt, stream};
 use net_cluster::{Endpoint, NodeId};
 use supervisor::Error;
 use tokio::time::timeout;
-use volume_plan::Task;
-use volume_plan::survey::Survey;
+use volume_core::Task;
+use volume_core::survey::Survey;
 
 use super::inventory::member_id;
 use super::node;

@@ -3,10 +3,10 @@
 use net_cluster::rpc::{Hold, Json, Then};
 use net_cluster::{NodeId, declare_calls};
 use serde::{Deserialize, Serialize};
+use volume_core::deletion::Permit;
+use volume_core::settings::S3;
+use volume_core::{Report, Subject, Task};
 use volume_data::key::RepositoryKey;
-use volume_plan::deletion::Permit;
-use volume_plan::settings::S3;
-use volume_plan::{Report, Subject, Task};
 
 use crate::handles::local_volumes::Access;
 
@@ -71,7 +71,7 @@ mod tests {
         let request: TaskRequest = serde_json::from_str(stored).unwrap();
         assert_eq!(
             (request.task, &*request.first.subject.volume.handle),
-            (Task::Clean(7, volume_plan::CleanupKind::SetAside), "v")
+            (Task::Clean(7, volume_core::CleanupKind::SetAside), "v")
         );
     }
 }

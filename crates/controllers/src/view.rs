@@ -8,7 +8,7 @@ use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::selector::Labels;
 use api_json::Value;
-use ingress_routes::gateway::GatewayEvaluator;
+use ingress_core::gateway::GatewayEvaluator;
 use jiff::{SignedDuration, Timestamp};
 
 /// A stored object, including `apiVersion`, `kind` and `resourceVersion`. It is decoded once, shared and immutable.

@@ -7,7 +7,7 @@ use api::catalog::Catalog;
 use api::kinds::{Kind, OWNER_INDEX};
 use api::meta;
 use api_json::{Value, json};
-use ingress_routes::gateway::GatewayEvaluator;
+use ingress_core::gateway::GatewayEvaluator;
 use jiff::Timestamp;
 
 use crate::{Action, Change, Cluster, Controller, Key, Object, Patch, Plan, Target, View};

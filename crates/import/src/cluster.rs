@@ -9,7 +9,7 @@ use auth::user::MASTERS;
 use bytes::Bytes;
 use go_compat::url::escape;
 use http::{Method, Request, StatusCode, header};
-use import_plan::{ObjectId, Resource};
+use import_core::{ObjectId, Resource};
 use kubeconfig_client::{Error as RequestError, Server};
 use tokio::time::{Instant, sleep};
 

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use import_plan::VolumeCopy;
+use import_core::VolumeCopy;
 use indicatif::HumanBytes;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use import_plan::{Stage, Step};
+use import_core::{Stage, Step};
 use tokio::time::Instant;
 
 use crate::console::confirm;

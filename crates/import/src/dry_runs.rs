@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use api::meta;
 use api_json::{Value, json};
 use http::{Method, StatusCode};
-use import_plan::{Action, ObjectId, Plan, Risk, Stage};
+use import_core::{Action, ObjectId, Plan, Risk, Stage};
 
 use crate::Error;
 use crate::cluster::{Cluster, collection, collection_in, items, path, text};
@@ -119,7 +119,7 @@ async fn check_pod(target: &Cluster, object: &Value, rejections: &mut Rejections
 
 /// Returns a pod that passes validation, which precedes Pod Security.
 fn new_pod(object: &Value) -> Option<Value> {
-    let template = import_plan::template(object)?.as_value();
+    let template = import_core::template(object)?.as_value();
     let mut spec = template["spec"].clone();
 
     // A new pod cannot have any.

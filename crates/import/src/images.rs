@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::meta;
 use api_json::{Value, json};
-use import_plan::Resource;
+use import_core::Resource;
 
 use crate::cluster::{items, path, text, wait};
 use crate::preflight::Survey;

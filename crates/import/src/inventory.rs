@@ -6,7 +6,7 @@ use api::meta;
 use api_json::Value;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
-use import_plan::ObjectId;
+use import_core::ObjectId;
 
 use crate::Error;
 use crate::cluster::{CONCURRENT_REQUESTS, Cluster, api_root, collection_in, is_own, items, text};
@@ -84,7 +84,7 @@ async fn discover(cluster: &Cluster) -> Result<Vec<Kind>, Error> {
             let plural = text(&resource["name"]);
             let name = text(&resource["kind"]);
             let is_listable = items(&resource["verbs"]).iter().any(|verb| *verb == "list") && !plural.contains('/');
-            if !is_listable || !import_plan::reads_kind(group, name) {
+            if !is_listable || !import_core::reads_kind(group, name) {
                 continue;
             }
 

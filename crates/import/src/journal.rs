@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
 use http::{Method, StatusCode};
-use import_plan::Resource;
+use import_core::Resource;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Moves a running cluster's applications and their data into Mesh, by executing a plan of `import-plan` (ADR 151).
+//! Moves a running cluster's applications and their data into Mesh, by executing a plan of `import-core` (ADR 151).
 //!
 //! Everything goes through the two Kubernetes APIs, so the command runs on any machine that reaches both. The only
 //! objects that it deletes are its own.
@@ -27,7 +27,7 @@ mod workloads;
 pub use console::Console;
 pub use copy::agent::agent_main;
 pub use error::Error;
-pub use import_plan::Options;
+pub use import_core::Options;
 pub use session::{Goal, Settings};
 
 use std::sync::Arc;

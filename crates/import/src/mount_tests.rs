@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api_json::{Value, json};
 use futures::{StreamExt, TryStreamExt, stream};
-use import_plan::{Assessment, MountTest, Resource, Risk};
+use import_core::{Assessment, MountTest, Resource, Risk};
 use tokio::time::Instant;
 
 use crate::cluster::{CONCURRENT_REQUESTS, Cluster, path, text, wait};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::meta;
 use api_json::{Value, json};
 use http::StatusCode;
-use import_plan::Resource;
+use import_core::Resource;
 
 use crate::cluster::{Cluster, RUN_LABEL, collection_in, core, items, text, wait};
 use crate::error::{Error, unless};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use api::meta;
 use api_json::Value;
 use http::{Method, StatusCode};
-use import_plan::{Plan, Severity};
+use import_core::{Plan, Severity};
 use indicatif::HumanBytes;
 
 use self::permissions::Permissions;
@@ -34,7 +34,7 @@ impl Survey {
         session.console.progress("Reading both clusters");
         let (source, target) = tokio::try_join!(Inventory::read(&session.source), Inventory::read(&session.target))?;
 
-        let plan = import_plan::plan(&source.objects, &target.objects, &session.settings.options);
+        let plan = import_core::plan(&source.objects, &target.objects, &session.settings.options);
         let record = Record::new(&plan, &source, &session.settings.options);
         Ok(Self { source, target, plan, record })
     }

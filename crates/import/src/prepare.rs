@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use import_plan::{Plan, Resource, Risk, Stage};
+use import_core::{Plan, Resource, Risk, Stage};
 
 use crate::console::confirm;
 use crate::copy::{self, Copier};

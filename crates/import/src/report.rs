@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use import_plan::{ManifestEdit, ObjectId, Plan, Resource, Severity};
+use import_core::{ManifestEdit, ObjectId, Plan, Resource, Severity};
 use indicatif::HumanBytes;
 
 use crate::Console;

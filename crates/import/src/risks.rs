@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use import_plan::Risk;
+use import_core::Risk;
 
 use crate::report::{by_cause, print_section};
 use crate::session::{Goal, Settings};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::meta;
-use import_plan::{LOAD_BALANCER_SETTINGS, ObjectId, Resource};
+use import_core::{LOAD_BALANCER_SETTINGS, ObjectId, Resource};
 
 use self::extensions::Extensions;
 use crate::cluster::{Cluster, SYSTEM_NAMESPACE, core};
@@ -160,7 +160,7 @@ async fn release_addresses(source: &Cluster, target: &Cluster, entry: &Entry) ->
     let mut services = source.list("/api/v1/services", "").await?;
     services.retain(|service| entry.namespaces.is_empty() || entry.namespaces.contains(meta::namespace(service)));
 
-    match import_plan::release_addresses(&settings, &services) {
+    match import_core::release_addresses(&settings, &services) {
         Some(patch) => target.patch(&resource, &patch).await.map(drop),
         None => Ok(()),
     }

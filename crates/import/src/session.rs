@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use import_plan::Options;
+use import_core::Options;
 
 use crate::Console;
 use crate::cluster::Cluster;

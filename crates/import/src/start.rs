@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use import_plan::Step;
+use import_core::Step;
 use tokio::time::Instant;
 
 use crate::cluster::pause;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::meta;
 use api_json::{Value, json};
 use http::{Method, StatusCode};
-use import_plan::{Action, Owner, Resource, Stage, Step};
+use import_core::{Action, Owner, Resource, Stage, Step};
 
 use crate::cluster::{Cluster, collection_in, items, path, wait};
 use crate::error::{Error, unless};

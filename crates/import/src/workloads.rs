@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::meta;
 use http::StatusCode;
-use import_plan::{ManifestEdit, Options, Plan, Resource, Severity, VolumeCopy};
+use import_core::{ManifestEdit, Options, Plan, Resource, Severity, VolumeCopy};
 use serde::{Deserialize, Serialize};
 
 use self::hold::{Hold, Wave};

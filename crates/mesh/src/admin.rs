@@ -141,7 +141,7 @@ pub(crate) enum Request {
         options: actors::membership::drain::Options,
     },
     /// Lists or acts on local volumes, or on the backups of the cluster's state.
-    Volumes(actors::volumes::requests::Selector, volume_plan::Action),
+    Volumes(actors::volumes::requests::Selector, volume_core::Action),
     /// Lets a volume's pods run on this node without a lease.
     UnfenceVolume {
         /// The claim's namespace.

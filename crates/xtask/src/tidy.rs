@@ -24,17 +24,17 @@ const PURE: &[&str] = &[
     "api-openapi",
     "store",
     "auth",
-    "membership",
+    "membership-core",
     "scheduler",
     "controllers",
     "container-types",
     "kubelet-core",
     "network-policy",
     "monitoring-promql",
-    "ingress-routes",
+    "ingress-core",
     "monitoring-state-metrics",
-    "volume-plan",
-    "import-plan",
+    "volume-core",
+    "import-core",
 ];
 
 /// One rule.

@@ -21,7 +21,7 @@ pub(crate) use entry::SignedDecisions;
 pub use entry::{InvalidEntry, PublishError};
 use imbl::OrdMap;
 pub use link::{Link, LinkError};
-use membership::decisions::Decisions;
+use membership_core::decisions::Decisions;
 pub use record::Record;
 use record::Sections;
 use serde::Serialize;

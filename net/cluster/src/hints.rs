@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use membership::addresses::{ADDRESSES_MAX, AddressPolicy};
+use membership_core::addresses::{ADDRESSES_MAX, AddressPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;

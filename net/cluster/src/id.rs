@@ -1,7 +1,7 @@
-//! The identity of a connection's peer. The ID types are defined in [`membership`].
+//! The identity of a connection's peer. The ID types are defined in [`membership_core`].
 
-pub use membership::id::NodeIdError;
-pub use membership::{NodeId, Role};
+pub use membership_core::id::NodeIdError;
+pub use membership_core::{NodeId, Role};
 
 /// The peer of a connection, as authenticated by its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use futures::future::select_ok;
-use membership::features;
-use membership::ranges::host::HostNetwork;
+use membership_core::features;
+use membership_core::ranges::host::HostNetwork;
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 

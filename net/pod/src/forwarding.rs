@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use membership::ranges::host::conflict;
+use membership_core::ranges::host::conflict;
 use tun_rs::DeviceBuilder;
 
 pub use self::chains::{ForwardChain, foreign_chains};

@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use membership::ranges::host::{HostNetwork, Usage};
+use membership_core::ranges::host::{HostNetwork, Usage};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::{InterfaceFlags, if_nameindex};
 use nix::sys::socket::SockaddrStorage;

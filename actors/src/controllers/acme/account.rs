@@ -6,8 +6,8 @@ use api_json::json;
 use api_views::Secret;
 use apiserver::{Client, object};
 use http_client::{Route, Trust};
-use ingress_routes::acme::DIRECTORY;
-use ingress_routes::acme::settings::Settings;
+use ingress_core::acme::DIRECTORY;
+use ingress_core::acme::settings::Settings;
 use instant_acme::{Account, AccountCredentials, NewAccount};
 use store::View;
 

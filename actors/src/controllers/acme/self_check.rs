@@ -13,7 +13,7 @@ use futures::future::join_all;
 use http::{Request, header};
 use http_client::{Client, Route, Trust};
 use imbl::OrdSet;
-use ingress_routes::acme::{DesiredCertificate, HTTP};
+use ingress_core::acme::{DesiredCertificate, HTTP};
 use store::View;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use api::kinds::certificate_signing_request::Request;
 use controllers::api_address::settings::Host;
 use ipnet::IpNet;
-use membership::{Member, VoterPreference, member};
+use membership_core::{Member, VoterPreference, member};
 use store::View;
 
 use crate::handles::api_address;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use membership::{Member, NodeId};
+use membership_core::{Member, NodeId};
 use net_pod::pod::overlay_address;
 use net_pod::services::frontend::{Verdict, to_proxy, verdicts};
 use net_pod::services::{self, Frontend, ObjectKey, Service, Slice, Topology};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use membership::member::put;
-use membership::{Role, VoterPreference, bootstrap, remove};
+use membership_core::member::put;
+use membership_core::{Role, VoterPreference, bootstrap, remove};
 use store::{Command, Entry, Op, RequestId, State};
 
 use super::*;
@@ -12,7 +12,7 @@ fn a_member(id: u64) -> Member {
     Member {
         id: NodeId(id),
         name: format!("n{id}"),
-        key: membership::KeyFingerprint([id as u8; 32]),
+        key: membership_core::KeyFingerprint([id as u8; 32]),
         addresses: Vec::new(),
         api_addresses: Vec::new(),
         pod_addresses: Vec::new(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use jiff::SignedDuration;
-use membership::Role;
+use membership_core::Role;
 
 use crate::handles::problems::{CLUSTER, Problem};
 use crate::handles::timeline::{Entry, EntryKind};

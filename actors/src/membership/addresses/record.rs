@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership::addresses::{self, AddressError, Addresses};
-use membership::{Member, NodeId, keys, member};
+use membership_core::addresses::{self, AddressError, Addresses};
+use membership_core::{Member, NodeId, keys, member};
 use net_cluster::declare_calls;
 use net_cluster::rpc::{Empty, Handlers, Json};
 use store::{Freshness, Storage};

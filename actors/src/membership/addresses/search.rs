@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use membership::{NodeId, Role};
+use membership_core::{NodeId, Role};
 use net_cluster::gossip::Link;
 use net_cluster::hints::discovery::Discovery;
 use supervisor::Error;

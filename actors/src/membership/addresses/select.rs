@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::IpNet;
-use membership::addresses::{AddressPolicy, Addresses};
+use membership_core::addresses::{AddressPolicy, Addresses};
 
 use crate::config::Config;
 use crate::data_dir::DataDir;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use membership::decisions::Decisions;
-use membership::{KeyFingerprint, Role};
+use membership_core::decisions::Decisions;
+use membership_core::{KeyFingerprint, Role};
 use net_cluster::key;
 use supervisor::Error;
 use tokio::time::sleep;

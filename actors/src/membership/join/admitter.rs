@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use apiserver::saved_nodes::{self, SavedNode};
-use membership::reachability::Reachability;
-use membership::{Admission, AdmissionError, Candidate, Member, NodeId, VoterPreference, features, member};
+use membership_core::reachability::Reachability;
+use membership_core::{Admission, AdmissionError, Candidate, Member, NodeId, VoterPreference, features, member};
 use net_cluster::admit::Arrival;
 use net_cluster::wire::{JoinRejection, JoinRequest};
 use store::{Freshness, Outcome, Storage, View};
@@ -61,7 +61,7 @@ impl Respond<Admit> for Admitter {
 
         let lacking_relays = features::lacking(&view, features::RELAYS);
         let candidate = candidate(&request, &arrival, initial_reachability(&request, &arrival, &lacking_relays));
-        let (member, mut command) = match membership::admit(&view, &candidate, unix_now(), request_id()) {
+        let (member, mut command) = match membership_core::admit(&view, &candidate, unix_now(), request_id()) {
             Err(error) => return Err(to_rejection(&error, &request)),
             Ok(Admission::AlreadyMember(member)) => return Ok(Attempt::AlreadyMember(member)),
             Ok(Admission::Admit { retired: Some(old), .. }) if replaceable != Some(old) => {

@@ -1,7 +1,7 @@
 //! What a join request reveals about NATs. The member's own checks refine it later.
 
-use membership::reachability::{Barrier, is_private};
-use membership::{Member, NodeId, features, keys, member};
+use membership_core::reachability::{Barrier, is_private};
+use membership_core::{Member, NodeId, features, keys, member};
 use net_cluster::admit::Arrival;
 use net_cluster::wire::JoinRequest;
 use store::{Command, Guard, Revision, View};

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use membership::ranges::host::{self, HostNetwork, Usage};
+use membership_core::ranges::host::{self, HostNetwork, Usage};
 use net_cluster::wire::JoinRejection;
 
 /// Checks a node's `advertised` addresses, and the networks that it has `reported`.

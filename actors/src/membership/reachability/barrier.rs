@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use membership::Member;
-use membership::reachability::{Barrier, is_private};
+use membership_core::Member;
+use membership_core::reachability::{Barrier, is_private};
 use net_cluster::Endpoint;
 use net_cluster::dial_back::{self, Outcome};
 use net_cluster::router::{Via, is_on_link};
@@ -189,8 +189,8 @@ mod tests {
         const OWN: &str = "192.168.1.2:7443";
         const MAPPED: &str = "203.0.113.1:7443";
         let own: Member = api_json::from_value(api_json::json!({
-            "id": "0000000000000001", "name": "n", "key": membership::KeyFingerprint([1; 32]),
-            "addresses": [OWN], "apiAddresses": [], "role": membership::Role::Worker,
+            "id": "0000000000000001", "name": "n", "key": membership_core::KeyFingerprint([1; 32]),
+            "addresses": [OWN], "apiAddresses": [], "role": membership_core::Role::Worker,
         }))
         .unwrap();
         let saw = |observed: &str, reached: &[&str]| Outcome {

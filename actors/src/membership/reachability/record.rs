@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership::addresses::AddressPolicy;
-use membership::reachability::{Reachability, is_private};
-use membership::{Member, NodeId, Role, features, keys, member, sites};
+use membership_core::addresses::AddressPolicy;
+use membership_core::reachability::{Reachability, is_private};
+use membership_core::{Member, NodeId, Role, features, keys, member, sites};
 use net_cluster::declare_calls;
 use net_cluster::rpc::{Handlers, Json};
 use store::{Command, Freshness, Storage};

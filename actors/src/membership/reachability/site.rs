@@ -1,12 +1,12 @@
-//! Measures the distances from which [`membership::sites`] chooses this node's site.
+//! Measures the distances from which [`membership_core::sites`] chooses this node's site.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use membership::Member;
-use membership::reachability::{Layout, Reachability, is_private};
-use membership::sites::{self, Distance, SiteChooser};
+use membership_core::Member;
+use membership_core::reachability::{Layout, Reachability, is_private};
+use membership_core::sites::{self, Distance, SiteChooser};
 use net_cluster::router::{Via, is_on_link};
 use net_cluster::rpc::{Handlers, Json, Nothing};
 use net_cluster::{Endpoint, declare_calls};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use membership::NodeId;
-use membership::voters::Quorum;
+use membership_core::NodeId;
+use membership_core::voters::Quorum;
 
 /// The members that do not work.
 pub(super) struct Failures {

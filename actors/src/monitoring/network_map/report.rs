@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use membership::NodeId;
+use membership_core::NodeId;
 use net_cluster::router::{Path, Via};
 use net_cluster::rpc::{Bincode, Handlers, Json, Nothing};
 use net_cluster::{Endpoint, declare_calls};

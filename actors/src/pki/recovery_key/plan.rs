@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use membership::{Member, NodeId, Role};
+use membership_core::{Member, NodeId, Role};
 use net_cluster::seal::SealKey;
 use volume_data::key::RecoveryKey;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use membership::{Member, NodeId, Role, member};
+use membership_core::{Member, NodeId, Role, member};
 use net_cluster::seal::SealKey;
 use serde::{Deserialize, Serialize};
 use store::{Guard, Key, Op, View};

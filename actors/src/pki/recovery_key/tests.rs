@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use membership::{KeyFingerprint, Member, NodeId, Role};
+use membership_core::{KeyFingerprint, Member, NodeId, Role};
 use net_cluster::seal::SealKey;
+use volume::erase::Disposal;
 use volume_data::key::RecoveryKey;
-use volume_tasks::erase::Disposal;
 
 use super::files::{self, FILE, KeyFiles};
 use super::plan::{KeyError, Keyring, Order, Voter, plan};

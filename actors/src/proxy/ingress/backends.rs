@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use api_json::Value;
 use api_views::Service;
-use ingress_proxy::{ServiceEndpoints, UpstreamEndpoint};
-use ingress_routes::source::BackendProtocol;
-use ingress_routes::{Name, Port};
+use ingress::{ServiceEndpoints, UpstreamEndpoint};
+use ingress_core::source::BackendProtocol;
+use ingress_core::{Name, Port};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::choose::{Candidate, Choice, Policy, choose};

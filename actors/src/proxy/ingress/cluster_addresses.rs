@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use ingress_proxy::Network;
+use ingress::Network;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::pod::ingress_address;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use connection_budget::{shed_samples, wait_for_shedding};
 use host_fs::atomic;
-use ingress_proxy::{Observer, Sample};
+use ingress::{Observer, Sample};
 use kubelet::orphans::INGRESS_LOGS;
 use tokio::time::{Instant, sleep};
 use tracing::warn;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ingress_routes::claims::{Claim, Grant};
-use ingress_routes::registry::Registry;
-use membership::member::{decode, put};
+use ingress_core::claims::{Claim, Grant};
+use ingress_core::registry::Registry;
+use membership_core::member::{decode, put};
 use store::{Guard, Key, Op, Record};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -90,8 +90,8 @@ impl ClaimWriter {
 
 #[cfg(test)]
 mod tests {
-    use ingress_routes::claims::{Claimant, Sharing};
-    use ingress_routes::{Name, Source};
+    use ingress_core::claims::{Claimant, Sharing};
+    use ingress_core::{Name, Source};
 
     use super::*;
 
@@ -103,7 +103,7 @@ mod tests {
     fn enforces_ownership_only_after_existing_claims_are_stored() {
         let (mut registry, mut writer) = (Registry::default(), ClaimWriter::default());
         let claims = (0..=BATCH).map(|number| (claim(number), Grant::default())).collect();
-        let object = ingress_routes::gateway::Key { plural: "ingresses", name: Name::new("a", "web") };
+        let object = ingress_core::gateway::Key { plural: "ingresses", name: Name::new("a", "web") };
         registry.set(object, Some(Source { claims, ..Source::default() }), 1);
         for (count, is_last) in [(BATCH, false), (2, true)] {
             registry.resolve();

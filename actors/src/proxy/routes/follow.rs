@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::NodeId;
+use membership_core::NodeId;
 use net_cluster::Endpoint;
 use supervisor::Error;
 use tokio::time::timeout;

@@ -10,10 +10,10 @@ use api::kinds::network_policy::NETWORK_POLICY;
 use api_json::Value;
 use api_views::IngressClass;
 use apiserver::object;
-use ingress_routes::classes::{self, ClassOwner};
-use ingress_routes::ingress::{self, ParsedIngress};
-use ingress_routes::settings::{SettingError, Settings};
-use ingress_routes::{Name, claims};
+use ingress_core::classes::{self, ClassOwner};
+use ingress_core::ingress::{self, ParsedIngress};
+use ingress_core::settings::{SettingError, Settings};
+use ingress_core::{Name, claims};
 use store::View;
 use tracing::warn;
 

@@ -17,8 +17,8 @@ use controllers::gateway::key;
 use futures::StreamExt;
 use futures::stream::SelectAll;
 use imbl::ordmap::DiffItem;
-use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key, PLURALS};
-use ingress_routes::ingress::MIDDLEWARE_GROUPS;
+use ingress_core::gateway::{GROUP, GatewayEvaluator, Key, PLURALS};
+use ingress_core::ingress::MIDDLEWARE_GROUPS;
 use network_policy::cluster;
 use store::{Freshness, Scope, Storage, View};
 use supervisor::Error;
@@ -180,7 +180,7 @@ impl Publisher {
 fn watched_prefixes() -> Vec<store::Key> {
     let kinds = [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE, &NETWORK_POLICY, &NODE];
     let mut prefixes = Vec::from(kinds.map(|kind| object::prefix(kind, "")));
-    prefixes.extend([CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into));
+    prefixes.extend([CLAIMS, ENFORCED, membership_core::keys::MEMBERS].map(Into::into));
     prefixes.extend([ingresses::settings_key(), custom_dns::key()]);
 
     // Watch whole API groups, to cover kinds that are defined later.

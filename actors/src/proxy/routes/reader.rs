@@ -13,11 +13,11 @@ use api_json::json;
 use api_views::Secret;
 use apiserver::object;
 use controllers::gateway::{GatewayView, relevant_state};
-use ingress_routes::acme::{self, DesiredCertificates};
-use ingress_routes::claims::{Claim, Sharing};
-use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key};
-use ingress_routes::registry::{Registry, Rejection};
-use ingress_routes::{Name, Source, ingress};
+use ingress_core::acme::{self, DesiredCertificates};
+use ingress_core::claims::{Claim, Sharing};
+use ingress_core::gateway::{GROUP, GatewayEvaluator, Key};
+use ingress_core::registry::{Registry, Rejection};
+use ingress_core::{Name, Source, ingress};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use store::{Event, Record, View};
@@ -103,7 +103,7 @@ impl RouteReader {
         changed.classes |= subject.key == settings_key() || self.addresses.is_affected_by(event);
         changed.dns |= subject.key == custom_dns::key();
         changed.ingresses.extend(self.ingresses.dependents(&subject.key));
-        changed.workers |= subject.key.starts_with(membership::keys::MEMBERS);
+        changed.workers |= subject.key.starts_with(membership_core::keys::MEMBERS);
 
         let Some(parts) = api::key::parse(&subject.key) else { return };
         let namespace_prefix = &subject.key[..subject.key.len() - parts.name.len()];

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::kinds::namespace::NAMESPACE;
 use apiserver::object;
-use ingress_routes::classes::{ClassOwner, Classes};
+use ingress_core::classes::{ClassOwner, Classes};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use network_policy::labels;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ingress_routes::gateway::GatewayEvaluator;
-use membership::member;
+use ingress_core::gateway::GatewayEvaluator;
+use membership_core::member;
 use net_cluster::rpc::{Handlers, Hold, Json, Many, Receiver, Sender, Then};
 use net_cluster::{NodeId, declare_calls};
 use net_pod::dataplane::ObjectKind;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use api::kinds::node::NODE;
 use apiserver::object;
-use membership::{Member, VoterPreference, keys};
+use membership_core::{Member, VoterPreference, keys};
 use net_pod::announce::ServiceAddress;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn excluded_worker_announces_no_gateway_address() {
         let json = r#"{"excludedNodes":["w"]}"#;
-        assert_eq!(ingress_routes::Source::decode(json.as_bytes()).unwrap(), ingress_routes::Source::default());
+        assert_eq!(ingress_core::Source::decode(json.as_bytes()).unwrap(), ingress_core::Source::default());
         let mut announced = [1, 2].map(|last| ServiceAddress::new([192, 0, 2, last].into()));
         let (gateways, nodes) = ([announced[0].address].into(), ["a".into(), "w".into()].into());
         serde_json::from_str::<ExcludedNodes>(json).unwrap().restrict(&mut announced, &gateways, &nodes);

@@ -6,10 +6,10 @@ use net_cluster::rpc::{End, Hold};
 use net_cluster::{Endpoint, NodeId};
 use supervisor::{Error, Mailbox};
 use tokio_util::sync::DropGuard;
-use volume_plan::deletion::{Grounds, Permit};
-use volume_plan::ownership::Series;
-use volume_plan::settings::Settings;
-use volume_plan::{Assignment, Location, Part, Report, Task};
+use volume_core::deletion::{Grounds, Permit};
+use volume_core::ownership::Series;
+use volume_core::settings::Settings;
+use volume_core::{Assignment, Location, Part, Report, Task};
 
 use crate::audit::Auditor;
 use crate::handles::Members;

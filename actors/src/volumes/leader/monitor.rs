@@ -6,7 +6,7 @@ use std::time::Duration;
 use net_cluster::NodeId;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use volume_plan::{Cluster, Record, STATE, Volume};
+use volume_core::{Cluster, Record, STATE, Volume};
 
 use super::tasks::Background;
 use crate::handles::Members;

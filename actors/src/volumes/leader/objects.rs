@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use store::View;
 use supervisor::Error;
 use tracing::{info, warn};
-use volume_plan::{Cluster, Event, STATE};
+use volume_core::{Cluster, Event, STATE};
 
 use super::COMPONENT;
 use crate::volumes::inventory::{HOSTNAME, Inventory, node_of, storage_bytes};

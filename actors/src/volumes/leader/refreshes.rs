@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use volume_plan::{Assignment, Cluster, Lane, Report};
+use volume_core::{Assignment, Cluster, Lane, Report};
 
 use super::tasks::Running;
 

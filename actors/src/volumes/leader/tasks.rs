@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use volume_plan::{Assignment, Report, STATE, Task};
+use volume_core::{Assignment, Report, STATE, Task};
 
 /// A backup that has run for this long no longer holds up those of other namespaces.
 const SLOW_BACKUP: Duration = Duration::from_secs(15);
@@ -132,7 +132,7 @@ fn namespace(assignment: &Assignment) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use volume_plan::{Location, Part, Subject, VolumeRef};
+    use volume_core::{Location, Part, Subject, VolumeRef};
 
     use super::*;
 

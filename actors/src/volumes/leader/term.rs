@@ -9,7 +9,7 @@ use supervisor::Error;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Instrument, debug, warn};
-use volume_plan::{Assignment, Changes, Lane, Record, STATE, Step, Task};
+use volume_core::{Assignment, Changes, Lane, Record, STATE, Step, Task};
 
 use super::dispatch::Dispatcher;
 use super::monitor::{Measurements, Surveyor};

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-use volume_plan::VolumeRef;
-use volume_plan::lease::Terms;
+use volume_core::VolumeRef;
+use volume_core::lease::Terms;
 
 use crate::data_dir::DataDir;
 

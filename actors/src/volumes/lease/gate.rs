@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use kubelet::volumes::gate::{VolumeGate, VolumeUser};
 use tokio::time::sleep;
 use tracing::warn;
-use volume_plan::lease::Verdict;
+use volume_core::lease::Verdict;
 
 use super::messages::Purpose;
 use super::{LeaseClient, LeaseTable};

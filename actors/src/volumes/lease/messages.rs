@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use net_cluster::declare_calls;
 use net_cluster::rpc::Bincode;
 use serde::{Deserialize, Serialize};
-use volume_plan::lease::{Terms, Verdict};
+use volume_core::lease::{Terms, Verdict};
 
 declare_calls! {
     /// Renews or suspends the leases of the caller's volumes at a voter.

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api_views::PersistentVolume;
 use apiserver::object;
-use membership::member;
+use membership_core::member;
 use net_cluster::NodeId;
 use net_cluster::rpc::Handlers;
 use store::{Freshness, Storage, View};
 use supervisor::Error;
 use tokio::task::spawn_blocking;
-use volume_plan::{Record, StoredRecord, lease};
+use volume_core::{Record, StoredRecord, lease};
 
 use super::messages::{LeaseRefs, Purpose, Ruling, Rulings, VOLUME_LEASE, VoterRequest, WITNESS_LEASE, WitnessGrants};
 use crate::handles::{LocalNode, Store, WriteRejected};

@@ -17,9 +17,9 @@ use kubelet::volumes::gate::VolumeUser;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use volume_plan::VolumeRef;
-use volume_plan::lease::{Lease, Terms, Verdict};
-use volume_tasks::disk::Disk;
+use volume::disk::Disk;
+use volume_core::VolumeRef;
+use volume_core::lease::{Lease, Terms, Verdict};
 
 use self::held::HeldLease;
 use super::files::TermsFiles;

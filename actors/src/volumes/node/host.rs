@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use volume::disk::Disk;
+use volume::{Capture, Hook, Host, PauseLimit};
+use volume_core::lease::Terms;
 use volume_data::job::Job;
 use volume_data::replica::{Original, Sent};
 use volume_data::repository::{self, Chunking, Coverage, Label, Part, Repository, Snapshot};
 use volume_data::s3::Outage;
 use volume_data::transfer::Pass;
 use volume_data::{Source, Store};
-use volume_plan::lease::Terms;
-use volume_tasks::disk::Disk;
-use volume_tasks::{Capture, Hook, Host, PauseLimit};
 
 use super::freeze::Freezer;
 use super::{TaskRunner, Worker, hooks, peer_store};

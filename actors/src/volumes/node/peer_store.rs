@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use volume::Share;
 use volume_data::Store;
 use volume_data::store::FILE_BYTES_MAX;
-use volume_tasks::Share;
 
 use super::{TaskRunner, Worker, disk};
 use crate::handles::LocalNode;

@@ -8,11 +8,11 @@ use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+use volume_core::{Lane, Subject, VolumeRef};
 use volume_data::Pause;
 use volume_data::job::Job;
 use volume_data::replica::{self, Original, Sent};
 use volume_data::transfer::{self, Pass};
-use volume_plan::{Lane, Subject, VolumeRef};
 
 use super::{TaskRunner, Worker};
 use crate::handles::local_volumes::Access;
@@ -98,7 +98,7 @@ async fn receive_refresh(
     let parts = subjects.map(|subject| PartRef { subject, ..PartRef::default() }).collect();
 
     let receive = move |worker: &Worker| {
-        let replicas = volume_tasks::open_replicas(&super::disk(&worker.runner.node), &volumes);
+        let replicas = volume::open_replicas(&super::disk(&worker.runner.node), &volumes);
         let (from, to) = streams(tunnel, &worker.bridge);
         replica::receive(replicas, capture, from, to)
     };

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
-use volume_plan::ownership::Series;
-use volume_plan::{Changes, Rejection};
+use volume_core::ownership::Series;
+use volume_core::{Changes, Rejection};
 
 use super::{RequestError, Selector, VolumeStatus, change, load, select, status};
 use crate::volumes::inventory::{Inventory, InventoryReader};

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
 use tracing::warn;
-use volume_plan::evacuation::Evacuation;
-use volume_plan::survey::Survey;
-use volume_plan::{Action, Changes, describe};
-use volume_tasks::erase::Disposal;
+use volume::erase::Disposal;
+use volume_core::evacuation::Evacuation;
+use volume_core::survey::Survey;
+use volume_core::{Action, Changes, describe};
 
 use super::{change, load};
 use crate::data_dir::DataDirError;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use store::View;
 use supervisor::Error;
 use tracing::debug;
-use volume_plan::survey::{Item, Survey};
-use volume_plan::{Cluster, Location, Record, STATE, Target, Vanished, describe};
+use volume_core::survey::{Item, Survey};
+use volume_core::{Cluster, Location, Record, STATE, Target, Vanished, describe};
 
 use super::{Selector, is_voter, load, select};
 use crate::handles::problems::{CLUSTER, Problem};
@@ -166,7 +166,7 @@ pub(crate) fn problems_by_volume(
 /// Returns the problem that affects all backups, if there is one.
 fn general_problem(inventory: &Inventory<'_>) -> Option<String> {
     if inventory.cluster.ownership.is_drill {
-        return Some(volume_plan::Rejection::Drill.to_string());
+        return Some(volume_core::Rejection::Drill.to_string());
     }
 
     if inventory.cluster.settings.s3.is_some() && !recovery_key::is_exported(&inventory.view) {

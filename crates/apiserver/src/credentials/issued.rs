@@ -5,9 +5,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use auth::User;
 use auth::certificate::Certificate;
 use auth::user::CREDENTIAL_ID;
-use membership::token::TokenRecord;
-use membership::trust::RevokedUser;
-use membership::{keys, member};
+use membership_core::token::TokenRecord;
+use membership_core::trust::RevokedUser;
+use membership_core::{keys, member};
 use serde::{Deserialize, Serialize};
 use store::{Key, View};
 

@@ -10,8 +10,8 @@ use auth::User;
 use auth::certificate::{Certificate, Revoked, key_id};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use membership::trust::{RevokedCertificate, RevokedUser};
-use membership::{keys, member};
+use membership_core::trust::{RevokedCertificate, RevokedUser};
+use membership_core::{keys, member};
 use store::{Command, Op, RequestId, Storage};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

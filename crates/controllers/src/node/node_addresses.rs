@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::condition;
 use api_views::{Node, Service};
-use ingress_routes::{IngressAddress, Name};
+use ingress_core::{IngressAddress, Name};
 
 use crate::load_balancer::EXCLUDED;
 use crate::node::node_labels;
@@ -38,7 +38,7 @@ pub(crate) fn list(view: &dyn View) -> Vec<IngressAddress> {
     let mut occupied_ports = occupied_ports(&view.services().selected("spec.type", "LoadBalancer").collect::<Vec<_>>());
     if let Some(shared) = crate::ingress::shared_ports(view) {
         for ports in occupied_ports.values_mut() {
-            ports.retain(|port, service| *service != shared.service || !ingress_routes::ingress::PORTS.contains(port));
+            ports.retain(|port, service| *service != shared.service || !ingress_core::ingress::PORTS.contains(port));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Writes the status of Gateways of Mesh's classes and of their routes.
 //! Spec: <https://gateway-api.sigs.k8s.io/>.
 //!
-//! The status comes from [`ingress_routes::gateway`], which also computes the nodes' configuration. The runner caches that
+//! The status comes from [`ingress_core::gateway`], which also computes the nodes' configuration. The runner caches that
 //! evaluation, exposes it through the [`View`], and enqueues each object whose result changes. The user installs the
 //! Gateway API CRDs; without them the controller does nothing.
 
@@ -18,8 +18,8 @@ use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::Value;
 use api_views::Secret;
-use ingress_routes::Name;
-use ingress_routes::gateway::{DesiredStatus, GROUP, GatewayObjects};
+use ingress_core::Name;
+use ingress_core::gateway::{DesiredStatus, GROUP, GatewayObjects};
 use jiff::Timestamp;
 
 use crate::node::node_addresses;
@@ -58,7 +58,7 @@ pub fn relevant_state(object: &Value) -> (Vec<(String, String)>, Option<Value>) 
     match meta::kind(object) {
         "Namespace" => (meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect(), None),
         "Secret" if Secret::of(object).type_() == "kubernetes.io/tls" => (Vec::new(), object.get("data").cloned()),
-        "Service" if meta::label(object, ingress_routes::gateway::service::LABEL).is_some() => {
+        "Service" if meta::label(object, ingress_core::gateway::service::LABEL).is_some() => {
             (Vec::new(), Some(object.clone()))
         }
         _ => (Vec::new(), None),
@@ -108,7 +108,7 @@ fn sync_service(view: &dyn View, key: &Key) -> Option<Action> {
 
     let objects = GatewayView(view);
     let gateway = objects.get("gateways", &Name::new(&key.namespace, name))?;
-    let class = objects.get("gatewayclasses", &ingress_routes::gateway::class_of(&gateway))?;
+    let class = objects.get("gatewayclasses", &ingress_core::gateway::class_of(&gateway))?;
     service::sync(view, &gateway, &class)
 }
 

@@ -17,9 +17,9 @@ use api::kinds::ingress::INGRESS;
 use api::meta;
 use api_json::Value;
 use api_views::Ingress;
-use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key};
-use ingress_routes::open_paths::OpenPaths;
-use ingress_routes::{Name, Source};
+use ingress_core::gateway::{GROUP, GatewayEvaluator, Key};
+use ingress_core::open_paths::OpenPaths;
+use ingress_core::{Name, Source};
 use jiff::Timestamp;
 use network_policy::{ClusterPolicy, Pod};
 

@@ -25,7 +25,7 @@ use api_json::{Value, json};
 use api_views::{ConfigMap, EndpointSlice, Node, Service};
 use assign::{AssignError, Outcome, assign};
 use auth::exposure;
-use ingress_routes::gateway;
+use ingress_core::gateway;
 use jiff::Timestamp;
 pub use nodes::EXCLUDED;
 use nodes::Nodes;

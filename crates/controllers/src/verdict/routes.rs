@@ -1,6 +1,6 @@
 //! Decides what the problem of a route means for the workloads behind it.
 
-use ingress_routes::Name;
+use ingress_core::Name;
 
 use super::context::Context;
 use super::types::{Cause, Layer, RouteFault};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::meta;
 use api_views::{Pod, Service, ServicePort};
-use ingress_routes::{Name, Port};
+use ingress_core::{Name, Port};
 
 use super::containers;
 use super::context::Context;

@@ -16,7 +16,7 @@ use api::kinds::service::SERVICE;
 use api::kinds::stateful_set::STATEFUL_SET;
 use api::kinds::storage_class::{LOCAL, STORAGE_CLASS};
 use api_json::{Value, json};
-use ingress_routes::Name;
+use ingress_core::Name;
 
 use super::sockets::{ClosedPort, Listener, Transport};
 use super::*;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ingress_routes::Name;
+use ingress_core::Name;
 use serde::{Deserialize, Serialize};
 
 use super::sockets::ClosedPorts;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::quantity::Quantity;
 use api_json::{Value, json};
-use import_plan::Resource;
+use import_core::Resource;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 

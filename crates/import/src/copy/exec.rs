@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes, BytesMut};
 use go_compat::url::escape;
 use http::{Method, Request, header};
-use import_plan::Resource;
+use import_core::Resource;
 use kubeconfig_client::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tungstenite::protocol::frame::FrameHeader;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::kinds::storage_class::LOCAL;
 use api::meta;
 use api_json::{Value, json};
-use import_plan::VolumeCopy;
+use import_core::VolumeCopy;
 
 use super::agent::Task;
 use super::agent_pod::{AgentPod, Mount, Placement, Side};

@@ -6,7 +6,7 @@ use std::fmt;
 use api_json::json;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::Method;
-use import_plan::{Action, Plan, Resource};
+use import_core::{Action, Plan, Resource};
 
 use crate::Error;
 use crate::cluster::{CONCURRENT_REQUESTS, Cluster, SYSTEM_NAMESPACE, core};

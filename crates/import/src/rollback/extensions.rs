@@ -6,7 +6,7 @@
 use api::meta;
 use api_json::Value;
 use http::{Method, StatusCode};
-use import_plan::{IMPORTED_FROM, ObjectId, Resource, called_services, selects};
+use import_core::{IMPORTED_FROM, ObjectId, Resource, called_services, selects};
 
 use crate::Console;
 use crate::cluster::{Cluster, collection_in, core, path};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::patch::merge_parsed;
-use import_plan::{ObjectId, RollbackScope};
+use import_core::{ObjectId, RollbackScope};
 
 use super::Rollback;
 use crate::cluster::Cluster;
@@ -35,7 +35,7 @@ pub(super) async fn check(
         }
     }
 
-    let mut assessment = import_plan::assess_rollback(&source, &target.objects, &scope(&started));
+    let mut assessment = import_core::assess_rollback(&source, &target.objects, &scope(&started));
     assessment.risks.extend(tester.run(&assessment).await?);
     risks::review(&assessment.risks, tester.settings, tester.console)?;
     Ok(assessment.unstoppable_pods)

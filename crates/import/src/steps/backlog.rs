@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use import_plan::{ObjectId, Stage, Step};
+use import_core::{ObjectId, Stage, Step};
 
 #[derive(Default)]
 pub(crate) struct Backlog<'a> {
@@ -60,7 +60,7 @@ impl<'a> Backlog<'a> {
 
 #[cfg(test)]
 mod tests {
-    use import_plan::{Action, Dependencies};
+    use import_core::{Action, Dependencies};
 
     use super::*;
     use crate::cluster::core;

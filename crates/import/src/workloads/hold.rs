@@ -2,7 +2,7 @@
 
 use api::meta;
 use api_json::{Value, json};
-use import_plan::Resource;
+use import_core::Resource;
 use serde::{Deserialize, Serialize};
 
 /// No node has this label, so a DaemonSet that requires it has no pods.

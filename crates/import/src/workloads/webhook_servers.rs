@@ -2,7 +2,7 @@
 
 use api::meta;
 use api_json::Value;
-use import_plan::ObjectId;
+use import_core::ObjectId;
 
 use super::hold::{Hold, Wave};
 use crate::cluster::{core, items, text};
@@ -104,7 +104,7 @@ impl Webhook<'_> {
     }
 
     fn is_served_by(&self, workload: &Value) -> bool {
-        import_plan::selects(self.service, workload)
+        import_core::selects(self.service, workload)
     }
 
     /// A server that validates a custom API group is taken to be its operator. Custom groups contain a dot.
@@ -125,7 +125,7 @@ fn covers(list: &Value, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use api_json::json;
-    use import_plan::Resource;
+    use import_core::Resource;
 
     use super::*;
 

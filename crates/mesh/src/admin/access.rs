@@ -5,7 +5,7 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use apiserver::node_client::admin::Operation;
-use volume_plan::Action;
+use volume_core::Action;
 
 use super::Request;
 use super::backup_key::KeyRequest;

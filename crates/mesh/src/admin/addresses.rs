@@ -3,8 +3,8 @@
 
 use std::net::SocketAddr;
 
-use membership::reachability::{Layout, is_private};
-use membership::{Member, NodeId, Role};
+use membership_core::reachability::{Layout, is_private};
+use membership_core::{Member, NodeId, Role};
 
 /// The members' addresses, as seen from one member.
 pub(super) struct AddressView<'a> {

@@ -17,7 +17,7 @@ use futures::{FutureExt, StreamExt};
 use http::{Request, StatusCode};
 use http_body_util::Empty;
 use http_client::{Client, Route, Trust};
-use membership::{Member, Role};
+use membership_core::{Member, Role};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -9,7 +9,7 @@ use actors::volumes::requests::Selector;
 use api_json::Value;
 use apiserver::AuditAction;
 use net_cluster::{Token, TokenId};
-use volume_plan::Action;
+use volume_core::Action;
 
 use super::Request;
 use super::backup_key::KeyRequest;

@@ -7,7 +7,7 @@ use apiserver::AuditAction;
 use apiserver::credentials::issued::Issuer;
 use apiserver::credentials::presented::PresentedCredential;
 use auth::User;
-use membership::Member;
+use membership_core::Member;
 
 /// The user of a request, and how the request arrived.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigCluster, KubeconfigUs
 use actors::pki::{revocation, rotation};
 use anyhow::{Result, anyhow, ensure};
 use api_json::{Value, json};
-use membership::Member;
+use membership_core::Member;
 
 use super::addresses::AddressView;
 use super::caller::Caller;

@@ -10,7 +10,7 @@ use apiserver::credentials::issued::{Credential, CredentialKind, SessionOwner};
 use apiserver::credentials::session_token::SessionToken;
 use auth::certificate::{Certificate, key_id};
 use auth::user::{AUTHENTICATED, MASTERS};
-use membership::{Role, features, member};
+use membership_core::{Role, features, member};
 use store::View;
 use tracing::warn;
 

@@ -8,7 +8,7 @@ use actors::Node;
 use actors::membership::removal;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::{Value, json};
-use membership::{Member, Role};
+use membership_core::{Member, Role};
 use net_cluster::rpc::CallError;
 use tokio::time::timeout;
 

@@ -7,7 +7,7 @@ use actors::Node;
 use actors::membership::paths;
 use actors::monitoring::network_map::PathSummary;
 use futures::future::join_all;
-use membership::{Member, NodeId, Role};
+use membership_core::{Member, NodeId, Role};
 use net_cluster::router::Path;
 
 use super::addresses::AddressView;

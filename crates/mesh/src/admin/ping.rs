@@ -8,7 +8,7 @@ use actors::Node;
 use actors::membership::{paths, ping};
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow, bail};
-use membership::{Member, NodeId};
+use membership_core::{Member, NodeId};
 use net_cluster::router::Path;
 use net_pod::pod::overlay_address;
 use serde::{Deserialize, Serialize};

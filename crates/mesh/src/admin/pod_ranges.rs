@@ -5,7 +5,7 @@ use actors::handles::feed::Feed;
 use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use ipnet::IpNet;
-use membership::{member, ranges};
+use membership_core::{member, ranges};
 
 use super::secrets::voter_secrets;
 

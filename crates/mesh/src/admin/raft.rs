@@ -3,7 +3,7 @@
 use actors::MembershipError;
 use actors::Node;
 use anyhow::{Context as _, Result, bail};
-use membership::NodeId;
+use membership_core::NodeId;
 
 use crate::command::leader::LeaderTransfer;
 use crate::command::snapshot::SnapshotInfo;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actors::Node;
 use actors::pki::secrets::Secrets;
 use anyhow::{Result, anyhow, bail};
-use membership::{Role, member};
+use membership_core::{Role, member};
 use net_cluster::seal::SealKey;
 use store::View;
 use tokio::time::timeout;

@@ -8,8 +8,8 @@ use anyhow::{Result, anyhow, bail, ensure};
 use api_json::{Value, json};
 use apiserver::credentials::issued::{Credential, CredentialKind};
 use auth::certificate::key_id;
-use membership::token::TokenRecord;
-use membership::{features, keys, member, token};
+use membership_core::token::TokenRecord;
+use membership_core::{features, keys, member, token};
 use net_cluster::Token;
 use store::{Guard, Op};
 

@@ -9,8 +9,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
 use container_runtime::pushed::Digest;
 use serde::{Deserialize, Serialize};
-use volume_plan::Action;
-use volume_tasks::erase::Disposal;
+use volume::erase::Disposal;
+use volume_core::Action;
 
 /// An [`Adoption`] that can only select one of the paths that the node itself reports.
 #[derive(Clone, Debug, Serialize, Deserialize)]

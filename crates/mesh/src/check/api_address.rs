@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use actors::Node;
 use actors::handles::api_address;
 use ipnet::IpNet;
-use membership::{Member, Role};
+use membership_core::{Member, Role};
 
 use super::diagnostics::{AddressState, Diagnostics, StableAddress};
 use super::{Check, CheckResult, fail, ok, warn};

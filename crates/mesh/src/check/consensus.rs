@@ -1,7 +1,7 @@
 //! Checks of consensus: quorum, replication, member reachability, clocks and certificates.
 
 use actors::membership::removal::NO_QUORUM_FIX;
-use membership::Role;
+use membership_core::Role;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, bytes, fail, high, ok, warn};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use actors::Node;
-use membership::Member;
-use membership::reachability::is_private;
+use membership_core::Member;
+use membership_core::reachability::is_private;
 use serde::{Deserialize, Serialize};
 
 use super::published::{Binding, PublishedPort};

@@ -9,7 +9,7 @@ use actors::pki::secrets::Secrets;
 use anyhow::Result;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use membership::{Member, Role};
+use membership_core::{Member, Role};
 use store::{Freshness, Storage};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -124,9 +124,9 @@ async fn quorum_read(node: &Node, votes: bool) -> Option<Result<u64, String>> {
 
 async fn audit(node: &Node) -> Option<ConsistencyCheck> {
     let comparison =
-        membership::consistency_check::compare(&node.store.view().await.ok()?, &node.store.raft.status().voters)?;
+        membership_core::consistency_check::compare(&node.store.view().await.ok()?, &node.store.raft.status().voters)?;
     let peers = node.members.peers.load();
-    let name = |id: &membership::NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
+    let name = |id: &membership_core::NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
     let others = comparison.others.iter().map(name).collect();
     Some(ConsistencyCheck { revision: comparison.revision.0, same: comparison.same.len(), others })
 }

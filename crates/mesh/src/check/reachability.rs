@@ -1,6 +1,6 @@
 //! Checks for clusters that span NATs and firewalls: this node's kind of NAT, and the cluster's relays.
 
-use membership::reachability::Barrier;
+use membership_core::reachability::Barrier;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, ok, warn};

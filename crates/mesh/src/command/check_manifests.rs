@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use api::meta;
 use api_json::Value;
 use documents::Contents;
-use import_plan::ObjectId;
+use import_core::ObjectId;
 use report::Report;
 
 use crate::check::State;
@@ -64,7 +64,7 @@ fn review(manifests: &[documents::Manifest], defaults: &[Value], report: &mut Re
         files.entry(ObjectId::of(&manifest.object)).or_default().push(&manifest.file);
     }
 
-    for finding in import_plan::review(&objects, defaults) {
+    for finding in import_core::review(&objects, defaults) {
         let file = files.get(&finding.object).map(|files| files.join(", ")).unwrap_or_default();
         report.add_finding(&file, finding);
     }

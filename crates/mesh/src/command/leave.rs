@@ -13,7 +13,7 @@ use actors::volumes::requests::evacuation;
 use anyhow::{Context, Result, bail, ensure};
 use api_json::json;
 use tokio::time::{Instant, sleep};
-use volume_plan::evacuation::Evacuation;
+use volume_core::evacuation::Evacuation;
 
 use crate::admin::target::Target;
 use crate::admin::{Request, client};

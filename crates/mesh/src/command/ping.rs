@@ -175,7 +175,7 @@ mod tests {
         let mut result: PingResult = api_json::from_value(plain).unwrap();
         assert_eq!(head(&result), "PING n: control at 10.0.0.2:7443, no pod endpoint; both direct");
         assert_eq!(line(1, &result), "seq=1   control 0.30 ms   pods 0.40 ms");
-        let path = Path { via: Via::Relay(membership::NodeId(1)), round_trip: None, punch_failed: true };
+        let path = Path { via: Via::Relay(membership_core::NodeId(1)), round_trip: None, punch_failed: true };
         let (relay, reason) = (Some("r".to_owned()), Some("why".to_owned()));
         let summary = PathSummary { via: PathKind::Relay, relay, reason, round_trip_micros: None };
         (result.pods_path, result.other_site) = (Some(PingPath { path, summary }), Some("home".to_owned()));

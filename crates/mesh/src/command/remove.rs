@@ -1,7 +1,7 @@
 //! `mesh remove`: removes a permanently lost member from the cluster.
 
 use anyhow::Result;
-use membership::{Member, Role, VoterPreference};
+use membership_core::{Member, Role, VoterPreference};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::Request;

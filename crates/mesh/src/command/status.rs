@@ -8,7 +8,7 @@ use actors::applications::Verdict;
 use actors::handles::problems::Problem;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
-use membership::Role;
+use membership_core::Role;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 

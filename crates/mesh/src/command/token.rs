@@ -3,7 +3,7 @@
 use anyhow::Result;
 use api_json::{Value, json};
 use clap::Subcommand;
-use membership::token::TokenRecord;
+use membership_core::token::TokenRecord;
 
 use crate::admin::Request;
 use crate::admin::target::Target;

@@ -19,7 +19,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use report::UninstallReport;
 use resources::NodeResources;
-use volume_tasks::erase::Disposal;
+use volume::erase::Disposal;
 
 use super::{down, leave};
 use crate::admin::status::Status;

@@ -12,7 +12,7 @@ use actors::membership::upgrade::MemberState;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::json;
 use clap::Args;
-use membership::Role;
+use membership_core::Role;
 use tokio::time::{Instant, sleep};
 
 use super::leave;

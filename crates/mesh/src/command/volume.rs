@@ -10,7 +10,7 @@ use actors::volumes::requests::{Listing, Selector, VolumeStatus};
 use anyhow::{Context, Result, bail};
 use api_json::json;
 use clap::{Args, Subcommand};
-use volume_plan::{Action, RestoreOptions};
+use volume_core::{Action, RestoreOptions};
 
 use crate::admin::target::Target;
 use crate::admin::{Request, client};

@@ -1,12 +1,15 @@
-//! Lets `--log` filters keep the crate names of 0.1.0.
+//! Lets `--log` filters keep the crate names of earlier releases.
 
-/// The old and current name of each renamed crate that logs. A target matches by prefix, so `net` and `ingress` still
-/// select their successors.
+/// The old and current name of each renamed crate that logs. A target matches by prefix, so `net` still
+/// selects its successors.
 const RENAMED: &[(&str, &str)] = &[
     ("kubelet_agent", "kubelet"),
     ("node_api", "api_client"),
     ("runtime", "container_runtime"),
-    ("routing", "ingress_routes"),
+    ("routing", "ingress_core"),
+    ("ingress_routes", "ingress_core"),
+    ("ingress_proxy", "ingress"),
+    ("volume_tasks", "volume"),
     ("logs", "monitoring_logs"),
     ("history", "monitoring_tsdb"),
 ];
@@ -31,6 +34,7 @@ mod tests {
             ("info,kubelet_agent=debug,runtime", "info,kubelet=debug,container_runtime"),
             ("node_api::informer=trace", "api_client::informer=trace"),
             ("runtimes=debug,tokio::runtime=warn", "runtimes=debug,tokio::runtime=warn"),
+            ("ingress_proxy::pool=debug,volume_tasks", "ingress::pool=debug,volume"),
             ("", ""),
         ];
         for (filter, expected) in cases {

@@ -57,9 +57,9 @@ const OURS: &[(&str, &[&str])] = &[
     ("api-common", &["api", "auth", "store"]),
     ("store", &[]),
     ("wal", &[]),
-    ("membership", &["store"]),
-    ("net-cluster", &["clock", "connection-budget", "host-fs", "membership"]),
-    ("net-pod", &["clock", "host-fs", "membership", "net-cluster", "progress"]),
+    ("membership-core", &["store"]),
+    ("net-cluster", &["clock", "connection-budget", "host-fs", "membership-core"]),
+    ("net-pod", &["clock", "host-fs", "membership-core", "net-cluster", "progress"]),
     ("auth", &["api", "api-views", "api-cel"]),
     ("clock", &[]),
     ("connection-budget", &[]),
@@ -67,24 +67,24 @@ const OURS: &[(&str, &[&str])] = &[
     ("host-fs", &[]),
     ("project-quota", &[]),
     ("volume-data", &["host-fs", "malloc-tuning", "project-quota"]),
-    ("volume-plan", &["api"]),
+    ("volume-core", &["api"]),
     (
-        "import-plan",
-        &["api", "api-views", "controllers", "ingress-routes", "kubelet-core", "network-policy", "scheduler"],
+        "import-core",
+        &["api", "api-views", "controllers", "ingress-core", "kubelet-core", "network-policy", "scheduler"],
     ),
-    ("volume-tasks", &["host-fs", "project-quota", "volume-data", "volume-plan"]),
+    ("volume", &["host-fs", "project-quota", "volume-data", "volume-core"]),
     ("tls-compat", &[]),
     ("tls-insecure", &["clock"]),
     ("http-client", &["clock", "tls-compat", "tls-insecure"]),
     ("scheduler", &["api", "api-views", "api-openapi", "api-cel"]),
-    ("ingress-routes", &["api", "auth", "api-views"]),
+    ("ingress-core", &["api", "auth", "api-views"]),
     (
-        "ingress-proxy",
-        &["clock", "connection-budget", "http-client", "ingress-routes", "progress", "tls-compat", "tls-insecure"],
+        "ingress",
+        &["clock", "connection-budget", "http-client", "ingress-core", "progress", "tls-compat", "tls-insecure"],
     ),
     (
         "controllers",
-        &["api", "membership", "api-views", "api-openapi", "auth", "ingress-routes", "network-policy", "scheduler"],
+        &["api", "membership-core", "api-views", "api-openapi", "auth", "ingress-core", "network-policy", "scheduler"],
     ),
     ("container-types", &[]),
     ("kubelet-core", &["api", "api-views", "api-openapi", "container-types"]),
@@ -95,12 +95,12 @@ const OURS: &[(&str, &[&str])] = &[
     ("monitoring-promql", &["api"]),
     ("monitoring-state-metrics", &["api"]),
     ("dns", &["api", "connection-budget", "progress"]),
-    ("consensus", &["clock", "store", "wal", "net-cluster", "membership"]),
+    ("consensus", &["clock", "store", "wal", "net-cluster", "membership-core"]),
     (
         "apiserver",
         &[
             "api",
-            "membership",
+            "membership-core",
             "api-common",
             "api-openapi",
             "api-views",
@@ -141,7 +141,7 @@ const OURS: &[(&str, &[&str])] = &[
         ],
     ),
     ("kubeconfig-client", &["api", "clock", "http-client", "tls-compat"]),
-    ("import", &["api", "auth", "import-plan", "kubeconfig-client", "volume-data"]),
+    ("import", &["api", "auth", "import-core", "kubeconfig-client", "volume-data"]),
     ("actors", &["*"]),
     ("chaos-checker", &["clock", "http-client", "kubeconfig-client"]),
     ("mesh", &["*"]),
@@ -324,7 +324,10 @@ mod tests {
 
     #[test]
     fn rejects_layering_violations() {
-        check(&[("apiserver", "store", None), ("mesh", "apiserver", None), ("store", "membership", Some("dev"))], &[]);
+        check(
+            &[("apiserver", "store", None), ("mesh", "apiserver", None), ("store", "membership-core", Some("dev"))],
+            &[],
+        );
         check(&[("store", "api", None)], &["store uses api"]);
         check(&[("apiserver", "net-cluster", None)], &["apiserver uses net-cluster"]);
     }

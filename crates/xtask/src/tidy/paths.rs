@@ -36,9 +36,9 @@ const EXEMPT: &[&str] = &[
     "crates/mesh/",
     "crates/xtask/",
     "crates/controllers/src/routing/route_problems/gateways.rs",
-    "crates/ingress-routes/src/gateway",
-    "crates/ingress-routes/src/ingress/middlewares.rs",
-    "crates/ingress-routes/src/views/",
+    "crates/ingress-core/src/gateway",
+    "crates/ingress-core/src/ingress/middlewares.rs",
+    "crates/ingress-core/src/views/",
 ];
 
 /// The fields of each type and their shapes, from the schema table.

@@ -15,7 +15,7 @@ const DIR_DEPTH: usize = 12;
 const HTTP_CLIENTS: &[&str] = &[
     "crates/http-client/",
     "crates/apiserver/src/streams/proxy.rs",
-    "crates/ingress-proxy/src/pool",
+    "crates/ingress/src/pool",
     "crates/kubelet/src/prober",
 ];
 

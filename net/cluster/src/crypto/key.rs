@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-pub use membership::KeyFingerprint;
+pub use membership_core::KeyFingerprint;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use ring::digest;
 use rustls_pki_types::PrivatePkcs8KeyDer;

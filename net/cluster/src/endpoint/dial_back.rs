@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use membership::reachability::is_private;
+use membership_core::reachability::is_private;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use data_encoding::BASE64;
-use membership::decisions::Decisions;
+use membership_core::decisions::Decisions;
 use rcgen::{KeyPair, PublicKeyData, SigningKey};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use serde::Serialize;

@@ -194,7 +194,7 @@ impl Drop for Informant<'_> {
 /// Returns the pause after an exchange, during which further changes are batched.
 fn batch_pause(members: usize) -> Duration {
     // Workers then poll for the membership, so it does not wait for gossip.
-    if members > membership::decisions::MEMBERS_MAX {
+    if members > membership_core::decisions::MEMBERS_MAX {
         return BATCH_PAUSE_MAX;
     }
 

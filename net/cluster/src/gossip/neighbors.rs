@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use membership::decisions::{self, Roster};
-use membership::{Member, features};
+use membership_core::decisions::{self, Roster};
+use membership_core::{Member, features};
 
 use crate::{NodeId, Role};
 

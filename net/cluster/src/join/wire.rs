@@ -12,8 +12,8 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use membership::ranges::host::HostNetwork;
-use membership::reachability::Reachability;
+use membership_core::ranges::host::HostNetwork;
+use membership_core::reachability::Reachability;
 use serde::{Deserialize, Serialize};
 
 use crate::join::token::{Token, TokenId, TokenSecret};
@@ -59,7 +59,7 @@ impl fmt::Display for WireRange {
     }
 }
 
-pub use membership::VoterPreference;
+pub use membership_core::VoterPreference;
 
 /// A machine's request to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use membership::addresses::AddressPolicy;
-use membership::reachability::is_private;
+use membership_core::addresses::AddressPolicy;
+use membership_core::reachability::is_private;
 use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, Pace};

@@ -44,7 +44,7 @@ pub enum ObjectKind {
     PodRules,
     /// The policy peer sets that a pod in the cluster belongs to: [`crate::policies::Member`].
     PolicyMember,
-    /// An ingress route. [`DataplaneCommand::Object`] holds a route `Source` from the `ingress-routes` crate.
+    /// An ingress route. [`DataplaneCommand::Object`] holds a route `Source` from the `ingress-core` crate.
     Route,
     /// The `tls.crt` and `tls.key` of a Secret that a route serves.
     Certificate,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use ipnet::IpNet;
-use membership::ranges::host::conflict;
+use membership_core::ranges::host::conflict;
 use net_cluster::key::sha256;
 use tracing::debug;
 

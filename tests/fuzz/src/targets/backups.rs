@@ -1,8 +1,8 @@
 //! What Mesh encodes in a repository's path and in a snapshot's tags.
 
+use volume_core::Backup;
+use volume_core::ownership::Series;
 use volume_data::repository::Snapshot;
-use volume_plan::Backup;
-use volume_plan::ownership::Series;
 
 use super::{text, texts};
 use crate::Target;
@@ -19,7 +19,7 @@ pub(super) const LABELS: Target = Target {
             let tags = line.split(' ').map(str::to_owned).collect();
             Snapshot { id: line.to_owned(), time: line.len() as i64, bytes: 0, pin: None, tags }
         };
-        let backups = volume_tasks::tags::decode(&text.lines().map(snapshot).collect::<Vec<_>>());
+        let backups = volume::tags::decode(&text.lines().map(snapshot).collect::<Vec<_>>());
         assert_eq!(backups.len(), text.lines().count(), "no tag hides a backup");
         assert!(backups.is_sorted_by_key(Backup::order));
     },

@@ -1,6 +1,6 @@
 //! The host and path of a request to the ingress, which are parsed before any access check.
 
-use ingress_routes::{Target as RequestTarget, TargetEscaper, path};
+use ingress_core::{Target as RequestTarget, TargetEscaper, path};
 
 use super::{text, texts};
 use crate::Target;

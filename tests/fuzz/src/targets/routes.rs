@@ -1,16 +1,16 @@
 //! Ingress fields that tenants control, and the route data that data planes receive.
 
 use api_json::json;
-use ingress_routes::{RouteRequest, Source, Table};
+use ingress_core::{RouteRequest, Source, Table};
 
 use super::{text, texts};
 use crate::Target;
 
-fn find(source: &Source, path: &str) -> Option<ingress_routes::RouteMatch> {
+fn find(source: &Source, path: &str) -> Option<ingress_core::RouteMatch> {
     let (method, headers) = (http::Method::GET, http::HeaderMap::new());
     Table::new([("web", source)]).find(&RouteRequest {
         port: 80,
-        target: &ingress_routes::Target::new("a.test", path).ok()?,
+        target: &ingress_core::Target::new("a.test", path).ok()?,
         method: &method,
         headers: &headers,
     })
@@ -26,7 +26,7 @@ pub(super) const REGEX: Target = Target {
             "metadata": { "annotations": { "nginx.ingress.kubernetes.io/use-regex": "true" } },
             "spec": { "rules": [{ "http": { "paths": [{ "path": expression }] } }] },
         });
-        let source = ingress_routes::ingress::read(&ingress).source;
+        let source = ingress_core::ingress::read(&ingress).source;
         let is_served = find(&source, path).is_some();
         let later = Source { needs: u32::MAX, ..source };
         assert!(
@@ -57,7 +57,7 @@ pub(super) const ANNOTATIONS: Target = Target {
         for (name, value) in input.split('|').filter_map(|pair| pair.split_once('=')) {
             ingress["metadata"]["annotations"][&*format!("nginx.ingress.kubernetes.io/{name}")] = value.into();
         }
-        let source = ingress_routes::ingress::read(&ingress).source;
+        let source = ingress_core::ingress::read(&ingress).source;
         let sent = serde_json::to_vec(&source).expect("JSON");
         assert_eq!(Source::decode(&sent).ok().as_ref(), Some(&source), "a data plane receives what a voter read");
         find(&source, "/");
@@ -79,8 +79,7 @@ pub(super) const MIDDLEWARE: Target = Target {
         let annotations = json!({ "traefik.ingress.kubernetes.io/router.middlewares": "default-a@kubernetescrd" });
         let ingress = json!({ "metadata": { "annotations": annotations } });
 
-        let parsed =
-            ingress_routes::ingress::read_in(&ingress, &Default::default(), &|_| Some(json!({ "spec": spec })));
+        let parsed = ingress_core::ingress::read_in(&ingress, &Default::default(), &|_| Some(json!({ "spec": spec })));
         let sent = serde_json::to_vec(&parsed.source).expect("JSON");
         assert_eq!(Source::decode(&sent).ok(), Some(parsed.source), "a data plane receives what a voter read");
     },

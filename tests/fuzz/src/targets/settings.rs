@@ -5,7 +5,7 @@ use auth::oidc::{AuthenticationConfig, Jwt, KeySet};
 use auth::webhook::Connection;
 use auth::webhook::authorization::AuthorizationConfig;
 use clock::duration;
-use volume_plan::settings::S3;
+use volume_core::settings::S3;
 
 use super::{text, texts};
 use crate::Target;
@@ -102,7 +102,7 @@ pub(super) const BACKUP: Target = Target {
     run: |bytes| {
         let text = text(bytes);
         let (key, value) = text.split_once('=').unwrap_or_default();
-        let _ = volume_plan::policy::Policy::default().set(&format!("local.mesh.dev/{key}"), value, true);
+        let _ = volume_core::policy::Policy::default().set(&format!("local.mesh.dev/{key}"), value, true);
 
         for style in [None, Some(false), Some(true)] {
             if let Ok(s3) = S3::parse_with_style(value, style) {

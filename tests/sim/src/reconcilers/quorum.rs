@@ -1,4 +1,4 @@
-//! Simulates [`membership::voters::plan`] while members fail, return, join, are wiped and leave.
+//! Simulates [`membership_core::voters::plan`] while members fail, return, join, are wiped and leave.
 //!
 //! Raft is modeled simply: if a majority of the voters is up, one of them leads and every step succeeds. The invariants
 //! are:
@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership::voters::{MAX_VOTERS, Quorum, Step, check_removable, plan, quorum_size};
-use membership::{KeyFingerprint, Member, NodeId, Role, VoterPreference};
+use membership_core::voters::{MAX_VOTERS, Quorum, Step, check_removable, plan, quorum_size};
+use membership_core::{KeyFingerprint, Member, NodeId, Role, VoterPreference};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use membership::decisions::{Decisions, Follower, Roster, SettingsHash, Step};
-use membership::{Member, NodeId, Role, features, keys, member};
+use membership_core::decisions::{Decisions, Follower, Roster, SettingsHash, Step};
+use membership_core::{Member, NodeId, Role, features, keys, member};
 use net_cluster::ca::{Ca, CaKind};
 use net_cluster::gossip::neighbors::{self, Plan};
 use net_cluster::rpc::Handlers;
@@ -59,7 +59,7 @@ impl Cluster {
             rng: StdRng::seed_from_u64(seed),
         };
 
-        let record = membership::Cluster {
+        let record = membership_core::Cluster {
             id: "sim".into(),
             incarnation: 0,
             pod_ranges: Vec::new(),
@@ -105,7 +105,7 @@ impl Cluster {
     /// Removes a member, which keeps running.
     pub(crate) fn remove(&mut self, node: &Node) {
         self.nodes.retain(|other| other.record.id != node.record.id);
-        self.commit(membership::remove(&node.record, RequestId(0)).ops);
+        self.commit(membership_core::remove(&node.record, RequestId(0)).ops);
     }
 
     pub(crate) fn set_role(&mut self, node: &Node, role: Role) {
@@ -137,7 +137,7 @@ impl Cluster {
             incarnation: 0,
             members: member::members(&view).into_iter().map(Arc::new).collect(),
             features: features::known(&view).into_iter().collect(),
-            removed: membership::removed(&view),
+            removed: membership_core::removed(&view),
         });
 
         if let Some(leader) = self.nodes.first() {

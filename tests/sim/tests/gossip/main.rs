@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{Cluster, Node};
-use membership::Role;
+use membership_core::Role;
 use net_cluster::gossip::{Link, LinkError, Records};
 use tokio::time::{Instant, sleep, timeout};
 

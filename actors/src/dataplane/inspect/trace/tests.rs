@@ -1,7 +1,7 @@
 //! Tests connection traces in one namespace with a policy and a Service.
 
 use api_json::json;
-use membership::{KeyFingerprint, Role, VoterPreference};
+use membership_core::{KeyFingerprint, Role, VoterPreference};
 
 use super::*;
 

@@ -8,7 +8,7 @@ use api_client::events;
 use api_json::Value;
 use controllers::Object;
 use controllers::route_problems::{Problem, Reporting, affected_services};
-use ingress_routes::Name;
+use ingress_core::Name;
 use tokio::time::Instant;
 
 use crate::handles::problems::without_secrets;

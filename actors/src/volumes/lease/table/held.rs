@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use volume_plan::VolumeRef;
-use volume_plan::lease::{Lease, Verdict};
+use volume_core::VolumeRef;
+use volume_core::lease::{Lease, Verdict};
 
 use crate::volumes::lease::messages::Ruling;
 

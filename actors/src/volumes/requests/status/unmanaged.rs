@@ -6,8 +6,8 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::storage_class::LOCAL;
 use api_views::PersistentVolume;
 use apiserver::object;
-use volume_plan::Record;
-use volume_plan::policy::{PREFIX, parameters};
+use volume_core::Record;
+use volume_core::policy::{PREFIX, parameters};
 
 use super::VolumeStatus;
 use crate::volumes::inventory::{Inventory, list, node_of, storage_bytes};

@@ -1,4 +1,4 @@
-//! Maintains the Service that gives a Gateway its own addresses, as specified by [`ingress_routes::gateway::service`].
+//! Maintains the Service that gives a Gateway its own addresses, as specified by [`ingress_core::gateway::service`].
 //!
 //! Fields that others add, such as source ranges, labels and annotations, are preserved. The Gateway owns the Service,
 //! so both are deleted together.
@@ -7,8 +7,8 @@ use api::kinds::read::items;
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::{Value, json};
-use ingress_routes::Name;
-use ingress_routes::gateway::service::{desired, name};
+use ingress_core::Name;
+use ingress_core::gateway::service::{desired, name};
 
 use crate::load_balancer::CLASS;
 use crate::workload::is_controlled_by;
@@ -93,7 +93,7 @@ mod tests {
     fn class(addresses: &str) -> Value {
         json!({
             "metadata": { "annotations": { "mesh.dev/addresses": addresses } },
-            "spec": { "controllerName": ingress_routes::gateway::CONTROLLER },
+            "spec": { "controllerName": ingress_core::gateway::CONTROLLER },
         })
     }
 

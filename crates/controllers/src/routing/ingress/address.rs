@@ -7,11 +7,11 @@ use api::meta;
 use api_json::{Value, json};
 use api_views::{ConfigMap, IngressClass};
 use auth::exposure::PUBLIC;
-use ingress_routes::Name;
-use ingress_routes::classes::ClassOwner;
-use ingress_routes::gateway::service::{LABEL, REQUESTED_IPS, owned_name};
-use ingress_routes::ingress::PORTS;
-use membership::reachability::is_private;
+use ingress_core::Name;
+use ingress_core::classes::ClassOwner;
+use ingress_core::gateway::service::{LABEL, REQUESTED_IPS, owned_name};
+use ingress_core::ingress::PORTS;
+use membership_core::reachability::is_private;
 
 use super::NAMESPACE;
 use crate::load_balancer::settings::{self, Range, Settings};

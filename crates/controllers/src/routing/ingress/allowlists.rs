@@ -9,8 +9,8 @@ use std::sync::Arc;
 use api::meta;
 use api_json::Value;
 use api_views::Service;
-use ingress_routes::classes::handover::MIDDLEWARES;
-use ingress_routes::ingress::MIDDLEWARE_GROUPS;
+use ingress_core::classes::handover::MIDDLEWARES;
+use ingress_core::ingress::MIDDLEWARE_GROUPS;
 
 use super::{Problem, TRAEFIK_LABEL};
 use crate::View;

@@ -1,9 +1,9 @@
 //! Tests classes with their own address, and the handover to Traefik and back.
 
 use api_json::json;
-use ingress_routes::classes::DEDICATED_CONTROLLER;
-use ingress_routes::gateway::GatewayEvaluator;
-use ingress_routes::{Name, ingress};
+use ingress_core::classes::DEDICATED_CONTROLLER;
+use ingress_core::gateway::GatewayEvaluator;
+use ingress_core::{Name, ingress};
 
 use super::*;
 use crate::world::World;

@@ -4,9 +4,9 @@ use api::kinds::ingress::{CLASS_ANNOTATION, INGRESS};
 use api::meta;
 use api_json::{Value, json};
 use api_views::Ingress;
-use ingress_routes::classes::handover::{self, NGINX_PREFIX, ORIGINAL_CLASS, Reason};
-use ingress_routes::classes::{ClassOwner, Classes};
-use ingress_routes::{acme, ingress};
+use ingress_core::classes::handover::{self, NGINX_PREFIX, ORIGINAL_CLASS, Reason};
+use ingress_core::classes::{ClassOwner, Classes};
+use ingress_core::{acme, ingress};
 use jiff::{SignedDuration, Timestamp};
 
 use super::allowlists::BlindAllowlists;

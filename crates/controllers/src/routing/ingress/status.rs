@@ -5,11 +5,11 @@ use std::cell::OnceCell;
 use api::kinds::ingress::INGRESS;
 use api_json::{Value, json};
 use api_views::{Ingress, IngressClass};
-use ingress_routes::classes::shared_ports::Receiver;
-use ingress_routes::classes::{ClassOwner, Classes, handover};
-use ingress_routes::ingress::{self, PORTS, Report};
-use ingress_routes::registry::Findings;
-use ingress_routes::{IngressAddress, Name, gateway, ingress_address};
+use ingress_core::classes::shared_ports::Receiver;
+use ingress_core::classes::{ClassOwner, Classes, handover};
+use ingress_core::ingress::{self, PORTS, Report};
+use ingress_core::registry::Findings;
+use ingress_core::{IngressAddress, Name, gateway, ingress_address};
 
 use super::allowlists::BlindAllowlists;
 use super::{Problem, address, read_settings, traefik};

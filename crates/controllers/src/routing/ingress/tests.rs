@@ -1,7 +1,7 @@
 //! Tests the status and events of Ingresses on the nodes' addresses.
 
 use api_json::json;
-use ingress_routes::{Name, gateway, ingress};
+use ingress_core::{Name, gateway, ingress};
 
 use super::*;
 use crate::world::World;
@@ -94,7 +94,7 @@ fn excluded_workers_are_not_advertised_and_denied_hosts_are_reported() {
     let mut evaluator = gateway::GatewayEvaluator::default();
     evaluator.findings.excluded_nodes.insert("a".into());
     let rejection =
-        ingress_routes::registry::Rejection { hosts: [("a.test".into(), "other".into())].into(), over_budget: false };
+        ingress_core::registry::Rejection { hosts: [("a.test".into(), "other".into())].into(), over_budget: false };
     evaluator
         .findings
         .rejections

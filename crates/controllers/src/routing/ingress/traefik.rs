@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use api::meta;
 use api_json::Value;
 use api_views::{Node, Service};
-use ingress_routes::Name;
-use ingress_routes::classes::shared_ports::{ROUTE_PLURALS, Receiver, SharedPorts, object_hosts};
-use ingress_routes::classes::{ClassOwner, Classes};
-use ingress_routes::ingress::{MIDDLEWARE_GROUPS, PORTS};
+use ingress_core::Name;
+use ingress_core::classes::shared_ports::{ROUTE_PLURALS, Receiver, SharedPorts, object_hosts};
+use ingress_core::classes::{ClassOwner, Classes};
+use ingress_core::ingress::{MIDDLEWARE_GROUPS, PORTS};
 
 use super::address::{is_node_address, with_aliases};
 use super::allowlists::BlindAllowlists;

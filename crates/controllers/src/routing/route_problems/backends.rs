@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
 use api_views::{EndpointSlice, ServicePort};
-use ingress_routes::{Name, Port, Source};
+use ingress_core::{Name, Port, Source};
 
 use super::{Problem, Reporting, policies};
 use crate::View;

@@ -8,9 +8,9 @@ use api::kinds::secret::SECRET;
 use api::meta;
 use api_json::Value;
 use api_views::Ingress;
-use ingress_routes::acme::{self, settings};
-use ingress_routes::certificate::Certificate;
-use ingress_routes::{Listener, Name, Protocol, Source, host};
+use ingress_core::acme::{self, settings};
+use ingress_core::certificate::Certificate;
+use ingress_core::{Listener, Name, Protocol, Source, host};
 use jiff::Timestamp;
 
 use super::{Problem, ProxyState, Reporting};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::kinds::daemon_set::DAEMON_SET;
 use api_views::{DaemonSet, PodTemplateSpec};
-use ingress_routes::ingress;
+use ingress_core::ingress;
 
 use super::{Problem, Reporting};
 use crate::ingress::class_problems;

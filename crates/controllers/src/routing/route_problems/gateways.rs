@@ -5,8 +5,8 @@ use api::kinds::read::{items, text};
 use api::meta;
 use api_json::Value;
 use api_views::Condition;
-use ingress_routes::gateway::{CONTROLLER, GROUP, GatewayObjects, PLURALS, class_of};
-use ingress_routes::{Name, Port};
+use ingress_core::gateway::{CONTROLLER, GROUP, GatewayObjects, PLURALS, class_of};
+use ingress_core::{Name, Port};
 
 use super::{Problem, Reporting};
 

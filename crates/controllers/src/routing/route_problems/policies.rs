@@ -6,7 +6,7 @@ use api::kinds::namespace::NAMESPACE;
 use api::kinds::network_policy::NETWORK_POLICY;
 use api::kinds::pod::POD;
 use api::meta;
-use ingress_routes::Name;
+use ingress_core::Name;
 use network_policy::proxy::{self, LabelPairs, STAND_IN_LABEL};
 use network_policy::{ConnectionPeer, Direction, Pod, Policy, PolicyVerdict, Protocol, evaluate_connection};
 

@@ -6,8 +6,8 @@ use api::kinds::ingress::INGRESS;
 use api::meta;
 use api_json::Value;
 use api_views::{Ingress, IngressBackend};
-use ingress_routes::gateway::GROUP;
-use ingress_routes::{Name, Port};
+use ingress_core::gateway::GROUP;
+use ingress_core::{Name, Port};
 
 pub(crate) use super::backends::is_port;
 use super::{Problem, gateways};

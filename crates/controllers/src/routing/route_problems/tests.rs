@@ -11,7 +11,7 @@ use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use api_json::json;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ingress_routes::ingress;
+use ingress_core::ingress;
 use network_policy::proxy::{self, StandIns};
 
 use super::*;

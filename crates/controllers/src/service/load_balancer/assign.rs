@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use auth::exposure::how_to_publish;
-use membership::reachability::is_private;
+use membership_core::reachability::is_private;
 
 use super::ingress_ports::{self, approval_command};
 use super::nodes::{Nodes, with_endpoints};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api_views::Service;
 use auth::exposure::{INGRESS_PORTS, RESTRICTED, is_restricted};
-use ingress_routes::gateway::{GROUP, GatewayObjects, class_of, shares_node_addresses};
+use ingress_core::gateway::{GROUP, GatewayObjects, class_of, shares_node_addresses};
 
 use crate::View;
 use crate::gateway::GatewayView;

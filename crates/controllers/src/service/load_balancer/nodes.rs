@@ -7,7 +7,7 @@ use api::kinds::endpoint_slice::SERVICE_NAME;
 use api::kinds::node::CLOUD_PROVIDER;
 use api::{address, condition};
 use api_views::{Endpoint, EndpointSlice, Node, Service};
-use membership::reachability::is_private;
+use membership_core::reachability::is_private;
 
 use super::request::Port;
 use crate::resource_ext::ResourceExt;

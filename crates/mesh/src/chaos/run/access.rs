@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
 use chaos_checker::{Checker, Cluster, Lan, Machine, Problem, Settings};
-use membership::Role;
+use membership_core::Role;
 use tokio::runtime::Handle;
 
 use super::repertoire::Topology;

@@ -12,7 +12,7 @@ use api::kinds::storage_class::{LOCAL_CLASS, STORAGE_CLASS};
 use api::meta;
 use api_json::{Value, json};
 use apiserver::ApiServer;
-use import_plan::{Finding, ObjectId, Severity};
+use import_core::{Finding, ObjectId, Severity};
 use supervisor::ActorSystem;
 
 use super::documents::Manifest;
@@ -69,7 +69,7 @@ pub(super) fn check(manifests: &mut [Manifest], report: &mut Report) -> Result<V
 
 async fn apply(server: &ApiServer, object: &mut Value) -> Vec<Finding> {
     let Some((kind, namespace)) = manifests::locate(server, object) else {
-        return vec![import_plan::unknown_kind(object)];
+        return vec![import_core::unknown_kind(object)];
     };
     let namespace = namespace.to_owned();
     meta::set(object, "namespace", kind.namespaced.then(|| namespace.as_str().into()));
@@ -125,7 +125,7 @@ fn applicable(original: &Value) -> Value {
         _ => &[],
     };
 
-    let mut object = import_plan::portable(original);
+    let mut object = import_core::portable(original);
     if let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) {
         spec.retain(|name, _| !unwanted.contains(&name.as_str()));
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use import_plan::{Finding, Severity};
+use import_core::{Finding, Severity};
 use serde::Serialize;
 
 use crate::check::State;
@@ -169,9 +169,9 @@ mod tests {
             let route = json!({ "apiVersion": version, "kind": "IngressRoute", "metadata": { "name": name } });
             let job = json!({ "apiVersion": "batch/v1beta1", "kind": "Job", "metadata": { "name": name } });
 
-            report.add_finding(name, import_plan::unknown_kind(&route));
-            report.add_finding(name, import_plan::unknown_kind(&job));
-            for finding in import_plan::review(&[route], &[]) {
+            report.add_finding(name, import_core::unknown_kind(&route));
+            report.add_finding(name, import_core::unknown_kind(&job));
+            for finding in import_core::review(&[route], &[]) {
                 report.add_finding(name, finding);
             }
         }

@@ -8,8 +8,8 @@ use actors::volumes::recovery::{self, Source};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use volume_core::settings::S3;
 use volume_data::key::RecoveryKey;
-use volume_plan::settings::S3;
 
 /// Maximum size of a key or CA file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -16,9 +16,9 @@ use ipnet::IpNet;
 use net_pod::cleanup;
 use net_pod::dataplane::DataplaneNode;
 use net_pod::pod::ADDRESSES;
+use volume::disk::PROTECTED;
+use volume::erase::Disposal;
 use volume_data::remove::remove;
-use volume_tasks::disk::PROTECTED;
-use volume_tasks::erase::Disposal;
 
 use super::report::UninstallReport;
 use super::volumes::kept_note;

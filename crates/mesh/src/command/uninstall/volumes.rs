@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use volume_plan::survey::{Item, Kind};
-use volume_tasks::disk::Disk;
-use volume_tasks::erase::Disposal;
+use volume::disk::Disk;
+use volume::erase::Disposal;
+use volume_core::survey::{Item, Kind};
 
 use crate::text::printable;
 

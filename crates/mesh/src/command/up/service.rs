@@ -12,7 +12,7 @@ use actors::data_dir::DataDir;
 use actors::data_dir::state::{MachineState, Transition};
 use actors::{Config, StartMode};
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use membership::token::DEFAULT_TTL_SECONDS;
+use membership_core::token::DEFAULT_TTL_SECONDS;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 

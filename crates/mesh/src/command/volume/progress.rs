@@ -6,7 +6,7 @@ use std::time::Duration;
 use actors::volumes::requests::{Selector, VolumeStatus};
 use anyhow::{Result, ensure};
 use tokio::time::{Instant, sleep};
-use volume_plan::{Action, Target, describe};
+use volume_core::{Action, Target, describe};
 
 use super::render::ID_DIGITS;
 use crate::admin;

@@ -2,8 +2,8 @@
 
 use actors::volumes::requests::VolumeStatus;
 use indicatif::HumanBytes;
-use volume_plan::survey::{Item, Kind};
-use volume_plan::{Backup, Target, describe};
+use volume_core::survey::{Item, Kind};
+use volume_core::{Backup, Target, describe};
 
 use crate::text::{age, printable, table};
 

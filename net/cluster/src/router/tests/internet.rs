@@ -111,7 +111,7 @@ impl State {
         if self.cuts.contains(&(from, to)) {
             return None;
         }
-        if membership::reachability::is_private(to.ip()) {
+        if membership_core::reachability::is_private(to.ip()) {
             return Some(((site, to), from));
         }
         if let Some(site) = site {

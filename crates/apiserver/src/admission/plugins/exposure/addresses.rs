@@ -30,7 +30,7 @@ pub(super) fn of_nodes(view: &View) -> BTreeSet<IpAddr> {
     }
 
     // A Node behind a NAT does not list the machine's own address.
-    for member in membership::member::members(view) {
+    for member in membership_core::member::members(view) {
         addresses.extend(member.addresses.iter().chain(&member.reachability.public).map(|address| address.ip()));
     }
     addresses

@@ -77,8 +77,8 @@ fn find_foreign(view: &View, namespace: &str, mut candidates: BTreeSet<IpAddr>) 
 
     let mut foreign = addresses::of_nodes(view);
     foreign.extend(addresses::of_services_outside(view, namespace));
-    let mut ranges = membership::member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
-    ranges.extend(membership::ranges::pools(view).into_iter().map(|pool| pool.range));
+    let mut ranges = membership_core::member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
+    ranges.extend(membership_core::ranges::pools(view).into_iter().map(|pool| pool.range));
 
     candidates.into_iter().find(|ip| foreign.contains(ip) || ranges.iter().any(|range| range.contains(ip)))
 }

@@ -8,7 +8,7 @@ use api::meta;
 use api_json::Value;
 use api_views::Service;
 use auth::exposure::{PUBLIC, how_to_publish};
-use membership::reachability::Layout;
+use membership_core::reachability::Layout;
 use store::View;
 
 use super::Context;
@@ -49,7 +49,7 @@ fn is_on_nodes(service: &Value) -> bool {
 }
 
 fn has_several_sites(view: &View) -> bool {
-    let members = membership::member::members(view);
+    let members = membership_core::member::members(view);
     // A NAT is known when a member joins, which is before its site has been measured.
     if Layout::of(members.iter()) != Layout::Flat {
         return true;

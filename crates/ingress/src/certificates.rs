@@ -1,0 +1,131 @@
+//! Selects the TLS certificate by SNI (RFC 6066, section 3).
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+
+use ingress_core::{Name, host};
+use rustls::ServerConfig;
+use rustls::crypto::ring;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, NoClientAuth, ResolvesServerCert, ResolvesServerCertUsingSni};
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::State;
+use crate::handler::Client;
+
+/// Why a Secret's certificate cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// The data is not valid PEM.
+    #[error("tls.crt or tls.key is not valid PEM: {0}")]
+    Pem(#[from] rustls_pki_types::pem::Error),
+    /// There is no certificate.
+    #[error("tls.crt contains no certificate")]
+    Empty,
+    /// The key does not match the certificate or has an unsupported type.
+    #[error("tls.key is unsupported or does not match the certificate: {0}")]
+    Key(#[from] rustls::Error),
+}
+
+/// Certificates by Secret name.
+#[derive(Clone, Debug, Default)]
+pub struct Certificates(HashMap<Name, Arc<CertifiedKey>>);
+
+impl Certificates {
+    /// Adds or replaces a Secret's certificate.
+    ///
+    /// # Errors
+    /// After a [`CertificateError`], the previous certificate stays in use.
+    pub fn put(&mut self, secret: Name, certificate: &[u8], key: &[u8]) -> Result<(), CertificateError> {
+        let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<Vec<_>, _>>()?;
+        if chain.is_empty() {
+            return Err(CertificateError::Empty);
+        }
+
+        let certified = tls_compat::certified_key(chain, PrivateKeyDer::from_pem_slice(key)?)?;
+        self.0.insert(secret, Arc::new(certified));
+        Ok(())
+    }
+
+    /// Removes a Secret's certificate.
+    pub fn remove(&mut self, secret: &Name) {
+        self.0.remove(secret);
+    }
+
+    fn find<'a>(&self, mut candidates: impl Iterator<Item = &'a Name>) -> Option<Arc<CertifiedKey>> {
+        candidates.find_map(|secret| self.0.get(secret).cloned())
+    }
+}
+
+impl State {
+    /// Returns the certificate for a host and port, on a Gateway's dedicated address or on the nodes' addresses.
+    pub(crate) fn certificate(&self, gateway: Option<IpAddr>, port: u16, host: &str) -> Option<Arc<CertifiedKey>> {
+        let table = self.table.load();
+        self.certificates.load().find(table.at(gateway, port)?.certificates(port, host))
+    }
+}
+
+/// The fallback certificate for unknown hosts, generated on first use.
+static FALLBACK: LazyLock<Option<Arc<CertifiedKey>>> = LazyLock::new(self_signed);
+
+/// Selects the certificate for one connection.
+#[derive(Debug)]
+struct Resolver {
+    state: Arc<State>,
+    gateway: Option<IpAddr>,
+    port: u16,
+}
+
+impl ResolvesServerCert for Resolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let host = host::of_authority(hello.server_name().unwrap_or_default());
+        self.state.certificate(self.gateway, self.port, &host).or_else(|| FALLBACK.clone())
+    }
+}
+
+/// Generates a self-signed fallback certificate, as other ingress controllers do.
+fn self_signed() -> Option<Arc<CertifiedKey>> {
+    let generated = rcgen::generate_simple_self_signed(["mesh.invalid".to_owned()]).ok()?;
+    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).ok()?;
+    CertifiedKey::from_der(vec![generated.cert.der().clone()], key, &ring::default_provider()).ok().map(Arc::new)
+}
+
+/// The TLS configuration of one listener.
+pub(crate) struct Tls {
+    state: Arc<State>,
+    /// Requests no client certificate. Each configuration has its own session ticket key, which its clones share.
+    without_client_auth: ServerConfig,
+    with_client_auth: ServerConfig,
+}
+
+impl Tls {
+    pub(crate) fn new(state: Arc<State>) -> Result<Self, rustls::Error> {
+        let config = |verifier: Arc<dyn ClientCertVerifier>| {
+            let builder = ServerConfig::builder_with_provider(ring::default_provider().into());
+            let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(verifier);
+            let mut config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            config.ticketer = ring::Ticketer::new()?;
+            Ok::<_, rustls::Error>(config)
+        };
+
+        Ok(Self {
+            state,
+            without_client_auth: config(Arc::new(NoClientAuth))?,
+            with_client_auth: config(tls_compat::accept_any_client(&tls_compat::provider()))?,
+        })
+    }
+
+    /// Returns the configuration with the certificates for the address and port that the client connected to.
+    pub(crate) fn config(&self, client: &Client, name: Option<&str>, wants_certificate: bool) -> Arc<ServerConfig> {
+        let gateway = name.map_or(client.gateway, |name| client.table_address(&self.state.table.load(), name));
+
+        let mut config =
+            if wants_certificate { self.with_client_auth.clone() } else { self.without_client_auth.clone() };
+        config.cert_resolver = Arc::new(Resolver { state: self.state.clone(), gateway, port: client.port });
+        Arc::new(config)
+    }
+}
