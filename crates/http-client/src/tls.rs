@@ -107,7 +107,7 @@ impl Tls {
 
     fn config(&self) -> Result<ClientConfig, rustls::Error> {
         let builder = match self.trust.cas() {
-            None => tls_insecure::builder(),
+            None => tls_compat::insecure::builder(),
             Some(cas) => ClientConfig::builder_with_details(tls_compat::provider(), clock::for_tls())
                 .with_safe_default_protocol_versions()?
                 .dangerous()

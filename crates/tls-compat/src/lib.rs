@@ -1,9 +1,11 @@
 //! Accepts the certificates that Go's `crypto/tls` accepts and rustls rejects, where users supply them: for webhooks,
-//! aggregated API servers, registries and Ingresses. Connections between nodes do not use this crate.
+//! aggregated API servers, registries and Ingresses. [`insecure`] accepts any certificate. Connections between nodes do
+//! not use this crate.
 
 mod any_client;
 mod direct;
 mod ecdsa;
+pub mod insecure;
 mod key;
 mod provider;
 mod verifier;

@@ -15,7 +15,7 @@ use crate::body::Error;
 /// Like [`connect_to`], and negotiates HTTP/2.
 pub(crate) async fn connect_http2<S: Stream>(name: ServerName<'static>, stream: S) -> Result<TlsStream<S>, Error> {
     static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
-        let mut config = Arc::unwrap_or_clone(tls_insecure::client());
+        let mut config = Arc::unwrap_or_clone(tls_compat::insecure::client());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Arc::new(config)
     });
@@ -24,7 +24,7 @@ pub(crate) async fn connect_http2<S: Stream>(name: ServerName<'static>, stream: 
 
 /// Performs the TLS handshake with a backend.
 pub(crate) async fn connect_to<S: Stream>(name: ServerName<'static>, stream: S) -> Result<TlsStream<S>, Error> {
-    static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(tls_insecure::client);
+    static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(tls_compat::insecure::client);
     Ok(TlsConnector::from(CONFIG.clone()).connect(name, stream).await?)
 }
 

@@ -287,10 +287,10 @@ async fn client_certificates_protect_every_path_of_the_host() {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.distinguished_name.push(DnType::CommonName, "ann,O=x");
         let config = match issuer.map(|issuer| params.signed_by(&key, issuer).unwrap().der().clone()) {
-            Some(leaf) => tls_insecure::builder()
+            Some(leaf) => tls_compat::insecure::builder()
                 .with_client_auth_cert(vec![leaf], key.serialize_der().try_into().unwrap())
                 .unwrap(),
-            None => tls_insecure::builder().with_no_client_auth(),
+            None => tls_compat::insecure::builder().with_no_client_auth(),
         };
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let stream = connector.connect(name.try_into().unwrap(), site.connect().await).await.unwrap();

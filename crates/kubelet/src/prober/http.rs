@@ -221,7 +221,7 @@ fn is_host(header_name: &str) -> bool {
 
 async fn handshake(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, HttpError> {
     let name = ServerName::try_from(host.to_owned()).map_err(|error| HttpError::Tls(io::Error::other(error)))?;
-    let mut config = tls_insecure::builder().with_no_client_auth();
+    let mut config = tls_compat::insecure::builder().with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
 
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {

@@ -29,7 +29,7 @@ impl Certificates {
         Ok(Self {
             hosts: rcgen::generate_simple_self_signed(Vec::from_iter(names))?,
             client_ca: client_ca.pem(),
-            anonymous: tls_insecure::builder().with_no_client_auth(),
+            anonymous: tls_compat::insecure::builder().with_no_client_auth(),
             trusted: new_client(&client_ca)?,
             untrusted: new_client(&new_ca("untrusted")?)?,
         })
@@ -67,5 +67,5 @@ fn new_client(ca: &CertifiedIssuer<KeyPair>) -> Result<ClientConfig> {
     let certificate = CertificateParams::new(["ann.test".to_owned()])?.signed_by(&key, ca)?;
 
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    Ok(tls_insecure::builder().with_client_auth_cert(vec![certificate.der().clone()], key)?)
+    Ok(tls_compat::insecure::builder().with_client_auth_cert(vec![certificate.der().clone()], key)?)
 }

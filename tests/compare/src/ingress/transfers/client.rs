@@ -108,7 +108,7 @@ async fn connect_and_send(transfer: &Transfer, request: Request<Body>) -> Result
     }
 
     let is_http2 = transfer.protocol == Protocol::Http2;
-    let mut config = tls_insecure::builder().with_no_client_auth();
+    let mut config = tls_compat::insecure::builder().with_no_client_auth();
     config.alpn_protocols = vec![if is_http2 { "h2" } else { "http/1.1" }.into()];
 
     let stream = TcpStream::connect((NODE, transfer.ports.https)).await?;
