@@ -33,7 +33,7 @@ pub(crate) fn text(text: impl Into<Bytes>) -> Body {
     Full::new(text.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Returns the body of a client's request or a backend's response.
+/// Returns the body of a backend's response.
 pub(crate) fn relayed(body: Incoming) -> Body {
     body.map_err(Error::from).boxed_unsync()
 }

@@ -36,6 +36,7 @@ use crate::client_certificates::Presented;
 use crate::forwarded::Origin;
 use crate::headers::{self, OriginText};
 use crate::observe::Observation;
+use crate::request_body::RequestBody;
 use crate::workers::Assignment;
 
 /// A client connection.
@@ -95,6 +96,7 @@ pub(crate) async fn handle_request(
     // hyper leaves out the body of a response to HEAD only in HTTP/1. An HTTP/2 client treats it as a protocol error.
     let must_omit_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
 
+    let body = RequestBody::new(body, request.version(), &client.permit);
     let mut response =
         try_handle(state, client, origin, request, body, &mut observation).await.unwrap_or_else(Response::from);
     if must_omit_body {
@@ -109,7 +111,7 @@ async fn try_handle(
     client: &Client,
     origin: Origin,
     request: &mut Request<()>,
-    body: Incoming,
+    body: RequestBody,
     observation: &mut Observation,
 ) -> Result<Response<Body>, ErrorResponse> {
     let target = route::normalize(request)?;

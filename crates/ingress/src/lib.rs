@@ -18,6 +18,7 @@ mod observe;
 mod passthrough;
 mod passwords;
 mod pool;
+mod request_body;
 mod request_stream;
 mod serve;
 mod shared_ports;

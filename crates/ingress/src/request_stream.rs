@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 /// How long the rest of a rejected upload is discarded, as in nginx.
-const LINGER: Duration = Duration::from_secs(30);
+pub(crate) const LINGER: Duration = Duration::from_secs(30);
 
 /// The size of each discarded read: one TLS record.
 const DISCARD_BYTES: usize = 16 << 10;

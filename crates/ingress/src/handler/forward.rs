@@ -18,6 +18,7 @@ use super::upgrade::{self, Upgrade};
 use super::{BackendRequest, ErrorResponse, local_response, redirect, steps};
 use crate::body::{self, Body, ForwardedBody};
 use crate::pool::StreamSlot;
+use crate::request_body::RequestBody;
 use crate::upstreams::Preference;
 use crate::{headers, spool};
 
@@ -26,7 +27,7 @@ const BAD_BODY: ErrorResponse = ErrorResponse(StatusCode::BAD_REQUEST, "the requ
 
 /// A request's body, and the choices that depend on its headers as the client sent them.
 pub(super) struct Delivery<'a> {
-    body: Incoming,
+    body: RequestBody,
     upgrade: Option<Upgrade>,
     accepts_trailers: bool,
     backend: Option<&'a Backend>,
@@ -45,7 +46,7 @@ impl Delivery<'_> {
 }
 
 impl BackendRequest<'_> {
-    pub(super) fn delivery(&self, head: &mut Head, body: Incoming) -> Delivery<'_> {
+    pub(super) fn delivery(&self, head: &mut Head, body: RequestBody) -> Delivery<'_> {
         Delivery {
             body,
             upgrade: upgrade::requested(head),
@@ -98,7 +99,7 @@ impl BackendRequest<'_> {
         } else if self.buffers_requests(backend) {
             Box::pin(self.buffer(head, delivery.body)).await?
         } else {
-            body::relayed(delivery.body)
+            delivery.body.boxed_unsync()
         };
 
         let outbound = OutboundRequest {
@@ -126,8 +127,8 @@ impl BackendRequest<'_> {
         !self.transport(backend).protocol_of(upstream.as_deref()).is_http2()
     }
 
-    async fn buffer(&self, head: &mut Head, body: Incoming) -> Result<Body, ErrorResponse> {
-        let limited = ForwardedBody::new(body::relayed(body), self.matched.rule.body_limit);
+    async fn buffer(&self, head: &mut Head, body: RequestBody) -> Result<Body, ErrorResponse> {
+        let limited = ForwardedBody::new(body.boxed_unsync(), self.matched.rule.body_limit);
         let body = body::with_client_timeout(limited.boxed_unsync());
 
         match spool::buffer(body, &self.state.spool, Source::of(self.origin.address), &self.client.permit).await {

@@ -5,7 +5,6 @@
 
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Request, Response, StatusCode};
-use hyper::body::Incoming;
 use ingress_core::options::{Limits, Summary};
 use ingress_core::source::{Dialect, Filter, ToHttps};
 
@@ -16,6 +15,7 @@ use super::{BackendRequest, ErrorResponse, HTTPS, local_response, redirect};
 use crate::body::{self, Body};
 use crate::headers::{self, OriginText};
 use crate::limits::Active;
+use crate::request_body::RequestBody;
 
 /// ingress-nginx's default `Strict-Transport-Security`.
 static HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000; includeSubDomains");
@@ -41,7 +41,7 @@ pub(super) fn over_limit(limits: &Limits) -> ErrorResponse {
 }
 
 impl BackendRequest<'_> {
-    pub(super) async fn serve(&self, head: &mut Head, body: Incoming) -> Response<Body> {
+    pub(super) async fn serve(&self, head: &mut Head, body: RequestBody) -> Response<Body> {
         let delivery = self.delivery(head, body);
         let cors = CorsDecision::of(self.filters(), head, self.dialect());
         let mut response = self.run_phases(head, delivery, cors.as_ref()).await.unwrap_or_else(|early| *early);

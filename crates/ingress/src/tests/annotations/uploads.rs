@@ -1,5 +1,7 @@
 //! Tests how request bodies reach a backend.
 
+use futures::StreamExt;
+
 use super::*;
 
 const NGINX: &str = "kubernetes.io/ingress.class=nginx";
@@ -74,4 +76,24 @@ async fn a_client_that_is_still_sending_gets_the_rejection() {
     for body in [chunked(&content), with_length(&content)] {
         assert_parts(&upload(&site, "PUT /", &body).await, "1.1 413");
     }
+}
+
+#[tokio::test]
+async fn a_rejected_http2_upload_is_not_cancelled() {
+    let site = Site::new().await;
+    site.serve(&[("web", "/", &format!("{NGINX}|proxy-body-size=100k"))]).await;
+
+    // The client polls for the end of this body only if the proxy has accepted far more than its window.
+    let (finished, is_finished) = tokio::sync::oneshot::channel();
+    let parts = futures::stream::repeat_with(|| Ok(Frame::data(Bytes::from_static(&[0; 16 << 10])))).take(1024);
+    let end = futures::stream::once(async move {
+        finished.send(()).unwrap();
+        Ok(Frame::data(Bytes::new()))
+    });
+    let request = Request::put("http://a.test/").body(StreamBody::new(parts.chain(end)).boxed_unsync()).unwrap();
+
+    let mut sender = streams::connect_http2(site.port).await;
+    let response = sender.send_request(request).await.unwrap();
+    assert_eq!(response.status(), 413);
+    is_finished.await.expect("the stream was reset");
 }
