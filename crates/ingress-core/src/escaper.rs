@@ -37,7 +37,7 @@ enum Expected {
     Unknown,
 }
 
-/// A complete line, frame or frame header.
+/// Complete lines, a frame or a frame header.
 struct Unit {
     length: usize,
     replacement: Option<Vec<u8>>,
@@ -113,7 +113,7 @@ impl TargetEscaper {
         let input = &input[..input.len().min(HELD_BYTES_MAX)];
         let unit = match self.expected {
             Expected::RequestLine => http1::request_line(input),
-            Expected::Header(framing) => http1::header(input, framing),
+            Expected::Header(framing) => http1::headers(input, framing),
             Expected::ChunkSize => http1::chunk_size(input),
             Expected::EndOfChunks => http1::end_of_chunks(input),
             Expected::Frame => http2::frame(input),

@@ -32,8 +32,24 @@ pub(super) fn request_line(input: &[u8]) -> Option<Unit> {
     Some(Unit { replacement, ..Unit::unchanged(line.len(), Expected::Header(None)) })
 }
 
-pub(super) fn header(input: &[u8], framing: Option<Framing>) -> Option<Unit> {
-    let line = first_line(input)?;
+/// Reads up to the first line that affects the framing, or else all complete lines. Every request passes here, and a
+/// unit for each header would add several percent to its cost.
+pub(super) fn headers(input: &[u8], framing: Option<Framing>) -> Option<Unit> {
+    let mut start = 0;
+    while let Some(line) = first_line(&input[start..]) {
+        let may_affect_framing = matches!(line[0], b'\r' | b'\n' | b'c' | b'C' | b't' | b'T' | b'u' | b'U');
+        if may_affect_framing && let Some(unit) = framing_line(line, framing) {
+            return Some(Unit { length: start + line.len(), ..unit });
+        }
+
+        start += line.len();
+    }
+
+    (start > 0).then(|| Unit::unchanged(start, Expected::Header(framing)))
+}
+
+/// Returns `None` for a header that does not affect the framing.
+fn framing_line(line: &[u8], framing: Option<Framing>) -> Option<Unit> {
     let followed_by = |next| Unit::unchanged(line.len(), next);
 
     if matches!(line, b"\r\n" | b"\n") {
@@ -50,7 +66,7 @@ pub(super) fn header(input: &[u8], framing: Option<Framing>) -> Option<Unit> {
     } else if value_of(line, b"upgrade:").is_some() {
         None
     } else {
-        return Some(followed_by(Expected::Header(framing)));
+        return None;
     };
 
     let is_unambiguous = announced.is_some() && framing.is_none();
