@@ -158,6 +158,12 @@ pub(crate) fn whole(text: &str) -> String {
     format!("(?:{text})$")
 }
 
+/// Groups `text` if it has alternatives, so that what follows applies to all of them. Otherwise its literal prefix is
+/// kept, which spares most requests the automaton.
+pub(crate) fn grouped(text: &str) -> String {
+    if may_alternate(text) { format!("(?:{text})") } else { text.to_owned() }
+}
+
 /// The expression that finds `text` at any position.
 pub(crate) fn anywhere(text: &str) -> String {
     format!(".*?(?:{text})")

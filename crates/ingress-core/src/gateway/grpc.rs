@@ -17,7 +17,7 @@ pub(super) fn read(route: Route<'_>, lookup: &TrackedLookup<'_>) -> ParsedRules 
 }
 
 fn conditions(spec: GrpcMatch<'_>) -> Match {
-    let any = |part: &str| if part.is_empty() { "[^/]+".to_owned() } else { part.to_owned() };
+    let any = |part: &str| if part.is_empty() { "[^/]+".to_owned() } else { crate::regex::grouped(part) };
     let path = match (spec.type_(), spec.service(), spec.method()) {
         (_, "", "") => PathMatch::Prefix("/".into()),
         ("RegularExpression", service, method) => {

@@ -129,7 +129,7 @@ fn conditions(spec: HttpMatch<'_>) -> Match {
     let path = if spec.path().is_empty() { "/" } else { spec.path() };
     let path = match spec.path_type() {
         "Exact" => PathMatch::Exact(path.into()),
-        "RegularExpression" => PathMatch::Regex(format!("{path}$"), false),
+        "RegularExpression" => PathMatch::Regex(format!("{}$", crate::regex::grouped(path)), false),
         _ => PathMatch::Prefix(path.into()),
     };
 

@@ -409,3 +409,32 @@ fn incremental_update_is_cheap_and_matches_full_evaluation() {
         assert_eq!(statuses(&incremental), statuses(&fresh), "{plural} {name}");
     }
 }
+
+#[test]
+fn every_alternative_of_an_expression_must_match_in_full() {
+    let path = json!({ "path": { "type": "RegularExpression", "value": "/a|/b" } });
+    let method = json!({ "method": { "type": "RegularExpression", "service": "a|b", "method": "Get|List" } });
+
+    for (plural, conditions, matching, other) in [
+        ("httproutes", path, ["/a", "/b"], ["/admin", "/b/c"]),
+        ("grpcroutes", method, ["/a/List", "/b/Get"], ["/admin/Delete", "/b/GetSecret"]),
+    ] {
+        let mut route = route(json!({ "name": "gw" }), json!([]), json!([{ "name": "v1", "port": 80 }]));
+        route["spec"]["rules"][0]["matches"] = json!([conditions]);
+        let evaluation = evaluate(&world(json!([listener("web", json!({}))])).with(plural, "infra", "route", route));
+        let table = Table::new(evaluation.sources.iter().map(|(key, source)| (key.plural, source)));
+
+        let is_routed = |path: &str| {
+            let target = crate::Target::new("a.test", path).unwrap();
+            let headers = ::http::HeaderMap::from_iter([(
+                ::http::header::CONTENT_TYPE,
+                ::http::HeaderValue::from_static("application/grpc"),
+            )]);
+            table
+                .find(&RouteRequest { port: 80, target: &target, method: &::http::Method::POST, headers: &headers })
+                .is_some()
+        };
+        assert_eq!(matching.map(is_routed), [true; 2], "{plural}");
+        assert_eq!(other.map(is_routed), [false; 2], "{plural}");
+    }
+}
