@@ -216,7 +216,8 @@ fn share(mirror: gateway_api::Mirror<'_>) -> u32 {
     u32::try_from(share.min(MILLION)).unwrap_or_default()
 }
 
-/// Parses a Gateway API duration (GEP-2257), such as `1h10m30s` or `500ms`, into milliseconds. Zero means no limit.
+/// Parses a Gateway API duration (GEP-2257), such as `1h10m30s` or `500ms`, into milliseconds. Zero, which turns a
+/// timeout off, differs from no value, which selects the default.
 fn duration(text: &str) -> Option<u64> {
     let mut total = 0_u64;
     let mut rest = text;
@@ -234,7 +235,7 @@ fn duration(text: &str) -> Option<u64> {
         total = total.saturating_add(number.saturating_mul(scale));
         rest = &unit[length..];
     }
-    (total > 0).then_some(total)
+    (!text.is_empty()).then_some(total)
 }
 
 #[cfg(test)]
@@ -244,7 +245,7 @@ mod tests {
     #[test]
     fn parses_gateway_api_durations() {
         for (text, expect) in
-            [("", None), ("0s", None), ("500ms", Some(500)), ("1h2m3s", Some(3_723_000)), ("1x", None), ("5", None)]
+            [("", None), ("0s", Some(0)), ("500ms", Some(500)), ("1h2m3s", Some(3_723_000)), ("1x", None), ("5", None)]
         {
             assert_eq!(duration(text), expect, "{text}");
         }

@@ -438,3 +438,15 @@ fn every_alternative_of_an_expression_must_match_in_full() {
         assert_eq!(other.map(is_routed), [false; 2], "{plural}");
     }
 }
+
+#[test]
+fn a_timeout_of_zero_reaches_the_proxy() {
+    let mut route = route(json!({ "name": "gw" }), json!([]), json!([{ "name": "v1", "port": 80 }]));
+    route["spec"]["rules"][0]["timeouts"] = json!({ "request": "0s" });
+    let evaluation = evaluate(&world(json!([listener("web", json!({}))])).with("httproutes", "infra", "route", route));
+
+    let source = &evaluation.sources[&Key::new("httproutes", "infra", "route").unwrap()];
+    let sent = Source::decode(&serde_json::to_vec(source).unwrap()).unwrap();
+    let rule = &sent.routes[0].rules[0];
+    assert_eq!((rule.request_timeout, rule.backend_timeout), (Some(0), None));
+}
