@@ -157,12 +157,17 @@ impl Gateway {
 
 /// Rejects each listener that cannot share its port with another one.
 fn reject_conflicts(listeners: &mut [Listener]) {
-    for index in 0..listeners.len() {
+    // All conflicts are found first, because a rejection would hide that its listener is unsupported.
+    let mut conflicts = Vec::new();
+    for (index, listener) in listeners.iter().enumerate() {
         let mut others = listeners[..index].iter().chain(&listeners[index + 1..]);
-        let Some(reason) = others.find_map(|other| listeners[index].conflict_with(other)) else { continue };
+        conflicts.push(others.find_map(|other| listener.conflict_with(other)));
+    }
 
-        listeners[index].conflict = Some(reason);
-        listeners[index].rejection = Some(Fault::new(reason, "another listener has this port"));
+    for (listener, conflict) in listeners.iter_mut().zip(conflicts) {
+        let Some(reason) = conflict else { continue };
+        listener.conflict = Some(reason);
+        listener.rejection = Some(Fault::new(reason, "another listener has this port"));
     }
 }
 
@@ -254,7 +259,7 @@ impl Listener {
         }
 
         // An unsupported listener does not occupy its port.
-        if other.rejection.as_ref().is_some_and(|fault| fault.reason.starts_with("Unsupported")) {
+        if self.is_unsupported() || other.is_unsupported() {
             return None;
         }
 
@@ -263,6 +268,10 @@ impl Listener {
             return Some("ProtocolConflict");
         }
         (self.host == other.host).then_some("HostnameConflict")
+    }
+
+    fn is_unsupported(&self) -> bool {
+        self.rejection.as_ref().is_some_and(|fault| fault.reason.starts_with("Unsupported"))
     }
 
     /// Returns whether routes may attach, even if the listener lacks a certificate.

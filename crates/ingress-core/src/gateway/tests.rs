@@ -450,3 +450,19 @@ fn a_timeout_of_zero_reaches_the_proxy() {
     let rule = &sent.routes[0].rules[0];
     assert_eq!((rule.request_timeout, rule.backend_timeout), (Some(0), None));
 }
+
+#[test]
+fn a_udp_listener_leaves_its_port_to_https_in_either_order() {
+    let udp = listener("quic", json!({ "protocol": "UDP", "port": 443 }));
+    let tls = json!({ "certificateRefs": [{ "name": "tls" }] });
+    let https = listener("web", json!({ "protocol": "HTTPS", "port": 443, "tls": tls }));
+
+    for listeners in [json!([udp, https]), json!([https, udp])] {
+        let gateway = status(&evaluate(&world(listeners)), "gateways", "gw");
+        let mut accepted: Vec<String> =
+            gateway["listeners"].as_array().unwrap().iter().map(|listener| conditions(listener)[0].clone()).collect();
+
+        accepted.sort();
+        assert_eq!(accepted, ["Accepted=False/UnsupportedProtocol", "Accepted=True/Accepted"]);
+    }
+}
