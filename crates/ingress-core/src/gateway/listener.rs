@@ -6,6 +6,8 @@ use api::meta;
 use api::selector::Labels;
 use api_json::Value;
 use api_views::Secret;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 
 use super::evaluator::TrackedLookup;
 use super::reference::{self, Referrer};
@@ -349,9 +351,11 @@ fn requires_client_certificates(gateway: gateway_api::Gateway<'_>, port: u16) ->
 
 /// Returns whether a Secret looks like a TLS certificate. The proxy checks that certificate and key match.
 fn is_certificate(secret: &Secret) -> bool {
-    /// The base64 encoding of "-----BEGIN ", which starts every PEM file.
-    const PEM_START: &str = "LS0tLS1CRUdJTi";
+    let has_pem = |key| secret.data().get(key).and_then(Value::as_str).is_some_and(has_pem_block);
+    has_pem("tls.crt") && has_pem("tls.key")
+}
 
-    let is_pem = |key| secret.data().get(key).and_then(Value::as_str).is_some_and(|text| text.starts_with(PEM_START));
-    is_pem("tls.crt") && is_pem("tls.key")
+/// Text may precede the first block, as it does in the output of `openssl pkcs12`.
+fn has_pem_block(encoded: &str) -> bool {
+    STANDARD.decode(encoded).is_ok_and(|file| memchr::memmem::find(&file, b"-----BEGIN ").is_some())
 }

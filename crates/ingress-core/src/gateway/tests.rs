@@ -466,3 +466,16 @@ fn a_udp_listener_leaves_its_port_to_https_in_either_order() {
         assert_eq!(accepted, ["Accepted=False/UnsupportedProtocol", "Accepted=True/Accepted"]);
     }
 }
+
+#[test]
+fn text_may_precede_a_certificate() {
+    use base64::Engine;
+
+    let pem = base64::engine::general_purpose::STANDARD.encode("Bag Attributes\n-----BEGIN CERTIFICATE-----\n");
+    let secret = json!({ "data": { "tls.crt": pem, "tls.key": pem } });
+    let https = listener("web", json!({ "protocol": "HTTPS", "tls": { "certificateRefs": [{ "name": "exported" }] } }));
+
+    let gateway =
+        status(&evaluate(&world(json!([https])).with("secrets", "infra", "exported", secret)), "gateways", "gw");
+    assert!(conditions(&gateway["listeners"][0]).contains(&"ResolvedRefs=True/ResolvedRefs".to_owned()));
+}
