@@ -128,12 +128,15 @@ mod tests {
     }
 
     #[test]
-    fn pings_loopback_if_permitted() {
+    fn loopback_replies_in_both_families_as_root() {
+        const LIMIT: Duration = Duration::from_secs(5);
+
         for to in [IpAddr::from([127, 0, 0, 1]), "::1".parse().unwrap()] {
-            match echo(to, Duration::from_secs(5)) {
-                Ok(took) => assert!(took < Duration::from_secs(5)),
-                Err(error) => assert_ne!(error.kind(), io::ErrorKind::TimedOut, "{to}"),
-            }
+            let round_trip = echo(to, LIMIT).unwrap_or_else(|error| panic!("{to}: {error}"));
+            assert!(round_trip < LIMIT, "{to}: {round_trip:?}");
+
+            let too_late = echo(to, Duration::ZERO).unwrap_err();
+            assert_eq!(too_late.kind(), io::ErrorKind::TimedOut, "{to}");
         }
     }
 }
