@@ -72,6 +72,17 @@ fn is_direct(path: &Path) -> bool {
     matches!(path.via, Via::Direct(_))
 }
 
+/// Waits for a state of a router, which has no notification for it.
+async fn wait_until(mut is_reached: impl FnMut() -> bool) {
+    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    with_timeout(async {
+        while !is_reached() {
+            pace.tick().await;
+        }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn every_pair_of_nats_connects_and_goes_direct_where_possible() {
     use Nat::{Home, NoFirewall, Strict};
@@ -115,8 +126,14 @@ async fn restored_paths_connect_two_nats_without_a_relay() {
         link.touch();
     }
 
-    // On a busy machine, a dial may time out before the link is up.
-    with_timeout(async { while after[1].call(after[2].id(), Protocol::Rpc, 1).await.is_err() {} }).await;
+    // The first handshake only opens its sender's NAT, so the link can take longer to come up than a dial waits.
+    let works = |from: &Node, to: &Node| {
+        let paths = from.endpoint.router().paths();
+        paths.get(&to.id()).is_some_and(|path| is_direct(path) && path.round_trip.is_some())
+    };
+    wait_until(|| works(&after[1], &after[2]) && works(&after[2], &after[1])).await;
+
+    with_timeout(after[1].call(after[2].id(), Protocol::Rpc, 1)).await.unwrap();
 }
 
 #[tokio::test]
@@ -189,13 +206,7 @@ async fn uses_tcp_if_udp_gets_no_response() {
     }
     // On loopback the first dial may time out while TCP comes up, so wait for the link first.
     let router = nodes[1].endpoint.router();
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
-    with_timeout(async {
-        while router.paths().get(&nodes[0].id()).map(|path| path.via) != Some(Via::Tcp(blocked.address)) {
-            pace.tick().await;
-        }
-    })
-    .await;
+    wait_until(|| router.paths().get(&nodes[0].id()).map(|path| path.via) == Some(Via::Tcp(blocked.address))).await;
     Conversation::open(&nodes[2], &nodes[1]).await.until(|_| true).await;
     Conversation::open(&nodes[0], &nodes[1]).await.until(|path| matches!(path.via, Via::Tcp(_))).await;
 }

@@ -49,8 +49,22 @@ async fn first_dial_finds_the_only_member_that_can_and_may_relay() {
     nth(2).endpoint.router().set_topology(Topology { relay_rate: 1 << 30, ..Topology::default() });
     internet.unplug(nth(3).address);
 
-    with_timeout(async { while caller.call(peer.id(), Protocol::Rpc, 1).await.is_err() {} }).await;
-    assert_eq!(caller.endpoint.router().paths()[&peer.id()].via, Via::Relay(order[4]));
+    // This dial starts the search. It usually times out after its 2 s, because the fifth member is not queried until
+    // the second round, which begins after 1.6 s.
+    let router = caller.endpoint.router();
+    let _ = with_timeout(caller.call(peer.id(), Protocol::Rpc, 1)).await;
+    wait_until(|| router.links.load().by_peer.contains_key(&order[0])).await;
+
+    // A search ends after a fixed time, which may be too short on a busy machine. Like any caller of `suspect`, the
+    // test therefore repeats its report.
+    wait_until(|| {
+        router.suspect(peer.id());
+        router.is_diverted(peer.address)
+    })
+    .await;
+
+    with_timeout(caller.call(peer.id(), Protocol::Rpc, 1)).await.unwrap();
+    assert_eq!(router.paths()[&peer.id()].via, Via::Relay(order[4]));
 }
 
 #[tokio::test]
