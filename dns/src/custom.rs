@@ -129,7 +129,9 @@ impl Custom {
             (None, None) => zone.answer(labels, kind),
             // A template may define the name for another type, which NXDOMAIN would deny.
             (Some(_), None) if forward.is_none() && !block.templates.is_empty() => Answer::NoData,
-            (Some(_), None) if forward.is_none() || block.hosts_end_lookup => Answer::NoName,
+            (Some(_), None) if forward.is_none() => Answer::NoName,
+            // CoreDNS passes an unanswered PTR query to the next plugin even without `fallthrough`.
+            (Some(_), None) if block.hosts_end_lookup && kind != Kind::Ptr => Answer::NoName,
             (Some(_), None) => Answer::Foreign,
             // The target of a rewrite is usually a Service, whichever block has it.
             (_, Some(name)) => zone.answer(&name.split('.').collect::<Vec<_>>(), kind),

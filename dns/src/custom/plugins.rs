@@ -111,7 +111,9 @@ impl Parser {
                     for host in names {
                         let host = name(entry, host)?;
                         block.addresses.entry(host.clone()).or_default().push(address);
-                        block.pointers.entry(reverse(address)).or_default().extend(has_pointers.then_some(host));
+                        if has_pointers {
+                            block.pointers.entry(reverse(address)).or_default().push(host);
+                        }
                     }
                 }
                 _ => return Err(entry.error("expected ADDRESS NAME")),

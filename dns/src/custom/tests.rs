@@ -71,6 +71,28 @@ fn plugins_apply_in_the_order_of_coredns() {
 }
 
 #[test]
+fn hosts_pass_on_reverse_queries_that_they_cannot_answer() {
+    const HOSTS: &str = "hosts {\n 192.0.2.7 nas.test\n no_reverse\n}\nforward . 192.0.2.53";
+    let server = format!("test 192.0.2.0/24 {{\n{HOSTS}\n}}");
+    let zone = Zone::new("cluster.local");
+
+    for file in [("a.override", HOSTS), ("a.server", server.as_str())] {
+        let (custom, _) = parse(&[file]).unwrap();
+        assert!(matches!(custom.lookup(&zone, &["nas", "test"], Kind::A).answer, Answer::Found { .. }), "{file:?}");
+
+        // The listed address, and another one.
+        for host in ["7", "8"] {
+            let lookup = custom.lookup(&zone, &[host, "2", "0", "192", "in-addr", "arpa"], Kind::Ptr);
+            assert_eq!(lookup.answer, Answer::Foreign, "{host} with {file:?}");
+            assert_eq!(lookup.servers, [SocketAddr::from(([192, 0, 2, 53], 53))]);
+        }
+    }
+
+    let (custom, _) = parse(&[("a.server", server.as_str())]).unwrap();
+    assert_eq!(custom.lookup(&zone, &["other", "test"], Kind::A).answer, Answer::NoName);
+}
+
+#[test]
 fn errors_and_warnings_name_the_key_and_line() {
     for (key, text, expect) in [
         ("a.server", "a.test {\n  hosts {\n}", "error a.server: line 1: the { is not closed"),
