@@ -28,11 +28,13 @@ pub async fn remove(node: Option<DataplaneNode>, ranges: Vec<IpNet>, state_dir: 
         Enforcer::remove(&nft).await.map_err(io::Error::other),
         crate::netns::run_on_new_thread(|| delete_link(OVERLAY_LINK)),
     ];
+
     if let Some(node) = node {
         results.push(nft.leave_docker(&node.all_pod_ranges).await.map_err(io::Error::other));
         results.push(crate::netns::run_on_new_thread(|| delete_addresses(&node)));
         results.push(remove_rejecting_routes(&node.all_pod_ranges));
     }
+
     results.push(dismantle(ranges, state_dir).await);
     results.into_iter().collect()
 }
@@ -73,6 +75,7 @@ async fn dismantle(ranges: Vec<IpNet>, state_dir: &Path) -> io::Result<()> {
     if !state_dir.exists() {
         return Ok(());
     }
+
     // The MTU is irrelevant because no pod will be attached.
     let config = PodNetworkConfig { ranges, state_dir: state_dir.to_owned(), mtu: MTU };
     let network = tokio::task::spawn_blocking(move || PodNetwork::open(config)).await.map_err(io::Error::other)?;

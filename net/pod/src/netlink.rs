@@ -51,6 +51,7 @@ impl Netlink {
     pub(crate) fn link(&mut self, name: &str) -> io::Result<Option<u32>> {
         let mut request = LinkMessage::default();
         request.attributes.push(LinkAttribute::IfName(name.into()));
+
         match self.call(Message::GetLink(request), 0) {
             Ok(responses) => Ok(responses.into_iter().find_map(|response| match response {
                 Message::NewLink(link) => Some(link.header.index),
@@ -114,9 +115,10 @@ impl Netlink {
     pub(crate) fn addresses(&mut self, link: u32) -> io::Result<Vec<IpAddr>> {
         let responses = self.call(Message::GetAddress(message::any_address()), NLM_F_DUMP)?;
         let of_link = responses.into_iter().filter_map(|response| match response {
-            Message::NewAddress(found) if message::is_global(&found, link) => Some(found.attributes),
+            Message::NewAddress(address) if message::is_global(&address, link) => Some(address.attributes),
             _ => None,
         });
+
         Ok(of_link
             .flatten()
             .filter_map(|attribute| match attribute {
@@ -165,6 +167,7 @@ impl Netlink {
         packet.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
         packet.header.sequence_number = self.sequence;
         packet.finalize();
+
         let mut bytes = vec![0; packet.buffer_len()];
         packet.serialize(&mut bytes);
         self.socket.send(&bytes, 0)?;
@@ -183,6 +186,7 @@ impl Netlink {
         while !datagram.is_empty() {
             let header = NetlinkBuffer::new_checked(datagram).map_err(io::Error::other)?;
             let parsed = NetlinkMessage::<Message>::deserialize(datagram);
+            // Messages are aligned to four bytes.
             let length = (header.length() as usize).next_multiple_of(4).clamp(1, datagram.len());
             datagram = &datagram[length..];
 
@@ -191,12 +195,15 @@ impl Netlink {
                 Err(_) if header.message_type() == nix::libc::RTM_NEWROUTE => continue,
                 parsed => parsed.map_err(io::Error::other)?,
             };
+            // An earlier request may have failed before it read all of its responses.
             if packet.header.sequence_number != self.sequence {
                 continue;
             }
+
             match packet.payload {
                 NetlinkPayload::InnerMessage(response) => visit(response),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
+                // An error message without a code is the acknowledgement.
                 NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(true),
                 _ => {}
             }

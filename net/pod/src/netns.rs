@@ -47,11 +47,14 @@ impl Namespace {
 
 /// Moves the calling thread into `existing` or a new namespace, mounts that namespace at `path` and returns it.
 pub(crate) fn create(path: &Path, existing: Option<&Path>) -> io::Result<Namespace> {
+    // A bind mount needs an existing file as its target.
     OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+
     match existing {
         Some(existing) => Namespace(File::open(existing)?).enter()?,
         None => unshare(CloneFlags::CLONE_NEWNET)?,
     }
+
     mount(Some(OWN), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     Namespace::current()
 }
@@ -78,7 +81,9 @@ pub(crate) fn run_on_new_thread<T: Send>(job: impl FnOnce() -> io::Result<T> + S
 pub(crate) fn prepare_directory(path: &Path) -> io::Result<PathBuf> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let path = path.canonicalize()?;
+
     if !is_mount_point(&path)? {
+        // Only a mount point can be made shared, so the directory is first mounted onto itself.
         mount(Some(&path), &path, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
         mount(None::<&str>, &path, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?;
     }
@@ -106,6 +111,7 @@ fn is_mount_point(path: &Path) -> io::Result<bool> {
         byte => vec![*byte],
     };
     let escaped: Vec<u8> = path.as_os_str().as_encoded_bytes().iter().flat_map(escape).collect();
+
     let mounts = fs::read("/proc/thread-self/mountinfo")?;
     let mut points = mounts.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
     Ok(points.any(|point| point == escaped))

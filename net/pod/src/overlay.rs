@@ -225,16 +225,20 @@ impl Overlay {
         if config.mtu < MTU_MIN {
             return Err(OverlayError::Mtu(config.mtu));
         }
+
         let (started, starting) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
         let (ending, ended) = watch::channel(false);
+
+        // A new thread inherits the caller's network namespace.
         let run = move || {
             run(&config, packets_per_key, peers, &started, stopped);
             ending.send_replace(true);
         };
         thread::Builder::new().name("overlay".into()).spawn(run).map_err(OverlayError::Thread)?;
+
         let panicked = |_| OverlayError::Thread(io::Error::other("it panicked"));
-        let (paths, counters, router) = starting.recv().map_err(panicked)??;
+        let Handles { paths, counters, router } = starting.recv().map_err(panicked)??;
         Ok(Self { paths, counters, router, stop: Some(stop), ended })
     }
 
@@ -274,7 +278,14 @@ impl Overlay {
     }
 }
 
-type Started = mpsc::SyncSender<Result<(Paths, Arc<Counters>, Weak<Router>), OverlayError>>;
+/// The parts of a started engine that its [`Overlay`] exposes.
+struct Handles {
+    paths: Paths,
+    counters: Arc<Counters>,
+    router: Weak<Router>,
+}
+
+type Started = mpsc::SyncSender<Result<Handles, OverlayError>>;
 
 /// Runs the thread that maintains connections and starts the packet threads.
 fn run(
@@ -290,26 +301,26 @@ fn run(
         Ok(runtime) => runtime,
         Err(error) => return report(Err(OverlayError::Thread(error))),
     };
+
     runtime.spawn(progress::respond("overlay"));
     runtime.block_on(async {
         let engine = match Engine::open(config, packets_per_key) {
             Ok(engine) => engine,
             Err(error) => return report(Err(error)),
         };
+
         let (failing, mut failed) = tokio::sync::mpsc::channel(1);
-        let outward = |queue| {
-            let engine = engine.clone();
-            PacketThread::start("overlay-out", &failing, move || engine.uplink(queue))
-        };
-        let inward = engine.clone();
-        let threads = (0..engine.device.queues()).map(outward).collect::<io::Result<Vec<_>>>();
-        let threads =
-            threads.and_then(|out| Ok((out, PacketThread::start("overlay-in", &failing, || inward.receive_loop())?)));
-        let (out, into) = match threads {
+        let (senders, receiver) = match start_packet_threads(&engine, &failing) {
             Ok(threads) => threads,
             Err(error) => return report(Err(OverlayError::Thread(error))),
         };
-        report(Ok((engine.directory.paths.subscribe(), engine.counters.clone(), Arc::downgrade(&engine.router))));
+
+        report(Ok(Handles {
+            paths: engine.directory.paths.subscribe(),
+            counters: engine.counters.clone(),
+            router: Arc::downgrade(&engine.router),
+        }));
+
         let permanent = tokio::select! {
             error = engine.clone().run(peers) => {
                 error!(%error, "the overlay stopped");
@@ -321,9 +332,26 @@ fn run(
             }
             stopped = stopped => stopped.is_ok(),
         };
-        out.into_iter().for_each(PacketThread::join);
+
+        senders.into_iter().for_each(PacketThread::join);
         // The receive thread keeps running to read the peers' responses.
         engine.close(permanent).await;
-        into.join();
+        receiver.join();
     });
+}
+
+/// Starts a sending thread for each queue of the device, and the receiving thread.
+fn start_packet_threads(
+    engine: &Arc<Engine>,
+    failing: &tokio::sync::mpsc::Sender<io::Error>,
+) -> io::Result<(Vec<PacketThread>, PacketThread)> {
+    let mut senders = Vec::new();
+    for queue in 0..engine.device.queues() {
+        let engine = engine.clone();
+        senders.push(PacketThread::start("overlay-out", failing, move || engine.uplink(queue))?);
+    }
+
+    let engine = engine.clone();
+    let receiver = PacketThread::start("overlay-in", failing, || engine.receive_loop())?;
+    Ok((senders, receiver))
 }

@@ -148,16 +148,17 @@ impl PodNetwork {
         let directory = netns::prepare_directory(&directory)
             .map_err(PodNetworkError::io(format!("prepare {} for network namespace mounts", directory.display())))?;
         let node = Namespace::current().map_err(PodNetworkError::io("open the node's network namespace"))?;
+
         link::prepare_node(&config.ranges).map_err(PodNetworkError::io("prepare the node's network namespace"))?;
 
-        let found = found(&directory, &node).map_err(PodNetworkError::io("list the attached pods"))?;
+        let attached = find_attached(&directory, &node).map_err(PodNetworkError::io("list the attached pods"))?;
 
         Ok(Self(Arc::new(Shared {
             congestion: Mutex::default(),
             mtu: config.mtu,
             directory,
             node,
-            ipam: Arc::new(Ipam::load(history, &config.ranges, found)),
+            ipam: Arc::new(Ipam::load(history, &config.ranges, attached)),
             changes: watch::Sender::default(),
             locks: std::array::from_fn(|_| Arc::default()),
         })))
@@ -245,11 +246,14 @@ impl PodNetwork {
         let failed = || PodNetworkError::io("watch the node's routes");
         let runtime = tokio::runtime::Handle::current();
         let open = move |shared: &Shared, _: &str| {
+            // The monitor's socket must be opened in the node's namespace, and registered with the caller's runtime.
             let _entered = runtime.enter();
             shared.node.enter().and_then(|()| RouteMonitor::open()).map_err(failed())
         };
         let monitor = self.run_locked("", open).await?;
+
         loop {
+            // The monitor is already open, so a route that is deleted after this repair is not missed.
             self.run_locked("", |shared, _| shared.restore_routes()).await?;
             let is_foreign = |range: IpNet| !self.0.ipam.ranges().contains(&range);
             while monitor.deleted().await.map_err(failed())?.is_some_and(is_foreign) {}
@@ -264,6 +268,7 @@ impl PodNetwork {
         for (uid, _) in self.attached() {
             self.detach(&uid).await?;
         }
+
         self.run_locked("", |shared, _| shared.dismantle()).await
     }
 
@@ -276,16 +281,22 @@ impl PodNetwork {
         let mut hasher = DefaultHasher::new();
         uid.hash(&mut hasher);
         let guard = self.0.locks[hasher.finish() as usize % MAX_CONCURRENT].clone().lock_owned().await;
-        let (shared, uid) = (self.0.clone(), uid.to_owned());
+
+        // The job enters other network namespaces, so it cannot run on tokio's pool. It owns the guard, so that a
+        // cancelled caller does not release the lock early.
+        let shared = self.0.clone();
+        let uid = uid.to_owned();
         let (result_sender, result_receiver) = oneshot::channel();
         let run = move || {
             let _ = result_sender.send(job(&shared, &uid));
             drop(guard);
         };
+
         thread::Builder::new()
             .name("pod-network".into())
             .spawn(run)
             .map_err(PodNetworkError::io("start a thread for a pod's network"))?;
+
         let panicked = || PodNetworkError::io("change a pod's network")(io::Error::other("the thread panicked"));
         result_receiver.await.map_err(|_| panicked())?
     }
@@ -296,9 +307,11 @@ impl Shared {
         let path = self.path(uid)?;
         let addresses = self.ipam.attach(uid)?;
         self.changes.send_modify(|count| *count += 1);
+
         let congestion = &self.congestion.lock().clone();
         let ranges = &self.ipam.ranges();
         let pod = link::Pod { uid, path: &path, namespace, addresses: &addresses, ranges, mtu: self.mtu, congestion };
+
         match link::attach(&pod, &self.node) {
             Ok(()) => Ok(self.attachment(uid, &addresses)),
             Err(error) => Err(PodNetworkError::io(format!("attach pod {uid}"))(error)),
@@ -332,6 +345,7 @@ impl Shared {
         let ranges = self.ipam.ranges();
         link::release_node(&ranges, &self.node).map_err(PodNetworkError::io("remove the pod routes"))?;
         self.ipam.remove_file().map_err(PodNetworkError::io("remove the address allocation file"))?;
+
         let doing = format!("remove {}", self.directory.display());
         netns::remove_directory(&self.directory).map_err(PodNetworkError::io(doing))
     }
@@ -341,28 +355,33 @@ impl Shared {
     }
 
     fn path(&self, uid: &str) -> Result<PathBuf, PodNetworkError> {
-        let good = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-        match (1..=MAX_UID).contains(&uid.len()) && uid.bytes().all(good) && !uid.starts_with('.') {
-            true => Ok(self.directory.join(uid)),
-            false => Err(PodNetworkError::InvalidUid { uid: uid.into() }),
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+        // A leading dot would permit `.` and `..`.
+        if !(1..=MAX_UID).contains(&uid.len()) || !uid.bytes().all(is_allowed) || uid.starts_with('.') {
+            return Err(PodNetworkError::InvalidUid { uid: uid.into() });
         }
+
+        Ok(self.directory.join(uid))
     }
 }
 
 /// Returns the attached pods and their addresses according to the kernel. Removes all other entries from the directory.
-fn found(directory: &Path, node: &Namespace) -> io::Result<BTreeMap<String, Vec<IpAddr>>> {
-    let mut found = BTreeMap::new();
+fn find_attached(directory: &Path, node: &Namespace) -> io::Result<BTreeMap<String, Vec<IpAddr>>> {
+    let mut attached = BTreeMap::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let Ok(uid) = entry.file_name().into_string() else { continue };
+
         let addresses = match Namespace::mounted(&entry.path())? {
             Some(pod) => link::addresses(&pod)?,
             None => Vec::new(),
         };
-        match addresses.is_empty() {
-            true => link::detach(&uid, &entry.path(), node)?,
-            false => drop(found.insert(uid, addresses)),
+
+        if addresses.is_empty() {
+            link::detach(&uid, &entry.path(), node)?;
+        } else {
+            attached.insert(uid, addresses);
         }
     }
-    Ok(found)
+    Ok(attached)
 }

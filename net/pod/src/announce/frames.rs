@@ -104,9 +104,20 @@ pub(super) fn announcement(own: Mac, ip: Ipv4Addr) -> Vec<u8> {
 }
 
 fn arp(operation: u8, from: (Mac, Ipv4Addr), to: (Mac, Ipv4Addr), receiver: Mac) -> Vec<u8> {
-    let (from_ip, to_ip) = (from.1.octets(), to.1.octets());
-    let parts: [&[u8]; 9] =
-        [&receiver, &from.0, &ARP.to_be_bytes(), &ARP_OVER_ETHERNET, &[0, operation], &from.0, &from_ip, &to.0, &to_ip];
+    let (from_mac, from_ip) = from;
+    let (to_mac, to_ip) = to;
+
+    let parts: [&[u8]; 9] = [
+        &receiver,
+        &from_mac,
+        &ARP.to_be_bytes(),
+        &ARP_OVER_ETHERNET,
+        &[0, operation],
+        &from_mac,
+        &from_ip.octets(),
+        &to_mac,
+        &to_ip.octets(),
+    ];
     parts.concat()
 }
 
@@ -169,11 +180,13 @@ mod tests {
         let request_frame = arp(REQUEST, asker, ([0; 6], target), BROADCAST);
         let request = Request::read(&request_frame).unwrap();
         assert_eq!(request.target, target);
+
         let reply_frame = request.reply([2; 6]);
         assert_eq!(
             (reply_frame.len(), &reply_frame[..12], &reply_frame[20..22]),
             (42, &[[9; 6], [2; 6]].concat()[..], &[0, REPLY][..])
         );
+
         assert_eq!(Request::read(&reply_frame), None);
         for length in 0..request_frame.len() {
             assert_eq!(Request::read(&request_frame[..length]), None, "{length} bytes");
@@ -196,6 +209,7 @@ mod tests {
         let mut request_frame = vec![0; 24];
         request_frame[0] = SOLICITATION;
         request_frame[8..].copy_from_slice(&target.octets());
+
         assert_eq!(solicited(&request_frame), Some(target));
         assert_eq!((solicited(&request_frame[..23]), solicited(&advertisement([2; 6], target, true))), (None, None));
         assert_eq!(solicited_group(target), "ff02::1:ff12:3456".parse::<Ipv6Addr>().unwrap());

@@ -33,17 +33,20 @@ impl Link {
     pub fn all() -> io::Result<Vec<Self>> {
         let mut links: BTreeMap<String, Self> = BTreeMap::new();
         let mut subnets: Vec<(String, IpNet)> = Vec::new();
+
         let required_flags = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST;
-        for found in getifaddrs()?.filter(|found| found.flags.contains(required_flags)) {
-            let Some(address) = found.address else { continue };
+        // `getifaddrs` returns one entry for each address of a link, including its hardware address.
+        for entry in getifaddrs()?.filter(|entry| entry.flags.contains(required_flags)) {
+            let Some(address) = entry.address else { continue };
             if let Some(address) = address.as_link_addr().copied()
                 && let (Some(mac), Ok(index)) = (address.addr(), u32::try_from(address.ifindex()))
             {
                 let link = Self { index, mac, subnets: Vec::new(), address: Some(address) };
-                links.insert(found.interface_name.clone(), link);
+                links.insert(entry.interface_name.clone(), link);
             }
-            subnets.extend(subnet(&found).map(|subnet| (found.interface_name, subnet)));
+            subnets.extend(subnet(&entry).map(|subnet| (entry.interface_name, subnet)));
         }
+
         for (name, subnet) in subnets {
             if let Some(link) = links.get_mut(&name) {
                 link.subnets.push(subnet);

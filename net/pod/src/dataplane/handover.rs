@@ -22,7 +22,7 @@ use super::LinkError;
 pub const SOCKET: &str = "api.sock";
 
 /// Maximum message size in bytes. The largest message lists the voters' addresses.
-const NOTE_LIMIT: usize = 16 << 10;
+const MESSAGE_LIMIT: usize = 16 << 10;
 
 /// Size of the ancillary data buffer, for a cmsg(3) header and at most two descriptors.
 const ANCILLARY_BUFFER_SIZE: usize = 64;
@@ -54,12 +54,12 @@ enum Frame {
     V1(HandoverMessage),
 }
 
-pub(crate) fn bytes(note: HandoverMessage) -> Vec<u8> {
-    codec::encode(&Frame::V1(note))
+pub(crate) fn bytes(message: HandoverMessage) -> Vec<u8> {
+    codec::encode(&Frame::V1(message))
 }
 
 pub(crate) fn note(bytes: &[u8]) -> io::Result<HandoverMessage> {
-    codec::decode::<Frame, NOTE_LIMIT>(bytes).map(|Frame::V1(note)| note).map_err(io::Error::other)
+    codec::decode::<Frame, MESSAGE_LIMIT>(bytes).map(|Frame::V1(message)| message).map_err(io::Error::other)
 }
 
 /// A connection between the two processes.
@@ -80,6 +80,7 @@ impl Handover {
             }
             Err(error) => return Err(error),
         };
+
         let held = link.receive_listener().await?;
         Ok(Some((link, held)))
     }
@@ -103,6 +104,7 @@ impl Handover {
                 }
             }
         };
+
         timeout(RESPONSE_TIMEOUT, response).await.map_err(|_| io::Error::from(ErrorKind::TimedOut))?
     }
 
@@ -110,14 +112,16 @@ impl Handover {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn send(&self, note: HandoverMessage, sockets: &[&(dyn AsFd + Sync)]) -> io::Result<()> {
-        let bytes = bytes(note);
+    pub async fn send(&self, message: HandoverMessage, sockets: &[&(dyn AsFd + Sync)]) -> io::Result<()> {
+        let bytes = bytes(message);
+
         let mut ancillary = [0; ANCILLARY_BUFFER_SIZE];
         let mut descriptors = AncillaryMessageWriter::new(&mut ancillary);
         if !sockets.is_empty() {
             let sockets: Vec<_> = sockets.iter().map(|socket| socket.as_fd()).collect();
             descriptors.add_fds(sockets).map_err(|_| io::Error::from(ErrorKind::InvalidInput))?;
         }
+
         self.0.send_with_ancillary(&bytes, &mut descriptors).await.map(drop)
     }
 
@@ -135,13 +139,17 @@ impl Handover {
     }
 
     async fn read(&self) -> io::Result<Option<(HandoverMessage, Vec<OwnedFd>)>> {
-        let (mut bytes, mut ancillary) = (vec![0; NOTE_LIMIT], [0; ANCILLARY_BUFFER_SIZE]);
+        let mut bytes = vec![0; MESSAGE_LIMIT];
+        let mut ancillary = [0; ANCILLARY_BUFFER_SIZE];
         let (read, descriptors) = self.0.recv_with_ancillary(&mut bytes, &mut ancillary).await?;
+
         let sockets = descriptors.into_messages().filter_map(|message| match message {
             OwnedAncillaryMessage::FileDescriptors(sockets) => Some(sockets.collect::<Vec<_>>()),
             OwnedAncillaryMessage::Other(_) => None,
         });
         let sockets = sockets.flatten().collect();
+
+        // No message is empty, so this is the end of the connection.
         if read.bytes_read() == 0 {
             return Ok(None);
         }
@@ -191,26 +199,32 @@ mod tests {
     async fn listener_is_handed_back_with_its_address() {
         let dir = tempfile::tempdir().unwrap();
         assert!(Handover::connect(dir.path()).await.unwrap().is_none(), "no data plane is running");
+
         let mut listener = HandoverListener::open(dir.path()).unwrap();
         let keep = async {
             let first = listener.accept().await.unwrap();
             first.send(HandoverMessage::HeldSocket, &[]).await.unwrap();
-            let (note, sockets) = first.next().await.unwrap().unwrap();
-            assert_eq!((note, sockets.len()), (HandoverMessage::Keep, 1));
+            let (message, sockets) = first.next().await.unwrap().unwrap();
+            assert_eq!((message, sockets.len()), (HandoverMessage::Keep, 1));
             assert!(first.next().await.unwrap().is_none(), "the control process has exited");
+
             let second = listener.accept().await.unwrap();
             second.send(HandoverMessage::HeldSocket, &[&sockets[0]]).await.unwrap();
         };
+
         let control_process = async {
             let (link, held_socket) = Handover::connect(dir.path()).await.unwrap().unwrap();
             assert!(held_socket.is_none());
+
             let socket = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = socket.local_addr().unwrap();
             link.send(HandoverMessage::Keep, &[&socket]).await.unwrap();
             drop((link, socket));
+
             let (_, held_socket) = Handover::connect(dir.path()).await.unwrap().unwrap();
             assert_eq!(TcpListener::from(held_socket.unwrap()).local_addr().unwrap(), address);
         };
+
         with_timeout(async { tokio::join!(keep, control_process) }).await;
     }
 
@@ -218,6 +232,7 @@ mod tests {
     async fn messages_are_delivered_after_peer_exits_without_reading() {
         let dir = tempfile::tempdir().unwrap();
         let mut listener = HandoverListener::open(dir.path()).unwrap();
+
         let leave = async {
             let link = listener.accept().await.unwrap();
             let socket = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -227,14 +242,16 @@ mod tests {
             }
             link
         };
+
         with_timeout(async {
             let (leaving, link) = tokio::join!(leave, Handover::connect(dir.path()));
             let (link, _) = link.unwrap().unwrap();
             link.send(HandoverMessage::Accepts(true), &[]).await.unwrap();
             drop(leaving);
+
             for _ in 0..3 {
-                let (note, sockets) = link.next().await.unwrap().unwrap();
-                assert_eq!((note, sockets.len()), (HandoverMessage::Relay, 2));
+                let (message, sockets) = link.next().await.unwrap().unwrap();
+                assert_eq!((message, sockets.len()), (HandoverMessage::Relay, 2));
             }
             assert!(link.next().await.unwrap().is_none(), "the peer has exited");
         })
@@ -244,7 +261,7 @@ mod tests {
     #[test]
     fn decodes_v1_messages() {
         let voters = HandoverMessage::Voters(vec!["192.0.2.1:6443".parse().unwrap()]);
-        for (note, sample) in [
+        for (message, sample) in [
             (HandoverMessage::HeldSocket, &[0, 0][..]),
             (HandoverMessage::Keep, &[0, 1]),
             (HandoverMessage::Close, &[0, 2]),
@@ -252,8 +269,8 @@ mod tests {
             (HandoverMessage::Accepts(true), &[0, 4, 1]),
             (HandoverMessage::Relay, &[0, 5]),
         ] {
-            assert_eq!(codec::encode(&Frame::V1(note.clone())), sample, "{note:?}");
-            assert!(matches!(codec::decode::<Frame, NOTE_LIMIT>(sample), Ok(Frame::V1(read)) if read == note));
+            assert_eq!(codec::encode(&Frame::V1(message.clone())), sample, "{message:?}");
+            assert!(matches!(codec::decode::<Frame, MESSAGE_LIMIT>(sample), Ok(Frame::V1(read)) if read == message));
         }
     }
 }

@@ -67,6 +67,7 @@ impl PersistedStateFile {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         }
+
         let opened = self.key.open(CONTEXT, &sealed).ok();
         let frame = opened.and_then(|bytes| codec::decode::<Frame, FILE_LIMIT>(&bytes).ok());
         if frame.is_none() {
@@ -102,8 +103,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = PersistedStateFile::new(dir.path(), &[1; 32]);
         assert_eq!(file.load().unwrap(), None);
+
         file.save(state()).unwrap();
         assert_eq!(file.load().unwrap(), Some(state()));
+
         let path = dir.path().join(FILE);
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(
@@ -111,6 +114,7 @@ mod tests {
             None,
             "loaded with another node's key"
         );
+
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[20] ^= 1;
         std::fs::write(&path, bytes).unwrap();

@@ -61,6 +61,7 @@ impl Peer {
                 if held >= RESET_FAILURES_AFTER {
                     self.failures = 0;
                 }
+
                 if !self.withdrawn {
                     return None;
                 }
@@ -78,6 +79,7 @@ impl PeerReachability {
         let nearby = states.iter().filter(|(id, _)| !self.remote.contains(id));
         let dead = nearby.clone().filter(|(_, state)| **state == PathState::Dead).count();
         self.frozen = dead >= MIN_DEAD_TO_FREEZE && dead * 2 > nearby.count();
+
         self.peers.retain(|id, _| states.contains_key(id));
 
         // A neighbour that comes back is all the more useful to a partitioned node.
@@ -118,6 +120,7 @@ mod tests {
             });
             next = reach.observe(&states.collect(), Duration::from_secs(*second));
         }
+
         let withdrawn: Vec<_> = reach.withdrawn().into_iter().map(|id| id.0).collect();
         assert_eq!((withdrawn.as_slice(), next.map(|time| time.as_secs())), (expect, again), "{steps:?}");
     }

@@ -102,14 +102,17 @@ pub(super) fn bind<T>(path: &Path, listen: impl FnOnce(PathBuf) -> io::Result<T>
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+
         // Bind under a temporary name so that no client connects before the mode is set.
         let temp_path = path.with_extension("sock.new");
         let _ = std::fs::remove_file(&temp_path);
+
         let listener = listen(temp_path.clone())?;
         std::fs::set_permissions(&temp_path, Permissions::from_mode(0o600))?;
         std::fs::rename(&temp_path, path)?;
         Ok(listener)
     };
+
     open().map_err(|source| LinkError::Socket { path: path.to_owned(), source })
 }
 
@@ -128,14 +131,17 @@ impl Server {
     /// # Errors
     /// See [`LinkError`].
     pub async fn handshake(mut self, build: &str) -> Result<(CommandReceiver, ReportSender), LinkError> {
-        let greeting = timeout(RESPONSE_TIMEOUT, self.0.receive_within(FRAME_LIMIT)).await;
-        let greeting = greeting.map_err(|_| LinkError::Timeout)??.ok_or(LinkError::Closed)?;
-        let Ok(DataplaneCommand::Hello { wire, .. }) = DataplaneCommand::decode(&greeting) else {
+        let hello = timeout(RESPONSE_TIMEOUT, self.0.receive_within(FRAME_LIMIT)).await;
+        let hello = hello.map_err(|_| LinkError::Timeout)??.ok_or(LinkError::Closed)?;
+        let Ok(DataplaneCommand::Hello { wire, .. }) = DataplaneCommand::decode(&hello) else {
             return Err(LinkError::UnexpectedMessage);
         };
+
+        // The response precedes the version check, so that an incompatible client can report both versions.
         let welcome = Report::Welcome { wire: WIRE, build: build.to_owned(), pid: std::process::id() };
         self.0.send(&welcome.encode()).await?;
         WIRE.agree(wire).ok_or(LinkError::Version { theirs: wire })?;
+
         let (receiver, sender) = self.0.split();
         Ok((CommandReceiver(receiver), ReportSender(sender)))
     }
@@ -197,14 +203,17 @@ pub async fn connect(state_dir: &Path, build: &str) -> Result<Link, LinkError> {
         }
         Err(source) => return Err(LinkError::Socket { path, source }),
     };
+
     let mut channel = channel(stream);
     channel.send(&DataplaneCommand::Hello { wire: WIRE, build: build.to_owned() }.encode()).await?;
+
     let welcome =
         timeout(RESPONSE_TIMEOUT, channel.receive_within(FRAME_LIMIT)).await.map_err(|_| LinkError::Timeout)??;
     let welcome = welcome.ok_or(LinkError::Closed)?;
     let Ok(Report::Welcome { wire, build, pid }) = Report::decode(&welcome) else {
         return Err(LinkError::UnexpectedMessage);
     };
+
     WIRE.agree(wire).ok_or(LinkError::Version { theirs: wire })?;
     let (receiver, sender) = channel.split();
     Ok(Link { build, pid, receiver, sender })
@@ -275,6 +284,7 @@ impl CommandSender {
 
 #[cfg(test)]
 mod tests {
+    use super::super::wire::Status;
     use super::*;
     use crate::testing::with_timeout;
 
@@ -282,26 +292,29 @@ mod tests {
     async fn handshake_identifies_data_plane_then_commands_flow() {
         let dir = tempfile::tempdir().unwrap();
         assert!(matches!(connect(dir.path(), "b1").await, Err(LinkError::Absent(_))));
+
         let listener = DataplaneListener::open(dir.path()).unwrap();
         let mode = std::fs::metadata(dir.path().join(SOCKET)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
+
         let serve = async {
             let (mut commands, mut reports) = listener.accept().await.unwrap().handshake("b2").await.unwrap();
             assert_eq!(commands.next().await.unwrap(), Some(DataplaneCommand::Observe));
             reports.send(Report::Status(Status::default())).await.unwrap();
         };
+
         let client_side = async {
             let mut link = connect(dir.path(), "b1").await.unwrap();
             assert_eq!((link.build.as_str(), link.pid), ("b2", std::process::id()));
             assert_eq!(link.request(DataplaneCommand::Observe).await.unwrap(), Report::Status(Status::default()));
         };
+
         with_timeout(async { tokio::join!(serve, client_side) }).await;
+
         // The stale socket of a killed process is replaced.
         drop(listener);
         assert!(matches!(connect(dir.path(), "b1").await, Err(LinkError::Absent(_))));
         DataplaneListener::open(dir.path()).unwrap().close();
         assert!(!dir.path().join(SOCKET).exists());
     }
-
-    use super::super::wire::Status;
 }

@@ -38,6 +38,7 @@ impl Veth<'_> {
         let mut there = end(self.peer, self.mtu);
         there.attributes.push(LinkAttribute::NetNsFd(self.namespace.as_raw_fd()));
         let data = LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(there)));
+
         let mut here = end(self.local, self.mtu);
         here.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Veth), data]));
         here
@@ -60,10 +61,10 @@ pub(super) fn up(link: u32, mtu: Option<u32>) -> LinkMessage {
     message
 }
 
-pub(super) fn segments(link: u32, most: u32) -> LinkMessage {
+pub(super) fn segments(link: u32, max_segments: u32) -> LinkMessage {
     let mut message = LinkMessage::default();
     message.header.index = link;
-    message.attributes.push(LinkAttribute::GsoMaxSegs(most));
+    message.attributes.push(LinkAttribute::GsoMaxSegs(max_segments));
     message
 }
 
@@ -98,8 +99,11 @@ pub(super) fn broadcast_route(address: Ipv4Addr) -> RouteMessage {
 
 /// An address that the kernel never chooses as a source by itself, unless it has no other.
 pub(super) fn deprecated_address(link: u32, own: IpAddr) -> AddressMessage {
-    let (mut message, mut lifetimes) = (address(link, own), CacheInfo::default());
+    // The preferred lifetime stays zero, which deprecates the address. The valid lifetime is infinite.
+    let mut lifetimes = CacheInfo::default();
     lifetimes.ifa_valid = u32::MAX;
+
+    let mut message = address(link, own);
     message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
     message
 }
@@ -117,6 +121,7 @@ pub(super) fn neighbour(link: u32, address: IpAddr, mac: Mac) -> NeighbourMessag
     message.header.family = family(address);
     message.header.ifindex = link;
     message.header.state = NeighbourState::Permanent;
+
     let destination = match address {
         IpAddr::V4(address) => NeighbourAddress::Inet(address),
         IpAddr::V6(address) => NeighbourAddress::Inet6(address),
@@ -185,6 +190,7 @@ impl Route {
             // systemd-networkd deletes all routes without a link that it did not add, except for the kernel's.
             Target::Unreachable | Target::Discard => RouteProtocol::Kernel,
         };
+
         message.header.kind = RouteType::Unicast;
         message.header.scope = RouteScope::Universe;
         let attributes = &mut message.attributes;
@@ -199,6 +205,7 @@ impl Route {
             Target::Unreachable => message.header.kind = RouteType::Unreachable,
             Target::Discard => message.header.kind = RouteType::BlackHole,
         }
+
         if self.metric > 0 {
             attributes.push(RouteAttribute::Priority(self.metric));
         }

@@ -89,8 +89,8 @@ impl Engine {
     pub(super) async fn accept(self: Arc<Self>) {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
         while let Some(incoming) = self.endpoint.next_incoming().await {
-            let busy = handshakes.available_permits() < HANDSHAKES - HANDSHAKES_UNVALIDATED;
-            if busy && !incoming.remote_address_validated() && incoming.may_retry() {
+            let is_busy = handshakes.available_permits() < HANDSHAKES - HANDSHAKES_UNVALIDATED;
+            if is_busy && !incoming.remote_address_validated() && incoming.may_retry() {
                 self.endpoint.retry(incoming);
                 continue;
             }
@@ -116,6 +116,7 @@ impl Engine {
                 return debug!(%address, ?failed, "handshake failed or timed out");
             }
         };
+
         let caller = match tls::peer_key(connection.inspect(|quic| quic.crypto_session().peer_identity())) {
             Some(key) => self.table.load().caller(&key),
             None => Caller::Anonymous,
@@ -124,11 +125,13 @@ impl Engine {
             Caller::Member(id, _) if may_connect(Protocol::Pods, caller) => self.directory.slot(id),
             _ => None,
         };
+
         let tunnel = Arc::new(Tunnel::new(connection, self.expected_mtu(address, false)));
         let Some(slot) = slot else {
             debug!(%address, ?caller, "caller rejected");
             return tunnel.close(code::REFUSED, "not a member");
         };
+
         match tunnel.receive_greeting().await {
             Ok(greeting) => self.welcome(&slot, greeting, &tunnel),
             Err(reason) => {
@@ -191,6 +194,7 @@ impl Engine {
                 () = sleep(KEY_LIFETIME.mul_f64(rand::random_range(0.8..1.0))) => {}
                 _ = tunnel.closed() => return,
             }
+
             while tunnel.is_open() {
                 match self.connect(&slot, false).await {
                     Ok((origin, fresh)) => {
@@ -211,6 +215,8 @@ impl Engine {
         loop {
             self.wait_for_tunnel(&slot, Instant::now() + grace).await;
             self.directory.set_path_state(slot.id, PathState::Alive);
+
+            // After a key rotation or a duplicate dial, another tunnel has already replaced the closed one.
             while let Some(tunnel) = slot.open_tunnel() {
                 grace = self.wait_for_close(&slot, &tunnel).await;
             }
@@ -226,8 +232,10 @@ impl Engine {
                 ConnectionError::TimedOut
             }
         };
+
         debug!(peer = %slot.id, %reason, "tunnel down");
         self.record_greeting_error(tunnel.address(), &GreetingError::Closed(reason.clone()));
+
         match reason {
             ConnectionError::TimedOut => Duration::ZERO,
             _ if has_left(&reason) => LEFT_GRACE,
@@ -242,8 +250,10 @@ impl Engine {
             sleep_until(dead_at).await;
             info!(peer = %slot.id, "node is unreachable over the overlay");
             self.directory.set_path_state(slot.id, PathState::Dead);
+            // Dialing continues while the path is dead, so this branch must not end the `select!`.
             std::future::pending::<()>().await;
         };
+
         tokio::select! {
             () = self.dial(slot) => {}
             () = mark_dead => {}
@@ -262,14 +272,17 @@ impl Engine {
             if slot.open_tunnel().is_some() {
                 return;
             }
+
             // A new topology may offer a path that the last dial lacked.
             let _ = timeout(pause.mul_f64(rand::random_range(0.5..1.0)), topology.changed()).await;
+
             // Spawn the dial so that it continues if the peer's dial succeeds first. The peer may have dropped its
             // connection in favour of this one.
             let dialing = tokio::spawn(self.clone().dial_once(slot.clone(), use_min_mtu));
             if let Err(error) = dialing.await {
                 error!(%error, "dial task panicked");
             }
+
             pause = (pause * 2).clamp(REDIAL_FIRST, self.router.pace(slot.id).retry_pause(began.elapsed()));
         }
     }
@@ -301,6 +314,7 @@ impl Engine {
         let mut config = quinn::ClientConfig::new(Arc::new(client.map_err(|error| error.to_string())?));
         let addresses = self.router.addresses(peer.id, &peer.addresses, &[]);
         config.transport_config(transport::config(self.mtu));
+
         let dial = race(&addresses, |address| self.endpoint.connect(config.clone(), address));
         let connected = self.router.suspect_if_slow(peer.id, dial).await;
         let connection = connected.map_err(|error| error.to_string())?;
@@ -313,6 +327,7 @@ impl Engine {
         let greeted =
             tunnel.receive_greeting().await.inspect_err(|reason| self.record_greeting_error(tunnel.address(), reason));
         let theirs = greeted.map_err(|error| error.to_string())?;
+
         tunnel.agree(own, theirs, self.packets_per_key);
         Ok((Origin { dialed_by: self.me, instance: theirs.instance }, tunnel))
     }

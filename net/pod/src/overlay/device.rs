@@ -48,19 +48,23 @@ impl Device {
         if netlink.link(OVERLAY_LINK)?.is_some() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
+
         let device = DeviceBuilder::new().name(OVERLAY_LINK).mtu(mtu).offload(true).multi_queue(true);
         let mut queues = vec![device.enable(false).build_sync()?];
+
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         while queues.len() < cores.clamp(QUEUES_MIN, QUEUES_MAX) {
             queues.push(queues[0].try_clone()?);
         }
         queues.iter().try_for_each(|queue| queue.set_nonblocking(true))?;
+
         let link = link(&mut netlink)?;
         if addresses.iter().any(IpAddr::is_ipv6) {
             enable_ipv6(OVERLAY_LINK)?;
         }
         addresses.iter().try_for_each(|address| netlink.add_address(link, *address))?;
         netlink.set_up(link, Some(u32::from(mtu)))?;
+
         let udp_gso = queues[0].udp_gso();
         let queues = queues.iter().map(|queue| Ok(queue.as_fd().try_clone_to_owned()?.into()));
         Ok(Self { queues: queues.collect::<io::Result<_>>()?, udp_gso })
@@ -79,7 +83,9 @@ impl Device {
     /// Writes packets to the kernel, coalescing consecutive packets of a flow. Returns the number written and the first
     /// error.
     pub(super) fn write(&self, buffer: &mut [u8], mut pieces: &[Piece]) -> (usize, Option<io::Error>) {
-        let (mut taken, mut first_error) = (0, None);
+        let mut taken = 0;
+        let mut first_error = None;
+
         while !pieces.is_empty() {
             let coalesced = coalesce(buffer, pieces, self.udp_gso);
             let (now, later) = pieces.split_at(coalesced.count);
@@ -93,12 +99,17 @@ impl Device {
     }
 
     fn write_coalesced(&self, buffer: &[u8], pieces: &[Piece], coalesced: &Coalesced) -> io::Result<()> {
-        let (vnet_header, head) = (coalesced.offload.to_bytes(), usize::from(coalesced.offload.head));
+        let vnet_header = coalesced.offload.to_bytes();
+        let head = usize::from(coalesced.offload.head);
+
         let mut parts = [IoSlice::new(&[]); 1 + MAX_SEGMENTS];
         parts[0] = IoSlice::new(&vnet_header);
         for (index, (part, piece)) in parts[1..].iter_mut().zip(pieces).enumerate() {
-            *part = IoSlice::new(&piece.of(buffer)[if index == 0 { 0 } else { head }..]);
+            // Only the first packet contributes its headers.
+            let skipped = if index == 0 { 0 } else { head };
+            *part = IoSlice::new(&piece.of(buffer)[skipped..]);
         }
+
         let queue = flow(pieces[0].of(buffer)) as usize % self.queues.len();
         (&self.queues[queue]).write_vectored(&parts[..=pieces.len()]).map(drop)
     }
@@ -118,6 +129,7 @@ fn link(netlink: &mut Netlink) -> io::Result<u32> {
 pub(super) fn set_routes(present: &BTreeSet<IpNet>, desired: &BTreeSet<IpNet>, addresses: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = link(&mut netlink)?;
+
     for gone in present.difference(desired) {
         remove_routes(&mut netlink, *gone)?;
     }
@@ -144,6 +156,8 @@ fn routes(range: IpNet, link: u32, addresses: &[IpAddr]) -> Vec<Route> {
     if source.is_none() {
         return Vec::new();
     }
+
+    // The blackhole route outlives the device, so that pod traffic never leaves unencrypted by the default route.
     vec![Route::blackhole(range), Route { target: Target::Link(link), source, ..Route::new(range) }]
 }
 

@@ -72,6 +72,7 @@ impl Engine {
         let endpoint = Endpoint::new(transport::endpoint(&config.identity, config.mtu), server, port.clone())
             .map_err(OverlayError::Socket)?;
         let device = Device::open(config.mtu, &config.addresses).map_err(OverlayError::Device)?;
+
         let table = PeerTable::new();
         let router = port
             .local_address()
@@ -79,6 +80,7 @@ impl Engine {
             .map_err(OverlayError::Socket)?;
         port.set_router(&router);
         router.listen(Audience::Members);
+
         Ok(Arc::new(Self {
             me: config.identity.id(),
             instance: rand::random(),
@@ -129,9 +131,11 @@ impl Engine {
     async fn sync_peers(self: Arc<Self>, mut peers: watch::Receiver<Vec<OverlayPeer>>) {
         let mut tasks: HashMap<NodeId, AbortHandle> = HashMap::new();
         let mut routed = BTreeSet::new();
+
         loop {
-            let now = peers.borrow_and_update().clone();
-            let desired = self.update(now, &mut tasks);
+            let current = peers.borrow_and_update().clone();
+            let desired = self.update(current, &mut tasks);
+
             let mut is_routed = true;
             match device::set_routes(&routed, &desired, &self.addresses) {
                 Ok(()) => routed = desired,
@@ -140,6 +144,7 @@ impl Engine {
                     warn!(%error, "cannot set the routes to other nodes' pods, retrying in {ROUTES_RETRY:?}");
                 }
             }
+
             let changed = async {
                 if peers.changed().await.is_err() {
                     std::future::pending::<()>().await;
@@ -173,9 +178,12 @@ impl Engine {
         for refused in self.table.replace(peers.iter().map(member).collect(), &[]) {
             warn!(%refused, "ignoring a peer");
         }
+
+        // The table has just rejected some peers, and those must get no tunnel or route either.
         let table = self.table.load();
         let is_known = |peer: &OverlayPeer| table.get(peer.id).is_some_and(|known| known.key == peer.key);
         let changed = self.directory.replace(self.me, peers.into_iter().filter(is_known).collect());
+
         changed.moved.into_iter().for_each(|slot| self.redial(slot));
         for id in changed.removed {
             if let Some(task) = tasks.remove(&id) {

@@ -15,18 +15,21 @@ pub(crate) fn pass_packets(bytes: &[u8]) {
     datagrams::decode(bytes, &mut Vec::new());
 
     let Some((length, packets)) = bytes.split_first_chunk() else { return };
-    let (length, mut buffer) = (usize::from(u16::from_be_bytes(*length)).max(1), packets.to_vec());
+    let length = usize::from(u16::from_be_bytes(*length)).max(1);
+    let mut buffer = packets.to_vec();
     let offsets = (0..packets.len()).step_by(length);
-    let of = |at: usize, is_partial| Piece { at, length: length.min(packets.len() - at), is_partial };
+    let piece_at = |at: usize, is_partial| Piece { at, length: length.min(packets.len() - at), is_partial };
+
     for is_partial in [true, false] {
-        let pieces: Vec<_> = offsets.clone().map(|at| of(at, is_partial)).collect();
+        let pieces: Vec<_> = offsets.clone().map(|at| piece_at(at, is_partial)).collect();
         let mut rest = &pieces[..];
         while !rest.is_empty() {
-            let joined = coalesce(&mut buffer, rest, true);
-            let (now, later) = rest.split_at(joined.count);
-            let after = now[1..].iter().flat_map(|piece| &piece.of(&buffer)[usize::from(joined.offload.head)..]);
+            let coalesced = coalesce(&mut buffer, rest, true);
+            let (now, later) = rest.split_at(coalesced.count);
+
+            let after = now[1..].iter().flat_map(|piece| &piece.of(&buffer)[usize::from(coalesced.offload.head)..]);
             let packet: Vec<u8> = now[0].of(&buffer).iter().chain(after).copied().collect();
-            if let Ok(segments) = Segments::of(&joined.offload, &packet, MTU_MIN.into()) {
+            if let Ok(segments) = Segments::of(&coalesced.offload, &packet, MTU_MIN.into()) {
                 assert!(segments.complete().all(|one| one.len() <= MTU_MIN.into()), "a segment exceeds the path MTU");
             }
             rest = later;

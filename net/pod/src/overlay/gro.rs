@@ -41,6 +41,15 @@ pub(super) struct Coalesced {
     pub(super) offload: Offload,
 }
 
+/// The packets that can be coalesced with the first one, including it.
+struct Run {
+    count: usize,
+    /// The length of the coalesced packet.
+    length: usize,
+    /// Whether any of them has the PSH flag.
+    has_push: bool,
+}
+
 /// A packet that can be coalesced.
 #[derive(Debug)]
 struct Flow<'a> {
@@ -54,10 +63,13 @@ impl<'a> Flow<'a> {
     fn of(packet: &'a [u8]) -> Option<Self> {
         let transport = Transport::of(packet)?;
         let Transport { protocol, start, .. } = transport;
+
+        // The packet has no IPv4 options, and no padding after its stated length.
         let is_plain = match packet[0] >> 4 {
             4 => start == V4_HEADER && usize::from(be16(packet, 2)) == packet.len(),
             _ => usize::from(be16(packet, 4)) + V6_HEADER == packet.len(),
         };
+
         let (head, sequence) = match protocol {
             TCP if packet.len() > start + 20 && packet[start + 13] & !PSH == ACK => {
                 let number = [packet[start + 4], packet[start + 5], packet[start + 6], packet[start + 7]];
@@ -66,12 +78,10 @@ impl<'a> Flow<'a> {
             UDP if usize::from(be16(packet, start + 4)) == packet.len() - start => (start + 8, 0),
             _ => return None,
         };
-        (is_plain && head > transport.checksum + 1 && head < packet.len()).then_some(Self {
-            packet,
-            transport,
-            head,
-            sequence,
-        })
+
+        let has_whole_header = head > transport.checksum + 1;
+        let has_payload = head < packet.len();
+        (is_plain && has_whole_header && has_payload).then_some(Self { packet, transport, head, sequence })
     }
 
     fn payload(&self) -> usize {
@@ -88,21 +98,27 @@ impl<'a> Flow<'a> {
 
     /// Returns whether the headers are equal except for the fields that vary per segment.
     fn same_flow(&self, other: &Self) -> bool {
-        let (one, two, start) = (self.packet, other.packet, self.transport.start);
-        let same = |from: usize, to: usize| one[from..to] == two[from..to];
-        let network = match one[0] >> 4 {
+        let start = self.transport.start;
+        let same = |from: usize, to: usize| self.packet[from..to] == other.packet[from..to];
+
+        // This comes first, because it ensures that the other packet is long enough for the ranges below.
+        if self.transport != other.transport || self.head != other.head {
+            return false;
+        }
+
+        let same_network_header = match self.packet[0] >> 4 {
+            // Everything except the length, the ID and the checksum.
             4 => same(0, 2) && same(6, 10) && same(12, 20),
+            // Everything except the length.
             _ => same(0, 4) && same(6, 40),
         };
-        let transport = || match self.is_tcp() {
-            true => same(start, start + 4) && same(start + 8, start + 13) && same(start + 14, start + 16),
-            false => same(start, start + 4),
-        };
-        self.transport == other.transport
-            && self.head == other.head
-            && network
-            && transport()
-            && (!self.is_tcp() || same(start + 18, self.head))
+        let same_ports = same(start, start + 4);
+        if !same_network_header || !same_ports {
+            return false;
+        }
+
+        // The rest of a TCP header, except the sequence number, the flags and the checksum.
+        !self.is_tcp() || same(start + 8, start + 13) && same(start + 14, start + 16) && same(start + 18, self.head)
     }
 
     /// Returns whether the transport checksum is valid.
@@ -122,43 +138,55 @@ pub(super) fn coalesce(buffer: &mut [u8], pieces: &[Piece], udp: bool) -> Coales
         count: 1,
         offload: Offload { checksum: checksum.filter(|_| first.is_partial), ..Offload::default() },
     };
+
     let Some(flow) = Flow::of(packet).filter(|flow| pieces.len() > 1 && (udp || flow.is_tcp())) else { return alone };
-    let (count, length, has_push) = coalescible_run(&flow, buffer, pieces);
+    let Run { count, length, has_push } = coalescible_run(&flow, buffer, pieces);
     if count == 1 {
         return alone;
     }
+
     let kind = match (flow.is_tcp(), packet[0] >> 4) {
         (false, _) => Kind::Udp,
         (true, 4) => Kind::TcpV4,
         _ => Kind::TcpV6,
     };
     let offload = Offload { kind, head: flow.head as u16, step: flow.payload() as u16, checksum };
+
     let transport = flow.transport;
     rewrite_headers(&mut buffer[first.at..first.at + first.length], transport, length, has_push);
     Coalesced { count, offload }
 }
 
-/// Returns the number of packets that can be coalesced, their combined length, and whether one has the PSH flag.
-fn coalescible_run(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> (usize, usize, bool) {
-    let (mut count, mut length, mut has_push) = (1, flow.packet.len(), flow.has_push());
-    let mut is_open = true;
+fn coalescible_run(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> Run {
+    let mut run = Run { count: 1, length: flow.packet.len(), has_push: flow.has_push() };
+
     for piece in &pieces[1..pieces.len().min(MAX_SEGMENTS)] {
-        let Some(next) = Flow::of(piece.of(buffer)).filter(|next| is_open && flow.same_flow(next)) else { break };
-        let expected = flow.sequence.wrapping_add((length - flow.head) as u32);
+        let Some(next) = Flow::of(piece.of(buffer)).filter(|next| flow.same_flow(next)) else { break };
+        let expected = flow.sequence.wrapping_add((run.length - flow.head) as u32);
         let follows = !flow.is_tcp() || next.sequence == expected;
-        if !follows || next.payload() > flow.payload() || length + next.payload() > MAX_PACKET_SIZE {
+        if !follows || next.payload() > flow.payload() || run.length + next.payload() > MAX_PACKET_SIZE {
             break;
         }
+
         // The kernel does not verify the checksums of a GSO packet.
-        if !piece.is_partial && !next.has_valid_checksum()
-            || count == 1 && !pieces[0].is_partial && !flow.has_valid_checksum()
-        {
+        if !piece.is_partial && !next.has_valid_checksum() {
             break;
         }
-        (count, length, has_push) = (count + 1, length + next.payload(), has_push || next.has_push());
-        is_open = next.payload() == flow.payload();
+        // The first packet is verified only now, because the kernel does that if it stays alone.
+        if run.count == 1 && !pieces[0].is_partial && !flow.has_valid_checksum() {
+            break;
+        }
+
+        run.count += 1;
+        run.length += next.payload();
+        run.has_push |= next.has_push();
+
+        // Only the last segment of a GSO packet may be shorter.
+        if next.payload() < flow.payload() {
+            break;
+        }
     }
-    (count, length, has_push)
+    run
 }
 
 /// Rewrites a packet's headers for the given total length.
@@ -170,10 +198,13 @@ fn rewrite_headers(packet: &mut [u8], transport: Transport, length: usize, has_p
     } else {
         put16(packet, 4, (length - V6_HEADER) as u16);
     }
+
     match protocol {
         UDP => put16(packet, start + 4, (length - start) as u16),
         _ => packet[start + 13] |= if has_push { PSH } else { 0 },
     }
+
+    // A GSO packet carries a partial checksum: the sum of the pseudo header, without the complement that `fold` takes.
     let sum = !fold(pseudo(packet, protocol, length - start));
     put16(packet, checksum, sum);
 }

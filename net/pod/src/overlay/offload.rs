@@ -42,6 +42,7 @@ impl Offload {
     pub(super) fn split(read: &[u8]) -> Option<(Self, &[u8])> {
         let (header, packet) = read.split_first_chunk::<LENGTH>()?;
         let number = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
+
         let kind = match header[1] & !ECN {
             0 => Kind::One,
             1 => Kind::TcpV4,
@@ -49,7 +50,10 @@ impl Offload {
             5 => Kind::Udp,
             _ => return None,
         };
-        let (start, checksum_at) = (number(6), number(6).checked_add(number(8))?);
+
+        // The header counts the checksum's offset from the start of the transport header.
+        let start = number(6);
+        let checksum_at = start.checked_add(number(8))?;
         let checksum = (header[0] & NEEDS_CHECKSUM != 0).then_some((start, checksum_at));
         let is_valid = checksum.is_none_or(|(_, checksum_at)| usize::from(checksum_at) + 2 <= packet.len());
         is_valid.then_some((Self { kind, head: number(2), step: number(4), checksum }, packet))
@@ -61,6 +65,7 @@ impl Offload {
         bytes[1] = self.kind as u8;
         bytes[2..4].copy_from_slice(&self.head.to_ne_bytes());
         bytes[4..6].copy_from_slice(&self.step.to_ne_bytes());
+
         if let Some((start, checksum_at)) = self.checksum {
             bytes[0] = NEEDS_CHECKSUM;
             bytes[6..8].copy_from_slice(&start.to_ne_bytes());
@@ -81,8 +86,10 @@ mod tests {
             let read = [&offload.to_bytes()[..], &[7; 58]].concat();
             assert_eq!(Offload::split(&read), Some((offload, &[7; 58][..])));
         }
+
         let read = [&many.to_bytes()[..], &[7; 57]].concat();
         assert_eq!(Offload::split(&read), None, "checksum offset is out of bounds");
+
         assert_eq!(Offload::split(&[0; 9]), None);
         assert_eq!(Offload::split(&[0, 3, 0, 0, 0, 0, 0, 0, 0, 0]), None, "UFO is not enabled");
     }

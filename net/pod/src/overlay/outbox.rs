@@ -46,7 +46,8 @@ pub(super) struct Layout {
 impl Layout {
     /// Returns the layout if a packet of maximum size fits the buffer when segmented this way.
     pub(super) fn of(head: usize, step: usize) -> Option<Self> {
-        let (layout, slots) = (Self { head, step }, PACKET_MAX.div_ceil(step.max(1)));
+        let layout = Self { head, step };
+        let slots = PACKET_MAX.div_ceil(step.max(1));
         (slots <= DATAGRAMS_MAX && slots * layout.datagram() <= CAPACITY).then_some(layout)
     }
 
@@ -111,6 +112,8 @@ impl Outbox {
     /// the buffer. In that case `read` holds only the headers.
     pub(super) fn read(&mut self, mut device: &File, read: &mut [u8]) -> io::Result<(usize, Option<Layout>)> {
         let Some(layout) = self.layout else { return Ok((device.read(read)?, None)) };
+
+        // The headers go to `read`, and each segment's payload to the datagram in which it will be encrypted.
         let slots = PACKET_MAX.div_ceil(layout.step);
         let mut datagrams = self.datagrams.chunks_exact_mut(layout.datagram()).take(slots);
         let mut start = Some(&mut read[..layout.start()]);
@@ -118,6 +121,7 @@ impl Outbox {
             let next = start.take().or_else(|| datagrams.next().map(|datagram| &mut datagram[layout.payload()]));
             IoSliceMut::new(next.unwrap_or_default())
         });
+
         let length = device.read_vectored(&mut parts[..=slots])?;
         self.layout = None;
         Ok((length, (length > layout.start()).then_some(layout)))
@@ -133,8 +137,13 @@ impl Outbox {
 
     /// Returns whether a datagram of this length can join the batch.
     pub(super) fn fits(&self, length: usize) -> bool {
+        if self.count == 0 {
+            return true;
+        }
+
+        // With UDP GSO, only the last datagram may be shorter, so a short one ends the batch.
         let is_alike = length <= self.step && self.length == self.count * self.step;
-        self.count == 0 || is_alike && self.length + length <= BATCH_MAX && self.count < DATAGRAMS_MAX
+        is_alike && self.length + length <= BATCH_MAX && self.count < DATAGRAMS_MAX
     }
 
     /// Appends a datagram of this length, which `write` fills and encrypts in place.
@@ -142,16 +151,20 @@ impl Outbox {
         if self.count == 0 {
             self.step = length;
         }
+
         write(&mut self.datagrams[self.length..self.length + length]);
-        (self.length, self.count) = (self.length + length, self.count + 1);
+        self.length += length;
+        self.count += 1;
     }
 
     /// Drains the datagrams in batches that the kernel accepts. Also returns the segment size.
     pub(super) fn take(&mut self) -> (impl Iterator<Item = &[u8]>, usize) {
         let length = std::mem::take(&mut self.length);
         self.count = 0;
+
         let step = self.step.max(1);
-        (self.datagrams[..length].chunks((BATCH_MAX / step).clamp(1, DATAGRAMS_MAX) * step), step)
+        let batch_size = (BATCH_MAX / step).clamp(1, DATAGRAMS_MAX) * step;
+        (self.datagrams[..length].chunks(batch_size), step)
     }
 }
 

@@ -17,14 +17,14 @@ pub(super) const ICMP_V6: u8 = 58;
 pub(super) fn source_and_destination(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
     match packet.first()? >> 4 {
         4 if packet.len() >= V4_HEADER => {
-            let whole = usize::from(be16(packet, 2)) == packet.len() && header_v4(packet).is_some();
+            let is_complete = usize::from(be16(packet, 2)) == packet.len() && header_v4(packet).is_some();
             let address = |at: usize| Ipv4Addr::from(array::<4>(packet, at)).into();
-            whole.then(|| (address(12), address(16)))
+            is_complete.then(|| (address(12), address(16)))
         }
         6 if packet.len() >= V6_HEADER => {
-            let whole = usize::from(be16(packet, 4)) + V6_HEADER == packet.len();
+            let is_complete = usize::from(be16(packet, 4)) + V6_HEADER == packet.len();
             let address = |at: usize| Ipv6Addr::from(array::<16>(packet, at)).into();
-            whole.then(|| (address(8), address(24)))
+            is_complete.then(|| (address(8), address(24)))
         }
         _ => None,
     }
@@ -55,8 +55,10 @@ pub(super) fn flow(packet: &[u8]) -> u32 {
         Some(6) => packet.get(8..40),
         _ => None,
     };
-    let ports = Transport::of(packet).map_or(0, |found| sum(&packet[found.start..found.start + 4]));
+    let ports = Transport::of(packet).map_or(0, |transport| sum(&packet[transport.start..transport.start + 4]));
+    // Addition is commutative, so swapping the source and the destination gives the same sum.
     let sum = addresses.map_or(0, sum) + ports;
+
     // Mix the bits so that adjacent ports get different hashes.
     sum.wrapping_mul(0x9e37_79b1) >> 16
 }
@@ -81,7 +83,7 @@ impl Transport {
             6 if packet.len() >= V6_HEADER => (packet[6], V6_HEADER),
             _ => return None,
         };
-        Self::at(protocol, start).filter(|found| packet.len() >= found.checksum + 2)
+        Self::at(protocol, start).filter(|transport| packet.len() >= transport.checksum + 2)
     }
 
     /// Locates the checksum for a transport header at `start`.
@@ -161,8 +163,10 @@ mod tests {
         assert_eq!(source_and_destination(&v4), both("10.0.0.1", "10.0.0.2"));
         assert_eq!(destination(&v4), Some("10.0.0.2".parse().unwrap()));
         (0..v4.len()).for_each(|length| assert_eq!(source_and_destination(&v4[..length]), None, "{length}"));
+
         v4[0] = 0x4f;
         assert_eq!(source_and_destination(&v4), None, "the header length exceeds the packet");
+
         let mut v6 = vec![0; 41];
         (v6[0], v6[5], v6[23], v6[39]) = (0x60, 1, 1, 2);
         assert_eq!(source_and_destination(&v6), both("::1", "::2"));

@@ -21,6 +21,7 @@ impl PacketThread {
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.spawn(progress::respond("packets"));
+
         let (stop, stopped) = oneshot::channel();
         let failed = failed.clone();
         let run = move || {
@@ -32,6 +33,7 @@ impl PacketThread {
                 }
             });
         };
+
         Ok(Self { stop, thread: thread::Builder::new().name(name.into()).spawn(run)? })
     }
 

@@ -63,6 +63,7 @@ fn route_payload_limit(address: SocketAddr) -> Option<u16> {
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok().filter(|_| address.is_ipv4())?;
     socket.connect(address).ok()?;
+
     let packet = u16::try_from(getsockopt(&socket, sockopt::IpMtu).ok()?).unwrap_or(u16::MAX);
     Some(packet.saturating_sub(HEADERS_V4).max(transport::MIN_UDP_PAYLOAD))
 }
@@ -73,10 +74,11 @@ mod tests {
 
     #[test]
     fn loss_marks_path_mtu_as_reduced() {
-        let widths = PathMtus::new(1280);
+        let mtus = PathMtus::new(1280);
         let [one, other] = ["192.0.2.1", "192.0.2.2"].map(|address| address.parse().expect("an address"));
-        widths.record_loss("::ffff:192.0.2.1".parse().expect("an address"));
-        assert_eq!([widths.is_reduced(one), widths.is_reduced(other)], [true, false]);
+        mtus.record_loss("::ffff:192.0.2.1".parse().expect("an address"));
+
+        assert_eq!([mtus.is_reduced(one), mtus.is_reduced(other)], [true, false]);
         assert!(
             route_payload_limit(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 9)).is_some_and(|payload| payload > 1400)
         );

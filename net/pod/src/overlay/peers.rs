@@ -106,14 +106,16 @@ impl Slot {
     /// Switches to a new tunnel unless the current one is preferred. Returns the tunnel that is not used, if any.
     pub(super) fn adopt(&self, me: NodeId, origin: Origin, tunnel: Arc<Tunnel>) -> Option<Arc<Tunnel>> {
         self.mark_alive();
-        let mut present = self.origin.lock();
+
+        let mut current = self.origin.lock();
         let old = self.open_tunnel();
         if old.is_some()
-            && present.is_some_and(|(present, since)| keeps_current(me.min(self.id), present, since.elapsed(), origin))
+            && current.is_some_and(|(current, since)| keeps_current(me.min(self.id), current, since.elapsed(), origin))
         {
             return Some(tunnel);
         }
-        *present = Some((origin, Instant::now()));
+
+        *current = Some((origin, Instant::now()));
         self.tunnel.store(Some(tunnel));
         self.adopted.send_modify(|count| *count += 1);
         old
@@ -131,10 +133,10 @@ impl Slot {
 ///
 /// An old tunnel is never kept. If its address is dead, the peer's repeated dials would count as heartbeats and keep it
 /// in use until QUIC's idle timeout.
-fn keeps_current(preferred: NodeId, present: Origin, age: Duration, new: Origin) -> bool {
+fn keeps_current(preferred: NodeId, current: Origin, age: Duration, new: Origin) -> bool {
     age < RACE_WINDOW
-        && present.instance == new.instance
-        && present.dialed_by == preferred
+        && current.instance == new.instance
+        && current.dialed_by == preferred
         && new.dialed_by != preferred
 }
 
@@ -185,7 +187,9 @@ impl Directory {
     pub(super) fn replace(&self, me: NodeId, peers: Vec<OverlayPeer>) -> PeerChanges {
         let mut slots = self.slots.lock();
         let mut before = std::mem::take(&mut *slots);
-        let (mut added, mut moved) = (Vec::new(), Vec::new());
+        let mut added = Vec::new();
+        let mut moved = Vec::new();
+
         for peer in peers.into_iter().filter(|peer| peer.id != me) {
             let slot = match before.remove(&peer.id) {
                 Some(slot) => {
@@ -203,19 +207,25 @@ impl Directory {
             };
             slots.insert(slot.id, slot);
         }
+
         before.values().for_each(|slot| slot.close("no longer a member"));
         let removed: Vec<NodeId> = before.into_keys().collect();
+
         let (routes, ranges) = self.routes_to(slots.values());
         self.routes.store(Arc::new(routes));
+
         self.paths.send_modify(|paths| {
             paths.retain(|id, _| slots.contains_key(id));
             paths.extend(added.iter().map(|slot| (slot.id, PathState::Unknown)));
         });
+
         PeerChanges { added, moved, removed, ranges }
     }
 
     fn routes_to<'a>(&self, slots: impl Iterator<Item = &'a Arc<Slot>>) -> (Routes<Arc<Slot>>, BTreeSet<IpNet>) {
-        let (mut routes, mut ranges) = (Routes::default(), BTreeSet::new());
+        let mut routes = Routes::default();
+        let mut ranges = BTreeSet::new();
+
         for slot in slots {
             for range in &slot.peer.load().pod_ranges {
                 let overlaps = |own: &IpNet| own.contains(range) || range.contains(own);
@@ -279,12 +289,15 @@ mod tests {
         };
         assert_eq!(replace(&[peer(1, 1, "10.42.1.0/24"), peer(9, 9, "10.42.0.0/24")]), (vec![1], 0, 1));
         assert_eq!(replace(&[peer(1, 1, "10.42.1.0/24"), peer(2, 2, "10.42.2.0/24")]), (vec![2], 0, 2));
+
         let owner = |address: &str| directory.routes.load().find(address.parse().unwrap()).map(|slot| slot.id.0);
         assert_eq!((owner("10.42.1.5"), owner("10.42.2.5"), owner("10.42.3.5")), (Some(1), Some(2), None));
+
         directory.set_path_state(NodeId(2), PathState::Alive);
         assert_eq!(replace(&[peer(1, 1, "10.42.3.0/24"), peer(2, 2, "10.42.2.0/24")]), (vec![], 0, 2));
         assert_eq!((owner("10.42.1.5"), owner("10.42.3.5")), (None, Some(1)));
         assert_eq!(directory.paths.borrow()[&NodeId(2)], PathState::Alive);
+
         assert_eq!(replace(&[]), (vec![], 2, 0));
         assert!(directory.paths.borrow().is_empty());
     }

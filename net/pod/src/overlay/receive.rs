@@ -57,30 +57,39 @@ impl Engine {
             Ok(readable) => readable,
             Err(error) => return error,
         };
-        let (mut memory, mut meta) = (vec![vec![0; DATAGRAM_MAX]; BUFFERS], [RecvMeta::default(); BUFFERS]);
-        let (mut inbox, mut batch_size) = (Inbox::default(), BUFFERS);
+
+        let mut memory = vec![vec![0; DATAGRAM_MAX]; BUFFERS];
+        let mut meta = [RecvMeta::default(); BUFFERS];
+        let mut inbox = Inbox::default();
+        let mut batch_size = BUFFERS;
+
         loop {
             let mut ready = tokio::select! {
                 ready = readable.readable() => match ready {
                     Ok(ready) => ready,
                     Err(error) => return error,
                 },
+                // Datagrams that arrived over TCP, from a peer that UDP does not reach.
                 batch = poll_fn(|context| self.router.poll_batch(context)) => {
                     self.router.receive_batch(batch, &mut |buffer, meta| self.handle_buffer(&mut inbox, buffer, &meta));
                     continue;
                 }
             };
+
             for _ in 0..CALLS_PER_YIELD {
                 let mut buffers: [IoSliceMut<'_>; BUFFERS] = {
                     let mut memory = memory.iter_mut();
                     std::array::from_fn(|_| IoSliceMut::new(memory.next().map_or(&mut [], Vec::as_mut_slice)))
                 };
+
                 match self.port.receive(&mut buffers[..batch_size], &mut meta) {
                     Ok(count) => {
-                        batch_size =
-                            if meta[..count].iter().any(|meta| meta.len >= LARGE_BUFFER) { 1 } else { BUFFERS };
-                        let arrived = memory.iter_mut().zip(&meta).take(count);
-                        arrived.for_each(|(buffer, meta)| self.dispatch(&mut inbox, &mut buffer[..meta.len], meta));
+                        let has_large = meta[..count].iter().any(|meta| meta.len >= LARGE_BUFFER);
+                        batch_size = if has_large { 1 } else { BUFFERS };
+
+                        for (buffer, meta) in memory.iter_mut().zip(&meta).take(count) {
+                            self.dispatch(&mut inbox, &mut buffer[..meta.len], meta);
+                        }
                     }
                     Err(error) => {
                         if error.kind() != ErrorKind::WouldBlock {
@@ -110,14 +119,19 @@ impl Engine {
         if buffer.chunks(step).all(is_quic) {
             return self.handle_quic(inbox, buffer, meta);
         }
+
+        // Both formats share the port, so GRO can put them in one buffer.
         for packet in buffer.chunks(step).filter(|datagram| is_quic(datagram)) {
             self.handle_quic(inbox, packet, meta);
         }
 
         // The cached key and route may be stale.
-        (inbox.opener, inbox.admitted) = (None, None);
+        inbox.opener = None;
+        inbox.admitted = None;
         inbox.pieces.clear();
-        let (udp_path, count) = (UdpPath { to: meta.addr, from: meta.dst_ip }, buffer.len().div_ceil(step));
+
+        let udp_path = UdpPath { to: meta.addr, from: meta.dst_ip };
+        let count = buffer.len().div_ceil(step);
         let mut forged = 0;
         for (index, datagram) in buffer.chunks_mut(step).enumerate() {
             if is_quic(datagram) {
@@ -126,15 +140,18 @@ impl Engine {
             match self.unseal(inbox, datagram, udp_path) {
                 Ok(piece) => inbox.pieces.extend(piece.map(|piece| Piece { at: piece.at + index * step, ..piece })),
                 Err(OpenError::Replayed) => Counters::add(&self.counters.replayed, 1),
-                Err(why) => {
+                Err(error) => {
                     Counters::add(&self.counters.unsealed, 1);
-                    forged += usize::from(why == OpenError::Forged);
+                    forged += usize::from(error == OpenError::Forged);
                 }
             }
         }
+
         self.deliver(buffer, &inbox.pieces);
         Counters::add(&self.counters.forged, forged);
+
         if count > 1 {
+            // An opener is cached only after it has decrypted a datagram, so `None` means that none was readable.
             self.check_gro(inbox, forged > 0 && inbox.opener.is_none());
         }
     }
@@ -186,10 +203,12 @@ impl Engine {
                 let opener = self.openers.get(header.id).ok_or(OpenError::UnknownKey)?;
                 let length = opener.open(header, datagram)?;
                 opener.on_authenticated(header, udp_path);
+                // The cached addresses were admitted for another key, which may belong to another peer.
                 inbox.admitted = None;
                 (&other.insert((header.id, opener)).1, length)
             }
         };
+
         let packet = &datagram[HEADER..HEADER + length];
         match header.kind {
             // A node that chose QUIC does not rely on Mesh's own format for what reaches its pods.
@@ -198,15 +217,15 @@ impl Engine {
             }
             Kind::Packet | Kind::Partial => {
                 let is_partial = header.kind == Kind::Partial;
-                let is_good = self.admits(&opener.slot, packet, &mut inbox.admitted);
-                return Ok(is_good.then_some(Piece { at: HEADER, length, is_partial }));
+                let is_admitted = self.admits(&opener.slot, packet, &mut inbox.admitted);
+                return Ok(is_admitted.then_some(Piece { at: HEADER, length, is_partial }));
             }
             Kind::Probe => self.ack_probe(opener, length),
             Kind::ProbeAck => {
                 let acked = packet.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
                 let tunnel = opener.tunnel.upgrade();
-                if let Some(sealed) = tunnel.as_ref().and_then(|tunnel| tunnel.sealer()) {
-                    sealed.probe(|probe| probe.acked(acked.into()));
+                if let Some(sealer) = tunnel.as_ref().and_then(|tunnel| tunnel.sealer()) {
+                    sealer.probe(|probe| probe.acked(acked.into()));
                 }
             }
             Kind::Heartbeat | Kind::Signal => {}
@@ -217,10 +236,11 @@ impl Engine {
     /// Acknowledges a probe of this length.
     fn ack_probe(&self, opener: &Opener, length: usize) {
         let Some(tunnel) = opener.tunnel.upgrade() else { return };
-        let Some(sealed) = tunnel.sealer() else { return };
+        let Some(sealer) = tunnel.sealer() else { return };
+
         let mut ack = [0; OVERHEAD + 2];
         ack[HEADER..HEADER + 2].copy_from_slice(&(length as u16).to_be_bytes());
-        sealed.seal(Kind::ProbeAck, &mut ack);
+        sealer.seal(Kind::ProbeAck, &mut ack);
         self.port.post(tunnel.path(), &ack);
     }
 
@@ -231,25 +251,28 @@ impl Engine {
         if addresses.is_some() && addresses == *admitted {
             return true;
         }
-        let is_good = addresses.is_some_and(|(source, to)| {
+
+        let is_admitted = addresses.is_some_and(|(source, to)| {
             let routes = self.directory.routes.load();
             routes.find(source).is_some_and(|owner| Arc::ptr_eq(owner, slot))
                 && self.directory.is_own(to)
                 && self.fences.allow(slot.id, to)
         });
-        if is_good {
+
+        if is_admitted {
             *admitted = addresses;
         } else {
             Counters::add(&self.counters.refused, 1);
         }
-        is_good
+        is_admitted
     }
 
     /// Writes admitted packets to the kernel.
     fn deliver(&self, buffer: &mut [u8], pieces: &[Piece]) {
-        let (taken, why) = self.device.write(buffer, pieces);
+        let (taken, first_error) = self.device.write(buffer, pieces);
         Counters::add(&self.counters.received, taken);
-        if let Some(error) = why {
+
+        if let Some(error) = first_error {
             debug!(%error, "the kernel rejected packets");
             Counters::add(&self.counters.malformed, pieces.len() - taken);
         }

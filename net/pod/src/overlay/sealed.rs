@@ -106,6 +106,7 @@ impl Sealer {
         if counter == self.max_packets / 2 {
             self.rekey_needed.notify_one();
         }
+
         self.key.seal(Header { kind, id: self.id, counter }, datagram);
     }
 
@@ -116,6 +117,7 @@ impl Sealer {
         if passed < self.due.load(Ordering::Relaxed) {
             return None;
         }
+
         self.probe(|probe| probe.poll(now))
     }
 
@@ -123,6 +125,7 @@ impl Sealer {
     pub(super) fn probe<T>(&self, work: impl FnOnce(&mut Probe) -> T) -> T {
         let mut probe = self.probe.lock();
         let result = work(&mut probe);
+
         self.limit.store(probe.limit(), Ordering::Relaxed);
         self.due.store(probe.due().duration_since(self.began).as_millis() as u64, Ordering::Relaxed);
         result
@@ -175,8 +178,12 @@ impl Opener {
         if !window.is_new(header.counter) {
             return Err(OpenError::Replayed);
         }
+
         let length = self.key.open(header, datagram).ok_or(OpenError::Forged)?;
+        // Only an authenticated counter may move the window. A forged one could otherwise block the real packets.
         window.record(header.counter);
+
+        // Only the side that dialed rotates keys, so it must also watch how far the peer has used its key.
         if header.counter >= self.rekey_at && !self.rekey_requested.swap(true, Ordering::Relaxed) {
             self.tunnel.upgrade().inspect(|tunnel| tunnel.rekey_needed().notify_one());
         }

@@ -51,13 +51,11 @@ impl<'a> Segments<'a> {
     pub(super) fn of(offload: &Offload, packet: &'a [u8], limit: usize) -> Result<Self, SegmentError> {
         match offload.kind {
             Kind::One if packet.len() <= limit => Ok(Self::one(offload, packet)),
-            Kind::One => Self::split(
-                Transport::of(packet).ok_or(SegmentError::TooLong)?,
-                usize::MAX,
-                packet,
-                packet.len(),
-                limit,
-            ),
+            Kind::One => {
+                // Without a GSO size, the segments are as large as the path allows.
+                let transport = Transport::of(packet).ok_or(SegmentError::TooLong)?;
+                Self::split(transport, usize::MAX, packet, packet.len(), limit)
+            }
             kind => Self::from_gso(kind, offload, packet, packet.len(), limit),
         }
     }
@@ -71,8 +69,11 @@ impl<'a> Segments<'a> {
         step: usize,
         limit: usize,
     ) -> Option<Self> {
-        let is_gso = offload.kind != Kind::One && usize::from(offload.step) == step;
-        let segments = is_gso.then(|| Self::from_gso(offload.kind, offload, head, length, limit).ok()).flatten()?;
+        if offload.kind == Kind::One || usize::from(offload.step) != step {
+            return None;
+        }
+
+        let segments = Self::from_gso(offload.kind, offload, head, length, limit).ok()?;
         (segments.head.len() == head.len() && !segments.is_shortened).then_some(segments)
     }
 
@@ -92,9 +93,11 @@ impl<'a> Segments<'a> {
     fn one(offload: &Offload, packet: &'a [u8]) -> Self {
         let checksum = offload.checksum.map(|(start, checksum_at)| (usize::from(start), usize::from(checksum_at)));
         let checksum = checksum.filter(|(start, checksum_at)| start <= checksum_at && checksum_at + 2 <= packet.len());
+
         // The receiver looks for the checksum only at its standard offset.
-        let usual = Transport::of(packet).map(|found| (found.start, found.checksum));
+        let usual = Transport::of(packet).map(|transport| (transport.start, transport.checksum));
         let is_partial = checksum.is_some() && checksum == usual;
+
         Self {
             head: packet,
             payload: &[],
@@ -117,25 +120,33 @@ impl<'a> Segments<'a> {
         limit: usize,
     ) -> Result<Self, SegmentError> {
         let Transport { protocol, start, checksum } = transport;
-        if packet.len() < start + 20 && protocol == TCP || packet.len() < start + 8 || start < 20 {
+        let shortest_header = if protocol == TCP { 20 } else { 8 };
+        if packet.len() < start + shortest_header || start < 20 {
             return Err(SegmentError::Malformed);
         }
+
         let head = if protocol == TCP { start + usize::from(packet[start + 12] >> 4) * 4 } else { start + 8 };
         if step == 0 || head < checksum + 2 || head >= length || head > packet.len() {
             return Err(if step == usize::MAX { SegmentError::TooLong } else { SegmentError::Malformed });
         }
+
         let is_shortened = head.saturating_add(step) > limit;
+        // Splitting a UDP datagram would change its boundaries, and these TCP flags must not be repeated.
         let is_indivisible = protocol != TCP || packet[start + 13] & SYN_OR_RST_OR_URG != 0;
         if is_shortened && (is_indivisible || head >= limit) {
             return Err(SegmentError::TooLong);
         }
-        let (size, (head, payload)) = (length - head, packet.split_at(head));
+
+        let size = length - head;
+        let (head, payload) = packet.split_at(head);
         let is_partial = Transport::of(packet) == Some(transport);
         let step = if is_shortened { limit - head.len() } else { step };
         let checksum = Some((start, checksum));
+
         // Exclude the length, the checksum and the IPv4 ID, which differ per segment.
         let network = if head[0] >> 4 == 4 { sum(&head[..2]) + sum(&head[6..10]) + sum(&head[12..start]) } else { 0 };
         let sums = [network, pseudo(head, protocol, 0)];
+
         Ok(Self { head, payload, size, step, transport: Some(transport), sums, checksum, is_partial, is_shortened })
     }
 
@@ -168,6 +179,7 @@ impl<'a> Segments<'a> {
         if !self.payload.is_empty() {
             payload.copy_from_slice(&self.payload[self.range(index)]);
         }
+
         if let Some(transport) = self.transport {
             self.fix_headers(index, transport, packet);
         }
@@ -179,7 +191,9 @@ impl<'a> Segments<'a> {
     /// Writes the header fields that differ per segment.
     fn fix_headers(&self, index: usize, transport: Transport, packet: &mut [u8]) {
         let Transport { protocol, start, checksum } = transport;
-        let (length, [network, pseudo]) = (packet.len(), self.sums);
+        let length = packet.len();
+        let [network, pseudo] = self.sums;
+
         if packet[0] >> 4 == 4 {
             let id = be16(packet, 4).wrapping_add(index as u16);
             put16(packet, 2, length as u16);
@@ -188,15 +202,23 @@ impl<'a> Segments<'a> {
         } else {
             put16(packet, 4, (length - V6_HEADER) as u16);
         }
+
         if protocol == UDP {
             put16(packet, start + 4, (length - start) as u16);
         } else {
             let at = |index: usize| packet[start + 4 + index];
             let sequence = u32::from_be_bytes([at(0), at(1), at(2), at(3)]).wrapping_add((index * self.step) as u32);
             packet[start + 4..start + 8].copy_from_slice(&sequence.to_be_bytes());
-            packet[start + 13] &= if index + 1 == self.count() { 0xff } else { !FIN_AND_PSH };
-            packet[start + 13] &= if index == 0 { 0xff } else { !CWR };
+
+            if index + 1 != self.count() {
+                packet[start + 13] &= !FIN_AND_PSH;
+            }
+            if index != 0 {
+                packet[start + 13] &= !CWR;
+            }
         }
+
+        // A partial checksum is the plain sum, so this undoes the complement that `fold` takes.
         put16(packet, checksum, !fold(pseudo + (length - start) as u32));
     }
 

@@ -6,6 +6,7 @@ fn packet(v6: bool, protocol: u8, transport: &[u8]) -> Vec<u8> {
     let start = if v6 { V6_HEADER } else { V4_HEADER };
     let mut packet = vec![0; start];
     packet.extend_from_slice(transport);
+
     let length = packet.len();
     if v6 {
         (packet[0], packet[6], packet[7], packet[23], packet[39]) = (0x60, protocol, 64, 1, 2);
@@ -16,6 +17,7 @@ fn packet(v6: bool, protocol: u8, transport: &[u8]) -> Vec<u8> {
         put16(&mut packet, 6, 0x4000);
         set_v4_checksum(&mut packet[..V4_HEADER]);
     }
+
     let checksum = fold(pseudo(&packet, protocol, length - start) + sum(&packet[start..]));
     put16(&mut packet, start + if protocol == TCP { 16 } else { 6 }, checksum);
     packet

@@ -27,21 +27,28 @@ fn too_big_v4(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
     let header = header_v4(packet).filter(|_| packet.len() >= V4_HEADER)?;
     let is_first = be16(packet, 6) & 0x1fff == 0;
     // Never respond to an ICMP error or a non-initial fragment (RFC 1122 §3.2.2).
+    // Every type except echo reply (0) and echo request (8) is treated as an error.
     let is_error = packet[9] == ICMP_V4 && !matches!(packet.get(header), Some(0 | 8));
     if !is_first || is_error {
         return None;
     }
+
     let quoted = &packet[..packet.len().min(QUOTED_V4)];
     let mut reply = vec![0; V4_HEADER + 8];
     reply.extend_from_slice(quoted);
+
     reply[0] = 0x45;
     let length = reply.len() as u16;
     put16(&mut reply, 2, length);
-    (reply[8], reply[9]) = (TTL, ICMP_V4);
+    reply[8] = TTL;
+    reply[9] = ICMP_V4;
     reply[12..16].copy_from_slice(&packet[16..20]);
     reply[16..20].copy_from_slice(&packet[12..16]);
     set_v4_checksum(&mut reply[..V4_HEADER]);
-    (reply[V4_HEADER], reply[V4_HEADER + 1]) = (3, 4);
+
+    // Type 3 is "destination unreachable", and its code 4 is "fragmentation needed".
+    reply[V4_HEADER] = 3;
+    reply[V4_HEADER + 1] = 4;
     put16(&mut reply, V4_HEADER + 6, limit as u16);
     let checksum = fold(sum(&reply[V4_HEADER..]));
     put16(&mut reply, V4_HEADER + 2, checksum);
@@ -55,15 +62,20 @@ fn too_big_v6(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
     if packet.len() < V6_HEADER || is_error {
         return None;
     }
+
     let quoted = &packet[..packet.len().min(QUOTED_V6)];
     let mut reply = vec![0; V6_HEADER + 8];
     reply.extend_from_slice(quoted);
+
     reply[0] = 0x60;
     let length = reply.len() - V6_HEADER;
     put16(&mut reply, 4, length as u16);
-    (reply[6], reply[7]) = (ICMP_V6, TTL);
+    reply[6] = ICMP_V6;
+    reply[7] = TTL;
     reply[8..24].copy_from_slice(&packet[24..40]);
     reply[24..40].copy_from_slice(&packet[8..24]);
+
+    // Type 2 is "packet too big".
     reply[V6_HEADER] = 2;
     reply[V6_HEADER + 4..V6_HEADER + 8].copy_from_slice(&(limit as u32).to_be_bytes());
     let checksum = fold(pseudo(&reply, ICMP_V6, length) + sum(&reply[V6_HEADER..]));
@@ -97,9 +109,11 @@ mod tests {
             assert!(reply[start + 8..] == packet[..reply.len() - start - 8] && reply.len() <= 1280);
             assert_eq!(too_big(&reply, 100), None, "no error in response to an error");
         }
+
         let mut fragment = tcp(false, 0x10, 1400);
         put16(&mut fragment, 6, 0x0010);
         assert_eq!(too_big(&fragment, 1300), None);
+
         for packet in [&[][..], &[0x45], &[0x60; 39], &[0xff; 60]] {
             assert_eq!(too_big(packet, 1), None, "{packet:?}");
         }

@@ -33,13 +33,18 @@ impl Engine {
             Ok(device) => device,
             Err(error) => return error,
         };
-        let (mut buffer, mut outbox) = (vec![0; offload::LENGTH + PACKET_MAX], Outbox::new());
+
+        let mut buffer = vec![0; offload::LENGTH + PACKET_MAX];
+        let mut outbox = Outbox::new();
+
         loop {
             let mut ready = match device.readable().await {
                 Ok(ready) => ready,
                 Err(error) => return error,
             };
+
             for _ in 0..PACKETS_PER_YIELD {
+                // The next read scatters its payload into the outbox, over any datagrams that wait there.
                 if outbox.is_expecting() {
                     self.flush(&mut outbox).await;
                 }
@@ -52,6 +57,7 @@ impl Engine {
                     Err(error) => return error,
                 }
             }
+
             self.flush(&mut outbox).await;
             yield_now().await;
         }
@@ -71,10 +77,11 @@ impl Engine {
     fn seal_in_place(&self, outbox: &mut Outbox, read: &[u8], layout: Layout) -> Option<()> {
         let (offload, head) = Offload::split(&read[..layout.start()])?;
         let tunnel = self.tunnel_for(head)?;
-        let sealed = tunnel.packet_sealer()?;
+        let sealer = tunnel.packet_sealer()?;
         let length = read.len() - offload::LENGTH;
-        let segments = Segments::in_place(&offload, head, length, layout.step, sealed.limit())?;
-        (0..segments.count()).for_each(|index| seal(outbox, sealed, &segments, index));
+        let segments = Segments::in_place(&offload, head, length, layout.step, sealer.limit())?;
+
+        (0..segments.count()).for_each(|index| seal(outbox, sealer, &segments, index));
         outbox.expect(Some(layout));
         outbox.tunnel = Some(tunnel);
         Some(())
@@ -86,10 +93,12 @@ impl Engine {
         let Some(tunnel) = self.tunnel_for(packet) else {
             return Counters::add(&self.counters.unrouted, 1);
         };
+
         let limit = tunnel.limit();
         if limit == 0 {
             return Counters::add(&self.counters.unrouted, 1);
         }
+
         let segments = match Segments::of(&offload, packet, limit) {
             Ok(segments) => segments,
             Err(SegmentError::TooLong) => return self.send_too_big(packet, limit),
@@ -97,6 +106,7 @@ impl Engine {
         };
         Counters::add(&self.counters.too_long, usize::from(segments.is_shortened));
 
+        // A batch has a single destination.
         if !outbox.tunnel.as_ref().is_some_and(|present| Arc::ptr_eq(present, &tunnel)) {
             self.flush(outbox).await;
             outbox.tunnel = Some(tunnel.clone());
@@ -136,12 +146,12 @@ impl Engine {
         }
     }
 
-    async fn enqueue_sealed(&self, outbox: &mut Outbox, sealed: &Sealer, segments: &Segments<'_>) {
+    async fn enqueue_sealed(&self, outbox: &mut Outbox, sealer: &Sealer, segments: &Segments<'_>) {
         for index in 0..segments.count() {
             if !outbox.fits(segments.length(index) + OVERHEAD) {
                 self.flush(outbox).await;
             }
-            seal(outbox, sealed, segments, index);
+            seal(outbox, sealer, segments, index);
         }
         outbox.expect(segments.layout().and_then(|(head, step)| Layout::of(head, step)));
     }
@@ -189,10 +199,10 @@ impl Engine {
         Counters::add(&self.counters.unsent, count - sent);
     }
 
-    async fn send_probes(&self, sealed: &Sealer, path: UdpPath, request: ProbeRequest) {
+    async fn send_probes(&self, sealer: &Sealer, path: UdpPath, request: ProbeRequest) {
         let probe_of = |length: usize| {
             let mut datagram = vec![0; length + OVERHEAD];
-            sealed.seal(Kind::Probe, &mut datagram);
+            sealer.seal(Kind::Probe, &mut datagram);
             datagram
         };
 
@@ -205,19 +215,19 @@ impl Engine {
 
         // Losses behind the router may be a relay's, or due to a change of path.
         if is_virtual(path.to) || self.router.is_diverted(path.to) {
-            sealed.probe(Probe::forget_lost_batches);
-        } else if sealed.probe(|probe| probe.loses_segments()) {
+            sealer.probe(Probe::forget_lost_batches);
+        } else if sealer.probe(|probe| probe.loses_segments()) {
             self.port.disable_gso();
         }
     }
 }
 
 /// Writes one segment into the outbox and encrypts it in place.
-fn seal(outbox: &mut Outbox, sealed: &Sealer, segments: &Segments<'_>, index: usize) {
+fn seal(outbox: &mut Outbox, sealer: &Sealer, segments: &Segments<'_>, index: usize) {
     let kind = if segments.is_partial { Kind::Partial } else { Kind::Packet };
     let length = segments.length(index);
     outbox.add(OVERHEAD + length, |datagram| {
         segments.write(index, &mut datagram[HEADER..HEADER + length]);
-        sealed.seal(kind, datagram);
+        sealer.seal(kind, datagram);
     });
 }

@@ -50,20 +50,27 @@ pub(super) fn namespace(path: &Path, existing: Option<&Path>) -> io::Result<Name
 pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
     let namespace = namespace(pod.path, pod.namespace)?;
     namespace.enter()?;
+    // A netlink socket stays in the namespace in which it was opened, while this thread moves back and forth.
     let mut inside = Netlink::open()?;
     inside.set_up(LOOPBACK, None)?;
-    let (name, mac) = (host_link(pod.uid), pod_mac(pod.uid));
+
+    let name = host_link(pod.uid);
+    let mac = pod_mac(pod.uid);
     if inside.link(POD_LINK)?.is_none() {
         node.enter()?;
         let mut outside = Netlink::open()?;
+
         // A host end without its peer is left over from an earlier pod with this UID.
         if let Some(stale) = outside.link(&name)? {
             outside.delete_link(stale)?;
         }
+
         let ends = Veth { local: (&name, HOST_MAC), peer: (POD_LINK, mac), namespace: namespace.as_fd(), mtu: pod.mtu };
         outside.add_veth(&ends)?;
         namespace.enter()?;
     }
+
+    // Unlike netlink, the sysctls under `/proc/sys/net` follow the thread's current namespace.
     attach_inside(pod, &mut inside)?;
     node.enter()?;
     attach_outside(pod, &name, mac)
@@ -71,13 +78,16 @@ pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
 
 /// Configures the pod's end with its addresses and a default route via the node.
 fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
-    let link = found(netlink.link(POD_LINK)?)?;
+    let link = require_link(netlink.link(POD_LINK)?)?;
+
     if pod.addresses.iter().any(IpAddr::is_ipv6) {
         enable_ipv6(POD_LINK)?;
         set("ipv6/conf/eth0/accept_ra", "0")?;
         set("ipv6/conf/eth0/accept_dad", "0")?;
     }
+
     netlink.set_up(link, Some(pod.mtu))?;
+
     // Limit GSO packets so that each fits in one overlay batch instead of two.
     if let Err(error) = netlink.set_gso_max_segments(link, packets_per_batch(pod.mtu)) {
         debug!(%error, "cannot limit the size of GSO packets");
@@ -90,7 +100,8 @@ fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
 /// Configures the host end with a route to each pod address and reverse path filtering.
 fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
-    let link = found(netlink.link(name)?)?;
+    let link = require_link(netlink.link(name)?)?;
+
     // Drop packets with a spoofed source address.
     set(&format!("ipv4/conf/{name}/rp_filter"), "1")?;
 
@@ -103,6 +114,7 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
         enable_ipv6(name)?;
     }
     netlink.set_up(link, Some(pod.mtu))?;
+
     for address in pod.addresses {
         netlink.set_neighbour(link, *address, mac)?;
         netlink.set_route(&Route { target: Target::Link(link), ..Route::new(IpNet::from(*address)) })?;
@@ -134,6 +146,7 @@ pub(super) fn detach(uid: &str, path: &Path, node: &Namespace) -> io::Result<()>
             None => Ok(()),
         }
     })?;
+
     netns::remove(path)
 }
 
@@ -160,6 +173,7 @@ pub(crate) fn enable_forwarding(ranges: &[IpNet]) -> io::Result<()> {
     if ranges.iter().any(|range| matches!(range, IpNet::V4(_))) {
         set("ipv4/ip_forward", "1")?;
     }
+
     if ranges.iter().any(|range| matches!(range, IpNet::V6(_))) {
         keep_router_advertisements()?;
         set("ipv6/conf/all/forwarding", "1")?;
@@ -218,17 +232,18 @@ pub(crate) fn enable_ipv6(link: &str) -> io::Result<()> {
 fn set(parameter: &str, value: &str) -> io::Result<()> {
     let path = Path::new("/proc/sys/net").join(parameter);
     let explained = |error: io::Error| with_path(&path, &error);
-    match fs::read_to_string(&path).map_err(explained)?.trim() == value {
-        true => Ok(()),
-        false => fs::write(&path, value).map_err(explained),
+
+    if fs::read_to_string(&path).map_err(explained)?.trim() == value {
+        return Ok(());
     }
+    fs::write(&path, value).map_err(explained)
 }
 
 fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-fn found(link: Option<u32>) -> io::Result<u32> {
+fn require_link(link: Option<u32>) -> io::Result<u32> {
     link.ok_or_else(|| io::Error::other("the pod's link was removed by another process"))
 }
 

@@ -23,6 +23,7 @@ pub fn pod_mtu(addresses: &[IpAddr]) -> u16 {
         let v6 = || address.and_then(|address| Some(IpAddr::from(address.as_sockaddr_in6()?.ip())));
         v4.or_else(v6).is_some_and(|address| addresses.contains(&address))
     });
+
     let read = |name: String| fs::read_to_string(format!("/sys/class/net/{name}/mtu")).ok()?.trim().parse::<u32>().ok();
     let device = own.filter_map(|link| read(link.interface_name)).min();
     device.map_or(*SIZES.start(), for_device)

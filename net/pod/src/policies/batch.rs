@@ -36,10 +36,12 @@ impl Batch {
     /// Renders the input for `nft -f -`. Objects are created before their first reference and deleted after their last.
     pub fn text(&self) -> String {
         let mut out = String::new();
+
         // Writing into a string cannot fail.
         for (name, kind) in &self.sets {
             let _ = writeln!(out, "add set {TABLE} {name} {{ type {kind}; }}");
         }
+
         // Create all chains first, because they can refer to each other.
         for name in self.chains.keys() {
             let _ = writeln!(out, "add chain {TABLE} {name}");
@@ -49,11 +51,14 @@ impl Batch {
                 let _ = writeln!(out, "add rule {TABLE} {name} {rule}");
             }
         }
+
         write_elements(&mut out, TABLE, "delete", &self.delete);
         write_elements(&mut out, TABLE, "add", &self.add);
-        for word in ["flush", "delete"] {
+
+        // A chain cannot be deleted while another refers to it, so all are flushed before the first is deleted.
+        for verb in ["flush", "delete"] {
             for name in &self.gone_chains {
-                let _ = writeln!(out, "{word} chain {TABLE} {name}");
+                let _ = writeln!(out, "{verb} chain {TABLE} {name}");
             }
         }
         for name in &self.gone_sets {
@@ -64,7 +69,8 @@ impl Batch {
 
     /// Like [`Batch::text`], but atomically recreates the table.
     pub(crate) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
-        let (version, fixed) = (version_chain(node_network), text(node_network));
+        let version = version_chain(node_network);
+        let fixed = text(node_network);
         format!("{REMOVE}table {TABLE}\n{fixed}chain {TABLE} {version} {{ }}\n{}", self.text())
     }
 }

@@ -61,14 +61,17 @@ pub(super) fn chains(direction: Direction, rules: &PodRules) -> (String, Vec<Vec
         Direction::Egress => (&rules.egress, &rules.admin.egress, &rules.baseline.egress),
     };
     let goto = |chain: &[String]| format!("goto {}", name(direction, chain));
-    let second = match own {
+
+    // The baseline tier applies only if no NetworkPolicy selects the pod in this direction.
+    let lower_chain = match own {
         Some(allowed) => Some(self::rules(direction, allowed)),
         None => (!baseline.is_empty()).then(|| tier_rules(direction, baseline, PASS)),
     };
-    let next = second.as_deref().map_or_else(|| PASS.to_owned(), goto);
-    let first = (!admin.is_empty()).then(|| tier_rules(direction, admin, &next));
-    let entry = first.as_deref().map_or(next, goto);
-    (entry, second.into_iter().chain(first).collect())
+    let next = lower_chain.as_deref().map_or_else(|| PASS.to_owned(), goto);
+
+    let admin_chain = (!admin.is_empty()).then(|| tier_rules(direction, admin, &next));
+    let entry = admin_chain.as_deref().map_or(next, goto);
+    (entry, lower_chain.into_iter().chain(admin_chain).collect())
 }
 
 /// Returning from a chain allows the packet.
@@ -81,10 +84,12 @@ fn tier_rules(direction: Direction, rules: &[TierRule], next: &str) -> Vec<Strin
         Action::Deny => "drop",
         Action::Pass => next,
     };
+
     let line = |rule: &TierRule| {
         let verdict = verdict(rule.action);
-        conditions(direction, &rule.connections).into_iter().map(move |one| format!("{one}{verdict}"))
+        conditions(direction, &rule.connections).into_iter().map(move |condition| format!("{condition}{verdict}"))
     };
+
     rules.iter().flat_map(line).chain([next.to_owned()]).collect()
 }
 
@@ -94,30 +99,34 @@ pub(super) fn rules(direction: Direction, allowed: &[ConnectionMatch]) -> Vec<St
     if conditions.contains("") {
         return vec![PASS.to_owned()];
     }
-    conditions.into_iter().map(|one| format!("{one}{PASS}")).chain(["drop".to_owned()]).collect()
+
+    conditions.into_iter().map(|condition| format!("{condition}{PASS}")).chain(["drop".to_owned()]).collect()
 }
 
 /// Returns the alternative match expressions for these connections. An empty expression matches everything. IP blocks
 /// with the same ports share one set.
 fn conditions(direction: Direction, allowed: &[ConnectionMatch]) -> BTreeSet<String> {
-    let mut passes = BTreeSet::new();
+    let mut conditions = BTreeSet::new();
     let mut blocks: BTreeMap<_, Vec<IpNet>> = BTreeMap::new();
-    for one in allowed {
-        match &one.peer {
-            Peer::Block { cidr, except } if except.is_empty() => blocks.entry(&one.ports).or_default().push(*cidr),
-            peer => passes.extend(Family::ALL.iter().flat_map(|family| {
+    for connection in allowed {
+        match &connection.peer {
+            Peer::Block { cidr, except } if except.is_empty() => {
+                blocks.entry(&connection.ports).or_default().push(*cidr)
+            }
+            peer => conditions.extend(Family::ALL.iter().flat_map(|family| {
                 let peer = address(direction, *family, peer);
-                peer.into_iter().flat_map(|peer| with_ports(*family, &peer, one.ports.as_deref()))
+                peer.into_iter().flat_map(|peer| with_ports(*family, &peer, connection.ports.as_deref()))
             })),
         }
     }
+
     for (ports, blocks) in blocks {
         for family in Family::ALL {
             let peer = within(direction, family, &blocks, false);
-            passes.extend(peer.into_iter().flat_map(|peer| with_ports(family, &peer, ports.as_deref())));
+            conditions.extend(peer.into_iter().flat_map(|peer| with_ports(family, &peer, ports.as_deref())));
         }
     }
-    passes
+    conditions
 }
 
 /// Returns the match on the peer's address, or `None` if the peer has no address in this IP family.
@@ -134,29 +143,34 @@ fn address(direction: Direction, family: Family, peer: &Peer) -> Option<String> 
 
 /// Returns the match for an address inside, or outside, the given CIDRs.
 fn within(direction: Direction, family: Family, ranges: &[IpNet], outside: bool) -> Option<String> {
-    let ours: Vec<IpNet> = ranges.iter().filter(|range| Family::of(&range.addr()) == family).copied().collect();
+    let of_family: Vec<IpNet> = ranges.iter().filter(|range| Family::of(&range.addr()) == family).copied().collect();
     // nft rejects overlapping ranges.
-    let ours = IpNet::aggregate(&ours);
+    let of_family = IpNet::aggregate(&of_family);
+
     let all = match family {
         Family::V4 => "meta nfproto ipv4 ",
         Family::V6 => "meta nfproto ipv6 ",
     };
-    if !outside && ours.iter().any(|range| range.prefix_len() == 0) {
+    if !outside && of_family.iter().any(|range| range.prefix_len() == 0) {
         return Some(all.to_owned());
     }
+
     let not = if outside { "!= " } else { "" };
-    let texts: Vec<String> = ours.iter().map(ToString::to_string).collect();
-    (!ours.is_empty()).then(|| format!("{} {} {not}{{ {} }} ", header(family), direction.other(), texts.join(", ")))
+    let texts: Vec<String> = of_family.iter().map(ToString::to_string).collect();
+    (!of_family.is_empty())
+        .then(|| format!("{} {} {not}{{ {} }} ", header(family), direction.other(), texts.join(", ")))
 }
 
 fn with_ports(family: Family, peer: &str, port_list: Option<&[Ports]>) -> Vec<String> {
     let Some(port_list) = port_list else { return vec![peer.to_owned()] };
-    let named = port_list.iter().filter_map(|one| match one {
+
+    let named = port_list.iter().filter_map(|entry| match entry {
         Ports::Named(id) => Some(format!("{} daddr . meta l4proto . th dport @{}", header(family), ports(family, id))),
         Ports::Range { .. } => None,
     });
-    let by_number =
-        [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter().filter_map(|one| numbers(one, port_list));
+    let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
+    let by_number = protocols.into_iter().filter_map(|protocol| numbers(protocol, port_list));
+
     by_number.chain(named).map(|ports| format!("{peer}{ports} ")).collect()
 }
 
@@ -164,12 +178,13 @@ fn with_ports(family: Family, peer: &str, port_list: Option<&[Ports]>) -> Vec<St
 fn numbers(target_protocol: Protocol, port_list: &[Ports]) -> Option<String> {
     let mut ranges: Vec<(u16, u16)> = port_list
         .iter()
-        .filter_map(|one| match one {
+        .filter_map(|entry| match entry {
             Ports::Range { protocol, first, last } if *protocol == target_protocol => Some((*first, *last)),
             _ => None,
         })
         .collect();
     ranges.sort_unstable();
+
     let mut merged: Vec<(u16, u16)> = Vec::new();
     for (first, last) in ranges {
         match merged.last_mut() {
@@ -177,11 +192,13 @@ fn numbers(target_protocol: Protocol, port_list: &[Ports]) -> Option<String> {
             _ => merged.push((first, last)),
         }
     }
+
     let protocol = match target_protocol {
         Protocol::Tcp => "tcp",
         Protocol::Udp => "udp",
         Protocol::Sctp => "sctp",
     };
+
     let text = |(first, last): &(u16, u16)| if first == last { first.to_string() } else { format!("{first}-{last}") };
     match merged.as_slice() {
         [] => None,

@@ -39,6 +39,8 @@ impl Enforcer {
     pub async fn sync(&mut self) -> Result<usize, NftError> {
         let started = Instant::now();
         let batch = self.table.batch();
+
+        // If nft fails or this future is dropped, the state stays unknown, and the next call does a full resync.
         let before = std::mem::replace(&mut self.kernel, KernelState::Unknown);
         let changed = match (self.table.is_enabled(), before) {
             (false, KernelState::NoTable) => 0,
@@ -49,6 +51,7 @@ impl Enforcer {
             (true, KernelState::Table) => self.apply(&batch).await?,
             (true, _) => self.install().await?,
         };
+
         self.kernel = if self.table.is_enabled() { KernelState::Table } else { KernelState::NoTable };
         if changed > 0 {
             debug!(changed, isolated = self.table.isolated(), "network policies applied in {:?}", started.elapsed());
@@ -72,9 +75,13 @@ impl Enforcer {
             info!(isolated = self.table.isolated(), "created the network policy table");
             return Ok(desired.len());
         };
-        let ours = |name: &&String| ["peers", "ports", "ingress_", "egress_"].iter().any(|own| name.starts_with(own));
-        let gone_sets = present.sets.iter().filter(ours).filter(|name| !desired.sets.contains_key(*name));
-        let gone_chains = present.chains.iter().filter(ours).filter(|name| !desired.chains.contains_key(*name));
+
+        // The skeleton's sets and chains are not in `desired`, and must stay.
+        let is_dynamic =
+            |name: &&String| ["peers", "ports", "ingress_", "egress_"].iter().any(|prefix| name.starts_with(prefix));
+        let gone_sets = present.sets.iter().filter(is_dynamic).filter(|name| !desired.sets.contains_key(*name));
+        let gone_chains = present.chains.iter().filter(is_dynamic).filter(|name| !desired.chains.contains_key(*name));
+
         let batch = Batch {
             gone_sets: gone_sets.cloned().collect(),
             gone_chains: gone_chains.cloned().collect(),

@@ -41,6 +41,7 @@ impl<K: Ord + Clone, V: Ord + Clone> RefCounts<K, V> {
     pub(super) fn remove(&mut self, key: &K, value: &V) {
         self.touch(key);
         let Some(values) = self.desired.get_mut(key) else { return };
+
         if let Some(count) = values.get_mut(value) {
             *count -= 1;
             if *count == 0 {
@@ -80,11 +81,14 @@ mod tests {
         claims.add("b", 1);
         claims.remove(&"b", &1);
         assert_eq!(claims.changes(), [("a", None, Some(1))]);
+
         claims.remove(&"a", &1);
         assert_eq!(claims.changes(), []);
+
         claims.add("a", 0);
         claims.remove(&"a", &1);
         assert_eq!(claims.changes(), [("a", Some(1), Some(0))]);
+
         claims.remove(&"a", &0);
         assert_eq!(claims.changes(), [("a", Some(0), None)]);
         assert_eq!(claims.all().count(), 0);

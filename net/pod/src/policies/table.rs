@@ -77,13 +77,27 @@ impl Table {
     }
 
     fn replace(&mut self, before: Option<KernelObjects>, after: Option<KernelObjects>) {
-        let (before, after) = (before.unwrap_or_default(), after.unwrap_or_default());
-        after.sets.into_iter().for_each(|(name, kind)| self.sets.add(name, kind));
-        after.chains.into_iter().for_each(|(name, rules)| self.chains.add(name, rules));
-        after.elements.into_iter().for_each(|one| self.elements.add((one.set, one.key), one.data));
-        before.sets.iter().for_each(|(name, kind)| self.sets.remove(name, kind));
-        before.chains.iter().for_each(|(name, rules)| self.chains.remove(name, rules));
-        before.elements.into_iter().for_each(|one| self.elements.remove(&(one.set, one.key), &one.data));
+        let after = after.unwrap_or_default();
+        for (name, kind) in after.sets {
+            self.sets.add(name, kind);
+        }
+        for (name, rules) in after.chains {
+            self.chains.add(name, rules);
+        }
+        for element in after.elements {
+            self.elements.add((element.set, element.key), element.data);
+        }
+
+        let before = before.unwrap_or_default();
+        for (name, kind) in &before.sets {
+            self.sets.remove(name, kind);
+        }
+        for (name, rules) in &before.chains {
+            self.chains.remove(name, rules);
+        }
+        for element in before.elements {
+            self.elements.remove(&(element.set, element.key), &element.data);
+        }
     }
 
     /// Returns the configuration that the static part is built from.
@@ -105,12 +119,14 @@ impl Table {
                 None => drop(batch.gone_sets.insert(name)),
             }
         }
+
         for (name, _, after) in self.chains.changes() {
             match after {
                 Some(rules) => drop(batch.chains.insert(name, rules)),
                 None => drop(batch.gone_chains.insert(name)),
             }
         }
+
         for ((set, key), before, after) in self.elements.changes() {
             let element = |data| Element { set: set.clone(), key: key.clone(), data };
             batch.delete.extend(before.map(element));
@@ -126,6 +142,7 @@ impl Table {
             key: key.clone(),
             data: data.clone(),
         };
+
         Batch {
             sets: self.sets.all().map(|(name, kind)| (name.clone(), kind.clone())).collect(),
             chains: self.chains.all().map(|(name, rules)| (name.clone(), rules.clone())).collect(),
@@ -138,13 +155,16 @@ impl Table {
 impl KernelObjects {
     fn of_rules(rules: &PodRules) -> Self {
         let mut objects = Self::default();
-        let ruled =
+
+        let tier_rules =
             [&rules.admin, &rules.baseline].into_iter().flat_map(|tier| tier.ingress.iter().chain(&tier.egress));
         let own = [&rules.egress, &rules.ingress].into_iter().flatten();
-        objects.sets.extend(sets_of(own.flatten().chain(ruled.flat_map(|rule| &rule.connections))));
+        objects.sets.extend(sets_of(own.flatten().chain(tier_rules.flat_map(|rule| &rule.connections))));
+
         for direction in [Direction::Egress, Direction::Ingress] {
             objects.add_chains(direction, rules);
         }
+
         if rules.is_isolated() {
             let itself = |ip: &IpAddr| Element::new("selves", Family::of(ip), format!("{ip} . {ip}"), String::new());
             objects.elements.extend(rules.addresses.iter().map(itself));
@@ -156,6 +176,7 @@ impl KernelObjects {
     fn add_chains(&mut self, direction: Direction, rules: &PodRules) {
         let (verdict, chains) = chain::chains(direction, rules);
         self.chains.extend(chains.into_iter().map(|rules| (chain::name(direction, &rules), rules)));
+
         let element = |ip: &IpAddr| Element::new(direction.map(), Family::of(ip), ip.to_string(), verdict.clone());
         self.elements.extend(rules.addresses.iter().map(element));
     }
@@ -169,6 +190,7 @@ impl KernelObjects {
                 objects.elements.push(Element { set: name.clone(), key, data: String::new() });
                 objects.sets.push((name, kind));
             };
+
             member.sets.iter().for_each(|id| element(set_of_peers(family, id), ip.to_string()));
             for (id, protocol, number) in &member.ports {
                 element(set_of_ports(family, id), format!("{ip} . {} . {number}", protocol.number()));
@@ -196,11 +218,11 @@ fn set_of_ports(family: Family, id: &str) -> (String, String) {
 /// Returns the distinct sets that the rules refer to.
 fn sets_of<'a>(allowed: impl Iterator<Item = &'a ConnectionMatch>) -> BTreeSet<(String, String)> {
     let mut sets = BTreeSet::new();
-    for (one, family) in allowed.flat_map(|one| Family::ALL.map(|family| (one, family))) {
-        if let Peer::Set(id) = &one.peer {
+    for (connection, family) in allowed.flat_map(|connection| Family::ALL.map(|family| (connection, family))) {
+        if let Peer::Set(id) = &connection.peer {
             sets.insert(set_of_peers(family, id));
         }
-        for ports in one.ports.iter().flatten() {
+        for ports in connection.ports.iter().flatten() {
             if let Ports::Named(id) = ports {
                 sets.insert(set_of_ports(family, id));
             }

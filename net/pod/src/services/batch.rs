@@ -59,7 +59,9 @@ impl Batch {
 
     /// Records the difference between the old and new elements of a frontend or Service.
     pub(super) fn replace(&mut self, before: Vec<Element>, after: Vec<Element>) {
-        let (before, after): (BTreeSet<_>, BTreeSet<_>) = (before.into_iter().collect(), after.into_iter().collect());
+        let before = BTreeSet::from_iter(before);
+        let after = BTreeSet::from_iter(after);
+
         for gone in before.difference(&after) {
             self.record(gone, false);
         }
@@ -87,6 +89,7 @@ impl Batch {
                 let _ = writeln!(out, "add rule {TABLE} {} {rule}", chain.name());
             }
         }
+
         write_elements(&mut out, TABLE, "delete", &self.delete);
         write_elements(&mut out, TABLE, "add", &self.add);
         out
@@ -96,6 +99,7 @@ impl Batch {
     pub(crate) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
         let version = skeleton::version_chain(node_network);
         let fixed = skeleton::text(node_network);
+        // The first line creates the table if it is missing, so that the deletion cannot fail.
         format!(
             "table {TABLE}\ndelete table {TABLE}\ntable {TABLE}\n{fixed}chain {TABLE} {version} {{ }}\n{}",
             self.text()
@@ -112,6 +116,7 @@ pub(crate) fn write_elements(out: &mut String, table: &str, verb: &str, elements
         let text = if with_data { format!("{} : {}", element.key, element.data) } else { element.key.clone() };
         by_set.entry(&element.set).or_default().push(text);
     }
+
     for (set, texts) in by_set {
         // Writing into a string cannot fail.
         let _ = writeln!(out, "{verb} element {table} {set} {{ {} }}", texts.join(", "));

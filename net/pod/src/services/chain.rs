@@ -51,7 +51,7 @@ impl Chain {
     pub(super) fn name(&self) -> String {
         match self {
             Self::Serve(serve) => serve.name(),
-            Self::Fence(filter) => filter.name(),
+            Self::Fence(fence) => fence.name(),
         }
     }
 
@@ -59,7 +59,7 @@ impl Chain {
     pub(super) fn rules(&self) -> Vec<String> {
         match self {
             Self::Serve(serve) => serve.rules(),
-            Self::Fence(filter) => filter.rules(),
+            Self::Fence(fence) => fence.rules(),
         }
     }
 }
@@ -103,40 +103,43 @@ pub(super) struct Serve {
 impl Serve {
     fn name(&self) -> String {
         let node = if self.node_port { "node_" } else { "" };
-        let what = match (self.masquerade, self.inside) {
+        let role = match (self.masquerade, self.inside) {
             (true, _) => "masquerade",
             (false, true) => "inside",
             (false, false) => "serve",
         };
         let sticky = self.affinity_seconds.map(|seconds| format!("_for_{seconds}")).unwrap_or_default();
-        format!("{node}{what}{}_{}{sticky}", digit(self.family), self.endpoints)
+        format!("{node}{role}{}_{}{sticky}", digit(self.family), self.endpoints)
     }
 
     pub(super) fn rules(&self) -> Vec<String> {
-        let (digit, ip) = (digit(self.family), header(self.family));
+        let digit = digit(self.family);
+        let ip = header(self.family);
         let frontend = frontend_key(self.family, self.node_port);
         let base = base(self.masquerade, self.inside);
         let draw = format!("meta mark set numgen random mod {} offset {base}", self.endpoints);
-        let to = format!("meta l4proto {{ tcp, udp, sctp }} dnat {ip} addr . port to {frontend} . meta mark map");
+        let dnat = format!("meta l4proto {{ tcp, udp, sctp }} dnat {ip} addr . port to {frontend} . meta mark map");
+
         let Some(seconds) = self.affinity_seconds else {
-            return vec![draw, format!("{to} @slots{digit}")];
+            return vec![draw, format!("{dnat} @slots{digit}")];
         };
         if !tracks_affinity(self.family) {
             let draw =
                 format!("meta mark set jhash {ip} saddr mod {} seed {CLIENT_SEED} offset {base}", self.endpoints);
-            return vec![draw, format!("{to} @slots{digit}")];
+            return vec![draw, format!("{dnat} @slots{digit}")];
         }
+
         // nft accepts a masked address only as the first part of a concatenation.
         let client = format!("{frontend} . {ip} saddr");
         let remember = format!("@affinity{digit} {{ {client} timeout {seconds}s : meta mark }}");
         let draw = format!("{draw} meta mark set {frontend} . meta mark map @ids{digit}");
-        let to = format!("{to} @sticky{digit}");
+        let dnat = format!("{dnat} @sticky{digit}");
         vec![
             // Try the client's previous endpoint. If it is gone, the last map lookup fails and the next rule runs.
-            format!("meta mark set {client} map @affinity{digit} update {remember} {to}"),
-            format!("{draw} delete @affinity{digit} {{ {client} : meta mark }} add {remember} {to}"),
+            format!("meta mark set {client} map @affinity{digit} update {remember} {dnat}"),
+            format!("{draw} delete @affinity{digit} {{ {client} : meta mark }} add {remember} {dnat}"),
             // The affinity map is full.
-            format!("{draw} {to}"),
+            format!("{draw} {dnat}"),
         ]
     }
 }

@@ -59,33 +59,40 @@ pub type Candidate<'a> = (SocketAddr, &'a Endpoint);
 
 /// Selects among the endpoints of one Service port and IP family.
 pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology) -> Choice {
-    let ready = |one: &Endpoint| one.ready;
-    let terminating = |one: &Endpoint| one.serving && one.terminating;
-    let live = |one: &Endpoint| topology.reaches(one);
-    let near = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.distant.contains(node));
-    let here = |one: &Endpoint| one.node.as_ref() == Some(&topology.node);
+    let ready = |endpoint: &Endpoint| endpoint.ready;
+    let terminating = |endpoint: &Endpoint| endpoint.serving && endpoint.terminating;
+    let live = |endpoint: &Endpoint| topology.reaches(endpoint);
+    let near = |endpoint: &Endpoint| endpoint.node.as_ref().is_none_or(|node| !topology.distant.contains(node));
+    let here = |endpoint: &Endpoint| endpoint.node.as_ref() == Some(&topology.node);
+
     let tiers: Vec<Vec<SocketAddr>> = match policy {
         Policy::Local => {
-            vec![pick(candidates, |one| here(one) && ready(one)), pick(candidates, |one| here(one) && terminating(one))]
+            vec![
+                pick(candidates, |endpoint| here(endpoint) && ready(endpoint)),
+                pick(candidates, |endpoint| here(endpoint) && terminating(endpoint)),
+            ]
         }
         Policy::Cluster => vec![
-            hinted(candidates, |one| ready(one) && live(one), topology),
-            pick(candidates, |one| ready(one) && live(one) && near(one)),
-            pick(candidates, |one| ready(one) && live(one)),
-            pick(candidates, |one| terminating(one) && live(one)),
+            hinted(candidates, |endpoint| ready(endpoint) && live(endpoint), topology),
+            pick(candidates, |endpoint| ready(endpoint) && live(endpoint) && near(endpoint)),
+            pick(candidates, |endpoint| ready(endpoint) && live(endpoint)),
+            pick(candidates, |endpoint| terminating(endpoint) && live(endpoint)),
             pick(candidates, ready),
             pick(candidates, terminating),
         ],
     };
-    if let Some(best) = tiers.into_iter().find(|some| !some.is_empty()) {
+
+    if let Some(best) = tiers.into_iter().find(|tier| !tier.is_empty()) {
         return Choice::Endpoints(best);
     }
-    let elsewhere = policy == Policy::Local && candidates.iter().any(|(_, one)| ready(one) || terminating(one));
-    if elsewhere { Choice::NoLocalEndpoints } else { Choice::NoEndpoints }
+
+    let exists_elsewhere =
+        policy == Policy::Local && candidates.iter().any(|(_, endpoint)| ready(endpoint) || terminating(endpoint));
+    if exists_elsewhere { Choice::NoLocalEndpoints } else { Choice::NoEndpoints }
 }
 
 fn pick(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool) -> Vec<SocketAddr> {
-    let fitting: BTreeSet<_> = candidates.iter().filter(|(_, one)| fits(one)).map(|(to, _)| *to).collect();
+    let fitting: BTreeSet<_> = candidates.iter().filter(|(_, endpoint)| fits(endpoint)).map(|(to, _)| *to).collect();
     fitting.into_iter().collect()
 }
 
@@ -95,12 +102,17 @@ type Hints = fn(&Endpoint) -> &Vec<String>;
 /// Returns the endpoints hinted for this node, or else for this zone. Hints apply only if every eligible endpoint has
 /// them.
 fn hinted(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool, topology: &Topology) -> Vec<SocketAddr> {
-    let scopes: [(Hints, &String); 2] = [(|one| &one.nodes, &topology.node), (|one| &one.zones, &topology.zone)];
+    let scopes: [(Hints, &String); 2] =
+        [(|endpoint| &endpoint.nodes, &topology.node), (|endpoint| &endpoint.zones, &topology.zone)];
     for (hints, own) in scopes {
-        let all_hinted = candidates.iter().filter(|(_, one)| fits(one)).all(|(_, one)| !hints(one).is_empty());
-        let ours = if all_hinted { pick(candidates, |one| fits(one) && hints(one).contains(own)) } else { Vec::new() };
-        if !ours.is_empty() {
-            return ours;
+        let mut eligible = candidates.iter().filter(|(_, endpoint)| fits(endpoint));
+        if !eligible.all(|(_, endpoint)| !hints(endpoint).is_empty()) {
+            continue;
+        }
+
+        let hinted_here = pick(candidates, |endpoint| fits(endpoint) && hints(endpoint).contains(own));
+        if !hinted_here.is_empty() {
+            return hinted_here;
         }
     }
     Vec::new()

@@ -21,7 +21,7 @@ pub use self::challenge::challenge;
 pub use self::message::Flow;
 pub use self::settings::configure;
 use super::batch::Withdrawn;
-use super::frontend::Frontend;
+use super::frontend::{Family, Frontend};
 use super::objects::Protocol;
 
 /// Maximum datagrams per dump, with a few dozen flows each. This exceeds the kernel's default table size.
@@ -75,7 +75,7 @@ impl Conntrack {
     /// Fails on a netlink error. A flow that has already expired is not an error.
     pub fn delete_stale(&mut self, withdrawn: &[Withdrawn]) -> io::Result<usize> {
         let frontends: BTreeMap<Frontend, &BTreeSet<SocketAddr>> =
-            withdrawn.iter().map(|one| (one.frontend, &one.keep)).collect();
+            withdrawn.iter().map(|entry| (entry.frontend, &entry.keep)).collect();
         self.delete_matching(|flow| is_stale(flow, &frontends))
     }
 
@@ -130,8 +130,8 @@ impl Conntrack {
         self.delete_matching(|flow| flow.mark == RESET_SENT)
     }
 
-    fn delete_matching(&mut self, stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
-        let stale = self.dump(stale)?;
+    fn delete_matching(&mut self, filter: impl Fn(&Flow) -> bool) -> io::Result<usize> {
+        let stale = self.dump(filter)?;
         for flow in &stale {
             self.change(|sequence| message::delete(sequence, flow))?;
         }
@@ -140,24 +140,26 @@ impl Conntrack {
 
     fn change(&mut self, request: impl Fn(u32) -> Vec<u8>) -> io::Result<()> {
         match self.call(request, |_| {}) {
+            // The flow has expired since the dump.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
         }
     }
 
     fn dump(&mut self, filter: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
-        let mut found = Vec::new();
+        let mut flows = Vec::new();
         self.call(message::dump, |flow| {
-            if found.len() < FLOWS_LIMIT && filter(&flow) {
-                found.push(flow);
+            if flows.len() < FLOWS_LIMIT && filter(&flow) {
+                flows.push(flow);
             }
         })?;
-        Ok(found)
+        Ok(flows)
     }
 
     fn call(&mut self, request: impl Fn(u32) -> Vec<u8>, mut take: impl FnMut(Flow)) -> io::Result<()> {
         self.sequence = self.sequence.wrapping_add(1);
         self.socket.send(&request(self.sequence), 0)?;
+
         for _ in 0..DATAGRAMS_LIMIT {
             let (datagram, _) = self.socket.recv_from_full()?;
             for reply in message::read(&datagram, self.sequence) {
@@ -178,12 +180,18 @@ fn is_stale(flow: &Flow, frontends: &BTreeMap<Frontend, &BTreeSet<SocketAddr>>) 
     if flow.protocol != Protocol::Udp.number() {
         return false;
     }
+
     let frontend = |address| Frontend::new(address, Protocol::Udp, flow.original_dst.port());
-    let gone = |frontend: &Frontend| frontends.get(frontend).is_some_and(|keep| !keep.contains(&flow.reply_src));
-    let own = frontend(flow.original_dst.ip());
-    let node = frontend(super::frontend::Family::of(&flow.original_dst.ip()).unspecified());
-    let through = flow.reply_src == flow.original_dst && flow.reply_dst != flow.client;
-    gone(&own) || (!through && !frontends.contains_key(&own) && gone(&node))
+    let lost_endpoint = |keep: &BTreeSet<SocketAddr>| !keep.contains(&flow.reply_src);
+
+    // A frontend with the flow's exact address takes precedence over a NodePort.
+    if let Some(keep) = frontends.get(&frontend(flow.original_dst.ip())) {
+        return lost_endpoint(keep);
+    }
+
+    let is_passing_through = flow.reply_src == flow.original_dst && flow.reply_dst != flow.client;
+    let node_port = frontend(Family::of(&flow.original_dst.ip()).unspecified());
+    !is_passing_through && frontends.get(&node_port).is_some_and(|keep| lost_endpoint(keep))
 }
 
 #[cfg(test)]
@@ -221,7 +229,8 @@ mod tests {
 
     #[test]
     fn transit_flows_to_a_node_port_number_are_kept() {
-        let (client, node) = ("10.42.0.9:4000", "192.0.2.1:30053");
+        let client = "10.42.0.9:4000";
+        let node = "192.0.2.1:30053";
         check("0.0.0.0:30053", [client, node, "10.42.0.8:53", "10.42.0.1:4000"], true);
         check("0.0.0.0:30053", [client, node, "10.42.0.7:53", client], false);
         check("0.0.0.0:30053", [client, node, node, client], true);

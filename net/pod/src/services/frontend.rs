@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use super::choose::{Candidate, Choice, Policy, Topology, choose};
-use super::objects::{Protocol, Service, ServicePort, Slice};
+use super::objects::{Protocol, Service, ServicePort, Slice, SlicePort};
 
 /// Maximum endpoints per port. The packet mark has 16 bits for the index.
 pub const ENDPOINTS_LIMIT: usize = 1 << 16;
@@ -100,6 +100,7 @@ pub fn verdicts(service: &Service, slices: &[&Slice], topology: &Topology) -> BT
         let candidates = candidates(slices, port, family);
         for exposed in exposed_ports(service, port, family) {
             let frontend = Frontend::new(exposed.address, port.protocol, exposed.port);
+
             // Clients inside the cluster bypass the load balancer and use the `Cluster` policy.
             if exposed.outside && exposed.policy == Policy::Local {
                 let inner = ExposedPort { policy: Policy::Cluster, outside: false, ..exposed };
@@ -108,6 +109,7 @@ pub fn verdicts(service: &Service, slices: &[&Slice], topology: &Topology) -> BT
                     all.insert(Frontend { inside: true, ..frontend }, verdict);
                 }
             }
+
             all.insert(frontend, verdict(service, &candidates, &exposed, topology));
         }
     }
@@ -154,30 +156,36 @@ pub(super) fn serving_endpoints(
 
 fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<ExposedPort> {
     let policy = |local: bool| if local { Policy::Local } else { Policy::Cluster };
-    let (internal, external) = (policy(service.internal_local), policy(service.external_local));
+    let internal = policy(service.internal_local);
+    let external = policy(service.external_local);
     let exposed = |address: IpAddr, outside: bool| {
         let policy = if outside { external } else { internal };
         ExposedPort { address, port: port.port, policy, outside }
     };
-    let own = service.cluster_ips.iter().map(|ip| exposed(*ip, false));
-    let given = service.external_ips.iter().map(|ip| exposed(*ip, true));
+
+    let cluster_ips = service.cluster_ips.iter().map(|ip| exposed(*ip, false));
+    let external_ips = service.external_ips.iter().map(|ip| exposed(*ip, true));
     let balancers = service.balancer_ips.iter().map(|ip| exposed(*ip, true));
     let nodes =
         (port.node_port != 0).then(|| ExposedPort { port: port.node_port, ..exposed(family.unspecified(), true) });
-    let all = own.chain(given).chain(balancers).chain(nodes);
+
+    let all = cluster_ips.chain(external_ips).chain(balancers).chain(nodes);
     all.filter(|exposed| Family::of(&exposed.address) == family).collect()
 }
 
 fn candidates<'a>(slices: &[&'a Slice], port: &ServicePort, family: Family) -> Vec<Candidate<'a>> {
     let mut candidates = Vec::new();
     for slice in slices {
-        let fits = |one: &&super::objects::SlicePort| {
-            one.name.as_deref().unwrap_or_default() == port.name && one.protocol.unwrap_or_default() == port.protocol
+        let fits = |candidate: &&SlicePort| {
+            candidate.name.as_deref().unwrap_or_default() == port.name
+                && candidate.protocol.unwrap_or_default() == port.protocol
         };
-        let Some(number) = slice.ports.iter().find(fits).and_then(|one| one.port) else { continue };
-        let fitting = slice.endpoints.iter().filter(|one| Family::of(&one.address) == family);
-        candidates.extend(fitting.map(|one| (SocketAddr::new(one.address, number), one)));
+        let Some(number) = slice.ports.iter().find(fits).and_then(|target| target.port) else { continue };
+
+        let of_family = slice.endpoints.iter().filter(|endpoint| Family::of(&endpoint.address) == family);
+        candidates.extend(of_family.map(|endpoint| (SocketAddr::new(endpoint.address, number), endpoint)));
     }
+
     candidates.truncate(ENDPOINTS_LIMIT);
     candidates
 }
@@ -197,7 +205,7 @@ fn verdict(service: &Service, candidates: &[Candidate<'_>], exposed: &ExposedPor
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::objects::{Endpoint, SlicePort};
+    use crate::services::objects::Endpoint;
 
     fn service() -> Service {
         Service {
@@ -278,6 +286,7 @@ mod tests {
     fn rejects_without_endpoints_and_drops_without_local_ones() {
         let single = Service { cluster_ips: vec!["10.43.0.5".parse().unwrap()], ..service() };
         check(&single, &[], &["0.0.0.0/6/30080 Refuse", "10.43.0.5/6/80 Refuse", "10.43.0.5/17/53 Refuse"]);
+
         let local = Service { external_local: true, ..single.clone() };
         let elsewhere = [
             "0.0.0.0/6/30080 Drop",
@@ -286,6 +295,7 @@ mod tests {
             "10.43.0.5/17/53 [10.42.0.7:5353] false",
         ];
         check(&local, &[slice("10.42.0.7", "n2")], &elsewhere);
+
         let balanced = Service { balancer_ips: vec!["192.0.2.1".parse().unwrap()], ..single };
         check(
             &balanced,

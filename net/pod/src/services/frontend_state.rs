@@ -4,6 +4,7 @@
 //! An endpoint keeps its slot while it serves, and the last endpoint fills a freed slot. Adding or removing one
 //! endpoint therefore changes two or three elements, however many endpoints there are.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
@@ -12,7 +13,8 @@ use super::chain::{Chain, Fence, Serve, base, digit, header, tracks_affinity};
 use super::frontend::{Family, Frontend, Verdict};
 
 /// Offset basis and prime of FNV-1a, 32 bits (draft-eastlake-fnv).
-const FNV: (u32, u32) = (0x811c_9dc5, 0x0100_0193);
+const FNV_BASIS: u32 = 0x811c_9dc5;
+const FNV_PRIME: u32 = 0x0100_0193;
 
 /// Maximum stand-ins per frontend. The clients of the oldest one select an endpoint again.
 const STAND_INS_LIMIT: usize = 256;
@@ -77,7 +79,8 @@ impl FrontendState {
             }
             Verdict::Refuse | Verdict::Drop => (&[][..], None, false),
         };
-        let mut slots = before.map(|program| program.slots.clone()).unwrap_or_default();
+
+        let mut slots = before.map(|state| state.slots.clone()).unwrap_or_default();
         let mut at = 0;
         while at < slots.len() {
             // Endpoint selection returns `endpoints` sorted.
@@ -86,8 +89,9 @@ impl FrontendState {
                 Err(_) => drop(slots.swap_remove(at)),
             }
         }
-        let known: std::collections::BTreeSet<_> = slots.iter().map(|slot| slot.endpoint).collect();
-        for endpoint in endpoints.iter().filter(|one| !known.contains(one)) {
+
+        let known: BTreeSet<_> = slots.iter().map(|slot| slot.endpoint).collect();
+        for endpoint in endpoints.iter().filter(|endpoint| !known.contains(endpoint)) {
             let id = free_id(&slots, endpoint);
             slots.push(Slot { endpoint: *endpoint, id });
         }
@@ -167,12 +171,15 @@ impl FrontendState {
         let family = Family::of(&frontend.address);
         let key = format!("{} . {} . {}", frontend.address, frontend.protocol.number(), frontend.port);
         let element = |set: &str, key: String, data: String| Element::new(set, family, key, data);
+
         let balanced = self.is_listed(frontend).then(|| element("balanced", key.clone(), String::new()));
         let fenced = self.fence.as_ref().map(|fence| element("fenced", key.clone(), format!("jump {}", fence.name())));
+
         let Some(chain) = self.serve(frontend).map(Chain::Serve) else {
             let verdict = if self.drops { "drop" } else { "goto refuse" };
             return balanced.into_iter().chain(fenced).chain([element("refused", key, verdict.into())]).collect();
         };
+
         let map = if frontend.inside { "inside" } else { "services" };
         let mut all = vec![element(map, key.clone(), format!("goto {}", chain.name()))];
         if frontend.inside {
@@ -180,6 +187,7 @@ impl FrontendState {
         }
         all.extend(balanced);
         all.extend(fenced);
+
         let base = base(self.masquerade, frontend.inside);
         for (slot, number) in self.slots.iter().zip(0u32..) {
             let slot_key = format!("{key} . {}", base | number);
@@ -202,10 +210,12 @@ impl FrontendState {
 
     /// Returns the number of elements.
     pub(super) fn size(&self, frontend: &Frontend) -> usize {
-        let remembered = self.affinity_seconds.is_some() && tracks_affinity(Family::of(&frontend.address));
-        let besides =
-            [frontend.inside, self.fence.is_some(), self.is_listed(frontend)].into_iter().filter(|is| *is).count();
-        1 + besides + self.stand_ins.len() + self.slots.len() * if remembered { 2 } else { 1 }
+        let is_sticky = self.affinity_seconds.is_some() && tracks_affinity(Family::of(&frontend.address));
+        let per_slot = if is_sticky { 2 } else { 1 };
+        let optional = [frontend.inside, self.fence.is_some(), self.is_listed(frontend)];
+        let optional_count = optional.into_iter().filter(|is_present| *is_present).count();
+
+        1 + optional_count + self.stand_ins.len() + self.slots.len() * per_slot
     }
 
     fn is_listed(&self, frontend: &Frontend) -> bool {
@@ -252,9 +262,9 @@ pub(super) fn source_fence(family: Family, clients: &[IpNet]) -> Fence {
 /// Returns the endpoint's hash, or the next free ID after it. There are never more endpoints than IDs.
 fn free_id(slots: &[Slot], endpoint: &SocketAddr) -> u16 {
     let text = endpoint.to_string();
-    let hash = text.bytes().fold(FNV.0, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV.1));
-    let [high, low, ..] = (hash ^ (hash >> 16)).to_le_bytes();
-    let first = u16::from_le_bytes([high, low]);
+    let hash = text.bytes().fold(FNV_BASIS, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV_PRIME));
+    let first = (hash ^ (hash >> 16)) as u16;
+
     let taken = |id: &u16| slots.iter().any(|slot| slot.id == *id);
     (0..=u16::MAX).map(|step| first.wrapping_add(step)).find(|id| !taken(id)).unwrap_or(first)
 }
@@ -281,11 +291,11 @@ mod tests {
 
     /// Applies the endpoint lists in order, then checks the last octet of each slot's endpoint.
     fn check(verdicts: &[&[u8]], expect: &[u8]) {
-        let mut program = None;
+        let mut state = None;
         for hosts in verdicts {
-            program = Some(next(program.as_ref(), &serve(hosts, None)));
+            state = Some(next(state.as_ref(), &serve(hosts, None)));
         }
-        let hosts = program.iter().flat_map(FrontendState::endpoints).map(|one| match one.ip() {
+        let hosts = state.iter().flat_map(FrontendState::endpoints).map(|one| match one.ip() {
             IpAddr::V4(ip) => ip.octets()[3],
             IpAddr::V6(_) => 0,
         });
@@ -301,8 +311,8 @@ mod tests {
         check(&[&[1, 2], &[], &[2]], &[2]);
     }
 
-    fn texts(program: &FrontendState) -> Vec<String> {
-        program.elements(&frontend()).iter().map(|one| format!("{} {} : {}", one.set, one.key, one.data)).collect()
+    fn texts(state: &FrontendState) -> Vec<String> {
+        state.elements(&frontend()).iter().map(|one| format!("{} {} : {}", one.set, one.key, one.data)).collect()
     }
 
     #[test]
@@ -326,8 +336,8 @@ mod tests {
         let first = next(None, &serve(&[1, 2, 3], Some(60)));
         let grown = next(Some(&next(Some(&first), &serve(&[3], Some(60)))), &serve(&[1, 3], Some(60)));
         let fresh = next(None, &serve(&[1, 3], Some(60)));
-        let sticky = |program: &FrontendState| {
-            let mut all = texts(program);
+        let sticky = |state: &FrontendState| {
+            let mut all = texts(state);
             all.retain(|text| text.starts_with("sticky4"));
             all.sort();
             all

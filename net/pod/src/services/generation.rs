@@ -21,10 +21,17 @@ pub(super) fn generation() -> Option<u32> {
     request[..4].copy_from_slice(&(HEADERS as u32).to_ne_bytes());
     request[4..6].copy_from_slice(&GET_GEN.to_ne_bytes());
     request[6..8].copy_from_slice(&netlink_packet_core::NLM_F_REQUEST.to_ne_bytes());
+
     let socket = Socket::new(NETLINK_NETFILTER).ok()?;
     socket.set_non_blocking(true).ok()?;
     socket.send_to(&request, &SocketAddr::new(0, 0), 0).ok()?;
+
     let (response, _) = socket.recv_from_full().ok()?;
-    let [_, _, _, _, k0, k1, .., t0, t1, a, b, c, d] = *response.first_chunk::<{ HEADERS + 8 }>()?;
-    ([[k0, k1], [t0, t1]].map(u16::from_ne_bytes) == [NEW_GEN, ID]).then_some(u32::from_be_bytes([a, b, c, d]))
+    let response = response.first_chunk::<{ HEADERS + 8 }>()?;
+    let kind = u16::from_ne_bytes([response[4], response[5]]);
+
+    // The attribute starts with its length. Its value is in network byte order.
+    let attribute = u16::from_ne_bytes([response[HEADERS + 2], response[HEADERS + 3]]);
+    let generation = u32::from_be_bytes(*response.last_chunk()?);
+    (kind == NEW_GEN && attribute == ID).then_some(generation)
 }

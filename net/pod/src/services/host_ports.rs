@@ -52,9 +52,11 @@ impl HostPorts {
         let mut all = BTreeMap::new();
         for (port, pod) in self.ports.iter().flat_map(|port| self.addresses.iter().map(move |pod| (port, pod))) {
             let family = Family::of(pod);
+            // NodePort lookups skip loopback addresses, so a port on all addresses also needs a frontend for 127.0.0.1.
             let any = [family.unspecified(), Ipv4Addr::LOCALHOST.into()];
             let host_ips = port.address.filter(|address| !address.is_unspecified());
             let host_ips = host_ips.map_or_else(|| any.to_vec(), |address| vec![address]);
+
             for address in host_ips.into_iter().filter(|address| Family::of(address) == family) {
                 let verdict = Verdict::Serve {
                     endpoints: vec![SocketAddr::new(*pod, port.target)],

@@ -19,6 +19,7 @@ use crate::pod::{enable_ipv6, ingress_address};
 pub fn route_services(ranges: &[IpNet], overlay: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = netlink.link(OVERLAY_LINK)?.ok_or(io::ErrorKind::NotFound)?;
+
     for range in ranges {
         let source = overlay.iter().copied().find(|address| Family::of(address) == Family::of(&range.addr()));
         if source.is_some() {
@@ -45,6 +46,7 @@ pub fn add_ingress_addresses(ranges: &[IpNet]) -> io::Result<()> {
 pub fn remove_service_routes(ranges: &[IpNet]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let Some(link) = netlink.link(OVERLAY_LINK)? else { return Ok(()) };
+
     ranges
         .iter()
         .try_for_each(|range| netlink.delete_route(&Route { target: Target::Link(link), ..Route::new(*range) }))

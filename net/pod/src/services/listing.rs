@@ -54,14 +54,17 @@ impl KernelTable {
     /// Parses nft's output.
     pub(super) fn read(json: &[u8]) -> Result<Self, UnreadableListing> {
         let listing: Listing = serde_json::from_slice(json).map_err(UnreadableListing)?;
+
         let mut present = Self::default();
         for entry in listing.nftables {
             present.chains.extend(entry.chain.map(|chain| chain.name));
+
             if let Some(map) = entry.map.filter(|map| !map.name.starts_with(DYNAMIC_MAP_PREFIX)) {
                 let pairs = map.elem.iter().filter_map(Value::as_array);
                 let element = |pair: &Vec<Value>| Some((render(pair.first()?), render(pair.get(1)?)));
                 present.extend(&map.name, pairs.filter_map(element));
             }
+
             if let Some(set) = entry.set {
                 present.sets.insert(set.name.clone());
                 present.extend(&set.name, set.elem.iter().map(|key| (render(key), String::new())));
@@ -107,6 +110,7 @@ mod tests {
             {"map": {"name": "refused4", "elem": [[{"concat": ["10.43.0.6", 6, 80]}, {"drop": null}]]}},
             {"map": {"name": "affinity4", "elem": [[{"concat": ["1.2.3.4"]}, 5]]}}, {"map": {"name": "ids4"}},
             {"set": {"name": "addresses4", "elem": ["10.43.0.5"]}}, {"chain": {"name": "serve4_3"}}]}"#;
+
         let present = KernelTable::read(json).unwrap();
         let texts = present.elements.iter().map(|one| format!("{} {} : {}", one.set, one.key, one.data));
         assert_eq!(

@@ -86,6 +86,7 @@ impl Nft {
     pub async fn install(&self, table: &Table) -> Result<Installed, NftError> {
         let (chains, elements) = table.everything();
         let version = version_chain(table.node_network());
+
         if let Some(present) = self.listed(TABLE).await?.filter(|present| present.chains.contains(&version)) {
             let batch = Batch {
                 delete: present.elements.difference(&elements).cloned().collect(),
@@ -96,6 +97,7 @@ impl Nft {
             self.apply(&batch).await?;
             return Ok(Installed::Updated(batch.len()));
         }
+
         let batch = Batch { chains, add: elements, ..Batch::default() };
         self.run(&batch.rebuild_text(table.node_network())).await?;
         Ok(Installed::Created)
@@ -123,13 +125,15 @@ impl Nft {
     /// Returns whether `table` exists and has `chain`. Runs nft only if the ruleset changed since the last check.
     pub(crate) async fn has_chain(&mut self, table: &str, chain: &str) -> Result<bool, NftError> {
         let chain_path = format!("{table} {chain}");
-        let now = generation().map(|generation| (chain_path.clone(), generation));
-        if now.is_some() && now == self.found {
+        // The generation is read before the listing, so a change during the listing causes another check.
+        let current = generation().map(|generation| (chain_path.clone(), generation));
+        if current.is_some() && current == self.found {
             return Ok(true);
         }
+
         let arguments: Vec<&str> = ["list", "chain"].into_iter().chain(chain_path.split(' ')).collect();
         let exists = present(self.start(&arguments, "").await)?.is_some();
-        self.found = now.filter(|_| exists);
+        self.found = current.filter(|_| exists);
         Ok(exists)
     }
 
@@ -197,19 +201,27 @@ impl Nft {
         let mut command = Command::new(&self.program);
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.env("LC_ALL", "C").kill_on_drop(true);
+
         let program = self.program.clone();
         let mut child = command.spawn().map_err(|source| NftError::Program { program, source })?;
-        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
+
         let write = async {
+            // The block owns the pipe and closes it at its end, which ends nft's input.
             if let Some(mut stdin) = stdin {
                 stdin.write_all(input.as_bytes()).await?;
             }
             Ok(())
         };
         let communicate = async {
-            let (_, output, errors) = tokio::try_join!(write, take(stdout, LISTING_LIMIT), take(stderr, STDERR_LIMIT))?;
+            // The pipes are served concurrently, because nft blocks when one of them is full.
+            let (_, output, errors) =
+                tokio::try_join!(write, read_limited(stdout, LISTING_LIMIT), read_limited(stderr, STDERR_LIMIT))?;
             Ok((child.wait().await?, output, errors))
         };
+
         let ended = timeout(RUN_TIMEOUT, communicate).await.map_err(|_| NftError::Timeout)?;
         let (status, output, errors) = ended.map_err(NftError::Io)?;
         if status.success() { Ok(output) } else { Err(NftError::Failed(first_error_line(&errors))) }
@@ -225,10 +237,9 @@ fn present<T>(listing: Result<T, NftError>) -> Result<Option<T>, NftError> {
     }
 }
 
-async fn take(from: Option<impl AsyncRead + Unpin>, limit: u64) -> io::Result<Vec<u8>> {
+async fn read_limited(from: Option<impl AsyncRead + Unpin>, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if let Some(from) = from {
-        let mut from = from;
+    if let Some(mut from) = from {
         (&mut from).take(limit).read_to_end(&mut bytes).await?;
         // Drain the rest so that nft can exit.
         tokio::io::copy(&mut from, &mut tokio::io::sink()).await?;

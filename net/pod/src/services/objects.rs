@@ -164,19 +164,22 @@ impl Service {
     pub fn read(json: &[u8]) -> Result<Option<Self>, ObjectParseError> {
         let raw: RawService =
             serde_json::from_slice(json).map_err(|source| ObjectParseError { kind: "Service", source })?;
+
         let spec = raw.spec;
         let has_address = !spec.cluster_ip.is_empty() && spec.cluster_ip != NO_ADDRESS;
         if !has_address || spec.r#type == "ExternalName" || raw.metadata.is_ignored() {
             return Ok(None);
         }
-        let own = if spec.cluster_ips.is_empty() { vec![spec.cluster_ip] } else { spec.cluster_ips };
-        let sticky = (spec.session_affinity == "ClientIP").then(|| {
+
+        let cluster_ips = if spec.cluster_ips.is_empty() { vec![spec.cluster_ip] } else { spec.cluster_ips };
+        let affinity_seconds = (spec.session_affinity == "ClientIP").then(|| {
             let config = spec.session_affinity_config.and_then(|config| config.client_ip);
             config.and_then(|config| config.timeout_seconds).unwrap_or(AFFINITY_SECONDS)
         });
         let balanced = raw.status.load_balancer.ingress.into_iter();
+
         Ok(Some(Self {
-            cluster_ips: own.iter().filter_map(|ip| ip.parse().ok()).collect(),
+            cluster_ips: cluster_ips.iter().filter_map(|ip| ip.parse().ok()).collect(),
             // In `Proxy` mode, the load balancer's packets are not addressed to this IP.
             balancer_ips: balanced
                 .filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"))
@@ -190,7 +193,7 @@ impl Service {
             external_ips: spec.external_ips.iter().filter_map(|ip| ip.parse().ok()).collect(),
             health_port: spec.health_check_node_port,
             ports: spec.ports,
-            affinity_seconds: sticky,
+            affinity_seconds,
             internal_local: spec.internal_traffic_policy == "Local",
             external_local: spec.external_traffic_policy == "Local",
             is_gateway: raw.metadata.labels.gateway.is_some(),
@@ -222,6 +225,7 @@ impl Slice {
         if service.is_empty() || raw.address_type == "FQDN" {
             return None;
         }
+
         let endpoints = raw.endpoints.unwrap_or_default().into_iter().filter_map(RawEndpoint::read);
         Some(Self { service, ports: raw.ports.unwrap_or_default(), endpoints: endpoints.collect() })
     }

@@ -17,11 +17,12 @@ impl Pools {
     /// Sorts the ranges and merges those that overlap.
     pub fn new(mut ranges: Vec<(IpAddr, IpAddr)>) -> Self {
         ranges.sort();
+
         let mut merged: Vec<(IpAddr, IpAddr)> = Vec::new();
         for (first, last) in ranges {
-            match merged.last_mut().filter(|before| first <= before.1) {
-                Some(before) => before.1 = last.max(before.1),
-                None => merged.push((first, last)),
+            match merged.last_mut() {
+                Some((_, end)) if first <= *end => *end = last.max(*end),
+                _ => merged.push((first, last)),
             }
         }
         Self { ranges: merged }
@@ -74,8 +75,10 @@ mod tests {
             range("10.0.0.2", "10.0.0.3"),
             range("10.0.1.1", "10.0.1.1"),
         ]);
+
         assert_eq!(pools.set(Family::V4).as_deref(), Some("{ 10.0.0.1-10.0.0.9, 10.0.1.1 }"));
         assert_eq!(pools.set(Family::V6).as_deref(), Some("{ fd00::1 }"));
+
         let contains = |text: &str| pools.contains(text.parse().unwrap());
         assert!(contains("10.0.0.4") && !contains("10.0.0.10") && contains("fd00::1") && !contains("::1"));
         assert_eq!(Pools::read(&pools.write()).unwrap(), pools);

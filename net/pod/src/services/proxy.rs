@@ -37,7 +37,9 @@ impl Proxy {
         if self.in_sync && batch.is_empty() {
             return Ok(0);
         }
+
         let changed = if self.in_sync {
+            // If nft fails or this future is dropped, the flag stays clear, and the next call does a full resync.
             self.in_sync = false;
             self.nft.apply(&batch).await?;
             batch.len()
@@ -51,6 +53,7 @@ impl Proxy {
                 }
                 Installed::Updated(changed) => changed,
             };
+
             self.admit_through_docker().await;
             if let Err(error) = crate::pod::disable_route_localnet() {
                 warn!(%error, "cannot turn off route_localnet on the pods' links");
@@ -58,6 +61,9 @@ impl Proxy {
             changed
         };
         self.in_sync = true;
+
+        // Flows are deleted after the rules have changed. Otherwise their next packet could choose the old endpoint
+        // again.
         if !batch.withdrawn().is_empty() {
             let withdrawn = batch.withdrawn().to_vec();
             let deleted = tokio::task::spawn_blocking(move || Conntrack::open()?.delete_stale(&withdrawn)).await;
@@ -67,6 +73,7 @@ impl Proxy {
                 Err(error) => warn!(%error, "cannot delete the conntrack entries of removed UDP endpoints"),
             }
         }
+
         debug!(changed, "Services applied in {:?}", started.elapsed());
         Ok(changed)
     }

@@ -61,6 +61,7 @@ impl NodeNetwork {
 
 /// Returns a chain name that hashes the static part, to detect a table from another version or configuration.
 pub(super) fn version_chain(node_network: &NodeNetwork) -> String {
+    // These chains are created on demand, so samples of them stand for the code that renders them.
     let chain = |(family, affinity_seconds)| Serve {
         family,
         node_port: true,
@@ -72,6 +73,7 @@ pub(super) fn version_chain(node_network: &NodeNetwork) -> String {
     let kinds = Family::ALL.iter().flat_map(|family| [(*family, None), (*family, Some(1))]);
     let chains: Vec<_> = kinds.flat_map(|kind| chain(kind).rules()).collect();
     let chains = chains.join("\n");
+
     let digest = sha256(&[text(node_network).as_bytes(), chains.as_bytes()]);
     digest.iter().take(8).fold("version_".to_owned(), |name, byte| name + &format!("{byte:02x}"))
 }
@@ -82,7 +84,8 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     for family in Family::ALL {
         sets(&mut out, family);
     }
-    let both = |rules: &dyn Fn(Family) -> Vec<String>| Family::ALL.iter().flat_map(|one| rules(*one)).collect();
+
+    let both = |rules: &dyn Fn(Family) -> Vec<String>| Family::ALL.iter().flat_map(|family| rules(*family)).collect();
     let chain = |out: &mut String, name: &str, hook: &str, rules: Vec<String>| {
         // Writing into a string cannot fail.
         let _ = writeln!(out, "chain {TABLE} {name} {{ {hook} }}");
@@ -91,6 +94,7 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
         }
     };
     let lines = |lines: &[&str]| lines.iter().map(|&line| line.to_owned()).collect();
+
     chain(
         &mut out,
         "refuse",
@@ -99,41 +103,53 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     );
     chain(&mut out, "spared", "", both(&|family| lookups(family, "spared")));
     chain(&mut out, "inside", "", both(&|family| lookups(family, "inside")));
+
     let from_here = |to: &str| {
-        let pods = Family::ALL.iter().filter_map(|one| Some((header(*one), ranges(&node_network.own_pods, *one)?)));
+        let pods =
+            Family::ALL.iter().filter_map(|family| Some((header(*family), ranges(&node_network.own_pods, *family)?)));
         let pods = pods.map(|(ip, own)| format!("{ip} saddr {own} jump {to}"));
         pods.chain([format!("fib saddr type local jump {to}")]).collect::<Vec<_>>()
     };
+
     let mut refused: Vec<String> = both(&|family| lookups(family, "fenced"));
     refused.extend(from_here("spared"));
     refused.extend::<Vec<String>>(both(&|family| lookups(family, "refused")));
     chain(&mut out, "refused", "", refused);
+
     let mut services = from_here("inside");
     services.extend::<Vec<String>>(both(&|family| lookups(family, "services")));
     chain(&mut out, "services", "", services);
+
     let mut unserved = lines(&["fib daddr type local return"]);
-    unserved.extend(Family::ALL.map(|f| format!("{} daddr @addresses{} goto refuse", header(f), digit(f))));
+    unserved
+        .extend(Family::ALL.map(|family| format!("{} daddr @addresses{} goto refuse", header(family), digit(family))));
     unserved.push("drop".into());
     chain(&mut out, "unserved", "", unserved);
-    for (hook, word) in [("prerouting", "incoming"), ("output", "own")] {
+
+    for (hook, prefix) in [("prerouting", "incoming"), ("output", "own")] {
         let at = |kind: &str, priority: i32| format!("type {kind} hook {hook} priority {priority}; policy accept;");
+
         // Other software, such as kube-proxy, may have left `route_localnet` set.
         let martians = (hook == "prerouting")
             .then(|| format!("ip daddr 127.0.0.0/8 iifname != lo iifname != {} drop", loopback::WSL_LOOPBACK));
+
         // Skip the socket match on output, where it would find the sender's socket instead of the listener.
         let owned: Vec<String> =
             if hook == "prerouting" { both(&|family| listeners(node_network, family)) } else { Vec::new() };
         let rules = |own: Vec<String>, last: &str| [owned.clone(), own, vec![last.to_owned()]].concat();
+
         let mut refused = Vec::from_iter(martians);
         refused.push(format!(
             "ct mark {RESET_PENDING}-{RESET_SENT} ct direction original ct mark set {RESET_SENT} goto refuse"
         ));
-        chain(&mut out, &format!("{word}_refused"), &at("filter", -110), rules(refused, "ct state new jump refused"));
+        chain(&mut out, &format!("{prefix}_refused"), &at("filter", -110), rules(refused, "ct state new jump refused"));
+
         let echoes = both(&|family| echoes(node_network, family));
-        chain(&mut out, &format!("{word}_services"), &at("nat", -100), rules(echoes, "jump services"));
+        chain(&mut out, &format!("{prefix}_services"), &at("nat", -100), rules(echoes, "jump services"));
+
         chain(
             &mut out,
-            &format!("{word}_unserved"),
+            &format!("{prefix}_unserved"),
             &at("filter", -90),
             both(&|family| unserved_rules(node_network, family)),
         );
@@ -161,6 +177,7 @@ fn sets(out: &mut String, family: Family) {
         Family::V4 => "ipv4_addr",
         Family::V6 => "ipv6_addr",
     };
+
     let front = format!("{address} . inet_proto . inet_service");
     let target = format!("{address} . inet_service");
     let rows: [(&str, &str, String); 12] = [
@@ -181,9 +198,10 @@ fn sets(out: &mut String, family: Family) {
         ("set", "balanced", format!("type {front};")),
         ("set", "hairpin", format!("type {address} . {address};")),
     ];
-    for (kind, name, what) in rows {
+
+    for (kind, name, definition) in rows {
         // Writing into a string cannot fail.
-        let _ = writeln!(out, "{kind} {TABLE} {name}{} {{ {what} }}", digit(family));
+        let _ = writeln!(out, "{kind} {TABLE} {name}{} {{ {definition} }}", digit(family));
     }
 }
 
@@ -203,13 +221,14 @@ fn lookups(family: Family, map: &str) -> Vec<String> {
 fn unserved_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
     let ranges = ranges(&node_network.services, family);
     let services = ranges.map(|range| format!("ct state new {} daddr {range} jump unserved", header(family)));
-    let balancers = in_pools(node_network, family).map(|those| format!("ct state new {those} goto refuse"));
+    let balancers = in_pools(node_network, family).map(|in_pools| format!("ct state new {in_pools} goto refuse"));
     services.into_iter().chain(balancers).collect()
 }
 
 /// Matches packets for a load balancer address that is in use.
 fn in_pools(node_network: &NodeNetwork, family: Family) -> Option<String> {
-    let (ip, digit) = (header(family), digit(family));
+    let ip = header(family);
+    let digit = digit(family);
     Some(format!("{ip} daddr {} {ip} daddr @addresses{digit}", node_network.pools.set(family)?))
 }
 
@@ -247,12 +266,14 @@ pub(super) fn listener_match() -> String {
 /// Returns the SNAT rules, in order: NodePort traffic to pods and to other destinations, hairpin traffic, non-pod
 /// traffic to remote pods, and pod traffic that leaves the cluster.
 fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
-    let (ip, digit) = (header(family), digit(family));
-    let overlay = node_network.overlay.iter().find(|one| Family::of(one) == family);
+    let ip = header(family);
+    let digit = digit(family);
+    let overlay = node_network.overlay.iter().find(|address| Family::of(address) == family);
     let own = ranges(&node_network.own_pods, family);
     let (Some(overlay), Some(own), Some(all)) = (overlay, own, ranges(&node_network.all_pods, family)) else {
         return Vec::new();
     };
+
     let services =
         ranges(&node_network.services, family).map(|range| format!("{ip} daddr != {range} ")).unwrap_or_default();
     let translate = format!("snat {ip} to {overlay}");
@@ -260,6 +281,7 @@ fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
         Family::V4 => "meta nfproto ipv4",
         Family::V6 => "meta nfproto ipv6",
     };
+
     let mut rules = vec![
         // Replies to local pods pass through this node anyway, and network policies need their real address.
         format!(

@@ -76,6 +76,7 @@ impl Table {
         if self.services.get(&key) == service.as_ref() {
             return;
         }
+
         match service {
             Some(service) => drop(self.services.insert(key.clone(), service)),
             None => drop(self.services.remove(&key)),
@@ -88,6 +89,7 @@ impl Table {
         if self.pods.get(&key) == ports.as_ref() {
             return;
         }
+
         match ports {
             Some(ports) => drop(self.pods.insert(key.clone(), ports)),
             None => drop(self.pods.remove(&key)),
@@ -117,8 +119,8 @@ impl Table {
     }
 
     fn endpoints_here(&self, key: &ObjectKey) -> usize {
-        let here = self.ready(key).filter(|one| one.node.as_ref() == Some(&self.topology.node));
-        here.map(|one| one.address).collect::<BTreeSet<_>>().len()
+        let here = self.ready(key).filter(|endpoint| endpoint.node.as_ref() == Some(&self.topology.node));
+        here.map(|endpoint| endpoint.address).collect::<BTreeSet<_>>().len()
     }
 
     fn is_unreachable(&self, endpoint: &Endpoint) -> bool {
@@ -165,7 +167,9 @@ impl Table {
         if self.slices.get(&key) == slice.as_ref() {
             return;
         }
+
         let service_of = |slice: &Slice| ObjectKey::new(&key.namespace, &slice.service);
+        // The slice may have moved to another Service, so its former owner is recomputed too.
         if let Some(owner) = self.slices.get(&key).map(service_of) {
             if let Some(slices) = self.slices_of.get_mut(&owner) {
                 slices.remove(&key);
@@ -175,10 +179,12 @@ impl Table {
             }
             self.changed.insert(Owner::Service(owner));
         }
+
         let Some(slice) = slice else {
             self.slices.remove(&key);
             return;
         };
+
         let owner = service_of(&slice);
         self.slices_of.entry(owner.clone()).or_default().insert(key.clone());
         self.changed.insert(Owner::Service(owner));
@@ -205,6 +211,7 @@ impl Table {
     pub fn retain(&mut self, services: &BTreeSet<ObjectKey>, slices: &BTreeSet<ObjectKey>) {
         let gone: Vec<_> = self.services.keys().filter(|key| !services.contains(key)).cloned().collect();
         gone.into_iter().for_each(|key| self.set_service(key, None));
+
         let gone: Vec<_> = self.slices.keys().filter(|key| !slices.contains(key)).cloned().collect();
         gone.into_iter().for_each(|key| self.set_slice(key, None));
     }
@@ -216,7 +223,7 @@ impl Table {
 
     /// Returns the number of installed elements.
     pub fn elements(&self) -> usize {
-        self.installed.iter().map(|(frontend, program)| program.size(frontend)).sum::<usize>() + self.shared.len()
+        self.installed.iter().map(|(frontend, state)| state.size(frontend)).sum::<usize>() + self.shared.len()
     }
 
     /// Returns the configuration that the static part is built from.
@@ -230,6 +237,8 @@ impl Table {
         for key in std::mem::take(&mut self.changed) {
             frontends.extend(self.claim(key));
         }
+
+        // Frontends are installed only after all claims are known, because one may pass to another owner.
         let mut batch = Batch::default();
         for frontend in frontends {
             self.install(frontend, &mut batch);
@@ -245,25 +254,28 @@ impl Table {
 
     /// Returns all chains and elements that the kernel should have.
     pub(super) fn everything(&self) -> (BTreeSet<Chain>, BTreeSet<Element>) {
-        let programs = self.installed.iter().flat_map(|(frontend, program)| program.elements(frontend));
+        let programs = self.installed.iter().flat_map(|(frontend, state)| state.elements(frontend));
         let shared = self.shared.keys().map(SharedElement::element);
         (self.chains.clone(), programs.chain(shared).collect())
     }
 
     /// Recomputes an owner's frontends and returns those that may have changed.
     fn claim(&mut self, owner: Owner) -> BTreeSet<Frontend> {
-        let mut now = match &owner {
+        let mut desired = match &owner {
             Owner::Node => self.dns_frontends(),
             Owner::Service(key) => self.service_frontends(key),
             Owner::Pod(key) => self.pods.get(key).map(HostPorts::frontends).unwrap_or_default(),
         };
+
         if owner != Owner::Node {
-            now.retain(|frontend, _| !self.node_network.own_services.contains(&frontend.address));
+            // No Service or pod may take over the cluster DNS addresses.
+            desired.retain(|frontend, _| !self.node_network.own_services.contains(&frontend.address));
         }
-        now.retain(|frontend, _| {
+        desired.retain(|frontend, _| {
             frontend.protocol != Protocol::Tcp
                 || !self.shared_ports.contains(&SocketAddr::new(frontend.address, frontend.port))
         });
+
         let before = self.desired.remove(&owner).unwrap_or_default();
         // A fence, and the endpoints of open UDP flows, can change without the verdict.
         let cluster_ips = match &owner {
@@ -274,13 +286,14 @@ impl Table {
             |frontend: &Frontend| !cluster_ips.contains(&frontend.address) || frontend.protocol == Protocol::Udp;
         let affected = before
             .iter()
-            .filter(|(frontend, verdict)| has_more_state(frontend) || now.get(frontend) != Some(verdict))
+            .filter(|(frontend, verdict)| has_more_state(frontend) || desired.get(frontend) != Some(verdict))
             .map(|(frontend, _)| *frontend);
         let mut affected: BTreeSet<Frontend> = affected.collect();
-        affected.extend(now.keys().filter(|frontend| !before.contains_key(frontend)));
+        affected.extend(desired.keys().filter(|frontend| !before.contains_key(frontend)));
+
         for frontend in &affected {
             let claims = self.claims.entry(*frontend).or_default();
-            if now.contains_key(frontend) {
+            if desired.contains_key(frontend) {
                 claims.insert(owner.clone());
             } else {
                 claims.remove(&owner);
@@ -289,8 +302,9 @@ impl Table {
                 self.claims.remove(frontend);
             }
         }
-        if !now.is_empty() {
-            self.desired.insert(owner, now);
+
+        if !desired.is_empty() {
+            self.desired.insert(owner, desired);
         }
         affected
     }
@@ -313,6 +327,7 @@ impl Table {
             let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false };
             (Frontend::new(*ip, protocol, DNS_PORT), verdict)
         };
+
         let addresses = self.node_network.own_services.iter().filter_map(|ip| Some((ip, self.dns_port?)));
         addresses
             .flat_map(|(ip, port)| [Protocol::Udp, Protocol::Tcp].map(|protocol| front(ip, protocol, port)))
@@ -323,12 +338,14 @@ impl Table {
         let owner = self.claims.get(&frontend).and_then(BTreeSet::first);
         let verdict = owner.and_then(|owner| self.desired.get(owner)?.get(&frontend));
         let before = self.installed.remove(&frontend);
+
         let balanced = match owner {
             Some(Owner::Service(key)) => {
                 self.services.get(key).is_some_and(|service| service.balancer_ips.contains(&frontend.address))
             }
             _ => false,
         };
+
         let mut after = verdict.map(|verdict| FrontendState::next(before.as_ref(), verdict, balanced));
         if let Some(after) = &mut after
             && let Some(fence) = owner.and_then(|owner| self.fence(owner, &frontend))
@@ -343,10 +360,12 @@ impl Table {
         }
 
         let elements =
-            |program: &Option<FrontendState>| program.iter().flat_map(|one| one.elements(&frontend)).collect();
+            |state: &Option<FrontendState>| state.iter().flat_map(|state| state.elements(&frontend)).collect();
         batch.replace(elements(&before), elements(&after));
+
         self.share(&frontend, before.as_ref(), after.as_ref(), batch);
-        for chain in after.iter().flat_map(|program| program.chains(&frontend)) {
+
+        for chain in after.iter().flat_map(|state| state.chains(&frontend)) {
             if self.chains.insert(chain.clone()) {
                 batch.chains.insert(chain);
             }
@@ -409,18 +428,21 @@ impl Table {
         batch: &mut Batch,
     ) {
         let node_network = &self.node_network;
-        let of = |program: Option<&FrontendState>| {
-            let all = program.map(|program| program.shared(frontend, |ip| node_network.is_own_pod(ip)));
+        let shared_by = |state: Option<&FrontendState>| {
+            let all = state.map(|state| state.shared(frontend, |ip| node_network.is_own_pod(ip)));
             all.unwrap_or_default()
         };
-        for new in of(after) {
+
+        // Additions come first, so that an element that is still needed never drops to zero.
+        for new in shared_by(after) {
             let count = self.shared.entry(new).or_default();
             *count += 1;
             if *count == 1 {
                 batch.replace(Vec::new(), vec![new.element()]);
             }
         }
-        for gone in of(before) {
+
+        for gone in shared_by(before) {
             let Some(count) = self.shared.get_mut(&gone) else { continue };
             *count -= 1;
             if *count == 0 {

@@ -6,8 +6,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-/// Length of a netlink header and of nfgenmsg.
-const HEADERS: (usize, usize) = (16, 4);
+/// Length of a netlink header.
+const NETLINK_HEADER: usize = 16;
+
+/// Length of nfgenmsg, which follows the netlink header.
+const NETFILTER_HEADER: usize = 4;
 
 /// NFNL_SUBSYS_CTNETLINK, in a message's type.
 const SUBSYSTEM: u16 = 1 << 8;
@@ -34,6 +37,17 @@ const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const IP: u16 = 1;
 const PROTO: u16 = 2;
+
+/// The attributes within CTA_TUPLE_IP.
+const V4_SOURCE: u16 = 1;
+const V4_DESTINATION: u16 = 2;
+const V6_SOURCE: u16 = 3;
+const V6_DESTINATION: u16 = 4;
+
+/// The attributes within CTA_TUPLE_PROTO.
+const PROTO_NUMBER: u16 = 1;
+const SOURCE_PORT: u16 = 2;
+const DESTINATION_PORT: u16 = 3;
 
 /// CTA_MARK.
 const MARK: u16 = 8;
@@ -79,7 +93,9 @@ pub(super) enum TcpPhase {
 impl TcpPhase {
     fn read(attributes: &[u8]) -> Option<Self> {
         Some(match TCP_STATE.into_iter().try_fold(attributes, attribute)?.first()? {
+            // SYN_SENT.
             1 => Self::Connecting,
+            // ESTABLISHED, FIN_WAIT and CLOSE_WAIT.
             3..=5 => Self::Open,
             _ => Self::Other,
         })
@@ -128,13 +144,15 @@ fn nested(kind: u16, value: &[u8]) -> Vec<u8> {
 }
 
 fn message(kind: u16, flags: u16, sequence: u32, family: u8, attributes: &[u8]) -> Vec<u8> {
-    let length = HEADERS.0 + HEADERS.1 + attributes.len();
+    let length = NETLINK_HEADER + NETFILTER_HEADER + attributes.len();
     let length = u32::try_from(length).expect("requests are small");
+
     let mut bytes = Vec::new();
     bytes.extend(length.to_ne_bytes());
     bytes.extend(kind.to_ne_bytes());
     bytes.extend(flags.to_ne_bytes());
     bytes.extend(sequence.to_ne_bytes());
+    // The sender's port ID, and then nfgenmsg: the family, a version and a resource ID.
     bytes.extend([0; 4]);
     bytes.extend([family, 0, 0, 0]);
     bytes.extend(attributes);
@@ -144,32 +162,47 @@ fn message(kind: u16, flags: u16, sequence: u32, family: u8, attributes: &[u8]) 
 /// Parses the responses to request `sequence` in a datagram. Skips flows that cannot be parsed.
 pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Reply> {
     let mut replies = Vec::new();
-    while let Some((length, kind, of)) = header(datagram) {
-        let body = &datagram[HEADERS.0..length];
-        datagram = &datagram[length.next_multiple_of(4).min(datagram.len())..];
-        if of != sequence {
+    while let Some(header) = Header::read(datagram) {
+        let body = &datagram[NETLINK_HEADER..header.length];
+        datagram = &datagram[header.length.next_multiple_of(4).min(datagram.len())..];
+        if header.sequence != sequence {
             continue;
         }
-        match kind {
+
+        match header.kind {
             DONE => replies.push(Reply::Done),
+            // The body starts with a negated errno, which is zero in an acknowledgement.
             ERROR => replies.push(match body.first_chunk().map(|code| i32::from_ne_bytes(*code)) {
                 Some(0) => Reply::Done,
-                code => Reply::Error(code.unwrap_or(-5).saturating_neg()),
+                code => Reply::Error(code.unwrap_or(-nix::libc::EIO).saturating_neg()),
             }),
-            kind if kind == SUBSYSTEM => replies.extend(body.get(HEADERS.1..).and_then(flow).map(Reply::Flow)),
+            kind if kind == SUBSYSTEM => replies.extend(body.get(NETFILTER_HEADER..).and_then(flow).map(Reply::Flow)),
             _ => {}
         }
     }
     replies
 }
 
-/// Returns the length, type and sequence number of the first message.
-fn header(datagram: &[u8]) -> Option<(usize, u16, u32)> {
-    let head = datagram.first_chunk::<16>()?;
-    let length = u32::from_ne_bytes([head[0], head[1], head[2], head[3]]) as usize;
-    let fits = (HEADERS.0..=datagram.len()).contains(&length);
-    let kind = u16::from_ne_bytes([head[4], head[5]]);
-    fits.then(|| (length, kind, u32::from_ne_bytes([head[8], head[9], head[10], head[11]])))
+/// The fields of a netlink header that the parser needs.
+struct Header {
+    /// The length of the whole message.
+    length: usize,
+    kind: u16,
+    sequence: u32,
+}
+
+impl Header {
+    /// Parses the header of the first message. Returns `None` if that message is incomplete.
+    fn read(datagram: &[u8]) -> Option<Self> {
+        let bytes = datagram.first_chunk::<NETLINK_HEADER>()?;
+        let header = Self {
+            length: u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) as usize,
+            kind: u16::from_ne_bytes([bytes[4], bytes[5]]),
+            sequence: u32::from_ne_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]),
+        };
+
+        (NETLINK_HEADER..=datagram.len()).contains(&header.length).then_some(header)
+    }
 }
 
 fn flow(attributes: &[u8]) -> Option<Flow> {
@@ -184,15 +217,19 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
 
 /// Parses a tuple's protocol, source and destination.
 fn tuple(attributes: &[u8]) -> Option<(u8, SocketAddr, SocketAddr)> {
-    let (ip, proto) = (attribute(attributes, IP)?, attribute(attributes, PROTO)?);
+    let ip = attribute(attributes, IP)?;
+    let proto = attribute(attributes, PROTO)?;
+
     let address = |v4, v6| match attribute(ip, v4) {
         Some(bytes) => bytes.try_into().ok().map(|bytes: [u8; 4]| IpAddr::from(bytes)),
         None => attribute(ip, v6)?.try_into().ok().map(|bytes: [u8; 16]| IpAddr::from(bytes)),
     };
     let port = |kind| attribute(proto, kind)?.try_into().ok().map(u16::from_be_bytes);
-    let protocol = *attribute(proto, 1)?.first()?;
-    let source = SocketAddr::new(address(1, 3)?, port(2)?);
-    Some((protocol, source, SocketAddr::new(address(2, 4)?, port(3)?)))
+
+    let protocol = *attribute(proto, PROTO_NUMBER)?.first()?;
+    let source = SocketAddr::new(address(V4_SOURCE, V6_SOURCE)?, port(SOURCE_PORT)?);
+    let destination = SocketAddr::new(address(V4_DESTINATION, V6_DESTINATION)?, port(DESTINATION_PORT)?);
+    Some((protocol, source, destination))
 }
 
 /// Returns the value of the first attribute of this type.
@@ -202,6 +239,7 @@ fn attribute(mut attributes: &[u8], wanted_type: u16) -> Option<&[u8]> {
         if length < 4 {
             return None;
         }
+
         let value = attributes.get(4..length)?;
         if u16::from_ne_bytes([*t0, *t1]) & TYPE_MASK == wanted_type {
             return Some(value);
@@ -243,6 +281,7 @@ mod tests {
             phase: None,
         };
         assert_eq!(read(&read_all, 7), [Reply::Flow(flow.clone()), Reply::Done]);
+
         let mut refused = message(ERROR, 0, 7, 0, &[]);
         refused[16..20].copy_from_slice(&(-2i32).to_ne_bytes());
         assert_eq!(read(&refused, 7), [Reply::Error(2)]);

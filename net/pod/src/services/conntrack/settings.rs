@@ -30,9 +30,11 @@ fn configure_in(directory: &Path, cores: usize) -> io::Result<()> {
     for (name, seconds) in TIMEOUTS {
         fs::write(directory.join(name), seconds.to_string())?;
     }
+
     let path = directory.join("nf_conntrack_max");
     let current: usize = fs::read_to_string(&path)?.trim().parse().map_err(io::Error::other)?;
     let wanted = (cores * ENTRIES_PER_CORE).clamp(MIN_ENTRIES, MAX_ENTRIES);
+
     // Zero means unlimited. The size is global, and read-only in any network namespace except the host's.
     if current == 0 || current >= wanted || fs::metadata(&path)?.permissions().readonly() {
         return Ok(());
@@ -57,6 +59,7 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let read = |name: &str| fs::read_to_string(directory.path().join(name)).unwrap();
             fs::write(directory.path().join("nf_conntrack_max"), before).unwrap();
+
             configure_in(directory.path(), cores).unwrap();
             assert_eq!(read("nf_conntrack_max"), after, "{cores} cores");
             assert_eq!(read("nf_conntrack_tcp_timeout_close_wait"), "3600");
