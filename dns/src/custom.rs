@@ -16,6 +16,9 @@ use regex::Regex;
 
 use crate::zone::{Answer, Data, Kind, Record, Zone};
 
+/// Maximum length of a name in bytes, with its trailing dot.
+const MAX_NAME: usize = 254;
+
 /// The parsed fragments. Names are in lower case without a trailing dot, and the root zone is empty.
 #[derive(Clone, Debug, Default)]
 pub struct Custom {
@@ -93,22 +96,23 @@ impl Custom {
     /// # Errors
     /// Returns the key of an invalid fragment, and the line and reason.
     pub fn parse(files: &BTreeMap<String, String>) -> Result<(Self, Vec<String>), (String, String)> {
-        let (mut custom, mut parser) = (Self::default(), plugins::Parser::default());
+        let mut custom = Self::default();
+        let mut parser = plugins::Parser::default();
+
         for (key, text) in files {
             parser.file.clone_from(key);
-            let read = match key.rsplit_once('.') {
+            let parsed = match key.rsplit_once('.') {
                 Some((_, "override")) => {
-                    corefile::parse(text).and_then(|all| parser.plugins(&all, &mut custom.default))
+                    corefile::parse(text).and_then(|directives| parser.plugins(&directives, &mut custom.default))
                 }
-                Some((_, "server")) => {
-                    corefile::parse(text).and_then(|all| all.iter().try_for_each(|one| parser.server(one, &mut custom)))
-                }
+                Some((_, "server")) => corefile::parse(text)
+                    .and_then(|directives| directives.iter().try_for_each(|server| parser.server(server, &mut custom))),
                 _ => {
                     parser.warnings.push(format!("{key} is ignored: a key must end in .server or .override"));
                     continue;
                 }
             };
-            read.map_err(|why| (key.clone(), why))?;
+            parsed.map_err(|reason| (key.clone(), reason))?;
         }
         Ok((custom, parser.warnings))
     }
@@ -119,12 +123,11 @@ impl Custom {
         let mut parents = std::iter::successors(Some(&*name), |name| Some(name.split_once('.')?.1));
         let server = parents.find_map(|zone| self.servers.get(zone));
         let block = server.map_or(&self.default, |block| block);
+
         let rewritten = block.rewrite(&name);
         let name = rewritten.as_deref().unwrap_or(&name);
-        let forward = block
-            .forwards
-            .iter()
-            .find(|one| is_within(name, &one.zone) && !one.except.iter().any(|zone| is_within(name, zone)));
+        let forward = block.forwards.iter().find(|forward| forward.covers(name));
+
         let answer = block.answer(name, kind).unwrap_or_else(|| match (server, &rewritten) {
             (None, None) => zone.answer(labels, kind),
             // A template may define the name for another type, which NXDOMAIN would deny.
@@ -136,7 +139,23 @@ impl Custom {
             // The target of a rewrite is usually a Service, whichever block has it.
             (_, Some(name)) => zone.answer(&name.split('.').collect::<Vec<_>>(), kind),
         });
-        Lookup { answer, servers: forward.map(|one| one.servers.clone()).unwrap_or_default(), rewritten }
+
+        let servers = forward.map(|forward| forward.servers.clone()).unwrap_or_default();
+        Lookup { answer, rewritten, servers }
+    }
+}
+
+impl Forward {
+    fn covers(&self, name: &str) -> bool {
+        is_within(name, &self.zone) && !self.except.iter().any(|zone| is_within(name, zone))
+    }
+}
+
+impl Template {
+    fn applies(&self, name: &str, kind: Kind) -> bool {
+        self.kind.is_none_or(|own| own == kind)
+            && (self.zones.is_empty() || self.zones.iter().any(|zone| is_within(name, zone)))
+            && (self.matches.is_empty() || self.matches.iter().any(|regex| regex.is_match(&format!("{name}."))))
     }
 }
 
@@ -155,8 +174,9 @@ impl Block {
                     groups.fold(to.clone(), |to, (number, group)| to.replace(&format!("{{{number}}}"), group))
                 }),
             };
+
             // The limit keeps a chain of rewrites from growing without bound. A longer name is invalid anyway.
-            let Some(new) = new.filter(|new| new.len() <= 254) else { continue };
+            let Some(new) = new.filter(|new| new.len() <= MAX_NAME) else { continue };
             result = Some(new.trim_end_matches('.').to_owned());
             if !continues {
                 break;
@@ -165,22 +185,17 @@ impl Block {
         result
     }
 
+    /// Answers from the templates or the host entries. Returns `None` if neither has the name.
     fn answer(&self, name: &str, kind: Kind) -> Option<Answer> {
-        let applies = |one: &&Template| {
-            one.kind.is_none_or(|own| own == kind)
-                && (one.zones.is_empty() || one.zones.iter().any(|zone| is_within(name, zone)))
-                && (one.matches.is_empty() || one.matches.iter().any(|regex| regex.is_match(&format!("{name}."))))
+        let data: Vec<Data> = if let Some(template) = self.templates.iter().find(|rule| rule.applies(name, kind)) {
+            let Answer::Found { records, .. } = &template.answer else { return Some(template.answer.clone()) };
+            records.iter().map(|record| record.data.clone()).collect()
+        } else if let Some(addresses) = self.addresses.get(name) {
+            addresses.iter().copied().map(Data::Address).collect()
+        } else {
+            self.pointers.get(name)?.iter().cloned().map(Data::Ptr).collect()
         };
-        let data: Vec<Data> =
-            match (self.templates.iter().find(applies), self.addresses.get(name), self.pointers.get(name)) {
-                (Some(Template { answer: Answer::Found { records, .. }, .. }), ..) => {
-                    records.iter().map(|one| one.data.clone()).collect()
-                }
-                (Some(template), ..) => return Some(template.answer.clone()),
-                (_, Some(addresses), _) => addresses.iter().copied().map(Data::Address).collect(),
-                (.., Some(names)) => names.iter().cloned().map(Data::Ptr).collect(),
-                _ => return None,
-            };
+
         let is_requested = |data: &Data| match data {
             Data::Address(address) => kind == if address.is_ipv4() { Kind::A } else { Kind::Aaaa },
             _ => kind == Kind::Ptr,

@@ -59,6 +59,7 @@ impl Metrics {
         ] {
             registry.register(name, help, counter.clone());
         }
+
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing into memory does not fail");
         text

@@ -131,6 +131,7 @@ impl Zone {
     /// Applies a change. It is idempotent except for the serial number.
     pub fn apply(&mut self, change: Change<'_>) {
         self.serial = self.serial.wrapping_add(1);
+
         match change.kind {
             Object::Service => {
                 let service = change.object.map(Service::read);
@@ -144,9 +145,11 @@ impl Zone {
     fn apply_slice(&mut self, change: Change<'_>) {
         let key = (change.namespace.to_owned(), change.name.to_owned());
         let owner = change.object.and_then(read::service_of);
+
         if let Some(former) = self.owners.remove(&key).filter(|former| Some(former.as_str()) != owner) {
             self.edit(change.namespace, &former, |entry| _ = entry.slices.remove(change.name));
         }
+
         if let Some((object, owner)) = change.object.zip(owner) {
             let slice = Slice::read(object);
             self.edit(change.namespace, owner, |entry| _ = entry.slices.insert(change.name.to_owned(), slice));
@@ -158,15 +161,19 @@ impl Zone {
     fn edit(&mut self, namespace: &str, name: &str, change: impl FnOnce(&mut Entry)) {
         let of_namespace = self.services.entry(namespace.to_owned()).or_default();
         let entry = of_namespace.entry(name.to_owned()).or_default();
+
         let before = entry.pointers(namespace, name);
         change(entry);
         let after = entry.pointers(namespace, name);
+
+        // Empty entries are removed, because a namespace's name exists only while it has an entry.
         if entry.service.is_none() && entry.slices.is_empty() {
             of_namespace.remove(name);
         }
         if of_namespace.is_empty() {
             self.services.remove(namespace);
         }
+
         for (ip, name) in before.difference(&after) {
             if let Some(names) = self.reverse.get_mut(ip) {
                 names.retain(|other| other != name);

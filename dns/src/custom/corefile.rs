@@ -27,9 +27,12 @@ impl Directive {
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<Directive>, String> {
-    let (mut outer, mut current): (Vec<Vec<Directive>>, Vec<Directive>) = Default::default();
+    // The directives of the block that is being read, and those of each block around it.
+    let mut current: Vec<Directive> = Vec::new();
+    let mut outer: Vec<Vec<Directive>> = Vec::new();
+
     for (line, text) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-        let mut is_new = true;
+        let mut starts_directive = true;
         for word in words(text).ok_or_else(|| format!("line {line}: a quotation mark is not closed"))? {
             match (word.as_str(), current.last_mut()) {
                 ("{", Some(Directive { block: None, .. })) if outer.len() < MAX_DEPTH => {
@@ -37,18 +40,19 @@ pub(super) fn parse(text: &str) -> Result<Vec<Directive>, String> {
                 }
                 ("{", _) => return Err(format!("line {line}: unexpected {{")),
                 ("}", _) => {
-                    let block = std::mem::replace(
-                        &mut current,
-                        outer.pop().ok_or_else(|| format!("line {line}: unexpected }}"))?,
-                    );
-                    current.last_mut().into_iter().zip([block]).for_each(|(owner, block)| owner.block = Some(block));
+                    let parent = outer.pop().ok_or_else(|| format!("line {line}: unexpected }}"))?;
+                    let block = std::mem::replace(&mut current, parent);
+                    if let Some(owner) = current.last_mut() {
+                        owner.block = Some(block);
+                    }
                 }
-                (_, Some(directive)) if !is_new => directive.words.push(word.clone()),
+                (_, Some(directive)) if !starts_directive => directive.words.push(word.clone()),
                 _ => current.push(Directive { line, words: vec![word.clone()], block: None }),
             }
-            is_new = word == "{" || word == "}";
+            starts_directive = word == "{" || word == "}";
         }
     }
+
     match outer.last().and_then(|directives| directives.last()) {
         Some(open) => Err(open.error("the { is not closed")),
         None => Ok(current),
@@ -57,7 +61,9 @@ pub(super) fn parse(text: &str) -> Result<Vec<Directive>, String> {
 
 /// Returns `None` if a quotation mark is not closed.
 fn words(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut rest) = (Vec::new(), line.trim());
+    let mut words = Vec::new();
+    let mut rest = line.trim();
+
     while !rest.is_empty() && !rest.starts_with('#') {
         let (word, after) = match rest.strip_prefix('"') {
             Some(quoted) => {
@@ -66,6 +72,7 @@ fn words(line: &str) -> Option<Vec<String>> {
             }
             None => rest.split_once(char::is_whitespace).unwrap_or((rest, "")),
         };
+
         words.push(word.to_owned());
         rest = after.trim_start();
     }

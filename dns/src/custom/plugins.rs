@@ -6,7 +6,7 @@ use std::sync::Arc;
 use regex::{Regex, RegexBuilder};
 
 use super::corefile::Directive;
-use super::{Block, Custom, Forward, Pattern, Rewrite, Template};
+use super::{Block, Custom, Forward, MAX_NAME, Pattern, Rewrite, Template};
 use crate::zone::{Answer, Data, Kind, Record};
 
 /// Plugins whose work the server always does.
@@ -34,20 +34,16 @@ type Parsed<T = ()> = Result<T, String>;
 
 impl Parser {
     fn ignore(&mut self, directive: &Directive, why: &str) {
-        self.warnings.push(format!(
-            "{}: {}",
-            self.file,
-            directive.error(format_args!("{} is ignored: {why}", directive.words[0]))
-        ));
+        let warning = directive.error(format_args!("{} is ignored: {why}", directive.words[0]));
+        self.warnings.push(format!("{}: {warning}", self.file));
     }
 
     fn count(&mut self, directive: &Directive) -> Parsed {
         self.rules += 1;
         if self.rules > MAX_RULES {
-            Err(directive.error(format_args!("at most {MAX_RULES} rules are allowed")))
-        } else {
-            Ok(())
+            return Err(directive.error(format_args!("at most {MAX_RULES} rules are allowed")));
         }
+        Ok(())
     }
 
     pub(super) fn server(&mut self, server: &Directive, custom: &mut Custom) -> Parsed {
@@ -55,20 +51,22 @@ impl Parser {
             .block
             .as_deref()
             .ok_or_else(|| server.error("expected ZONE { … } (plugins belong in a .override key)"))?;
+
         let mut block = Block::default();
         self.plugins(plugins, &mut block)?;
         let block = Arc::new(block);
+
         for key in server.words.iter().flat_map(|keys| keys.split(',')).filter(|key| !key.is_empty()) {
             let key = key.strip_prefix("dns://").unwrap_or(key);
-            match zone(server, key.strip_suffix(":53").unwrap_or(key))? {
-                root if root.is_empty() => {
-                    return Err(server.error("the root zone belongs to the cluster (use a .override key)"));
-                }
-                zone if custom.servers.contains_key(&zone) => {
-                    return Err(server.error(format_args!("{zone} is defined twice")));
-                }
-                zone => _ = custom.servers.insert(zone, block.clone()),
+            let zone = zone(server, key.strip_suffix(":53").unwrap_or(key))?;
+            if zone.is_empty() {
+                return Err(server.error("the root zone belongs to the cluster (use a .override key)"));
             }
+            if custom.servers.contains_key(&zone) {
+                return Err(server.error(format_args!("{zone} is defined twice")));
+            }
+
+            custom.servers.insert(zone, block.clone());
         }
         Ok(())
     }
@@ -99,8 +97,11 @@ impl Parser {
             self.ignore(plugin, "files are not read; list the entries between braces");
             return Ok(());
         }
+
+        // An option applies to all entries, wherever it stands among them.
         block.hosts_end_lookup = plugin.options().iter().all(|option| option.words[0] != "fallthrough");
         let has_pointers = plugin.options().iter().all(|option| option.words[0] != "no_reverse");
+
         for entry in plugin.options() {
             match entry.words()[..] {
                 ["fallthrough" | "no_reverse" | "reload", ..] => {}
@@ -124,8 +125,9 @@ impl Parser {
 
     fn forward(&mut self, plugin: &Directive) -> Parsed<Forward> {
         self.count(plugin)?;
+
         let [_, from, _, ..] = &plugin.words[..] else { return Err(plugin.error("expected forward ZONE ADDRESS")) };
-        let mut except = Vec::new();
+
         let server = |text: &String| {
             let text = text.strip_prefix("dns://").unwrap_or(text);
             let parsed = text.parse().or_else(|_| text.parse().map(|address: IpAddr| SocketAddr::new(address, 53)));
@@ -133,11 +135,14 @@ impl Parser {
                 plugin.error(format_args!("{text:?} must be an IP address or /etc/resolv.conf (TLS is not supported)"))
             })
         };
+
         let servers = match &plugin.words[2..] {
             [file] if file == "/etc/resolv.conf" => Vec::new(),
             many if many.len() > 15 => return Err(plugin.error("at most 15 servers are allowed")),
             servers => servers.iter().map(server).collect::<Parsed<_>>()?,
         };
+
+        let mut except = Vec::new();
         for option in plugin.options() {
             match option.words()[..] {
                 ["except", ref zones @ ..] => {
@@ -148,15 +153,20 @@ impl Parser {
                 _ => self.ignore(option, "servers are queried in order, over UDP first"),
             }
         }
+
         Ok(Forward { zone: zone(plugin, from)?, except, servers })
     }
 
     /// The name in an answer is always changed back, so the `answer` options need no parsing.
     fn rewrite(&mut self, plugin: &Directive) -> Parsed<Option<Rewrite>> {
         self.count(plugin)?;
+
+        // A rule may be on one line, or spread over the lines of a block.
         let all = plugin.words[1..].iter().chain(plugin.options().iter().flat_map(|option| &option.words));
         let words: Vec<&str> = all.map(String::as_str).take_while(|word| *word != "answer").collect();
-        let (mode, words) = words.split_at(usize::from(matches!(words[..], ["stop" | "continue", ..])));
+        let has_mode = matches!(words[..], ["stop" | "continue", ..]);
+        let (mode, words) = words.split_at(usize::from(has_mode));
+
         let dotted = |text: &str| format!("{}.", text.trim_end_matches('.').to_ascii_lowercase());
         let (from, to) = match *words {
             ["name", "prefix", from, to] => (Pattern::Prefix(from.to_ascii_lowercase()), to),
@@ -172,6 +182,7 @@ impl Parser {
                 return Ok(None);
             }
         };
+
         Ok(Some(Rewrite { from, to: to.to_ascii_lowercase(), continues: mode == ["continue"] }))
     }
 
@@ -180,19 +191,23 @@ impl Parser {
         let [_, "IN" | "ANY", kind, ref zones @ ..] = plugin.words()[..] else {
             return Err(plugin.error("expected template IN TYPE [ZONE]"));
         };
+
         let kinds = [("ANY", None), ("A", Some(Kind::A)), ("AAAA", Some(Kind::Aaaa)), ("CNAME", Some(Kind::Cname))];
         let (_, kind) = kinds
             .into_iter()
             .find(|(name, _)| *name == kind)
             .ok_or_else(|| plugin.error("the type must be A, AAAA, CNAME or ANY"))?;
         let zones = zones.iter().map(|text| zone(plugin, text)).collect::<Parsed<_>>()?;
-        let (mut matches, mut records, mut answer) = (Vec::new(), Vec::new(), None);
+
+        let mut matches = Vec::new();
+        let mut records = Vec::new();
+        let mut answer = None;
         for option in plugin.options() {
             match option.words()[..] {
                 ["match", ref expressions @ ..] => {
-                    expressions
-                        .iter()
-                        .try_for_each(|text| self.regex(option, text).map(|regex| matches.push(regex)))?;
+                    for text in expressions {
+                        matches.push(self.regex(option, text)?);
+                    }
                 }
                 ["answer", text] => match record(option, text)? {
                     Data::Cname(target) => answer = Some(Answer::Alias(target)),
@@ -203,6 +218,7 @@ impl Parser {
                 _ => return Err(option.error("expected match, answer, fallthrough, rcode NOERROR or rcode NXDOMAIN")),
             }
         }
+
         Ok(Template {
             kind,
             zones,
@@ -213,7 +229,9 @@ impl Parser {
 
     fn regex(&mut self, directive: &Directive, text: &str) -> Parsed<Regex> {
         self.count(directive)?;
+
         let built = RegexBuilder::new(text).size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES).build();
+        // A syntax error takes several lines, of which the last has the reason.
         built.map_err(|error| {
             directive.error(format_args!("{text:.80}: {}", error.to_string().lines().last().unwrap_or_default()))
         })
@@ -223,11 +241,14 @@ impl Parser {
 /// Parses a template's answer.
 fn record(directive: &Directive, text: &str) -> Parsed<Data> {
     let fields = text.split_once("}}").filter(|(owner, _)| owner.replace(' ', "") == "{{.Name");
-    let data = match fields.map(|(_, rest)| rest.split_whitespace().collect::<Vec<_>>()).unwrap_or_default()[..] {
+    let fields: Vec<&str> = fields.map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();
+
+    let data = match fields[..] {
         [.., "A" | "AAAA", address] => address.parse().ok().map(Data::Address),
         [.., "CNAME", target] => name(directive, target).ok().map(Data::Cname),
         _ => None,
     };
+
     data.ok_or_else(|| directive.error("an answer must look like \"{{ .Name }} 60 IN A 192.0.2.1\" (A, AAAA or CNAME)"))
 }
 
@@ -236,12 +257,14 @@ fn name(directive: &Directive, text: &str) -> Parsed<String> {
         (1..64).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
+
     let name = text.strip_suffix('.').unwrap_or(text);
-    match name.len() < 254 && name.split('.').all(is_label) {
-        true => Ok(name.to_ascii_lowercase()),
-        false => Err(directive
-            .error(format_args!("{text:.80} is not a DNS name (wildcards and ports other than 53 are not supported)"))),
+    if name.len() >= MAX_NAME || !name.split('.').all(is_label) {
+        return Err(directive.error(format_args!(
+            "{text:.80} is not a DNS name (wildcards and ports other than 53 are not supported)"
+        )));
     }
+    Ok(name.to_ascii_lowercase())
 }
 
 /// Parses a name, `.`, or the CIDR of a reverse zone.
@@ -252,11 +275,14 @@ fn zone(directive: &Directive, text: &str) -> Parsed<String> {
     let Some((address, bits)) = network else {
         return if text == "." { Ok(String::new()) } else { name(directive, text) };
     };
-    let (total, step) = if address.is_ipv4() { (32, 8) } else { (128, 4) };
-    if bits > total || !bits.is_multiple_of(step) {
-        return Err(directive.error(format_args!("the prefix length of {text} must be a multiple of {step}")));
+
+    // Each label of a reverse name stands for an octet in IPv4, and for a nibble in IPv6.
+    let (address_bits, label_bits) = if address.is_ipv4() { (32, 8) } else { (128, 4) };
+    if bits > address_bits || !bits.is_multiple_of(label_bits) {
+        return Err(directive.error(format_args!("the prefix length of {text} must be a multiple of {label_bits}")));
     }
-    Ok(reverse(address).split('.').skip((total - bits) / step).collect::<Vec<_>>().join("."))
+
+    Ok(reverse(address).split('.').skip((address_bits - bits) / label_bits).collect::<Vec<_>>().join("."))
 }
 
 /// Returns the name of an address's PTR record.

@@ -46,6 +46,7 @@ fn parse(files: &[(&str, &str)]) -> Result<(Custom, Vec<String>), (String, Strin
 fn plugins_apply_in_the_order_of_coredns() {
     let (custom, warnings) = parse(&[("a.server", SERVERS), ("b.override", OVERRIDE), ("empty.server", "")]).unwrap();
     assert_eq!(warnings, [""; 0]);
+
     for (name, kind, expect) in [
         ("nas.home.cluster.local", Kind::A, "Address(192.0.2.7)"),
         ("nas.home.cluster.local", Kind::Aaaa, "NoData"),

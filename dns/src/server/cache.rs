@@ -29,8 +29,8 @@ pub(super) struct Key {
     name: Vec<u8>,
     /// The record type.
     kind: u16,
-    /// The DO (DNSSEC OK) and CD (checking disabled) flags.
-    flags: (bool, bool),
+    dnssec_ok: bool,
+    checking_disabled: bool,
     /// The servers that a forwarding rule names, if any.
     pub(super) servers: Vec<SocketAddr>,
 }
@@ -45,13 +45,23 @@ impl Key {
         }
         name.push(0);
 
-        let flags = (request.dnssec_ok, request.checking_disabled);
-        Self { name, kind: request.query.query_type.into(), flags, servers }
+        Self {
+            name,
+            kind: request.query.query_type.into(),
+            dnssec_ok: request.dnssec_ok,
+            checking_disabled: request.checking_disabled,
+            servers,
+        }
     }
 
     fn from_plain(query: &PlainQuery<'_>, servers: &[SocketAddr]) -> Self {
-        let flags = (query.wants_dnssec(), query.is_unchecked());
-        Self { name: query.name.into(), kind: query.record_type.into(), flags, servers: servers.to_vec() }
+        Self {
+            name: query.name.into(),
+            kind: query.record_type.into(),
+            dnssec_ok: query.wants_dnssec(),
+            checking_disabled: query.is_unchecked(),
+            servers: servers.to_vec(),
+        }
     }
 }
 
@@ -83,10 +93,12 @@ impl Cache {
             self.0.remove(key);
             return None;
         }
+
         let age = entry.age(now);
         if age == 0 {
             return Some(entry.message.clone());
         }
+
         let mut message = Message::clone(&entry.message);
         for record in message.answers.iter_mut().chain(&mut message.authorities).chain(&mut message.additionals) {
             record.ttl = record.ttl.saturating_sub(age);
@@ -110,12 +122,14 @@ impl Cache {
     /// Caches a response for its TTL, up to the maximum.
     pub(super) fn put(&mut self, key: Key, message: &Arc<Message>, now: Instant) {
         let Some(seconds) = lifetime(message).filter(|seconds| *seconds > 0) else { return };
+
         if self.0.len() >= MAX_ENTRIES {
             self.0.retain(|_, entry| entry.until > now);
         }
         if self.0.len() >= MAX_ENTRIES {
             self.0.clear();
         }
+
         let until = now + Duration::from_secs(seconds.min(MAX_TTL).into());
         self.0.insert(key, CacheEntry { since: now, until, message: message.clone(), encoded: OnceCell::new() });
     }
@@ -131,14 +145,16 @@ fn lifetime(message: &Message) -> Option<u32> {
     if all().count() > MAX_RECORDS || message.metadata.truncation {
         return None;
     }
+
     match message.metadata.response_code {
         ResponseCode::NoError if !message.answers.is_empty() => all().map(|record| record.ttl).min(),
-        ResponseCode::NoError | ResponseCode::NXDomain => message.authorities.iter().find_map(negative),
+        ResponseCode::NoError | ResponseCode::NXDomain => message.authorities.iter().find_map(negative_ttl),
         _ => None,
     }
 }
 
-fn negative(record: &Record) -> Option<u32> {
+/// Returns how long a negative response may be cached, if this is its SOA record (RFC 2308, section 5).
+fn negative_ttl(record: &Record) -> Option<u32> {
     match &record.data {
         RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),
         _ => None,
@@ -156,7 +172,7 @@ mod tests {
     use crate::server::message::name;
 
     fn key(name: &str) -> Key {
-        Key { name: name.into(), kind: 1, flags: (false, false), servers: Vec::new() }
+        Key { name: name.into(), kind: 1, dnssec_ok: false, checking_disabled: false, servers: Vec::new() }
     }
 
     fn message(ttl: u32) -> Arc<Message> {
@@ -168,10 +184,12 @@ mod tests {
 
     #[test]
     fn entries_age_and_expire() {
-        let (mut cache, start) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let start = Instant::now();
         cache.put(key("a"), &message(20), start);
         cache.put(key("long"), &message(3600), start);
         cache.put(key("none"), &message(0), start);
+
         let mut ttl = |name: &str, seconds| {
             cache.get(&key(name), start + Duration::from_secs(seconds)).map(|message| message.answers[0].ttl)
         };
@@ -182,7 +200,8 @@ mod tests {
 
     #[test]
     fn size_is_bounded() {
-        let (mut cache, start) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let start = Instant::now();
         (0..MAX_ENTRIES * 2).for_each(|index| cache.put(key(&index.to_string()), &message(20), start));
         assert!(cache.0.len() <= MAX_ENTRIES);
     }

@@ -118,8 +118,10 @@ async fn receive(socket: &UdpSocket, request: &Message) -> io::Result<Option<Mes
 
 async fn over_tcp(server: SocketAddr, packet: &[u8], request: &Message) -> io::Result<Message> {
     let mut stream = TcpStream::connect(server).await?;
+
     let length = u16::try_from(packet.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), packet].concat()).await?;
+
     let length = stream.read_u16().await?;
     let mut buffer = vec![0; length.into()];
     stream.read_exact(&mut buffer).await?;

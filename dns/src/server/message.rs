@@ -50,10 +50,12 @@ impl Question {
             Ok(_) => return Err(InvalidQuery::Drop),
             Err(_) => return Err(malformed(packet)),
         };
+
         let Message { metadata, mut queries, edns, .. } = message;
         let count = queries.len();
         let Some(query) = queries.pop().filter(|_| count == 1) else { return Err(malformed(packet)) };
         let question = Self { metadata, query, edns };
+
         let version = question.edns.as_ref().map_or(0, Edns::version);
         let error_code = match question.metadata.op_code {
             OpCode::Query if version > 0 => ResponseCode::BADVERS,
@@ -62,6 +64,7 @@ impl Question {
             OpCode::Query => return Ok(question),
             _ => ResponseCode::NotImp,
         };
+
         Err(InvalidQuery::Respond(question.encode(question.reply(error_code), UDP_PLAIN)))
     }
 
@@ -101,6 +104,7 @@ impl Question {
         message.metadata.recursion_available = true;
         message.metadata.response_code = code;
         message.add_query(self.query.clone());
+
         if let Some(request_edns) = &self.edns {
             let mut edns = Edns::new();
             edns.set_max_payload(UDP_MAX);
@@ -117,12 +121,14 @@ impl Question {
         if let Some(bytes) = message.to_vec().ok().filter(fits) {
             return bytes;
         }
+
         // Drop the additional section first.
         let mut lean = message;
         lean.additionals.clear();
         if let Some(bytes) = lean.to_vec().ok().filter(fits) {
             return bytes;
         }
+
         truncate(lean, limit.into())
     }
 
@@ -132,6 +138,7 @@ impl Question {
             None => self.query.name.clone(),
             Some(name) => self::name(name)?,
         };
+
         let data = match record.data {
             Data::Address(IpAddr::V4(ip)) => RData::A(A(ip)),
             Data::Address(IpAddr::V6(ip)) => RData::AAAA(AAAA(ip)),
@@ -142,6 +149,7 @@ impl Question {
             Data::Txt(text) => RData::TXT(TXT::new(vec![text])),
             Data::Soa(serial) => soa(record.name.as_deref(), &name, serial)?,
         };
+
         Some(WireRecord::from_rdata(name, TTL, data))
     }
 }
@@ -200,13 +208,13 @@ fn soa(zone: Option<&str>, query_name: &Name, serial: u32) -> Option<RData> {
 
 /// Returns a FORMERR response to an unparsable packet if its header is readable.
 fn malformed(packet: &[u8]) -> InvalidQuery {
-    // The header has twelve bytes, and the third has the QR flag.
-    let (Some(id), Some(flags)) = (packet.first_chunk::<2>(), packet.get(2).filter(|_| packet.len() >= 12)) else {
-        return InvalidQuery::Drop;
-    };
+    let Some(&[id_high, id_low, flags, ..]) = packet.first_chunk::<12>() else { return InvalidQuery::Drop };
+
+    // A packet with the QR flag is a response. Answering it could start an endless exchange with another server.
     if flags & 0x80 != 0 {
         return InvalidQuery::Drop;
     }
-    let message = Message::error_msg(u16::from_be_bytes(*id), OpCode::Query, ResponseCode::FormErr);
+
+    let message = Message::error_msg(u16::from_be_bytes([id_high, id_low]), OpCode::Query, ResponseCode::FormErr);
     message.to_vec().map_or(InvalidQuery::Drop, InvalidQuery::Respond)
 }

@@ -48,22 +48,25 @@ pub(super) fn lookup(zone: &Zone, labels: &[&str], kind: Kind) -> Lookup {
 pub(super) fn resolve_locally(zone: &Zone, question: &Question, mut first: Option<Lookup>) -> Resolution {
     let mut current = if first.is_some() { Vec::new() } else { labels(&question.query().name) };
     let mut aliases: Vec<Record> = Vec::new();
+
     for _ in 0..MAX_CNAMES {
         let borrowed: Vec<&str> = current.iter().map(String::as_str).collect();
         let Lookup { answer, rewritten, servers } =
             first.take().unwrap_or_else(|| lookup(zone, &borrowed, question.kind()));
-        let own = (!aliases.is_empty()).then(|| current.join("."));
+        // After an alias, the records belong to its target instead of the queried name.
+        let owner = (!aliases.is_empty()).then(|| current.join("."));
+
         match answer {
-            Answer::Foreign => return forward(question, aliases, own, rewritten.as_deref(), servers),
+            Answer::Foreign => return forward(question, aliases, owner, rewritten.as_deref(), servers),
             Answer::Alias(target) => {
-                aliases.push(Record { name: own, data: Data::Cname(target.clone()) });
+                aliases.push(Record { name: owner, data: Data::Cname(target.clone()) });
                 if question.kind() == Kind::Cname {
                     return Resolution::Done(reply(zone, question, ResponseCode::NoError, aliases, Vec::new()));
                 }
                 current = target.split('.').map(str::to_owned).collect();
             }
             Answer::Found { records, additional } => {
-                let named = records.into_iter().map(|record| Record { name: own.clone(), ..record });
+                let named = records.into_iter().map(|record| Record { name: owner.clone(), ..record });
                 let records = aliases.into_iter().chain(named).collect();
                 return Resolution::Done(reply(zone, question, ResponseCode::NoError, records, additional));
             }
@@ -75,21 +78,23 @@ pub(super) fn resolve_locally(zone: &Zone, question: &Question, mut first: Optio
             }
         }
     }
+
     Resolution::Done(question.reply(ResponseCode::ServFail))
 }
 
 fn forward(
     question: &Question,
     aliases: Vec<Record>,
-    own: Option<String>,
+    owner: Option<String>,
     rewritten: Option<&str>,
     servers: Vec<SocketAddr>,
 ) -> Resolution {
-    let target = match own {
+    let target = match owner {
         None => Some(question.query().name.clone()),
-        Some(own) => name(&own),
+        Some(owner) => name(&owner),
     };
     let original = target.clone().filter(|_| rewritten.is_some());
+
     match rewritten.map_or(target, name) {
         Some(target) => {
             let query = Query::query(target, question.query().query_type);

@@ -32,8 +32,10 @@ const MAX_QUERY_SIZE: usize = 4096;
 pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     let budget = Budget::new(SHARE);
     let mut connections = tokio::task::JoinSet::new();
+
     loop {
         let (stream, _, permit) = budget.accept(&listener).await;
+        // A `JoinSet` keeps each finished task until it is joined.
         while connections.try_join_next().is_some() {}
         shared.metrics.connections.inc();
 
@@ -72,6 +74,7 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     if length > MAX_QUERY_SIZE {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the query exceeds 4096 bytes"));
     }
+
     let mut packet = vec![0; length];
     stream.read_exact(&mut packet).await?;
     Ok(Some(packet))
@@ -91,6 +94,7 @@ async fn build_response(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
             return None;
         }
     };
+
     let message = match shared.zone.with(|zone| resolve::resolve_locally(zone, &question, None)) {
         Resolution::Done(message) => {
             shared.metrics.local.inc();
@@ -101,5 +105,6 @@ async fn build_response(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
             Err(_) => question.reply(ResponseCode::ServFail),
         },
     };
+
     Some(question.encode(message, TCP_MAX))
 }

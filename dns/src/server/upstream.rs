@@ -21,9 +21,12 @@ impl Upstream {
     pub fn from_resolv_conf(text: &str, own: &[IpAddr]) -> Self {
         let address = |line: &str| {
             let mut fields = line.split_ascii_whitespace();
-            (fields.next()? == "nameserver").then_some(())?;
+            if fields.next()? != "nameserver" {
+                return None;
+            }
             fields.next()?.parse::<IpAddr>().ok()
         };
+
         let servers = text.lines().filter_map(address).filter(|ip| !own.contains(ip));
         Self { servers: servers.take(SERVERS_MAX).map(|ip| SocketAddr::new(ip, PORT)).collect() }
     }
@@ -43,6 +46,7 @@ mod tests {
         let text = "# nameserver 1.1.1.1\nsearch x\nnameserver 10.43.0.10\nnameserver 192.0.2.1\nnameserver fe80::1%eth0\n\
                     nameserver\t2001:db8::1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\n";
         let own = ["10.43.0.10".parse().expect("an address")];
+
         let found = Upstream::from_resolv_conf(text, &own).servers;
         let actual: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(actual, ["192.0.2.1:53", "[2001:db8::1]:53", "192.0.2.2:53"]);

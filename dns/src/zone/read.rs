@@ -59,7 +59,7 @@ impl Service {
 impl Slice {
     pub(super) fn read(object: &Value) -> Self {
         // An unset `ready` condition means ready.
-        let ready = |one: &&Value| one.pointer("/conditions/ready") != Some(&Value::Bool(false));
+        let ready = |endpoint: &&Value| endpoint.pointer("/conditions/ready") != Some(&Value::Bool(false));
         let endpoints = items(object, "/endpoints").iter().filter(ready).map(Endpoint::read);
         Self { ports: ports(items(object, "/ports")), endpoints: endpoints.collect() }
     }
@@ -90,7 +90,8 @@ pub(super) fn service_of(slice: &Value) -> Option<&str> {
 fn ports(all: &[Value]) -> Vec<Port> {
     let port = |port: &Value| {
         let number = u16::try_from(fields::number(port, "port")).ok().filter(|number| *number > 0)?;
-        let (name, protocol) = (text(port, "/name"), text(port, "/protocol"));
+        let name = text(port, "/name");
+        let protocol = text(port, "/protocol");
         let protocol = if protocol.is_empty() { "tcp".to_owned() } else { protocol.to_ascii_lowercase() };
         Some(Port { name: name.to_ascii_lowercase(), protocol, number })
     };
