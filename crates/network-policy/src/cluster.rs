@@ -70,12 +70,14 @@ pub fn names_nodes(policy: &Value) -> bool {
 pub fn resolve_nodes(policy: &mut Value, nodes: &[Value]) {
     let rules = policy.pointer_mut("/spec/egress").and_then(Value::as_array_mut).into_iter().flatten();
     let peers = rules.filter_map(|rule| rule.get_mut("to")?.as_array_mut()).flatten();
+
     for peer in peers {
         let Some(node_selector) = peer.get("nodes").map(selector) else { continue };
+
         let selected = nodes.iter().filter(|node| node_selector.matches(&labels(node)));
         let ips = selected
             .flat_map(|node| items(node, "/status/addresses"))
-            .filter_map(|one| text(one, "/address").parse().ok());
+            .filter_map(|address| text(address, "/address").parse().ok());
         let ranges = ips.map(|ip: IpAddr| format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 }));
         *peer = json!({ "networks": ranges.collect::<BTreeSet<_>>() });
     }
@@ -93,9 +95,11 @@ impl ClusterPolicy {
             "BaselineAdminNetworkPolicy" => (Tier::Baseline, LAST),
             _ => return None,
         };
+
         let no_pods = || Set::Among(Labels::nothing(), Labels::nothing());
         let rules =
             |list: &str, peers: &str| items(object, list).iter().map(|rule| ClusterRule::read(rule, peers)).collect();
+
         Some(Self {
             tier,
             priority,
@@ -113,7 +117,8 @@ impl ClusterPolicy {
 
 /// Parses a `namespaces` or `pods` peer.
 fn pods(peer: &Value) -> Option<Set> {
-    let part = |of: &Value, name: &str| of.get(name).map_or_else(Labels::everything, selector);
+    let part = |object: &Value, name: &str| object.get(name).map_or_else(Labels::everything, selector);
+
     if let Some(namespaces) = peer.get("namespaces") {
         return Some(Set::Among(selector(namespaces), Labels::everything()));
     }
@@ -130,16 +135,20 @@ impl ClusterRule {
             "Pass" => Some(Action::Pass),
             _ => None,
         };
-        let found: Vec<Option<Vec<PeerSelector>>> = items(rule, peers).iter().map(others).collect();
+
+        let selectors: Vec<Option<Vec<PeerSelector>>> = items(rule, peers).iter().map(peer_selectors).collect();
         // The older kinds use `ports`.
         let ports: Vec<Option<Vec<Port>>> =
             ["/protocols", "/ports"].iter().flat_map(|list| items(rule, list)).map(ports).collect();
-        let is_known = found.iter().all(Option::is_some) && ports.iter().all(Option::is_some);
-        let (some_ports, ports) = (!ports.is_empty(), ports.into_iter().flatten().flatten().collect());
+        let is_known = selectors.iter().all(Option::is_some) && ports.iter().all(Option::is_some);
+        let has_ports = !ports.is_empty();
+        let ports = ports.into_iter().flatten().flatten().collect();
+
+        // To fail closed, an accepting rule keeps only the parts that are understood, and any other denies everything.
         match action {
             Some(action) if is_known || action == Action::Accept => {
-                let peers = found.into_iter().flatten().flatten().collect();
-                Self { name, action, rule: Rule { peers, ports: some_ports.then_some(ports) } }
+                let peers = selectors.into_iter().flatten().flatten().collect();
+                Self { name, action, rule: Rule { peers, ports: has_ports.then_some(ports) } }
             }
             _ => Self { name, action: Action::Deny, rule: Rule { peers: vec![PeerSelector::Any], ports: None } },
         }
@@ -150,10 +159,11 @@ impl ClusterRule {
     }
 }
 
-fn others(peer: &Value) -> Option<Vec<PeerSelector>> {
+fn peer_selectors(peer: &Value) -> Option<Vec<PeerSelector>> {
     if let Some(set) = pods(peer) {
         return Some(vec![PeerSelector::Pods(set)]);
     }
+
     let block = |range: &Value| Some(PeerSelector::Block { cidr: range.as_str()?.parse().ok()?, except: Vec::new() });
     peer.get("networks")?.as_array()?.iter().map(block).collect()
 }
@@ -161,20 +171,23 @@ fn others(peer: &Value) -> Option<Vec<PeerSelector>> {
 fn ports(port: &Value) -> Option<Vec<Port>> {
     const ALL: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
     let (kind, fields) = port.as_object()?.iter().next()?;
-    let number = |of: &Value, name: &str| u16::try_from(of.get(name)?.as_u64()?).ok();
+
+    let number = |object: &Value, name: &str| u16::try_from(object.get(name)?.as_u64()?).ok();
     let range = |protocol, first, last| vec![Port::Numbers(Ports::Range { protocol, first, last })];
     let protocol = Protocol::read(text(fields, "/protocol"));
+
     match kind.as_str() {
         "tcp" | "udp" | "sctp" => {
             let protocol = Protocol::read(&kind.to_uppercase());
             let Some(destination) = fields.get("destinationPort") else { return Some(range(protocol, 0, u16::MAX)) };
-            if let Some(one) = number(destination, "number") {
-                return Some(range(protocol, one, one));
+
+            if let Some(port) = number(destination, "number") {
+                return Some(range(protocol, port, port));
             }
             let destination = destination.get("range")?;
             Some(range(protocol, number(destination, "start")?, number(destination, "end")?))
         }
-        "portNumber" => number(fields, "port").map(|one| range(protocol, one, one)),
+        "portNumber" => number(fields, "port").map(|port| range(protocol, port, port)),
         "portRange" => Some(range(protocol, number(fields, "start")?, number(fields, "end")?)),
         "destinationNamedPort" | "namedPort" => {
             let name = fields.as_str()?;

@@ -44,6 +44,22 @@ pub struct Change {
     pub json: Option<Vec<u8>>,
 }
 
+/// A set that rules refer to.
+#[derive(Debug)]
+struct UsedSet {
+    set: Set,
+    /// The number of pods whose rules use it.
+    users: usize,
+}
+
+/// The rules that were last emitted for a pod.
+#[derive(Debug)]
+struct CompiledRules {
+    rules: Rules,
+    /// The IDs of the sets that they refer to.
+    set_ids: BTreeSet<String>,
+}
+
 /// The incremental policy compiler for one node.
 #[derive(Debug, Default)]
 pub struct Compiler {
@@ -54,9 +70,9 @@ pub struct Compiler {
     namespaces: BTreeMap<String, Vec<(String, String)>>,
     pods: BTreeMap<Key, Pod>,
     node_services: NodeServices,
-    /// The sets that rules refer to, each with the number of pods whose rules use it.
-    sets: BTreeMap<String, (Set, usize)>,
-    rules: BTreeMap<Key, (Rules, BTreeSet<String>)>,
+    /// The sets that rules refer to, by ID.
+    sets: BTreeMap<String, UsedSet>,
+    rules: BTreeMap<Key, CompiledRules>,
     members: BTreeMap<Key, Member>,
     /// Pods of this node whose policies may have changed.
     stale_rules: BTreeSet<Key>,
@@ -76,6 +92,7 @@ impl Compiler {
         let had_policies = self.has_policies();
         let namespace = key.0.clone();
         let policy = policy.map(|policy| Policy::read(&namespace, policy));
+
         if !replace(&mut self.policies, key, policy) {
             return;
         }
@@ -110,6 +127,7 @@ impl Compiler {
         let namespace = namespace.filter(|_| !toggled);
         let local = self.pods.iter().filter(|(key, pod)| pod.is_local && namespace.is_none_or(|only| key.0 == only));
         self.stale_rules.extend(local.map(|(key, _)| key.clone()));
+
         if toggled {
             self.stale_rules.insert(Key::default());
         }
@@ -143,6 +161,7 @@ impl Compiler {
     pub fn set_pod(&mut self, key: Key, pod: Option<Pod>) {
         let was_local = self.pods.get(&key).is_some_and(|pod| pod.is_local);
         let is_local = pod.as_ref().is_some_and(|pod| pod.is_local);
+
         if replace(&mut self.pods, key.clone(), pod) {
             if was_local || is_local {
                 self.stale_rules.insert(key.clone());
@@ -159,8 +178,11 @@ impl Compiler {
         let mut rules: Vec<_> =
             take(&mut self.stale_rules).into_iter().filter_map(|key| self.update_rules(key)).collect();
         rules.sort_by_key(|change| change.pod == Key::default() && change.json.is_some());
+
+        // Members are updated after the rules, which mark the members of added and dropped sets as stale.
         let members: Vec<_> =
             take(&mut self.stale_members).into_iter().filter_map(|key| self.update_member(key)).collect();
+
         if !self.has_policies() {
             return rules.into_iter().chain(members).collect();
         }
@@ -169,21 +191,23 @@ impl Compiler {
 
     fn update_rules(&mut self, key: Key) -> Option<Change> {
         let mut sets = Vec::new();
-        let is_mark = key == Key::default();
+        let is_marker = key == Key::default();
         let pod = self.pods.get(&key).filter(|pod| pod.is_local);
         let rules = match pod {
             _ if !self.has_policies() => None,
-            None => is_mark.then(Rules::default),
+            None => is_marker.then(Rules::default),
             Some(pod) => Some(self.rules_of(&key.0, pod, &mut sets)),
         };
+
         let before = self.rules.remove(&key);
-        let uses: BTreeSet<String> = sets.iter().map(Set::id).collect();
+        let set_ids: BTreeSet<String> = sets.iter().map(Set::id).collect();
         sets.into_iter().for_each(|set| self.register_set(set));
-        self.update_ref_counts(&uses, before.as_ref().map(|(_, uses)| uses));
-        let changed = rules.as_ref() != before.as_ref().map(|(rules, _)| rules);
+        self.update_ref_counts(&set_ids, before.as_ref().map(|before| &before.set_ids));
+
+        let changed = rules.as_ref() != before.as_ref().map(|before| &before.rules);
         let change = changed.then(|| change(ChangeKind::Rules, &key, rules.as_ref()));
         if let Some(rules) = rules {
-            self.rules.insert(key, (rules, uses));
+            self.rules.insert(key, CompiledRules { rules, set_ids });
         }
         change
     }
@@ -193,9 +217,11 @@ impl Compiler {
         let policies = self.policies.range((namespace.to_owned(), String::new())..);
         let policies = policies.take_while(|(key, _)| key.0 == namespace).map(|(_, policy)| policy);
         let mut rules = Rules { addresses: pod.addresses.clone(), ..Rules::default() };
+
         for policy in policies.filter(|policy| policy.pods.matches(&pod.labels)) {
             if let Some(ingress) = &policy.ingress {
                 let all = ingress.iter().flat_map(|rule| rule.compile(Some(pod), sets));
+                // Even a policy without rules isolates the pod, so `None` becomes an empty set.
                 rules.ingress.get_or_insert_default().extend(all);
             }
             if let Some(egress) = &policy.egress {
@@ -204,6 +230,7 @@ impl Compiler {
                 rules.egress.get_or_insert_default().extend(all);
             }
         }
+
         let labels = self.namespace_labels(namespace);
         for (_, policy) in ordered(&self.cluster).into_iter().filter(|(_, policy)| policy.selects(labels, pod)) {
             let tier = match policy.tier {
@@ -223,31 +250,37 @@ impl Compiler {
     /// Registers a newly referenced set and marks its members as stale.
     fn register_set(&mut self, set: Set) {
         let id = set.id();
-        if !self.sets.contains_key(&id) {
-            let within = self.pods.iter().filter(|(key, pod)| self.is_in(&set, &key.0, pod));
-            let within: Vec<_> = within.map(|(key, _)| key.clone()).collect();
-            self.stale_members.extend(within);
-            self.sets.insert(id, (set, 0));
+        if self.sets.contains_key(&id) {
+            return;
         }
+
+        let within = self.pods.iter().filter(|(key, pod)| self.is_in(&set, &key.0, pod));
+        let within: Vec<_> = within.map(|(key, _)| key.clone()).collect();
+        self.stale_members.extend(within);
+        self.sets.insert(id, UsedSet { set, users: 0 });
     }
 
     /// Updates the sets' reference counts and drops unreferenced sets.
     fn update_ref_counts(&mut self, uses: &BTreeSet<String>, before: Option<&BTreeSet<String>>) {
         let nothing = BTreeSet::new();
         let before = before.unwrap_or(&nothing);
+
         for id in uses.difference(before) {
-            self.sets.entry(id.clone()).and_modify(|(_, count)| *count += 1);
+            self.sets.entry(id.clone()).and_modify(|used| used.users += 1);
         }
+
         for id in before.difference(uses) {
-            let Some((_, count)) = self.sets.get_mut(id) else { continue };
-            *count -= 1;
-            if *count == 0 {
-                self.sets.remove(id);
-                let named =
-                    |member: &Member| member.sets.contains(id) || member.ports.iter().any(|(set, ..)| set == id);
-                let within = self.members.iter().filter(|(_, member)| named(member));
-                self.stale_members.extend(within.map(|(key, _)| key.clone()));
+            let Some(used) = self.sets.get_mut(id) else { continue };
+            used.users -= 1;
+            if used.users > 0 {
+                continue;
             }
+
+            self.sets.remove(id);
+            let is_in_set =
+                |member: &Member| member.sets.contains(id) || member.ports.iter().any(|(set, ..)| set == id);
+            let within = self.members.iter().filter(|(_, member)| is_in_set(member));
+            self.stale_members.extend(within.map(|(key, _)| key.clone()));
         }
     }
 
@@ -266,6 +299,7 @@ impl Compiler {
     fn update_member(&mut self, key: Key) -> Option<Change> {
         let member = self.pods.get(&key).map(|pod| self.member(&key.0, pod));
         let member = member.filter(|member| !(member.sets.is_empty() && member.ports.is_empty()));
+
         let changed = self.members.get(&key) != member.as_ref();
         let change = changed.then(|| change(ChangeKind::Member, &key, member.as_ref()));
         replace(&mut self.members, key, member);
@@ -274,7 +308,7 @@ impl Compiler {
 
     fn member(&self, namespace: &str, pod: &Pod) -> Member {
         let mut member = Member { addresses: pod.addresses.clone(), ..Member::default() };
-        for (id, (set, _)) in self.sets.iter().filter(|(_, (set, _))| self.is_in(set, namespace, pod)) {
+        for (id, UsedSet { set, .. }) in self.sets.iter().filter(|(_, used)| self.is_in(&used.set, namespace, pod)) {
             match set {
                 Set::Port(protocol, name) => {
                     let ports = pod.ports_named(*protocol, name).map(|number| (id.clone(), *protocol, number));
@@ -294,9 +328,9 @@ pub(crate) fn ordered(policies: &BTreeMap<String, ClusterPolicy>) -> Vec<(&Strin
     ordered
 }
 
-fn change(kind: ChangeKind, key: &Key, now: Option<&impl Serialize>) -> Change {
+fn change(kind: ChangeKind, key: &Key, value: Option<&impl Serialize>) -> Change {
     // Serialization cannot fail, because all map keys are strings or numbers.
-    Change { kind, pod: key.clone(), json: now.and_then(|now| serde_json::to_vec(now).ok()) }
+    Change { kind, pod: key.clone(), json: value.and_then(|value| serde_json::to_vec(value).ok()) }
 }
 
 /// Inserts or removes a value. Returns whether anything changed.

@@ -60,21 +60,26 @@ pub fn evaluate_connection<'a>(
             Direction::Ingress => (|policy| &policy.ingress, Some(pod)),
             Direction::Egress => (|policy| &policy.egress, other.pod.map(|(.., pod)| pod)),
         };
-        let mut all = selecting.flat_map(|(name, policy)| rules(policy).iter().map(move |rule| (name, rule)));
-        let (name, rule) = all.find(|(_, rule)| rule.rule.matches(other, server, destination_port))?;
-        let of = if rule.name.is_empty() { name.clone() } else { format!("{name} ({})", rule.name) };
+
+        let mut rules_in_order =
+            selecting.flat_map(|(name, policy)| rules(policy).iter().map(move |rule| (name, rule)));
+        let (name, rule) = rules_in_order.find(|(_, rule)| rule.rule.matches(other, server, destination_port))?;
+
+        let label = if rule.name.is_empty() { name.clone() } else { format!("{name} ({})", rule.name) };
         match rule.action {
-            Action::Accept => Some(PolicyVerdict::Passes(vec![of])),
-            Action::Deny => Some(PolicyVerdict::Denied(of)),
+            Action::Accept => Some(PolicyVerdict::Passes(vec![label])),
+            Action::Deny => Some(PolicyVerdict::Denied(label)),
             Action::Pass => None,
         }
     };
-    tier_verdict(Tier::Admin).unwrap_or_else(|| {
-        match evaluate_namespaced(policies, pod, direction, other, destination_port) {
-            PolicyVerdict::Open => tier_verdict(Tier::Baseline).unwrap_or(PolicyVerdict::Open),
-            verdict => verdict,
-        }
-    })
+
+    if let Some(verdict) = tier_verdict(Tier::Admin) {
+        return verdict;
+    }
+    match evaluate_namespaced(policies, pod, direction, other, destination_port) {
+        PolicyVerdict::Open => tier_verdict(Tier::Baseline).unwrap_or(PolicyVerdict::Open),
+        verdict => verdict,
+    }
 }
 
 /// Evaluates a connection against the namespace's NetworkPolicies.
@@ -85,23 +90,27 @@ fn evaluate_namespaced<'a>(
     other: ConnectionPeer<'_>,
     destination_port: (Protocol, u16),
 ) -> PolicyVerdict {
-    let (mut passes, mut isolates) = (Vec::new(), Vec::new());
+    let mut allowing = Vec::new();
+    let mut isolating = Vec::new();
+
     for (name, policy) in policies.filter(|(_, policy)| policy.pods.matches(&pod.labels)) {
+        // Named ports are resolved against the pod that receives the connection.
         let (rules, server) = match direction {
             Direction::Ingress => (&policy.ingress, Some(pod)),
             Direction::Egress => (&policy.egress, other.pod.map(|(.., pod)| pod)),
         };
+
         let Some(rules) = rules else { continue };
-        isolates.push(name.to_owned());
+        isolating.push(name.to_owned());
         if rules.iter().any(|rule| rule.matches(other, server, destination_port)) {
-            passes.push(name.to_owned());
+            allowing.push(name.to_owned());
         }
     }
-    match (isolates.is_empty(), passes.is_empty()) {
-        (true, _) => PolicyVerdict::Open,
-        (false, false) => PolicyVerdict::Passes(passes),
-        (false, true) => PolicyVerdict::Dropped(isolates),
+
+    if isolating.is_empty() {
+        return PolicyVerdict::Open;
     }
+    if allowing.is_empty() { PolicyVerdict::Dropped(isolating) } else { PolicyVerdict::Passes(allowing) }
 }
 
 impl Rule {
@@ -111,15 +120,17 @@ impl Rule {
         server: Option<&Pod>,
         (protocol, port): (Protocol, u16),
     ) -> bool {
-        let matches_port = |one: &Port| match one {
-            Port::Numbers(Ports::Range { protocol: of, first, last }) => {
-                *of == protocol && (*first..=*last).contains(&port)
+        let matches_port = |candidate: &Port| match candidate {
+            Port::Numbers(Ports::Range { protocol: rule_protocol, first, last }) => {
+                *rule_protocol == protocol && (*first..=*last).contains(&port)
             }
             Port::Numbers(Ports::Named(_)) => false,
-            Port::Named(of, name) => {
-                *of == protocol && server.is_some_and(|pod| pod.ports_named(*of, name).any(|number| number == port))
+            Port::Named(rule_protocol, name) => {
+                *rule_protocol == protocol
+                    && server.is_some_and(|pod| pod.ports_named(*rule_protocol, name).any(|number| number == port))
             }
         };
+
         self.peers.iter().any(|peer| peer.matches(other))
             && self.ports.as_ref().is_none_or(|ports| ports.iter().any(matches_port))
     }

@@ -41,17 +41,22 @@ impl Pod {
     /// Parses a pod. Returns `None` for a host-network pod, and for a terminated pod, whose address may have been
     /// reused.
     pub fn read(pod: &Value) -> Option<Self> {
-        let is_over = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
-        if is_over || is_true(pod, "/spec/hostNetwork") {
+        let is_terminated = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
+        if is_terminated || is_true(pod, "/spec/hostNetwork") {
             return None;
         }
-        let sidecar = |container: &&Value| text(container, "/restartPolicy") == "Always";
-        let sidecars = items(pod, "/spec/initContainers").iter().filter(sidecar);
+
+        let is_sidecar = |container: &&Value| text(container, "/restartPolicy") == "Always";
+        let sidecars = items(pod, "/spec/initContainers").iter().filter(is_sidecar);
         let containers = items(pod, "/spec/containers").iter().chain(sidecars);
+
         Some(Self {
             labels: labels(pod),
-            addresses: items(pod, "/status/podIPs").iter().filter_map(|one| text(one, "/ip").parse().ok()).collect(),
-            ports: containers.flat_map(|one| items(one, "/ports")).filter_map(NamedPort::read).collect(),
+            addresses: items(pod, "/status/podIPs")
+                .iter()
+                .filter_map(|entry| text(entry, "/ip").parse().ok())
+                .collect(),
+            ports: containers.flat_map(|container| items(container, "/ports")).filter_map(NamedPort::read).collect(),
             is_local: false,
             stand_ins: None,
         })

@@ -69,9 +69,10 @@ impl Policy {
     pub fn read(namespace: &str, policy: &Value) -> Self {
         let types = items(policy, "/spec/policyTypes");
         let rules = |direction: &str, rules: &str, peers: &str| {
-            let is_covered = types.iter().any(|one| one == direction);
+            let is_covered = types.iter().any(|policy_type| policy_type == direction);
             is_covered.then(|| items(policy, rules).iter().map(|rule| Rule::read(namespace, rule, peers)).collect())
         };
+
         Self {
             // An absent selector is an empty one.
             pods: policy.pointer("/spec/podSelector").map_or_else(Labels::everything, selector),
@@ -97,7 +98,10 @@ pub(crate) fn selector(selector: &Value) -> Labels {
 
 impl Rule {
     fn read(namespace: &str, rule: &Value, peers: &str) -> Self {
-        let (peers, ports) = (items(rule, peers), items(rule, "/ports"));
+        let peers = items(rule, peers);
+        let ports = items(rule, "/ports");
+
+        // An empty list matches everything, whereas a list whose entries are all invalid matches nothing.
         Self {
             peers: match peers {
                 [] => vec![PeerSelector::Any],
@@ -116,9 +120,12 @@ impl Rule {
             all.dedup();
             all
         });
+
+        // For example, the pod has no port with any of the names.
         if ports.as_ref().is_some_and(Vec::is_empty) {
             return BTreeSet::new();
         }
+
         self.peers.iter().map(|peer| ConnectionMatch { peer: peer.compile(sets), ports: ports.clone() }).collect()
     }
 }
@@ -127,9 +134,10 @@ impl PeerSelector {
     fn read(namespace: &str, peer: &Value) -> Option<Self> {
         if let Some(block) = peer.get("ipBlock") {
             let range = |text: &str| text.parse::<IpNet>().ok().map(|range| range.trunc());
-            let except = items(block, "/except").iter().map(|one| range(one.as_str()?));
+            let except = items(block, "/except").iter().map(|entry| range(entry.as_str()?));
             return Some(Self::Block { cidr: range(text(block, "/cidr"))?, except: except.collect::<Option<_>>()? });
         }
+
         let pods = peer.get("podSelector").map(selector);
         let set = match (peer.get("namespaceSelector").map(selector), pods) {
             (Some(namespaces), pods) => Set::Among(namespaces, pods.unwrap_or_else(Labels::everything)),
@@ -156,6 +164,7 @@ impl Port {
         let protocol = Protocol::read(text(port, "/protocol"));
         let number =
             |field: &str| port.get(field).and_then(Value::as_u64).and_then(|number| u16::try_from(number).ok());
+
         match port.get("port") {
             None => Some(Self::Numbers(Ports::Range { protocol, first: 0, last: u16::MAX })),
             Some(Value::String(name)) => Some(Self::Named(protocol, name.clone())),
