@@ -21,7 +21,8 @@ use tokio::sync::watch;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [directory, number, peer, mtu] = &args[..] else { return Err("overlay DIRECTORY NUMBER PEER MTU".into()) };
-    let (directory, mtu) = (Path::new(directory), mtu.parse()?);
+    let directory = Path::new(directory);
+    let mtu = mtu.parse()?;
     let ranges = vec![range(number)?];
     let state_dir = directory.join(number);
     let identity = Identity::load_or_create(&state_dir, &mut rand::rng())?;

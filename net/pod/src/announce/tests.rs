@@ -29,7 +29,8 @@ fn resolve(neighbour: &Machine, address: &str) -> String {
 
 #[test]
 fn neighbours_resolve_address_only_while_announced() {
-    let (node, neighbour) = (Machine::new(), Machine::new());
+    let node = Machine::new();
+    let neighbour = Machine::new();
     node.connect(&neighbour, 1500, &[], &[]);
     for (machine, host) in [(&node, 1), (&neighbour, 2)] {
         ip(machine, &format!("address add 198.51.100.{host}/24 dev up0"));

@@ -179,7 +179,7 @@ impl Engine {
             warn!(%refused, "ignoring a peer");
         }
 
-        // The table has just rejected some peers, and those must get no tunnel or route either.
+        // A peer that the table has rejected must get no tunnel or route either.
         let table = self.table.load();
         let is_known = |peer: &OverlayPeer| table.get(peer.id).is_some_and(|known| known.key == peer.key);
         let changed = self.directory.replace(self.me, peers.into_iter().filter(is_known).collect());

@@ -48,10 +48,13 @@ impl Packet {
         put16(&mut transport, 0, self.port);
         put16(&mut transport, 2, 443);
         transport.extend_from_slice(&self.payload);
-        let (length, checksum_offset) = (start + transport.len(), if protocol == TCP { 16 } else { 6 });
+
+        let length = start + transport.len();
+        let checksum_offset = if protocol == TCP { 16 } else { 6 };
         if protocol == UDP {
             put16(&mut transport, 4, (length - start) as u16);
         }
+
         let mut packet = vec![0; start];
         if self.v6 {
             (packet[0], packet[1], packet[6], packet[7]) =
@@ -67,6 +70,7 @@ impl Packet {
             set_v4_checksum(&mut packet);
         }
         packet.extend_from_slice(&transport);
+
         let pseudo = pseudo(&packet, protocol, length - start);
         let whole = fold(pseudo + sum(&packet[start..]));
         let checksum = if partial {
@@ -83,17 +87,17 @@ impl Packet {
     /// Segments the packet as a NIC would, with `step` payload bytes each.
     fn cut(&self, step: usize) -> Vec<Self> {
         let count = self.payload.len().div_ceil(step);
-        let one = |(checksum_offset, payload): (usize, &[u8])| {
+        let segment = |(index, payload): (usize, &[u8])| {
             let tcp = self.tcp.clone().map(|tcp| Tcp {
-                sequence: tcp.sequence.wrapping_add((checksum_offset * step) as u32),
+                sequence: tcp.sequence.wrapping_add((index * step) as u32),
                 flags: tcp.flags
-                    & if checksum_offset + 1 == count { 0xff } else { !(FIN | PSH) }
-                    & if checksum_offset == 0 { 0xff } else { !CWR },
+                    & if index + 1 == count { 0xff } else { !(FIN | PSH) }
+                    & if index == 0 { 0xff } else { !CWR },
                 ..tcp
             });
-            Self { id: self.id.wrapping_add(checksum_offset as u16), tcp, payload: payload.to_vec(), ..self.clone() }
+            Self { id: self.id.wrapping_add(index as u16), tcp, payload: payload.to_vec(), ..self.clone() }
         };
-        self.payload.chunks(step).enumerate().map(one).collect()
+        self.payload.chunks(step).enumerate().map(segment).collect()
     }
 
     fn offload(&self, step: usize) -> Offload {
@@ -102,8 +106,14 @@ impl Packet {
             (_, false) => Kind::TcpV4,
             (_, true) => Kind::TcpV6,
         };
-        let found = Transport::of(&self.bytes(true)).expect("TCP or UDP");
-        Offload { kind, head: 0, step: step as u16, checksum: Some((found.start as u16, found.checksum as u16)) }
+
+        let transport = Transport::of(&self.bytes(true)).expect("TCP or UDP");
+        Offload {
+            kind,
+            head: 0,
+            step: step as u16,
+            checksum: Some((transport.start as u16, transport.checksum as u16)),
+        }
     }
 }
 
@@ -134,7 +144,8 @@ fn packets(longest: usize) -> impl Strategy<Value = Packet> {
 
 /// Concatenates packets as they are in a buffer after decryption.
 fn concat_packets(packets: &[Vec<u8>], partial: &[bool]) -> (Vec<u8>, Vec<Piece>) {
-    let (mut buffer, mut pieces) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut pieces = Vec::new();
     for (packet, is_partial) in packets.iter().zip(partial) {
         pieces.push(Piece { at: buffer.len(), length: packet.len(), is_partial: *is_partial });
         buffer.extend_from_slice(packet);
@@ -147,31 +158,39 @@ proptest! {
 
     #[test]
     fn segmentation_matches_model(packet in packets(9_000), step in 1..2_000_usize) {
-        let (bytes, offload) = (packet.bytes(true), packet.offload(step));
+        let bytes = packet.bytes(true);
+        let offload = packet.offload(step);
         let limit = bytes.len() - packet.payload.len() + step;
         let segments = Segments::of(&offload, &bytes, limit).expect("can be segmented");
+
         let expect = packet.cut(step);
         prop_assert_eq!(segments.count(), expect.len());
-        for (checksum_offset, one) in expect.iter().enumerate() {
-            let mut written = vec![0; segments.length(checksum_offset)];
-            segments.write(checksum_offset, &mut written);
-            prop_assert_eq!(&written, &one.bytes(true), "{}", checksum_offset);
+
+        for (index, segment) in expect.iter().enumerate() {
+            let mut written = vec![0; segments.length(index)];
+            segments.write(index, &mut written);
+            prop_assert_eq!(&written, &segment.bytes(true), "{}", index);
+
             // The result is the same when the payload is already in place and only headers are written.
             let head = &bytes[..bytes.len() - packet.payload.len()];
-            let laid = Segments::in_place(&offload, head, bytes.len(), step, limit).expect("the layout matches");
-            let mut there = vec![0; laid.length(checksum_offset)];
-            there[head.len()..].copy_from_slice(&one.payload);
-            laid.write(checksum_offset, &mut there);
-            prop_assert_eq!(&there, &written);
+            let in_place = Segments::in_place(&offload, head, bytes.len(), step, limit).expect("the layout matches");
+            let mut in_buffer = vec![0; in_place.length(index)];
+            in_buffer[head.len()..].copy_from_slice(&segment.payload);
+            in_place.write(index, &mut in_buffer);
+            prop_assert_eq!(&in_buffer, &written);
         }
+
         let complete: Vec<_> = segments.complete().collect();
-        prop_assert_eq!(complete, expect.iter().map(|one| one.bytes(false)).collect::<Vec<_>>());
+        prop_assert_eq!(complete, expect.iter().map(|segment| segment.bytes(false)).collect::<Vec<_>>());
     }
 
     #[test]
     fn rejects_unexpected_layout(packet in packets(9_000), step in 1..2_000_usize, other in 28..140_usize) {
-        let (bytes, offload) = (packet.bytes(true), packet.offload(step));
-        let (head, limit) = (bytes.len() - packet.payload.len(), 4_000);
+        let bytes = packet.bytes(true);
+        let offload = packet.offload(step);
+        let head = bytes.len() - packet.payload.len();
+        let limit = 4_000;
+
         if other != head && other < bytes.len() {
             prop_assert!(Segments::in_place(&offload, &bytes[..other], bytes.len(), step, limit).is_none());
         }
@@ -185,38 +204,50 @@ proptest! {
         flows in vec((packets(4_000), 200..1_500_usize, any::<bool>()), 1..6),
         swapped in vec(any::<prop::sample::Index>(), 0..3),
     ) {
-        let mut sent: Vec<(Packet, bool)> =
-            flows.iter().flat_map(|(packet, step, partial)| packet.cut(*step).into_iter().map(|one| (one, *partial))).collect();
-        for checksum_offset in swapped {
-            let (checksum_offset, last) = (checksum_offset.index(sent.len()), sent.len() - 1);
-            sent.swap(checksum_offset, last);
+        let mut sent: Vec<(Packet, bool)> = Vec::new();
+        for (packet, step, partial) in &flows {
+            sent.extend(packet.cut(*step).into_iter().map(|segment| (segment, *partial)));
         }
+        for index in swapped {
+            let index = index.index(sent.len());
+            let last = sent.len() - 1;
+            sent.swap(index, last);
+        }
+
         let bytes: Vec<_> = sent.iter().map(|(packet, partial)| packet.bytes(*partial)).collect();
         let partial: Vec<_> = sent.iter().map(|(_, partial)| *partial).collect();
         let (mut buffer, pieces) = concat_packets(&bytes, &partial);
-        let (mut rest, mut checksum_offset) = (&pieces[..], 0);
+        let mut rest = &pieces[..];
+        let mut position = 0;
+
         while !rest.is_empty() {
-            let joined = coalesce(&mut buffer, rest, true);
-            prop_assert!(joined.count > 0);
-            let (now, later) = rest.split_at(joined.count);
-            let head = usize::from(joined.offload.head);
+            let coalesced = coalesce(&mut buffer, rest, true);
+            prop_assert!(coalesced.count > 0);
+            let (now, later) = rest.split_at(coalesced.count);
+            let head = usize::from(coalesced.offload.head);
             let after = now[1..].iter().flat_map(|piece| &piece.of(&buffer)[head..]);
             let whole: Vec<u8> = now[0].of(&buffer).iter().chain(after).copied().collect();
-            let of = &sent[checksum_offset..checksum_offset + joined.count];
-            if joined.count == 1 {
-                prop_assert_eq!(&whole, &bytes[checksum_offset]);
+
+            let originals = &sent[position..position + coalesced.count];
+            if coalesced.count == 1 {
+                prop_assert_eq!(&whole, &bytes[position]);
             } else {
                 // The coalesced packet has the IPv4 ID of the first segment, and PSH if any segment had it.
-                let (first, _) = &of[0];
-                let payload = of.iter().flat_map(|(packet, _)| packet.payload.clone()).collect();
-                let push = of.iter().filter_map(|(packet, _)| packet.tcp.as_ref()).fold(0, |push, tcp| push | tcp.flags & PSH);
+                let (first, _) = &originals[0];
+                let payload = originals.iter().flat_map(|(packet, _)| packet.payload.clone()).collect();
+                let headers = originals.iter().filter_map(|(packet, _)| packet.tcp.as_ref());
+                let push = headers.fold(0, |push, tcp| push | tcp.flags & PSH);
                 let tcp = first.tcp.clone().map(|tcp| Tcp { flags: tcp.flags | push, ..tcp });
                 let expect = Packet { payload, tcp, ..first.clone() };
                 prop_assert_eq!(&whole, &expect.bytes(true));
-                let lengths: Vec<_> = expect.cut(joined.offload.step.into()).iter().map(|one| one.payload.len()).collect();
-                prop_assert_eq!(lengths, of.iter().map(|(packet, _)| packet.payload.len()).collect::<Vec<_>>());
+
+                let segments = expect.cut(coalesced.offload.step.into());
+                let lengths: Vec<_> = segments.iter().map(|segment| segment.payload.len()).collect();
+                prop_assert_eq!(lengths, originals.iter().map(|(packet, _)| packet.payload.len()).collect::<Vec<_>>());
             }
-            (rest, checksum_offset) = (later, checksum_offset + joined.count);
+
+            rest = later;
+            position += coalesced.count;
         }
     }
 }

@@ -42,8 +42,10 @@ impl Node {
         let config =
             PodNetworkConfig { ranges: ranges(number), state_dir: dir.path().join("state"), mtu: u32::from(mtu) };
         let network = machine.run(|| PodNetwork::open(config).unwrap());
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let pod = Machine::mounted(&runtime.block_on(network.attach("pod")).unwrap().netns);
+
         let identity = Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap());
         let (peers, _) = watch::channel(Vec::new());
         let packets_per_key = sealed::packets_per_key(mtu);
@@ -94,7 +96,9 @@ impl Node {
             cipher: self.cipher,
             fences: self.fences.clone(),
         };
-        let (peers, packets_per_key) = (self.peers.subscribe(), self.packets_per_key);
+
+        let peers = self.peers.subscribe();
+        let packets_per_key = self.packets_per_key;
         self.overlay = Some(self.machine.run(|| Overlay::start_with(config, peers, packets_per_key).unwrap()));
     }
 
@@ -116,6 +120,7 @@ impl Node {
     fn await_path(&self, peer: NodeId, state: PathState) -> Duration {
         let started = Instant::now();
         let mut paths = self.overlay().paths();
+
         let wait = async { paths.wait_for(|paths| paths.get(&peer) == Some(&state)).await.map(drop) };
         self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, wait).await }).unwrap().unwrap();
         started.elapsed()
@@ -173,6 +178,7 @@ fn count(counter: &AtomicU64) -> u64 {
 fn pods_of_two_nodes_reach_each_other() {
     for mode in FORMATS {
         let [a, b] = started(pair_in(mode, [1280, 1280]));
+
         for (from, to) in [(&a, &b), (&b, &a)] {
             for (own, address) in from.addresses().into_iter().zip(to.addresses()) {
                 let largest = if address.is_ipv4() { 1280 - 28 } else { 1280 - 48 };
@@ -182,22 +188,26 @@ fn pods_of_two_nodes_reach_each_other() {
                 assert_eq!(from.pod.stream(&to.pod, address, 4 << 20).unwrap(), own);
             }
         }
+
         assert_eq!(count(&a.overlay().counters().refused), 0);
     }
 }
 
 #[test]
 fn either_end_can_require_quic() {
-    for carriages in [[TransportMode::Quic, TransportMode::Joined], [TransportMode::Joined, TransportMode::Quic]] {
+    for modes in [[TransportMode::Quic, TransportMode::Joined], [TransportMode::Joined, TransportMode::Quic]] {
         let [mut a, mut b] = pair([1414, 1414]);
-        (a.mode, b.mode) = (carriages[0], carriages[1]);
+        a.mode = modes[0];
+        b.mode = modes[1];
         let [a, b] = started([a, b]);
+
         for (from, to) in [(&a, &b), (&b, &a)] {
             for (own, address) in from.addresses().into_iter().zip(to.addresses()) {
                 assert_eq!(from.pod.stream(&to.pod, address, 4 << 20).unwrap(), own);
                 assert_eq!(from.pod.datagram(None, &to.pod, address, 20_000), Some(own));
             }
         }
+
         assert_eq!(count(&a.overlay().counters().unsealed) + count(&b.overlay().counters().unsealed), 0);
     }
 }
@@ -241,12 +251,14 @@ fn oversized_packets_are_segmented_or_get_icmp_error() {
     for mode in FORMATS {
         // The second node has an MTU of 1280, which the first does not know.
         let [a, b] = started(pair_in(mode, [1400, 1280]));
+
         for (own, address) in a.addresses().into_iter().zip(b.addresses()) {
             assert_eq!(a.pod.stream(&b.pod, address, 1 << 20).unwrap(), own);
             // The first packet triggers an ICMP error, which updates the sender's path MTU.
             let _ = a.pod.datagram(None, &b.pod, address, 1340);
             assert_eq!(a.pod.datagram(None, &b.pod, address, 1340), Some(own));
         }
+
         assert!(count(&a.overlay().counters().too_long) > 0);
     }
 }
@@ -257,12 +269,15 @@ fn discovers_mtu_of_path_that_drops_large_packets() {
         let [mut a, mut b] = pair_in(mode, [1414, 1414]);
         // A veth silently drops packets that exceed the other end's MTU.
         b.machine.set_mtu("up0", 1280);
+
         a.start();
         b.start();
         a.await_path(b.id(), PathState::Alive);
         b.await_path(a.id(), PathState::Alive);
+
         for (from, to) in [(&a, &b), (&b, &a)] {
-            let (own, address) = (from.addresses()[0], to.addresses()[0]);
+            let own = from.addresses()[0];
+            let address = to.addresses()[0];
             assert_eq!(from.pod.stream(&to.pod, address, 1 << 20).unwrap(), own);
             assert_eq!(from.pod.datagram(None, &to.pod, address, 1000), Some(own));
         }
@@ -273,12 +288,14 @@ fn discovers_mtu_of_path_that_drops_large_packets() {
 fn drops_spoofed_source() {
     for mode in FORMATS {
         let [a, b] = started(pair_in(mode, [1280, 1280]));
+
         for (forged, address) in ["10.42.7.7", "fd42:7::7"].into_iter().zip(b.addresses()) {
             a.machine.add_address("lo", parse(forged));
             let before = count(&b.overlay().counters().refused);
             assert_eq!(a.machine.datagram(Some(parse(forged)), &b.pod, address, 100), None);
             assert_eq!(count(&b.overlay().counters().refused), before + 1);
         }
+
         let own = a.addresses()[0];
         assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(own));
     }
@@ -288,6 +305,7 @@ fn drops_spoofed_source() {
 fn unresponsive_peer_is_dead_within_2_s_and_recovers() {
     for mode in FORMATS {
         let [a, b] = started(pair_in(mode, [1280, 1280]));
+
         b.machine.set_link("up0", false);
         let took = a.await_path(b.id(), PathState::Dead);
         eprintln!("dead after {took:?}");
@@ -297,6 +315,7 @@ fn unresponsive_peer_is_dead_within_2_s_and_recovers() {
             0,
             "both nodes detect the failure at about the same time"
         );
+
         b.machine.set_link("up0", true);
         b.machine.route("up0", "192.0.2.1");
         let took = a.await_path(b.id(), PathState::Alive);
@@ -309,15 +328,19 @@ fn unresponsive_peer_is_dead_within_2_s_and_recovers() {
 fn restarted_peer_reconnects_before_path_is_dead() {
     for mode in FORMATS {
         let [mut a, mut b] = started(pair_in(mode, [1280, 1280]));
+
         for restarts_first in [true, false] {
             let (still, restarted) = if restarts_first { (&mut b, &mut a) } else { (&mut a, &mut b) };
-            let (from, to) = (still.addresses()[0], restarted.addresses()[0]);
+            let from = still.addresses()[0];
+            let to = restarted.addresses()[0];
+
             // Simulate a kill: the peer receives no close.
             restarted.machine.set_link("up0", false);
             restarted.crash();
             restarted.machine.set_link("up0", true);
             restarted.machine.route("up0", &format!("192.0.2.{}", still.number));
             restarted.start();
+
             let took = restarted.await_path(still.id(), PathState::Alive);
             eprintln!("reconnected after {took:?}");
             still.await_path(restarted.id(), PathState::Alive);
@@ -333,9 +356,11 @@ fn non_member_gets_no_path() {
     b.peers.send_replace(Vec::new());
     a.start();
     b.start();
+
     a.await_path(b.id(), PathState::Dead);
     assert!(b.overlay().paths().borrow().is_empty());
     assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), None);
+
     b.peers.send_replace(vec![a.as_peer()]);
     b.await_path(a.id(), PathState::Alive);
     a.await_path(b.id(), PathState::Alive);
@@ -348,6 +373,7 @@ fn no_plaintext_leaves_while_overlay_is_down() {
     // Add a default route, as on a real machine.
     a.machine.route("up0", "0.0.0.0/0");
     b.machine.route("up0", "10.42.1.0/24");
+
     a.crash();
     assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), None);
 }
@@ -366,6 +392,7 @@ fn deleted_routes_to_peers_come_back() {
 fn rejects_second_overlay_and_small_mtu() {
     let [mut a, _b] = pair([1280, 1280]);
     a.start();
+
     let mut config = OverlayConfig {
         listen: "0.0.0.0:7445".parse().unwrap(),
         identity: a.identity.clone(),
@@ -376,11 +403,13 @@ fn rejects_second_overlay_and_small_mtu() {
         cipher: Cipher::Aes,
         fences: SharedFences::default(),
     };
+
     let mut start = |mtu| {
         config.mtu = mtu;
         let (_, peers) = watch::channel(Vec::new());
         a.machine.run(|| Overlay::start(config.clone(), peers).unwrap_err().to_string())
     };
+
     assert!(start(1280).contains("no other node"));
     assert!(start(1279).contains("1280"));
 }

@@ -62,14 +62,17 @@ impl Drop for Node {
 #[test]
 fn pods_reach_each_other_their_node_and_themselves() {
     let node = Node::start(&["10.42.1.0/24", "fd42:1::/64"]);
-    let ((a, a_addresses), (b, b_addresses)) = (node.pod("a"), node.pod("b"));
+    let (a, a_addresses) = node.pod("a");
+    let (b, b_addresses) = node.pod("b");
     assert_eq!(b_addresses, [parse("10.42.1.3"), parse("fd42:1::3")]);
+
     for (own, address) in a_addresses.iter().zip(b_addresses) {
         assert_eq!(a.datagram(None, &b, address, 1000), Some(*own));
         assert_eq!(a.datagram(None, &b, address, 20_000), Some(*own), "fragmented datagram");
         assert_eq!(a.stream(&b, address, 1 << 20).unwrap(), *own);
         assert_eq!(a.datagram(None, &a, *own, 1000), Some(*own), "itself");
     }
+
     // The node needs an address to listen on. A real node has several.
     for (own, address) in a_addresses.iter().zip([parse("192.0.2.1"), parse("2001:db8::1")]) {
         node.machine.add_address("lo", address);
@@ -95,12 +98,15 @@ fn congestion_control_applies_only_inside_cluster() {
     let own = fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control").unwrap().trim().to_owned();
     let outside = parse("192.0.2.1");
     node.machine.add_address("lo", outside);
+
     // Every kernel has reno, and almost none uses it by default.
     for (row, (control, expect)) in [(Some("reno"), "reno"), (Some("unknown"), &own), (None, &own)].iter().enumerate() {
         let congestion = Congestion { control: control.map(str::to_owned), within: within.clone() };
         let refused = [(); 2].map(|()| node.network.set_congestion(&congestion).is_err());
         assert_eq!(refused, [*control == Some("unknown"), false], "the error is reported once");
-        let ((a, _), (b, addresses)) = (node.pod(&format!("a{row}")), node.pod(&format!("b{row}")));
+
+        let (a, _) = node.pod(&format!("a{row}"));
+        let (b, addresses) = node.pod(&format!("b{row}"));
         addresses.iter().for_each(|address| assert_eq!(controls(&a, &b, *address), [*expect; 2], "{control:?}"));
         assert_eq!(controls(&a, &node.machine, outside)[0], own);
     }
@@ -109,9 +115,11 @@ fn congestion_control_applies_only_inside_cluster() {
 #[test]
 fn drops_spoofed_pod_source_address() {
     let node = Node::start(&["10.42.1.0/24"]);
-    let ((a, own), (b, other)) = (node.pod("a"), node.pod("b"));
+    let (a, own) = node.pod("a");
+    let (b, other) = node.pod("b");
     let forged = parse("10.42.1.77");
     a.add_address("eth0", forged);
+
     assert_eq!(a.datagram(Some(own[0]), &b, other[0], 100), Some(own[0]));
     assert_eq!(a.datagram(Some(forged), &b, other[0], 100), None);
 }
@@ -121,10 +129,12 @@ fn attach_and_detach_are_idempotent() {
     let node = Node::start(&["10.42.1.0/29"]);
     let first = node.attach("a");
     assert_eq!(node.attach("a"), first);
+
     node.detach("a");
     node.detach("a");
     node.detach("never-there");
     assert!(node.uids().is_empty() && !first.netns.exists());
+
     assert_eq!(node.attach("a"), first, "a recreated sandbox keeps its address");
 }
 
@@ -134,8 +144,10 @@ fn a_restarted_process_finds_all_pods() {
     let a = node.attach("a");
     node.attach("b");
     node.detach("b");
+
     node.reopen();
     assert_eq!(node.network.attached(), [("a".to_owned(), a.clone())]);
+
     fs::remove_file(node.config.state_dir.join(ledger_file::FILE)).unwrap();
     node.reopen();
     assert_eq!(node.network.attached(), [("a".to_owned(), a)], "the kernel's state is enough");
@@ -145,13 +157,16 @@ fn a_restarted_process_finds_all_pods() {
 fn cleans_up_after_reboot() {
     let mut node = Node::start(&["10.42.1.0/24"]);
     let gone = node.attach("gone");
+
     // A reboot removes the mount but not always the file.
     nix::mount::umount(&gone.netns).unwrap();
     node.reopen();
     assert!(node.uids().is_empty() && !gone.netns.exists());
+
     assert_ne!(node.attach("faster").addresses, gone.addresses);
     let (pod, addresses) = node.pod("gone");
     assert_eq!(addresses, gone.addresses);
+
     node.machine.add_address("lo", parse("192.0.2.1"));
     assert!(pod.stream(&node.machine, parse("192.0.2.1"), 10).is_ok());
 }
@@ -161,12 +176,14 @@ fn repairs_damaged_attachment() {
     let node = Node::start(&["10.42.1.0/24"]);
     let (a, addresses) = node.pod("a");
     node.machine.add_address("lo", parse("192.0.2.1"));
+
     a.run(|| {
         let mut netlink = Netlink::open().unwrap();
         let link = netlink.link("eth0").unwrap().unwrap();
         netlink.delete_link(link).unwrap();
     });
     assert!(a.stream(&node.machine, parse("192.0.2.1"), 10).is_err());
+
     assert_eq!(node.pod("a").1, addresses);
     assert!(a.stream(&node.machine, parse("192.0.2.1"), 10).is_ok());
 }
@@ -177,6 +194,7 @@ fn deleted_unreachable_routes_come_back() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_io().build().unwrap();
     let network = node.network.clone();
     runtime.spawn(async move { network.guard_routes().await });
+
     for range in &node.config.ranges {
         let routes = node.machine.flush_and_await_routes(*range);
         assert!(routes.starts_with("unreachable") && routes.contains("proto kernel"), "{routes}");
@@ -187,6 +205,7 @@ fn deleted_unreachable_routes_come_back() {
 fn rejects_exhausted_cidr_and_invalid_uid() {
     let node = Node::start(&["10.42.1.0/30"]);
     node.attach("a");
+
     let attach = |uid| node.runtime.block_on(node.network.attach(uid)).unwrap_err();
     assert!(matches!(attach("b"), PodNetworkError::Exhausted { .. }));
     for uid in ["", ".", "..", "a/b", "../a", &"x".repeat(129)] {
@@ -201,6 +220,7 @@ fn many_pods_are_attached_at_once() {
     let node = Node::start(&["10.42.1.0/24", "fd42:1::/64"]);
     let uids: Vec<String> = (0..PODS).map(|pod| format!("pod-{pod}")).collect();
     let attached = node.runtime.block_on(futures::future::join_all(uids.iter().map(|uid| node.network.attach(uid))));
+
     let addresses: std::collections::BTreeSet<_> =
         attached.into_iter().flat_map(|attached| attached.unwrap().addresses).collect();
     assert_eq!(addresses.len(), 2 * PODS as usize, "no address is allocated twice");
@@ -210,8 +230,10 @@ fn many_pods_are_attached_at_once() {
 fn ipv6_range_is_added_while_other_links_come_and_go() {
     let node = Node::start(&["10.42.1.0/24"]);
     let ranges: Vec<IpNet> = ["10.42.1.0/24", "fd42:1::/64"].map(|range| range.parse().unwrap()).into();
+
     let churn = || {
-        let (mut netlink, namespace) = (Netlink::open().unwrap(), Namespace::current().unwrap());
+        let mut netlink = Netlink::open().unwrap();
+        let namespace = Namespace::current().unwrap();
         let pair = Veth { local: ("a0", [2; 6]), peer: ("b0", [6; 6]), namespace: namespace.as_fd(), mtu: 1500 };
         for _ in 0..50 {
             netlink.add_veth(&pair).unwrap();
@@ -219,6 +241,7 @@ fn ipv6_range_is_added_while_other_links_come_and_go() {
             netlink.delete_link(link).unwrap();
         }
     };
+
     thread::scope(|scope| {
         let churn = scope.spawn(|| node.machine.run(churn));
         loop {
@@ -228,6 +251,7 @@ fn ipv6_range_is_added_while_other_links_come_and_go() {
             }
         }
     });
+
     assert_eq!(node.attach("a").addresses, [parse("10.42.1.2"), parse("fd42:1::2")]);
     assert_eq!(node.machine.run(|| fs::read_to_string("/proc/sys/net/ipv6/conf/lo/accept_ra").unwrap()), "2\n");
 }

@@ -37,6 +37,7 @@ fn check(change: impl FnOnce(&mut Table), expect: &[&str]) {
     table.set_rules(key("a"), rules);
     table.set_member(key("b"), member("10.42.1.2", &["ab"], &json!([])));
     table.batch();
+
     change(&mut table);
     // Chain names are hashes of their rules.
     let chain = chain::name(chain::Direction::Ingress, &chain::rules(chain::Direction::Ingress, &allowed));
@@ -131,26 +132,33 @@ fn is_dropped<T: std::fmt::Debug>(result: std::io::Result<T>) {
 #[test]
 fn enforces_both_ends_and_keeps_established_connections() {
     let mut pods = Pods::start();
-    let ((a, a_ip), (b, b_ip)) = (pods.lab.pod("a"), pods.lab.pod("b"));
+    let (a, a_ip) = pods.lab.pod("a");
+    let (b, b_ip) = pods.lab.pod("b");
     serve(&a, "a", 8080);
     let to_a = format!("{a_ip}:8080");
     let mut running = Connection::open(&b, &to_a).unwrap();
     running.query().unwrap();
+
     pods.change(|_| {});
     is_dropped(query(&b, &to_a));
     assert!(query(&pods.lab.node, &to_a).is_ok(), "a node can reach its own pod before the pod is known");
+
     pods.change(|table| {
         open(table, "a", a_ip);
         open(table, "b", b_ip);
     });
     assert!(query(&b, &to_a).is_ok());
+
     pods.change(|table| table.set_rules(key("a"), rules(&a_ip.to_string(), &from_set("ab"), &Value::Null)));
     is_dropped(query(&b, &to_a));
     assert!(query(&pods.lab.node, &to_a).is_ok() && running.query().is_ok());
+
     pods.change(|table| table.set_member(key("b"), member(&b_ip.to_string(), &["ab"], &json!([]))));
     assert!(query(&b, &to_a).is_ok());
+
     pods.change(|table| table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &json!([]))));
     is_dropped(query(&b, &to_a));
+
     let named = json!([{ "peer": "any", "ports": [{ "named": "cd" }] }]);
     pods.change(|table| {
         table.set_member(key("a"), member(&a_ip.to_string(), &[], &json!([["cd", "TCP", 8080]])));
@@ -158,6 +166,7 @@ fn enforces_both_ends_and_keeps_established_connections() {
     });
     assert!(query(&b, &to_a).is_ok());
     is_dropped(Datagrams::open(&b, &to_a).query());
+
     let fill = |table: &mut Table| {
         table.set_member(key("a"), member(&a_ip.to_string(), &[], &json!([["cd", "TCP", 8080]])));
         table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &named));
@@ -166,6 +175,7 @@ fn enforces_both_ends_and_keeps_established_connections() {
     assert!(pods.restart(fill) > 0, "only the differences are applied");
     assert_eq!(pods.restart(fill), 0, "nothing had to change");
     assert!(query(&b, &to_a).is_ok());
+
     pods.change(|table| table.set_enabled(false));
     assert!(Datagrams::open(&b, &to_a).query().is_ok(), "no table, no rules");
 }
@@ -173,15 +183,18 @@ fn enforces_both_ends_and_keeps_established_connections() {
 #[test]
 fn service_traffic_is_checked_by_client_and_endpoint() {
     let mut pods = Pods::start();
-    let ((a, a_ip), (b, b_ip)) = (pods.lab.pod("a"), pods.lab.pod("b"));
+    let (a, a_ip) = pods.lab.pod("a");
+    let (b, b_ip) = pods.lab.pod("b");
     serve(&a, "a", 8080);
     serve(&b, "b", 8080);
+
     let spec = json!({ "type": "NodePort", "ports": [{ "port": 80, "nodePort": 30080 }] });
     pods.lab.change(|table| {
         table.set_service(crate::services::tests::key("web"), service("10.43.0.5", &spec));
         let endpoints = [(a_ip.to_string(), "n1")];
         table.set_slice(crate::services::tests::key("web-1"), slice("web", "TCP", 8080, &endpoints));
     });
+
     let only = |port: u16| {
         let range = json!({ "range": { "protocol": "TCP", "first": port, "last": port } });
         json!([{ "peer": { "set": "ab" }, "ports": [range] }])
@@ -197,6 +210,7 @@ fn service_traffic_is_checked_by_client_and_endpoint() {
             assert_eq!(query(&b, to).is_ok(), passes, "{to} by {port}");
         }
     }
+
     assert_eq!(query(&b, &node_port).unwrap(), format!("a {b_ip}"), "the pod's source address is preserved");
     assert!(query(&a, "10.43.0.5:80").is_ok(), "a pod reaches itself");
     is_dropped(query(&a, &format!("{b_ip}:8080")));
@@ -208,8 +222,10 @@ fn egress_rules_apply_to_own_node() {
     let (a, addresses) = pods.lab.dual_pod("a");
     serve(&pods.lab.node, "node", 8080);
     serve(&a, "a", 8080);
+
     let deny =
         json!({ "ingress": [], "egress": [{ "action": "deny", "connections": [{ "peer": "any", "ports": null }] }] });
+
     // The first case runs with empty neighbour caches, so it also tests neighbour discovery.
     for (mut rules, passes) in [
         (json!({ "admin": deny }), false),
@@ -220,6 +236,7 @@ fn egress_rules_apply_to_own_node() {
     ] {
         rules["addresses"] = json!(addresses);
         pods.change(|table| table.set_rules(key("a"), PodRules::read(rules.to_string().as_bytes()).ok()));
+
         for address in &addresses {
             assert!(query(&pods.lab.node, &SocketAddr::new(*address, 8080).to_string()).is_ok(), "probes: {rules}");
         }
@@ -227,6 +244,7 @@ fn egress_rules_apply_to_own_node() {
             assert_eq!(query(&a, &to).is_ok(), passes, "{to}: {rules}");
         }
     }
+
     assert!(query(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is not treated as a pod");
 }
 
@@ -269,6 +287,7 @@ fn cluster_dns_is_subject_to_policies() {
     let mut pods = Pods::start();
     let (a, a_ip) = pods.lab.pod("a");
     pods.lab.node.add_address("lo", "10.43.0.10".parse().unwrap());
+
     // The server uses another port, as when port 53 is taken, and replies from the queried address.
     let server = pods.lab.node.run(|| std::net::UdpSocket::bind("10.43.0.10:10053").unwrap());
     std::thread::spawn(move || {
@@ -277,10 +296,13 @@ fn cluster_dns_is_subject_to_policies() {
             let _ = server.send_to(b"names", peer);
         }
     });
+
     pods.lab.change(|table| table.set_dns_port(Some(10_053)));
     let query_dns = |a: &_| Datagrams::open(a, "10.43.0.10:53").query();
+
     pods.change(|table| table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &json!([]))));
     is_dropped(query_dns(&a));
+
     let names =
         json!([{ "peer": { "set": "ee" }, "ports": [{ "range": { "protocol": "UDP", "first": 53, "last": 53 } }] }]);
     pods.change(|table| {

@@ -254,9 +254,9 @@ impl Table {
 
     /// Returns all chains and elements that the kernel should have.
     pub(super) fn everything(&self) -> (BTreeSet<Chain>, BTreeSet<Element>) {
-        let programs = self.installed.iter().flat_map(|(frontend, state)| state.elements(frontend));
+        let owned = self.installed.iter().flat_map(|(frontend, state)| state.elements(frontend));
         let shared = self.shared.keys().map(SharedElement::element);
-        (self.chains.clone(), programs.chain(shared).collect())
+        (self.chains.clone(), owned.chain(shared).collect())
     }
 
     /// Recomputes an owner's frontends and returns those that may have changed.

@@ -129,8 +129,11 @@ impl Machine {
                 self.run(|| std::process::Command::new("ip").args([family, "route", verb, &to.to_string()]).output());
             String::from_utf8(output.unwrap().stdout).unwrap()
         };
-        let (before, started) = (ip("show"), std::time::Instant::now());
+
+        let before = ip("show");
+        let started = std::time::Instant::now();
         before.lines().for_each(|_| drop(ip("delete")));
+
         while ip("show") != before {
             assert!(started.elapsed() < Duration::from_secs(20), "these routes did not come back: {before}");
             // awaited: the routes, which the test reads through another program
@@ -143,10 +146,12 @@ impl Machine {
     pub(crate) fn datagram(&self, from: Option<IpAddr>, to: &Self, address: IpAddr, length: usize) -> Option<IpAddr> {
         let server = to.run(|| UdpSocket::bind(SocketAddr::new(address, PORT)).unwrap());
         server.set_read_timeout(Some(PACKET_TIMEOUT)).unwrap();
+
         let client = from.unwrap_or_else(|| any(address));
         // Keep the socket open until the end, so that it receives any ICMP error.
         let client = self.run(|| UdpSocket::bind((client, 0)).unwrap());
         client.send_to(&vec![7; length], (address, PORT)).ok().filter(|sent| *sent == length)?;
+
         let mut buffer = vec![0; length + 1];
         let (received, from) = server.recv_from(&mut buffer).ok()?;
         (received == length && buffer[..length].iter().all(|byte| *byte == 7)).then(|| from.ip())
@@ -172,6 +177,7 @@ impl Machine {
             stream.write_all(&received.to_le_bytes())?;
             Ok::<_, io::Error>(peer.ip())
         });
+
         let exchanged = self.attempt(|| {
             let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, PORT), open)?;
             stream.set_read_timeout(Some(Duration::from_secs(10)))?;
@@ -181,6 +187,7 @@ impl Machine {
             assert_eq!(u64::from_le_bytes(received), length as u64);
             Ok(())
         });
+
         if exchanged.is_err() {
             // Unblock the server's `accept`.
             let _ = to.attempt(|| TcpStream::connect_timeout(&SocketAddr::new(address, PORT), PACKET_TIMEOUT));

@@ -7,7 +7,8 @@ use crate::overlay::testing::{datagram, tcp};
 
 /// Concatenates packets into a buffer.
 fn concat_packets(packets: &[Vec<u8>], is_partial: bool) -> (Vec<u8>, Vec<Piece>) {
-    let (mut buffer, mut pieces) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut pieces = Vec::new();
     for packet in packets {
         pieces.push(Piece { at: buffer.len(), length: packet.len(), is_partial });
         buffer.extend_from_slice(packet);
@@ -16,10 +17,10 @@ fn concat_packets(packets: &[Vec<u8>], is_partial: bool) -> (Vec<u8>, Vec<Piece>
 }
 
 /// Returns the bytes that would be written to the kernel for the first coalesced packet.
-fn written(buffer: &[u8], pieces: &[Piece], joined: &Coalesced) -> Vec<u8> {
-    let head = usize::from(joined.offload.head);
-    let rest = pieces[1..joined.count].iter().flat_map(|piece| piece.of(buffer)[head..].to_vec());
-    [&joined.offload.to_bytes()[..], pieces[0].of(buffer)].concat().into_iter().chain(rest).collect()
+fn written(buffer: &[u8], pieces: &[Piece], coalesced: &Coalesced) -> Vec<u8> {
+    let head = usize::from(coalesced.offload.head);
+    let rest = pieces[1..coalesced.count].iter().flat_map(|piece| piece.of(buffer)[head..].to_vec());
+    [&coalesced.offload.to_bytes()[..], pieces[0].of(buffer)].concat().into_iter().chain(rest).collect()
 }
 
 #[test]
@@ -33,10 +34,12 @@ fn coalesces_segments_back_into_one_packet() {
                 let segments = cut();
                 packets.iter_mut().enumerate().for_each(|(index, packet)| segments.write(index, packet));
             }
+
             let (mut buffer, pieces) = concat_packets(&packets, is_partial);
-            let joined = coalesce(&mut buffer, &pieces, false);
-            assert_eq!(joined.count, packets.len());
-            let output = written(&buffer, &pieces, &joined);
+            let coalesced = coalesce(&mut buffer, &pieces, false);
+            assert_eq!(coalesced.count, packets.len());
+
+            let output = written(&buffer, &pieces, &coalesced);
             let (offload, packet) = Offload::split(&output).expect("valid virtio header");
             let again = Segments::of(&offload, packet, 1400).expect("can be segmented");
             assert_eq!(again.complete().collect::<Vec<_>>(), cut().complete().collect::<Vec<_>>());
@@ -55,10 +58,11 @@ fn coalesces_only_consecutive_packets_of_a_flow() {
         change(&mut packets);
         let (mut buffer, pieces) = concat_packets(&packets, false);
         let before = buffer.clone();
-        let joined = coalesce(&mut buffer, &pieces, true);
-        assert!(joined.count > 1 || buffer == before && joined.offload == Offload::default());
-        joined.count
+        let coalesced = coalesce(&mut buffer, &pieces, true);
+        assert!(coalesced.count > 1 || buffer == before && coalesced.offload == Offload::default());
+        coalesced.count
     };
+
     assert_eq!(count(&|_| {}), 3);
     assert_eq!(count(&|packets| packets.swap(0, 1)), 1, "out of order");
     assert_eq!(count(&|packets| packets[1][1999 - 1000] ^= 1), 1, "corrupted before entering the tunnel");
@@ -73,7 +77,8 @@ fn coalesces_only_consecutive_packets_of_a_flow() {
 fn coalesces_udp_only_if_supported() {
     let packets = vec![datagram(true, 1000), datagram(true, 1000), datagram(true, 900), datagram(true, 900)];
     let (mut buffer, pieces) = concat_packets(&packets, false);
+
     assert_eq!(coalesce(&mut buffer, &pieces, false).count, 1);
-    let joined = coalesce(&mut buffer, &pieces, true);
-    assert_eq!((joined.count, joined.offload.kind, joined.offload.step), (3, Kind::Udp, 1000));
+    let coalesced = coalesce(&mut buffer, &pieces, true);
+    assert_eq!((coalesced.count, coalesced.offload.kind, coalesced.offload.step), (3, Kind::Udp, 1000));
 }

@@ -10,11 +10,13 @@ use super::*;
 fn read(bytes: &[u8], layout: Layout) -> (Outbox, Vec<u8>, Option<Layout>) {
     let mut file = tempfile::tempfile().expect("a file");
     file.write_all(bytes).and_then(|()| file.rewind()).expect("it can be written");
-    let (mut outbox, mut read) = (Outbox::new(), vec![0; offload::LENGTH + PACKET_MAX]);
+
+    let mut outbox = Outbox::new();
+    let mut read = vec![0; offload::LENGTH + PACKET_MAX];
     outbox.expect(Some(layout));
-    let (length, laid) = outbox.read(&file, &mut read).expect("it can be read");
+    let (length, scattered) = outbox.read(&file, &mut read).expect("it can be read");
     read.truncate(length);
-    (outbox, read, laid)
+    (outbox, read, scattered)
 }
 
 proptest! {
@@ -28,9 +30,10 @@ proptest! {
     ) {
         let layout = Layout::of(head, step).expect("the layout fits");
         let bytes: Vec<u8> = (0..length).map(|index| (index % 251) as u8).collect();
-        let (outbox, mut read, laid) = read(&bytes, layout);
-        prop_assert_eq!(laid.is_some(), length > layout.start());
-        if let Some(layout) = laid {
+
+        let (outbox, mut read, scattered) = read(&bytes, layout);
+        prop_assert_eq!(scattered.is_some(), length > layout.start());
+        if let Some(layout) = scattered {
             prop_assert_eq!(&read[..layout.start()], &bytes[..layout.start()]);
             outbox.gather(layout, &mut read);
         }
@@ -51,6 +54,7 @@ fn batches_respect_kernel_limits() {
         let mut outbox = Outbox::new();
         (1..=count)
             .for_each(|index| outbox.add(if index == count { last } else { length }, |datagram| datagram.fill(7)));
+
         let (batches, step) = outbox.take();
         let counts: Vec<_> = batches.map(|batch| batch.len().div_ceil(step)).collect();
         assert_eq!(counts, expect, "{count} of {length}");

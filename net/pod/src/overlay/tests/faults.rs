@@ -53,7 +53,10 @@ fn forward(
     mut receive: impl FnMut(&mut [u8]) -> io::Result<usize>,
     mut next: impl FnMut(&[u8]),
 ) {
-    let (mut buffer, mut number, mut late) = (vec![0; 65_535], 0, Vec::new());
+    let mut buffer = vec![0; 65_535];
+    let mut number = 0;
+    let mut late = Vec::new();
+
     while !ended.load(Ordering::Relaxed) {
         let length = match receive(&mut buffer) {
             Ok(length) => length,
@@ -61,10 +64,12 @@ fn forward(
             // A port was closed in the meantime.
             Err(_) => continue,
         };
+
         if quality != LinkQuality::Faulty {
             next(&buffer[..length]);
             continue;
         }
+
         number += 1;
         if number % LATE == 0 {
             late = buffer[..length].to_vec();
@@ -83,27 +88,36 @@ fn forward(
 impl Relay {
     /// Starts a relay on port 7555 in front of `node`.
     fn start(node: &Node, quality: LinkQuality) -> Self {
-        let (own, port) = (format!("192.0.2.{}", node.number), format!("192.0.2.{}:7444", node.number));
+        let own = format!("192.0.2.{}", node.number);
+        let port = format!("192.0.2.{}:7444", node.number);
         let (front, back) = node.machine.run(|| (socket(&format!("{own}:7555")), socket(&format!("{own}:0"))));
-        let (front, back) = (Arc::new(front), Arc::new(ArcSwap::from_pointee(back)));
+        let front = Arc::new(front);
+        let back = Arc::new(ArcSwap::from_pointee(back));
+
         let client = Arc::new(ArcSwap::from_pointee(None));
         let ended = Arc::new(AtomicBool::new(false));
-        let (there, behind, who, end) = (front.clone(), back.clone(), client.clone(), ended.clone());
+
+        let inward_front = front.clone();
+        let inward_back = back.clone();
+        let inward_client = client.clone();
+        let inward_ended = ended.clone();
         let (counter, heartbeats) = watch::channel(0);
         let inward = move || {
             let receive = |buffer: &mut [u8]| {
-                let (length, from) = there.recv_from(buffer)?;
-                who.store(Arc::new(Some(from)));
+                let (length, from) = inward_front.recv_from(buffer)?;
+                inward_client.store(Arc::new(Some(from)));
                 counter.send_modify(|count| *count += u32::from(buffer[0] == Kind::Heartbeat as u8));
                 Ok(length)
             };
-            forward(&end, quality, receive, |datagram| drop(behind.load().send_to(datagram, &port)));
+            forward(&inward_ended, quality, receive, |datagram| drop(inward_back.load().send_to(datagram, &port)));
         };
-        let (behind, end) = (back.clone(), ended.clone());
+
+        let outward_back = back.clone();
+        let outward_ended = ended.clone();
         let outward = move || {
-            let receive = |buffer: &mut [u8]| behind.load_full().recv(buffer);
+            let receive = |buffer: &mut [u8]| outward_back.load_full().recv(buffer);
             let mut large_in_a_row = 0;
-            forward(&end, quality, receive, |datagram| {
+            forward(&outward_ended, quality, receive, |datagram| {
                 let has_short_header = datagram[0] & 0xc0 == 0x40;
                 large_in_a_row = if has_short_header && datagram.len() > 1000 { large_in_a_row + 1 } else { 0 };
                 if quality == LinkQuality::LosesGreeting && large_in_a_row == 1 {
@@ -115,6 +129,7 @@ impl Relay {
                 }
             });
         };
+
         Self { ended, back, heartbeats, threads: vec![thread::spawn(inward), thread::spawn(outward)] }
     }
 
@@ -134,13 +149,16 @@ impl Drop for Relay {
 /// Creates two connected nodes, the second behind a relay.
 fn behind_relay(mode: TransportMode, quality: LinkQuality) -> ([Node; 2], Relay) {
     let [mut a, mut b] = pair_in(mode, [1414, 1414]);
+
     let mut behind = b.as_peer();
     behind.addresses = vec!["192.0.2.2:7555".parse().unwrap()];
     a.peers.send_replace(vec![behind]);
+
     // Only the first node can dial, because it is also behind NAT.
     let mut hidden = a.as_peer();
     hidden.addresses.clear();
     b.peers.send_replace(vec![hidden]);
+
     b.start();
     let relay = Relay::start(&b, quality);
     a.start();
@@ -164,6 +182,7 @@ fn quic_survives_lossy_path_and_address_change() {
 fn check_lossy_path(mode: TransportMode, flood_datagrams: u64) {
     let ([a, b], relay) = behind_relay(mode, LinkQuality::Faulty);
     let paths = [a.overlay().paths(), b.overlay().paths()];
+
     for turn in 0..3 {
         for (from, to) in [(&a, &b), (&b, &a)] {
             let flood = Flood::start(from, to, flood_datagrams);
@@ -173,6 +192,7 @@ fn check_lossy_path(mode: TransportMode, flood_datagrams: u64) {
         }
         relay.rebind(&b);
     }
+
     if mode == TransportMode::Joined {
         assert!(count(&b.overlay().counters().replayed) > 0, "duplicates are counted");
     }
@@ -226,14 +246,17 @@ fn heartbeats_keep_idle_peer_reachable_after_it_moved() {
 fn packets_for_previous_process_do_not_disable_gro() {
     const TIMES: u64 = 8;
     const JOINED: usize = 4;
+
     let [a, b] = connected([1414, 1414]);
     let socket = a.machine.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
     setsockopt(&socket, sockopt::UdpGsoSegment, &100).unwrap();
+
     let mut under_unknown_key = [0; 100];
     under_unknown_key[..4].copy_from_slice(&[Kind::Packet as u8, 0xab, 0xcd, 0xef]);
     for _ in 0..TIMES {
         socket.send_to(&under_unknown_key.repeat(JOINED), b.as_peer().addresses[0]).unwrap();
     }
+
     // This datagram arrives on the same socket after them.
     assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(a.addresses()[0]));
     let counters = b.overlay().counters();
@@ -270,6 +293,7 @@ fn check_shrinking_mtu(mode: TransportMode) {
         }
         eprintln!("{mtus:?}: {:?}", began.elapsed());
     }
+
     assert!(count(&a.overlay().counters().too_long) > 0);
 }
 
@@ -277,13 +301,16 @@ fn check_shrinking_mtu(mode: TransportMode) {
 fn rotates_keys_under_traffic() {
     let [mut a, mut b] = pair_in(TransportMode::Joined, [1414, 1414]);
     // Each key is rotated after 8,192 packets.
-    (a.packets_per_key, b.packets_per_key) = (1 << 14, 1 << 14);
+    a.packets_per_key = 1 << 14;
+    b.packets_per_key = 1 << 14;
     let [a, b] = started([a, b]);
+
     for _ in 0..4 {
         for (from, to) in [(&a, &b), (&b, &a)] {
             assert!(from.pod.stream(&to.pod, to.addresses()[0], 16 << 20).is_ok());
         }
     }
+
     assert!(count(&a.overlay().counters().sent) > 1 << 15);
     assert_eq!(count(&a.overlay().counters().refused), 0);
 }

@@ -81,7 +81,8 @@ fn transfer(from: &Node, to: &Node) -> io::Result<Duration> {
 /// Returns the longest time in which either node received nothing. It counts polls, so a pause of the whole machine is
 /// excluded.
 fn longest_pause(counters: [&Counters; 2], ended: &Receiver<()>) -> Duration {
-    let (mut seen, mut longest) = ([(0, 0); 2], 0);
+    let mut seen = [(0, 0); 2];
+    let mut longest = 0;
     while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         for (of, (received, idle_polls)) in counters.iter().zip(&mut seen) {
             let now = count(&of.received);

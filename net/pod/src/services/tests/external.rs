@@ -18,8 +18,10 @@ fn timed_out(result: std::io::Result<String>) -> bool {
 #[test]
 fn host_ports_reach_the_pod() {
     let mut lab = Lab::start();
-    let ((client, client_ip), (a, a_ip)) = (lab.pod("client"), lab.pod("a"));
+    let (client, client_ip) = lab.pod("client");
+    let (a, a_ip) = lab.pod("a");
     serve(&a, "a", 8080);
+
     let port = |address: Option<&str>, protocol, port| HostPort {
         address: address.map(|text| text.parse().unwrap()),
         protocol,
@@ -34,16 +36,20 @@ fn host_ports_reach_the_pod() {
     let desired = HostPorts { uid: "a".into(), addresses: vec![a_ip], ports };
     assert_eq!(HostPorts::read(&desired.write()).unwrap().as_ref(), Some(&desired));
     lab.change(|table| table.set_pod(key("a"), Some(desired)));
+
     let outer = format!("{NODE}:80");
     assert_eq!(query(&lab.neighbour, &outer).unwrap(), "a 192.0.2.2", "the client's source address is preserved");
     assert_eq!(query(&client, &outer).unwrap(), format!("a {client_ip}"));
     assert_eq!(query(&a, &outer).unwrap(), "a 10.42.0.1", "itself");
+
     for local in ["127.0.0.1:80", "127.0.0.1:81"] {
         assert_eq!(query(&lab.node, local).unwrap(), "a 10.42.0.1", "{local}");
     }
+
     let elsewhere = query(&lab.neighbour, &format!("{NODE}:81")).unwrap_err();
     assert_eq!(elsewhere.kind(), ErrorKind::ConnectionRefused);
     assert!(Datagrams::open(&lab.neighbour, &format!("{NODE}:82")).query().unwrap().starts_with("a "));
+
     lab.change(|table| table.set_pod(key("a"), None));
     assert_eq!(query(&lab.neighbour, &outer).unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
@@ -54,31 +60,37 @@ fn pods_cannot_reach_node_loopback() {
     let (a, _) = lab.pod("a");
     serve(&lab.node, "node", 9000);
     lab.change(|_| {});
+
     lab.node.shell(&format!("echo 1 >/proc/sys/net/ipv4/conf/{}/route_localnet", host_link("a")));
     let route = ["route", "add", "table", "local", "127.9.9.9", "via", "10.42.0.1", "dev", "eth0", "onlink"];
     a.run(|| {
         std::fs::write("/proc/sys/net/ipv4/conf/eth0/route_localnet", "1").unwrap();
         assert!(Command::new("ip").args(route).status().unwrap().success());
     });
+
     assert!(timed_out(query(&a, "127.9.9.9:9000")));
 }
 
 #[test]
 fn local_clients_need_no_local_endpoint() {
     let mut lab = Lab::start();
-    let ((client, client_ip), (b, b_ip)) = (lab.pod("client"), lab.pod("b"));
+    let (client, client_ip) = lab.pod("client");
+    let (b, b_ip) = lab.pod("b");
     serve(&b, "b", 8080);
+
     let ports = json!([{ "port": 80, "nodePort": 30080, "protocol": "TCP" }]);
     let local = json!({ "externalTrafficPolicy": "Local", "ports": ports, "healthCheckNodePort": 31000 });
     lab.change(|table| {
         table.set_service(key("web"), service("10.43.0.5", &local));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[(b_ip.to_string(), "n2")]));
     });
+
     let port = format!("{NODE}:30080");
     assert!(timed_out(query(&lab.neighbour, &port)));
     assert_eq!(query(&client, &port).unwrap(), format!("b {client_ip}"));
     assert!(query(&lab.node, &port).unwrap().starts_with("b "));
     assert_eq!(lab.proxy.table.health_checks()[&31000], (key("web"), 0));
+
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &[(b_ip.to_string(), "n1")])));
     assert_eq!(query(&lab.neighbour, &port).unwrap(), "b 192.0.2.2");
     assert_eq!(lab.proxy.table.health_checks()[&31000].1, 1);
@@ -89,11 +101,13 @@ fn node_port_reaches_endpoint_outside_cluster() {
     let mut lab = Lab::start();
     let (client, _) = lab.pod("client");
     serve(&lab.neighbour, "outer", 9090);
+
     let ports = json!({ "ports": [{ "port": 80, "nodePort": 30080, "protocol": "TCP" }] });
     lab.change(|table| {
         table.set_service(key("web"), service("10.43.0.5", &ports));
         table.set_slice(key("web"), slice("web", "TCP", 9090, &[(NEIGHBOUR.to_owned(), "n2")]));
     });
+
     for machine in [&lab.neighbour, &client, &lab.node] {
         assert_eq!(query(machine, &format!("{NODE}:30080")).unwrap(), format!("outer {NODE}"));
     }
@@ -115,17 +129,21 @@ fn load_balancer_enforces_source_ranges() {
     serve(&a, "a", 8080);
     let route = ["route", "add", "198.51.100.0/24", "via", NODE];
     lab.neighbour.run(|| assert!(Command::new("ip").args(route).status().unwrap().success()));
+
     lab.change(|table| {
         table.set_service(key("web"), balanced(&json!(["203.0.113.0/24"])));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[(a_ip.to_string(), "n1")]));
     });
+
     assert!(timed_out(query(&lab.neighbour, "198.51.100.5:80")));
     assert!(
         query(&lab.neighbour, "198.51.100.6:80").unwrap().starts_with("a "),
         "source ranges do not apply to externalIPs"
     );
+
     lab.change(|table| table.set_service(key("web"), balanced(&json!(["203.0.113.0/24", "192.0.2.0/24"]))));
     assert!(query(&lab.neighbour, "198.51.100.5:80").unwrap().starts_with("a "));
+
     lab.restart();
     let same = lab.change(|table| {
         table.set_service(key("web"), balanced(&json!(["203.0.113.0/24", "192.0.2.0/24"])));
@@ -141,6 +159,7 @@ fn dns_is_redirected_when_standard_port_is_taken() {
     lab.node.add_address("lo", "10.43.0.10".parse().unwrap());
     serve(&lab.node, "other", 53);
     serve(&lab.node, "dns", 10053);
+
     let socket = lab.node.run(|| UdpSocket::bind("10.43.0.10:10054").unwrap());
     std::thread::spawn(move || {
         let mut byte = [0];
@@ -148,11 +167,13 @@ fn dns_is_redirected_when_standard_port_is_taken() {
             let _ = socket.send_to(b"datagrams", peer);
         }
     });
+
     lab.change(|table| table.set_dns_port(Some(10053)));
     for machine in [&client, &lab.node] {
         assert!(query(machine, "10.43.0.10:53").unwrap().starts_with("dns "));
     }
     assert!(query(&lab.neighbour, &format!("{NODE}:53")).unwrap().starts_with("other "));
+
     lab.change(|table| table.set_dns_port(Some(10054)));
     assert_eq!(Datagrams::open(&client, "10.43.0.10:53").query().unwrap(), "datagrams");
 }
@@ -163,11 +184,13 @@ fn load_balancer_address_serves_only_its_ports_and_ping() {
     let (a, a_ip) = lab.pod("a");
     serve(&a, "a", 8080);
     serve(&lab.node, "node", 81);
+
     const ADDRESS: &str = "198.51.100.201";
     // Simulate the result of address resolution.
     lab.neighbour.route("up0", ADDRESS);
     let neighbour = ["neigh", "add", ADDRESS, "lladdr", "02:00:00:00:00:01", "dev", "up0"];
     lab.neighbour.run(|| assert!(Command::new("ip").args(neighbour).status().unwrap().success()));
+
     let balanced = |ip: &str, port: u16| {
         let object = json!({
             "spec": { "clusterIP": "10.43.0.5", "ports": [{ "port": port, "protocol": "TCP" }] },
@@ -179,19 +202,24 @@ fn load_balancer_address_serves_only_its_ports_and_ping() {
         table.set_service(key("web"), balanced(ADDRESS, 80));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[(a_ip.to_string(), "n1")]));
     });
+
     let announced: Vec<IpAddr> = lab.proxy.table.announced().into_iter().map(|one| one.address).collect();
     assert_eq!(announced, [ADDRESS.parse::<IpAddr>().unwrap()]);
+
     assert!(query(&lab.neighbour, &format!("{ADDRESS}:80")).unwrap().starts_with("a "));
     let other = query(&lab.neighbour, &format!("{ADDRESS}:81")).unwrap_err();
     assert_eq!(other.kind(), ErrorKind::ConnectionRefused, "the node's own ports are not exposed");
+
     let ping = || Command::new("ping").args(["-c1", "-W2", ADDRESS]).output();
     if let Ok(pinged) = lab.neighbour.run(ping) {
         assert!(pinged.status.success(), "{}", String::from_utf8_lossy(&pinged.stdout));
     }
+
     // When the load balancer uses the node's address, existing listeners keep their ports.
     lab.change(|table| table.set_service(key("web"), balanced(NODE, 81)));
     assert!(lab.proxy.table.announced().is_empty());
     assert!(query(&lab.neighbour, &format!("{NODE}:81")).unwrap().starts_with("node "));
+
     lab.change(|table| table.set_service(key("web"), balanced(NODE, 80)));
     assert!(query(&lab.neighbour, &format!("{NODE}:80")).unwrap().starts_with("a "));
     assert!(query(&lab.node, &format!("{NODE}:80")).unwrap().starts_with("a "));

@@ -17,8 +17,8 @@ const AT_ONCE: Duration = Duration::from_millis(500);
 fn tally(machine: &Machine, to: &str, count: usize) -> BTreeMap<String, usize> {
     let mut tally = BTreeMap::new();
     for _ in 0..count {
-        let verdict = query(machine, to).unwrap();
-        *tally.entry(verdict.split(' ').next().unwrap_or_default().to_owned()).or_default() += 1;
+        let response = query(machine, to).unwrap();
+        *tally.entry(response.split(' ').next().unwrap_or_default().to_owned()).or_default() += 1;
     }
     tally
 }
@@ -32,19 +32,23 @@ fn refused_at_once(machine: &Machine, to: &str) {
 #[test]
 fn connections_are_spread_over_the_endpoints() {
     let mut lab = Lab::start();
-    let ((client, client_ip), (a, a_ip), (b, b_ip)) = (lab.pod("client"), lab.pod("a"), lab.pod("b"));
+    let (client, client_ip) = lab.pod("client");
+    let (a, a_ip) = lab.pod("a");
+    let (b, b_ip) = lab.pod("b");
     serve(&a, "a", 8080);
     serve(&b, "b", 8080);
+
     let endpoints = [(a_ip.to_string(), "n1"), (b_ip.to_string(), "n1")];
     let ports = json!({ "ports": [{ "name": "t", "port": 80, "protocol": "TCP" }, { "name": "u", "port": 53, "protocol": "UDP" }] });
     lab.change(|table| {
         table.set_service(key("web"), service("10.43.0.5", &ports));
         for (name, protocol) in [("t", "TCP"), ("u", "UDP")] {
-            let mut made = slice("web", protocol, 8080, &endpoints).unwrap();
-            made.ports[0].name = Some(name.into());
-            table.set_slice(key(name), Some(made));
+            let mut port_slice = slice("web", protocol, 8080, &endpoints).unwrap();
+            port_slice.ports[0].name = Some(name.into());
+            table.set_slice(key(name), Some(port_slice));
         }
     });
+
     let tally = tally(&client, "10.43.0.5:80", 40);
     assert!(tally.len() == 2 && tally.values().all(|count| *count >= 5), "{tally:?}");
     assert!(
@@ -52,8 +56,9 @@ fn connections_are_spread_over_the_endpoints() {
         "pod source addresses are preserved"
     );
     assert!(query(&lab.node, "10.43.0.5:80").unwrap().ends_with(" 10.42.0.1"), "the host uses its overlay address");
-    let verdicts: BTreeSet<_> = (0..40).map(|_| Datagrams::open(&client, "10.43.0.5:53").query().unwrap()).collect();
-    assert_eq!(verdicts.len(), 2, "{verdicts:?}");
+
+    let responses: BTreeSet<_> = (0..40).map(|_| Datagrams::open(&client, "10.43.0.5:53").query().unwrap()).collect();
+    assert_eq!(responses.len(), 2, "{responses:?}");
 }
 
 #[test]
@@ -61,32 +66,40 @@ fn a_pod_reaches_itself_through_its_service() {
     let mut lab = Lab::start();
     let (a, a_ip) = lab.pod("a");
     serve(&a, "a", 8080);
+
     lab.change(|table| {
         table.set_service(key("web"), service("10.43.0.5", &json!({})));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[(a_ip.to_string(), "n1")]));
     });
+
     assert_eq!(query(&a, "10.43.0.5:80").unwrap(), "a 10.42.0.1");
 }
 
 #[test]
 fn node_port_reaches_endpoints() {
     let mut lab = Lab::start();
-    let ((client, _), (a, a_ip)) = (lab.pod("client"), lab.pod("a"));
+    let (client, _) = lab.pod("client");
+    let (a, a_ip) = lab.pod("a");
     serve(&a, "a", 8080);
+
     let spec = |policy: &str| json!({ "externalTrafficPolicy": policy, "ports": [{ "port": 80, "nodePort": 30080, "protocol": "TCP" }] });
     let endpoints = [(a_ip.to_string(), "n1")];
     lab.change(|table| {
         table.set_service(key("web"), service("10.43.0.5", &spec("Cluster")));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &endpoints));
     });
+
     let port = format!("{NODE}:30080");
     assert_eq!(query(&lab.neighbour, &port).unwrap(), "a 10.42.0.1");
     assert!(query(&client, &port).unwrap().starts_with("a "), "from a pod");
     assert!(query(&lab.node, &port).unwrap().starts_with("a "), "from the node itself");
+
     lab.change(|table| table.set_service(key("web"), service("10.43.0.5", &spec("Local"))));
     assert_eq!(query(&lab.neighbour, &port).unwrap(), "a 192.0.2.2", "the client's source address is preserved");
+
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &[("10.42.1.9".into(), "n2")])));
     assert_eq!(query(&lab.neighbour, &port).unwrap_err().kind(), ErrorKind::TimedOut, "dropped: no local endpoint");
+
     lab.change(|table| table.set_slice(key("web"), None));
     refused_at_once(&lab.neighbour, &port);
 }
@@ -94,8 +107,10 @@ fn node_port_reaches_endpoints() {
 #[test]
 fn both_families_are_served() {
     let mut lab = Lab::start();
-    let ((client, client_ips), (a, a_ips)) = (lab.dual_pod("client"), lab.dual_pod("a"));
+    let (client, client_ips) = lab.dual_pod("client");
+    let (a, a_ips) = lab.dual_pod("a");
     serve(&a, "a", 8080);
+
     let spec = json!({
         "clusterIPs": ["10.43.0.5", "fd43::5"], "sessionAffinity": "ClientIP",
         "ports": [{ "port": 80, "nodePort": 30080, "protocol": "TCP" }],
@@ -107,6 +122,7 @@ fn both_families_are_served() {
         }
         table.set_service(key("none"), service("fd43::6", &json!({})));
     });
+
     assert_eq!(query(&client, "10.43.0.5:80").unwrap(), format!("a {}", client_ips[0]));
     assert_eq!(query(&client, "[fd43::5]:80").unwrap(), format!("a {}", client_ips[1]));
     assert_eq!(query(&a, "[fd43::5]:80").unwrap(), "a fd42:1::1", "itself");
@@ -124,6 +140,7 @@ fn without_endpoints_connections_are_refused_immediately() {
     let (client, _) = lab.pod("client");
     let ports = json!([{ "port": 80, "protocol": "TCP" }, { "name": "u", "port": 53, "protocol": "UDP" }]);
     lab.change(|table| table.set_service(key("web"), service("10.43.0.5", &json!({ "ports": ports }))));
+
     for machine in [&client, &lab.node] {
         refused_at_once(machine, "10.43.0.5:80");
         refused_at_once(machine, "10.43.0.5:81");
@@ -144,11 +161,13 @@ fn session_affinity_holds_while_endpoint_serves() {
         serve(pod, name, 8080);
         endpoints.push((ip.to_string(), "n1"));
     }
+
     let (client, _) = lab.pod("client");
     lab.change(|table| {
         table.set_service(key("web"), service("10.43.0.5", &json!({ "sessionAffinity": "ClientIP" })));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &endpoints));
     });
+
     let first = tally(&client, "10.43.0.5:80", 20);
     assert_eq!(first.len(), 1, "{first:?}");
     let chosen = pods.iter().position(|(name, _)| first.contains_key(*name)).unwrap();
@@ -157,8 +176,10 @@ fn session_affinity_holds_while_endpoint_serves() {
         let remaining = endpoints.iter().enumerate().filter(|(index, _)| *index != gone);
         remaining.map(|(_, endpoint)| endpoint.clone()).collect::<Vec<_>>()
     };
+
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &without(other))));
     assert_eq!(tally(&client, "10.43.0.5:80", 10).keys().next(), first.keys().next(), "another endpoint was removed");
+
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &without(chosen))));
     let second = tally(&client, "10.43.0.5:80", 20);
     assert!(second.len() == 1 && second.keys().next() != first.keys().next(), "{first:?} {second:?}");
@@ -167,28 +188,37 @@ fn session_affinity_holds_while_endpoint_serves() {
 #[test]
 fn established_connections_survive_changes_and_restarts() {
     let mut lab = Lab::start();
-    let ((client, _), (a, a_ip), (b, b_ip)) = (lab.pod("client"), lab.pod("a"), lab.pod("b"));
+    let (client, _) = lab.pod("client");
+    let (a, a_ip) = lab.pod("a");
+    let (b, b_ip) = lab.pod("b");
     serve(&a, "a", 8080);
     serve(&b, "b", 8080);
-    let (a_ip, b_ip) = ((a_ip.to_string(), "n1"), (b_ip.to_string(), "n1"));
+
+    let a_endpoint = (a_ip.to_string(), "n1");
+    let b_endpoint = (b_ip.to_string(), "n1");
     let fill = |table: &mut super::Table, endpoint| {
         table.set_service(key("web"), service("10.43.0.5", &json!({})));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[endpoint]));
     };
-    lab.change(|table| fill(table, a_ip.clone()));
+
+    lab.change(|table| fill(table, a_endpoint.clone()));
     let mut running = Connection::open(&client, "10.43.0.5:80").unwrap();
     assert!(running.query().unwrap().starts_with("a "));
-    lab.change(|table| fill(table, b_ip.clone()));
+
+    lab.change(|table| fill(table, b_endpoint.clone()));
     assert!(running.query().unwrap().starts_with("a "), "the existing connection continues");
     assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("b "), "new connections use the new endpoint");
+
     let before = lab.listing();
     lab.restart();
     assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("b "), "works while no process is running");
-    assert_eq!(lab.change(|table| fill(table, b_ip.clone())), 0, "nothing had to change");
+    assert_eq!(lab.change(|table| fill(table, b_endpoint.clone())), 0, "nothing had to change");
     assert_eq!(lab.listing(), before);
+
     lab.restart();
-    assert!(lab.change(|table| fill(table, a_ip.clone())) > 0, "changes made during the restart are applied");
+    assert!(lab.change(|table| fill(table, a_endpoint.clone())) > 0, "changes made during the restart are applied");
     assert!(running.query().unwrap().starts_with("a ") && query(&client, "10.43.0.5:80").unwrap().starts_with("a "));
+
     lab.restart();
     lab.proxy.table =
         super::Table::new(super::NodeNetwork { own_services: Vec::new(), ..super::node_network() }, super::topology());
@@ -203,12 +233,15 @@ fn restores_externally_deleted_table() {
     let mut lab = Lab::start();
     let (client, _) = lab.pod("client");
     lab.change(|table| table.set_service(key("web"), service("10.43.0.5", &json!({}))));
+
     let nft = |arguments: &[&str]| {
         lab.node.run(|| assert!(std::process::Command::new("nft").args(arguments).status().unwrap().success()));
     };
+
     nft(&["flush", "ruleset"]);
     lab.verify();
     assert!(lab.change(|_| {}) > 0, "the table is restored");
+
     lab.verify();
     assert_eq!(lab.change(|_| {}), 0, "once");
     refused_at_once(&client, "10.43.0.5:80");
@@ -217,15 +250,19 @@ fn restores_externally_deleted_table() {
 #[test]
 fn pod_traffic_passes_docker_forward_policy() {
     let mut lab = Lab::start();
-    let ((client, _), (a, a_ip)) = (lab.pod("client"), lab.pod("a"));
+    let (client, _) = lab.pod("client");
+    let (a, a_ip) = lab.pod("a");
     serve(&a, "a", 8080);
+
     let docker = "table ip filter { chain DOCKER-USER { return; }; chain FORWARD { type filter hook forward priority 0; \
                   policy drop; jump DOCKER-USER; }; }";
     lab.node.run(|| assert!(std::process::Command::new("nft").arg(docker).status().unwrap().success()));
     let to = format!("{a_ip}:8080");
     assert!(query(&client, &to).is_err(), "Docker drops it");
+
     lab.change(|_| {});
     assert!(query(&client, &to).is_ok());
+
     lab.restart();
     lab.change(|_| {});
     let list = ["list", "chain", "ip", "filter", "DOCKER-USER"];
@@ -236,16 +273,21 @@ fn pod_traffic_passes_docker_forward_policy() {
 #[test]
 fn udp_clients_leave_an_endpoint_that_is_withdrawn() {
     let mut lab = Lab::start();
-    let ((client, _), (a, a_ip), (b, b_ip)) = (lab.pod("client"), lab.pod("a"), lab.pod("b"));
+    let (client, _) = lab.pod("client");
+    let (a, a_ip) = lab.pod("a");
+    let (b, b_ip) = lab.pod("b");
     serve(&a, "a", 8080);
     serve(&b, "b", 8080);
+
     let udp = json!({ "ports": [{ "port": 53, "protocol": "UDP" }] });
     lab.change(|table| {
         table.set_service(key("dns"), service("10.43.0.5", &udp));
         table.set_slice(key("dns"), slice("dns", "UDP", 8080, &[(a_ip.to_string(), "n1")]));
     });
+
     let datagrams = Datagrams::open(&client, "10.43.0.5:53");
     assert!(datagrams.query().unwrap().starts_with("a "));
+
     lab.change(|table| table.set_slice(key("dns"), slice("dns", "UDP", 8080, &[(b_ip.to_string(), "n1")])));
     assert!(datagrams.query().unwrap().starts_with("b "), "the same client port");
 }
@@ -257,6 +299,7 @@ fn two_thousand_services_load_quickly_and_one_change_stays_small() {
     let endpoints = |number: usize| {
         (0..3).map(|pod| (format!("10.42.{}.{}", 1 + number / 250, 2 + (number + pod) % 250), "n2")).collect::<Vec<_>>()
     };
+
     let started = Instant::now();
     let loaded = lab.change(|table| {
         for number in 0..2000 {
@@ -267,13 +310,16 @@ fn two_thousand_services_load_quickly_and_one_change_stays_small() {
     });
     let load = started.elapsed();
     assert_eq!(loaded, 2000 * 5);
+
     let started = Instant::now();
     let changed = lab.change(|table| table.set_slice(key("s7"), slice("s7", "TCP", 8080, &endpoints(7)[..2])));
     let change = started.elapsed();
     assert_eq!(changed, 3, "the verdict is replaced and one slot is removed");
+
     eprintln!("2000 Services with 3 endpoints each: {load:?}; removing one endpoint: {change:?}");
     // Generous limits for a debug build on a loaded machine. See the timings printed above.
     assert!(load < Duration::from_secs(10) && change < Duration::from_secs(2), "{load:?} {change:?}");
+
     lab.restart();
     let started = Instant::now();
     assert_eq!(lab.change(|table| table.set_dead(BTreeSet::new())), 2000 * 5 - 1, "an empty table means none");

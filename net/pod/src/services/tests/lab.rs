@@ -26,20 +26,24 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// Returns `None` if not running as root.
+    /// Panics if not running as root.
     pub(crate) fn start() -> Self {
-        let (node, neighbour) = (Machine::new(), Machine::new());
+        let node = Machine::new();
+        let neighbour = Machine::new();
         node.connect(&neighbour, 1500, &[NODE, NODE_V6], &[NEIGHBOUR, NEIGHBOUR_V6]);
+
         let dir = tempfile::tempdir().unwrap();
         let state_dir = dir.path().join("state");
         let config = PodNetworkConfig { ranges: node_network().own_pods, state_dir, mtu: 1280 };
         let network = node.run(|| PodNetwork::open(config).unwrap());
+
         // Add the route to Services with the overlay source address, as the overlay would.
         for (range, own) in [("10.43.0.0/16", "10.42.0.1"), ("fd43::/112", "fd42:1::1")] {
             node.add_address("lo", own.parse().unwrap());
             let route = ["route", "replace", range, "dev", "lo", "src", own];
             node.run(|| assert!(std::process::Command::new("ip").args(route).status().unwrap().success()));
         }
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let proxy = Proxy::new(Table::new(node_network(), topology()), Nft::default());
         Self { node, neighbour, proxy, network, runtime, _dir: dir }
@@ -98,7 +102,8 @@ pub(crate) fn serve(machine: &Machine, name: &str, port: u16) {
     let tcp = name.to_owned();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let (mut stream, name) = (stream.unwrap(), tcp.clone());
+            let mut stream = stream.unwrap();
+            let name = tcp.clone();
             std::thread::spawn(move || {
                 let mut byte = [0];
                 while let (Ok(1), Ok(peer)) = (stream.read(&mut byte), stream.peer_addr()) {
@@ -109,6 +114,7 @@ pub(crate) fn serve(machine: &Machine, name: &str, port: u16) {
             });
         }
     });
+
     let socket = machine.run(|| UdpSocket::bind(("::", port)).unwrap());
     let udp = name.to_owned();
     std::thread::spawn(move || {
@@ -138,6 +144,7 @@ impl Connection {
     /// Sends a byte and reads the response line.
     pub(crate) fn query(&mut self) -> io::Result<String> {
         self.0.write_all(b"?")?;
+
         let mut response = String::new();
         let mut byte = [0];
         while self.0.read(&mut byte)? == 1 && byte[0] != b'\n' {
