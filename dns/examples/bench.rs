@@ -59,7 +59,8 @@ fn question(host: &str) -> Vec<u8> {
 async fn client(server: SocketAddr, host: &'static str) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     socket.connect(server).await.expect("an address");
-    let (packet, mut buffer) = (question(host), [0; 1500]);
+    let packet = question(host);
+    let mut buffer = [0; 1500];
     for _ in 0..QUERIES {
         socket.send(&packet).await.expect("sent");
         socket.recv(&mut buffer).await.expect("an answer");

@@ -44,8 +44,10 @@ fn tiers_are_evaluated_in_order() {
     let isolated = json!({ "podSelector": {}, "ingress": [{ "from": [{ "podSelector": {} }] }] });
     let all = |action| json!({ "action": action, "from": [{ "namespaces": {} }] });
     let baseline = policy("Baseline", 0, "ingress", &[from("Accept", "z"), all("Deny")]);
+
     reached(std::slice::from_ref(&baseline), &[], "TCP 80", "za zb zc");
     reached(std::slice::from_ref(&baseline), std::slice::from_ref(&isolated), "TCP 80", "xb xc");
+
     let pass = policy("Admin", 1, "ingress", &[from("Accept", "y"), from("Pass", "z"), from("Deny", "z")]);
     reached(&[pass.clone(), baseline], &[], "TCP 80", "ya yb yc za zb zc");
     reached(&[pass], &[isolated], "TCP 80", "xb xc ya yb yc");
@@ -57,6 +59,7 @@ fn rules_affect_only_their_direction() {
     let to =
         json!({ "action": "Deny", "to": of("z"), "protocols": [{ "tcp": { "destinationPort": { "number": 80 } } }] });
     world.cluster_policies(&[policy("Admin", 1, "egress", &[to])]);
+
     assert_eq!(world.around("TCP 80"), [ALL, "xb xc ya yb yc"]);
     assert_eq!(world.around("TCP 81"), [ALL, ALL]);
 }
@@ -106,6 +109,7 @@ fn node_selectors_resolve_to_addresses() {
     let to = json!({ "action": "Deny", "to": [{ "nodes": { "matchLabels": { "disk": "ssd" } } }] });
     let mut policy = policy("Admin", 1, "egress", &[to]);
     assert!(names_nodes(&policy));
+
     let node = |disk: &str, ip: &str| json!({ "metadata": { "labels": { "disk": disk } }, "status": { "addresses": [{ "address": ip }, { "address": "n" }] } });
     resolve_nodes(&mut policy, &[node("ssd", "192.0.2.1"), node("hdd", "192.0.2.2"), node("ssd", "2001:db8::1")]);
     assert_eq!(policy["spec"]["egress"][0]["to"], json!([{ "networks": ["192.0.2.1/32", "2001:db8::1/128"] }]));

@@ -47,6 +47,7 @@ impl World {
                 world.compiler.set_pod(key(namespace, name), Some(pod(namespace, name)));
             }
         }
+
         world.sync();
         world
     }
@@ -91,6 +92,7 @@ impl World {
             let first = rules.iter().find(|rule| matches_any(&rule["connections"]))?;
             (first["action"] != "pass").then(|| first["action"] == "accept")
         };
+
         let own = &rules[direction];
         ruled("admin")
             .unwrap_or_else(|| if own.is_array() { matches_any(own) } else { ruled("baseline").unwrap_or(true) })
@@ -99,21 +101,26 @@ impl World {
     fn matches_any(&self, list: &Value, other: &Key, destination: (&Key, &str, u64)) -> bool {
         let Some(rules) = list.as_array() else { return false };
         let (server, protocol, port) = destination;
+
         let member = |key: &Key| self.emitted.get(&(ChangeKind::Member, key.clone())).cloned().unwrap_or_default();
         let is_in = |set: &Value| member(other)["sets"].as_array().is_some_and(|sets| sets.contains(set));
         let address: std::net::IpAddr = ip(&other.0, &other.1).parse().unwrap();
         let covers = |range: &Value| range.as_str().unwrap().parse::<ipnet::IpNet>().unwrap().contains(&address);
+
         rules.iter().any(|rule| {
-            let (peer, ports) = (&rule["peer"], &rule["ports"]);
+            let peer = &rule["peer"];
+            let ports = &rule["ports"];
             let block = &peer["block"];
             let fits = *peer == "any"
                 || is_in(&peer["set"])
                 || (block.is_object()
                     && covers(&block["cidr"])
                     && !block["except"].as_array().unwrap().iter().any(covers));
+
             let open = |one: &Value| match one.get("range") {
                 Some(range) => {
-                    let (first, last) = (range["first"].as_u64().unwrap(), range["last"].as_u64().unwrap());
+                    let first = range["first"].as_u64().unwrap();
+                    let last = range["last"].as_u64().unwrap();
                     range["protocol"] == protocol && (first..=last).contains(&port)
                 }
                 None => {
@@ -121,6 +128,7 @@ impl World {
                     member(server)["ports"].as_array().is_some_and(|ports| ports.contains(&entry))
                 }
             };
+
             fits && ports.as_array().is_none_or(|ports| ports.iter().any(open))
         })
     }
@@ -139,12 +147,15 @@ impl World {
     /// Returns whether direct evaluation allows the connection.
     fn evaluate(&self, side: &Key, direction: &str, other: &Key, (_, protocol, port): (&Key, &str, u64)) -> bool {
         let labels = [("ns".to_owned(), other.0.clone())];
-        let (own, peer) = (pod(&side.0, &side.1), pod(&other.0, &other.1));
+        let own = pod(&side.0, &side.1);
+        let peer = pod(&other.0, &other.1);
         let end = ConnectionPeer { address: peer.addresses[0], pod: Some((&other.0, &labels, &peer)) };
+
         let direction = if direction == "ingress" { Direction::Ingress } else { Direction::Egress };
         let policies = self.policies.iter().filter(|_| side.0 == "x").map(|policy| ("p", policy));
         let destination = (Protocol::read(protocol), port.try_into().unwrap());
         let own_labels = [("ns".to_owned(), side.0.clone())];
+
         let verdict = evaluate_connection(&self.cluster, policies, (&own_labels, &own), direction, end, destination);
         !matches!(verdict, PolicyVerdict::Dropped(_) | PolicyVerdict::Denied(_))
     }
@@ -152,9 +163,12 @@ impl World {
     /// Returns the pods that can reach `x/a` and the pods that it can reach, on a port such as `TCP 80`.
     pub(crate) fn around(&self, port: &str) -> [String; 2] {
         let (protocol, port) = port.split_once(' ').unwrap();
-        let (port, own) = (port.parse().unwrap(), key("x", "a"));
+        let port = port.parse().unwrap();
+        let own = key("x", "a");
+
         let pods = ["x", "y", "z"].map(|namespace| ["a", "b", "c"].map(|name| key(namespace, name)));
         let others: Vec<Key> = pods.into_iter().flatten().filter(|other| *other != own).collect();
+
         let names = |reached: &dyn Fn(&Key) -> bool| {
             let names =
                 others.iter().filter(|other| reached(other)).map(|(namespace, name)| format!("{namespace}{name}"));
@@ -230,7 +244,9 @@ fn selects_peers_by_pod_namespace_or_both() {
 #[test]
 fn ip_block_honours_exceptions() {
     let block = |cidr: &str, except: &[&str]| json!({ "to": [{ "ipBlock": { "cidr": cidr, "except": except } }] });
-    let (net, ya) = (format!("{}/24", ip("y", "a")), format!("{}/32", ip("y", "a")));
+    let net = format!("{}/24", ip("y", "a"));
+    let ya = format!("{}/32", ip("y", "a"));
+
     reaches(&[block(&net, &[])], "TCP 80", "ya yb yc");
     reaches(&[block(&net, &[&ya])], "TCP 80", "yb yc");
     reaches(&[block(&net, &[&ya]), block(&ya, &[])], "TCP 80", "ya yb yc");
@@ -253,6 +269,7 @@ fn matches_port_numbers_ranges_and_names() {
     ] {
         reached(&json!({ "ports": ports }), port, if open { ALL } else { "" });
     }
+
     // Each destination pod resolves the name to its own number.
     let named = json!({ "ports": [{ "port": "web" }] });
     reaches(std::slice::from_ref(&named), "TCP 80", "xb ya yb za zb");
@@ -264,6 +281,7 @@ fn policies_are_additive() {
     let from = |pod: &str| ingress(&json!({ "from": [{ "podSelector": { "matchLabels": { "pod": pod } } }] }));
     let deny = json!({ "podSelector": {} });
     let rest = "ya yb yc za zb zc";
+
     check(&[deny.clone(), from("b")], "TCP 80", "xb", rest);
     check(&[deny.clone(), from("b"), from("c")], "TCP 80", "xb xc", rest);
     check(&[deny, ingress(&json!({}))], "TCP 80", ALL, ALL);
@@ -273,8 +291,9 @@ fn policies_are_additive() {
 fn pod_rules_precede_enforcement_marker() {
     let mut world = World::new();
     let policy = json!({ "spec": { "podSelector": {}, "policyTypes": ["Ingress"] } });
-    for (now, expected_index) in [(Some(&policy), 9), (None, 0)] {
-        world.compiler.set_policy(key("x", "p"), now);
+
+    for (current, expected_index) in [(Some(&policy), 9), (None, 0)] {
+        world.compiler.set_policy(key("x", "p"), current);
         let changes = world.compiler.changes();
         assert_eq!(changes.iter().position(|change| change.pod == Key::default()), Some(expected_index));
     }
@@ -284,12 +303,15 @@ fn pod_rules_precede_enforcement_marker() {
 fn emits_only_changes() {
     let mut world = World::new();
     assert!(world.emitted.is_empty(), "nothing is emitted without policies");
+
     let peers = json!([{ "namespaceSelector": { "matchLabels": { "ns": "y" } }, "podSelector": {} }]);
     world.policies(&[json!({ "podSelector": { "matchLabels": { "pod": "a" } }, "ingress": [{ "from": peers }] })]);
     assert_eq!(world.emitted.len(), 10 + 3, "rules of nine pods, the marker, three members");
     assert_eq!(world.around("TCP 80")[0], "ya yb yc");
+
     // Direct evaluation knows only the original nine pods.
     world.policies.clear();
+
     // Add a pod that is not a peer and one that is, then remove one.
     world.compiler.set_pod(key("z", "d"), Some(Pod { is_local: false, ..pod("z", "d") }));
     assert_eq!(world.sync(), 0);
@@ -297,10 +319,12 @@ fn emits_only_changes() {
     assert_eq!(world.sync(), 1);
     world.compiler.set_pod(key("y", "a"), None);
     assert_eq!(world.sync(), 2, "its rules and its set membership");
+
     // Change a namespace's labels.
     world.compiler.set_namespace("z", Some(&json!({ "metadata": { "labels": { "ns": "y" } } })));
     assert_eq!(world.sync(), 4);
     assert_eq!(world.around("TCP 80")[0], "yb yc za zb zc");
+
     world.compiler.set_policy(key("x", "0"), None);
     world.sync();
     assert!(world.emitted.is_empty(), "{:?}", world.emitted);

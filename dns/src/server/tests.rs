@@ -34,11 +34,13 @@ fn service(server: &Server, name: &str, spec: &Value) {
 async fn servers() -> (Server, Server) {
     let internet = server("example.com", &[]).await;
     service(&internet, "www", &json!({ "type": "ClusterIP", "clusterIPs": ["192.0.2.80"] }));
+
     let cluster = server("cluster.local", internet.addresses()).await;
     service(&cluster, "web", &json!({ "type": "ClusterIP", "clusterIPs": ["10.43.0.7"] }));
     service(&cluster, "ext", &json!({ "type": "ExternalName", "externalName": "www.shop.svc.example.com" }));
     service(&cluster, "alias", &json!({ "type": "ExternalName", "externalName": "web.shop.svc.cluster.local" }));
     service(&cluster, "many", &json!({ "type": "ClusterIP", "clusterIPs": ["None"] }));
+
     let endpoints: Vec<Value> =
         (0..200).map(|n| json!({ "addresses": [format!("10.1.{}.{}", n / 100, n % 100 + 1)] })).collect();
     let slice = json!({ "metadata": { "labels": { "kubernetes.io/service-name": "many" } }, "endpoints": endpoints });
@@ -57,6 +59,7 @@ async fn over_udp(server: SocketAddr, packet: &[u8]) -> Vec<u8> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     socket.connect(server).await.expect("an address");
     socket.send(packet).await.expect("sent");
+
     let mut buffer = vec![0; 65_535];
     let received =
         tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("a response before the timeout");
@@ -86,7 +89,8 @@ async fn check(server: &Server, host: &str, kind: RecordType, code: ResponseCode
 #[tokio::test]
 async fn stopping_server_answers_queued_queries() {
     let (cluster, _internet) = servers().await;
-    let (local, forwarded) = ("web.shop.svc.cluster.local", "www.shop.svc.example.com");
+    let local = "web.shop.svc.cluster.local";
+    let forwarded = "www.shop.svc.example.com";
     send_query(&cluster, &question(local, RecordType::A)).await;
     let client = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
 
@@ -98,9 +102,11 @@ async fn stopping_server_answers_queued_queries() {
         }
         cluster.udp_listeners[0].close();
     }
+
     drop(cluster);
     client.set_nonblocking(true).unwrap();
     let client = UdpSocket::from_std(client).unwrap();
+
     let codes = [receive_code(&client).await, receive_code(&client).await];
     assert!(codes.contains(&ResponseCode::NoError) && codes.contains(&ResponseCode::ServFail), "{codes:?}");
 }
@@ -224,12 +230,15 @@ async fn label_with_a_dot_has_its_own_cache_entry() {
 
 #[tokio::test]
 async fn rewritten_names_and_stub_domains_resolve() {
-    let ((cluster, _internet), corp) = (servers().await, server("corp.test", &[]).await);
+    let (cluster, _internet) = servers().await;
+    let corp = server("corp.test", &[]).await;
     service(&corp, "git", &json!({ "type": "ClusterIP", "clusterIPs": ["192.0.2.9"] }));
+
     let rewrites = "rewrite name web.test web.shop.svc.cluster.local\nrewrite name www.test www.shop.svc.example.com";
     let stub = format!("corp.test {{\n forward . {}\n}}", corp.addresses()[0]);
     let files = [("a.override".to_owned(), rewrites.to_owned()), ("b.server".to_owned(), stub)];
     cluster.zone().set_custom(Some(crate::Custom::parse(&files.into()).expect("valid").0));
+
     for (name, address) in
         [("web.test", "10.43.0.7"), ("www.test", "192.0.2.80"), ("git.shop.svc.corp.test", "192.0.2.9")]
     {
@@ -240,7 +249,9 @@ async fn rewritten_names_and_stub_domains_resolve() {
 #[tokio::test]
 async fn answers_for_the_cluster_and_forwards_the_rest() {
     let (cluster, _internet) = servers().await;
-    let (ok, none) = (ResponseCode::NoError, ResponseCode::NXDomain);
+    let ok = ResponseCode::NoError;
+    let none = ResponseCode::NXDomain;
+
     check(&cluster, "web.shop.svc.cluster.local", RecordType::A, ok, &["web.shop.svc.cluster.local. 10.43.0.7"]).await;
     check(&cluster, "WEB.shop.svc.Cluster.local", RecordType::A, ok, &["WEB.shop.svc.Cluster.local. 10.43.0.7"]).await;
     check(&cluster, "web.shop.svc.cluster.local", RecordType::AAAA, ok, &[]).await;
@@ -285,12 +296,14 @@ async fn takeover_at_same_address_loses_no_query() {
     for server in [&old, &new] {
         service(server, "web", &json!({ "type": "ClusterIP", "clusterIPs": ["10.43.0.7"] }));
     }
+
     let expect = ["web.shop.svc.cluster.local. 10.43.0.7"];
     let check_lookup = || check(&new, "web.shop.svc.cluster.local", RecordType::A, ResponseCode::NoError, &expect);
     // Each query has its own source port, so the kernel spreads them over both servers.
     for _ in 0..20 {
         check_lookup().await;
     }
+
     old.shutdown().await;
     for _ in 0..20 {
         check_lookup().await;
@@ -321,10 +334,12 @@ async fn large_response_is_truncated_and_served_over_tcp() {
     let cut = send_query(&cluster, &message).await;
     assert!(cut.metadata.truncation);
     assert_eq!(cut.answers.len(), 29, "512 bytes have space for these");
+
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     message.set_edns(edns);
     assert!(send_query(&cluster, &message).await.metadata.truncation, "responses are never fragmented");
+
     let packet = message.to_vec().expect("encodes");
     let mut stream = TcpStream::connect(cluster.addresses()[0]).await.expect("connected");
     for _ in 0..2 {
@@ -369,6 +384,7 @@ async fn rejects_or_drops_invalid_packets() {
     let mut notify = question("web.shop.svc.cluster.local", RecordType::A);
     notify.metadata.op_code = OpCode::Notify;
     let any = question("web.shop.svc.cluster.local", RecordType::ANY);
+
     let cases = [
         (class, ResponseCode::Refused),
         (edns, ResponseCode::BADVERS),
@@ -380,8 +396,10 @@ async fn rejects_or_drops_invalid_packets() {
         // Compare numerically, because two response codes share a number.
         assert_eq!(u16::from(send_query(&cluster, &message).await.metadata.response_code), u16::from(code));
     }
+
     let broken = over_udp(cluster.addresses()[0], &[7, 7, 1, 0, 0, 9, 0, 0, 0, 0, 0, 0, 1]).await;
     assert_eq!((&broken[..2], broken[3] & 15), (&[7, 7][..], 1), "FORMERR");
+
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     socket.send_to(&[1, 2, 3], cluster.addresses()[0]).await.expect("sent");
     check(
@@ -398,14 +416,17 @@ async fn rejects_or_drops_invalid_packets() {
 #[tokio::test]
 async fn caches_responses_and_merges_identical_queries() {
     let (cluster, internet) = servers().await;
+
     let sent_query = question("www.shop.svc.example.com", RecordType::A);
     for _ in 0..3 {
         send_query(&cluster, &sent_query).await;
     }
     assert_eq!((cluster.metrics().forwarded.get(), cluster.metrics().cached.get()), (1, 2));
+
     let page = cluster.metrics().render();
     assert!(page.contains("coredns_cache_hits_total 2\n"), "{page}");
     assert!(page.contains("coredns_dns_responses_total{rcode=\"NOERROR\"} 3\n"), "{page}");
+
     let fresh = question("none.shop.svc.example.com", RecordType::A);
     futures::future::join_all((0..20).map(|_| send_query(&cluster, &fresh))).await;
     assert_eq!(internet.metrics().requests.get(), 2);
@@ -419,6 +440,7 @@ async fn stopped_server_frees_its_address() {
     let packet = question("slow.example", RecordType::A).to_vec().expect("encodes");
     client.send_to(&packet, first.addresses()[0]).await.expect("sent");
     unresponsive.recv(&mut [0; 512]).await.expect("forwarded");
+
     let listen = first.addresses().to_vec();
     first.shutdown().await;
     let config = ServerConfig { listen, domain: "cluster.local".into(), upstream: Upstream::default() };
@@ -443,6 +465,7 @@ async fn forwarding_loop_ends_with_servfail() {
     let (answer, ()) = tokio::join!(send_query(&first, &looping), skip_timeout);
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
     assert!(first.metrics().requests.get() < 20, "{}", first.metrics().requests.get());
+
     first.set_upstream(&Upstream { servers: first.addresses().to_vec() });
     let answer = send_query(&first, &question("another.else", RecordType::A)).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail, "the server never queries itself");
@@ -455,13 +478,16 @@ async fn unresponsive_upstream_costs_one_short_delay() {
     service(&internet, "api", &json!({ "type": "ClusterIP", "clusterIPs": ["192.0.2.81"] }));
     let own =
         server("cluster.local", &[unresponsive.local_addr().expect("a local address"), internet.addresses()[0]]).await;
+
     let started = std::time::Instant::now();
     let expect = "www.shop.svc.example.com. 192.0.2.80";
     check(&own, "www.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
     assert!(started.elapsed() < Duration::from_secs(2), "the timeout is not awaited");
+
     let mut packet = [0; 512];
     assert!(unresponsive.try_recv(&mut packet).is_ok(), "it was queried first");
     while unresponsive.try_recv(&mut packet).is_ok() {}
+
     let expect = "api.shop.svc.example.com. 192.0.2.81";
     check(&own, "api.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
     assert!(unresponsive.try_recv(&mut packet).is_err(), "it is now queried last");

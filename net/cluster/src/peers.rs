@@ -246,6 +246,7 @@ mod tests {
         for (members, removed) in updates {
             last = table.replace(members, &removed);
         }
+
         assert_eq!(last, refused);
         assert_eq!(table.load().iter().map(|peer| peer.id.0).collect::<Vec<_>>(), left);
     }
@@ -261,8 +262,10 @@ mod tests {
         let table = PeerTable::new();
         table.replace(vec![peer(1, 1), peer(2, 2)], &[removed(3, 3)]);
         let voter = Peer { role: Role::Voter, ..peer(1, 1) };
+
         let refused = table.amend(vec![voter.clone(), peer(2, 9), peer(3, 3), peer(4, 1), peer(5, 5)]);
         let [one, two, three, four] = [1, 2, 3, 4].map(NodeId);
+
         assert_eq!(
             refused,
             [RejectedPeer::KeyChanged(two), RejectedPeer::Removed(three), RejectedPeer::KeyTaken(four, one)]
@@ -275,11 +278,14 @@ mod tests {
 
     #[test]
     fn voter_list_follows_role_changes() {
-        let (table, voter) = (PeerTable::new(), |id: u8| Peer { role: Role::Voter, ..peer(id.into(), id) });
+        let table = PeerTable::new();
+        let voter = |id: u8| Peer { role: Role::Voter, ..peer(id.into(), id) };
         let voters = || table.load().voters().map(|peer| peer.id.0).collect::<Vec<_>>();
+
         table.replace(vec![voter(1), voter(2), peer(3, 3)], &[]);
         table.amend(vec![peer(1, 1), voter(3)]);
         assert_eq!(voters(), [2, 3]);
+
         table.replace(vec![voter(3)], &[]);
         assert_eq!(voters(), [3]);
     }
@@ -310,6 +316,7 @@ mod tests {
         table.replace(vec![peer(1, 1)], &[]);
         assert_eq!(table.load().caller(&KeyFingerprint([1; 32])), Caller::Member(NodeId(1), Role::Worker));
         assert_eq!(table.load().caller(&KeyFingerprint([2; 32])), Caller::Anonymous);
+
         table.replace(vec![Peer { role: Role::Voter, ..peer(1, 1) }], &[]);
         assert_eq!(table.load().caller(&KeyFingerprint([1; 32])), Caller::Member(NodeId(1), Role::Voter));
         assert!(changes.has_changed().unwrap());

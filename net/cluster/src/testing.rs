@@ -135,7 +135,8 @@ impl TcpOnly {
         let (listener, udp) = bind_both("127.0.0.1:0".parse().unwrap());
         listener.set_nonblocking(true).unwrap();
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-        let (address, mut task) = (listener.local_addr().unwrap(), tokio::task::JoinSet::new());
+        let address = listener.local_addr().unwrap();
+        let mut task = tokio::task::JoinSet::new();
         task.spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {
                 let Ok(mut far) = tokio::net::TcpStream::connect(to).await else { continue };

@@ -218,12 +218,14 @@ mod tests {
         key.seal(header, &mut sealed);
         assert_eq!(Header::read(&sealed), Some(header));
         assert!(!is_quic(&sealed) && sealed[HEADER..].iter().any(|byte| *byte != 5));
+
         for index in 0..sealed.len() {
             let mut other = sealed.clone();
             other[index] ^= 1;
             let opened = Header::read(&other).and_then(|header| key.open(header, &mut other));
             assert_eq!(opened, None, "byte {index}");
         }
+
         let other = Key::new(&[8; 28]).expect("a key");
         assert_eq!(other.open(header, &mut sealed.clone()), None);
         assert_eq!(key.open(header, &mut sealed), Some(100));

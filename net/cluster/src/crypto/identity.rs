@@ -238,6 +238,7 @@ mod tests {
         let again = Identity::load_or_create(&data, &mut StdRng::seed_from_u64(2)).unwrap();
         assert_eq!((again.id(), again.fingerprint()), (first.id(), first.fingerprint()));
         assert_eq!(first.id().0 >> 56, 0, "the cell must be 0");
+
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&data), mode(&data.join(IDENTITY_FILE))), (0o700, 0o600));
         assert_eq!(fs::read_dir(&data).unwrap().count(), 1, "no temporary file remains");
@@ -258,6 +259,7 @@ mod tests {
         let (_dir, data, identity) = made();
         let path = data.join(IDENTITY_FILE);
         let text = fs::read(&path).unwrap();
+
         for index in 0..text.len() {
             let mut damaged = text.clone();
             damaged[index] ^= 2;
@@ -283,9 +285,11 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
         let error = Identity::load(&data).unwrap_err().to_string();
         assert!(error.contains("chmod 600"), "{error}");
+
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         fs::write(&path, "hello").unwrap();
         assert!(matches!(Identity::load(&data), Err(IdentityError::Foreign { .. })));
+
         fs::write(&path, "mesh node identity 2\n").unwrap();
         assert!(matches!(Identity::load(&data), Err(IdentityError::Newer { .. })));
     }

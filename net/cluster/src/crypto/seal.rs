@@ -139,8 +139,10 @@ mod tests {
     #[test]
     fn decrypts_only_with_same_key_and_context() {
         let mut rng = StdRng::seed_from_u64(1);
-        let (key, other) = (SealKey::random(&mut rng), SealKey::random(&mut rng));
+        let key = SealKey::random(&mut rng);
+        let other = SealKey::random(&mut rng);
         let sealed = key.seal("ca/node", b"secret", &mut rng);
+
         assert_eq!(key.open("ca/node", &sealed).unwrap(), b"secret");
         assert_eq!(key.open("ca/api", &sealed), Err(OpenError::Damaged("ca/api".into())));
         assert_eq!(other.open("ca/node", &sealed), Err(OpenError::Damaged("ca/node".into())));
@@ -149,9 +151,11 @@ mod tests {
     #[test]
     fn successor_decrypts_but_does_not_encrypt() {
         let mut rng = StdRng::seed_from_u64(1);
-        let (old, new) = (SealKey::random(&mut rng), SealKey::random(&mut rng));
+        let old = SealKey::random(&mut rng);
+        let new = SealKey::random(&mut rng);
         let both = old.succeeded_by(Some(new.to_bytes()));
         let sealed = new.seal("x", b"secret", &mut rng);
+
         assert_eq!(both.open("x", &sealed).unwrap(), b"secret");
         assert_eq!(both.that_opens("x", &sealed), Some(new));
         assert!(old.open("x", &sealed).is_err() && old.that_opens("x", &sealed).is_none());

@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn dials_only_the_source_and_private_addresses_of_an_unverified_member() {
         let at = |address: &str| address.parse::<SocketAddr>().unwrap();
-        let (recorded, observed) = ([at("192.168.1.2:7443"), at("198.51.100.9:7443")], Some(at("203.0.113.1:40000")));
+        let recorded = [at("192.168.1.2:7443"), at("198.51.100.9:7443")];
+        let observed = Some(at("203.0.113.1:40000"));
         assert_eq!(targets(&recorded, observed, false), [recorded[0], at("203.0.113.1:7443")]);
         assert_eq!(targets(&recorded, None, true), recorded);
     }

@@ -145,7 +145,8 @@ mod tests {
     fn task_yields_on_second_wake_and_loses_none() {
         // Each case is the number of self-wakes, then the expected polls and runtime wake-ups.
         for (mut yields, expect) in [(0, (1, 0)), (1, (2, 0)), (5, (2, 1))] {
-            let (polls, wakes) = (Arc::new(parking_lot::Mutex::new(Vec::new())), Arc::<Count>::default());
+            let polls = Arc::new(parking_lot::Mutex::new(Vec::new()));
+            let wakes = Arc::<Count>::default();
             let seen = polls.clone();
             let mut task = Task::new(Box::pin(poll_fn(move |context| {
                 seen.lock().push(context.waker().clone());

@@ -20,7 +20,8 @@ async fn pinned_peers_call_each_other() {
     let nodes = voters(&authority(), 2);
     nodes.iter().for_each(serve_all);
     for (from, to) in [(0, 1), (1, 0)] {
-        let (from, to) = (&nodes[from], &nodes[to]);
+        let from = &nodes[from];
+        let to = &nodes[to];
         let response = with_timeout(from.call(to.id(), Protocol::Raft, 7)).await.unwrap();
         assert_eq!(response, format!("hello 7 {}", from.id()));
     }
@@ -35,7 +36,8 @@ async fn heartbeats_need_an_open_connection() {
     let record = move |from, payload| heartbeat_tx.try_send((from, payload)).unwrap();
     nodes[1].endpoint.handlers().heartbeats(Protocol::Raft, record);
 
-    let (from, to) = (&nodes[0], nodes[1].id());
+    let from = &nodes[0];
+    let to = nodes[1].id();
     assert!(!from.endpoint.send_heartbeat(to, Protocol::Raft, 1), "there is no connection yet");
     with_timeout(from.call(to, Protocol::Raft, 7)).await.unwrap();
     for payload in [2, 3] {
@@ -100,9 +102,11 @@ async fn rejects_server_with_wrong_key() {
     let ca = authority();
     let nodes = voters(&ca, 2);
     serve_all(&nodes[1]);
+
     let impostor = Node::start(&ca);
     let claimed = Peer { addresses: vec![nodes[1].address], ..impostor.peer(Role::Voter) };
     nodes[0].peers.replace(vec![nodes[0].peer(Role::Voter), claimed], &[]);
+
     let error = with_timeout(nodes[0].call(impostor.id(), Protocol::Raft, 0)).await.unwrap_err();
     assert!(error.contains("unreachable"), "{error}");
 }
@@ -134,16 +138,19 @@ async fn declared_callers_are_enforced_per_role() {
 async fn rejects_removed_peer_immediately_and_permanently() {
     let nodes = voters(&authority(), 2);
     nodes.iter().for_each(serve_all);
+
     let mut open = with_timeout(nodes[1].endpoint.open(nodes[0].id(), Protocol::Rpc, Method(1))).await.unwrap();
     with_timeout(open.send(b"hello")).await.unwrap();
     with_timeout(open.receive()).await.unwrap().unwrap();
     with_timeout(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap();
+
     let gone = [nodes[1].removed()];
     nodes[0].peers.replace(vec![nodes[0].peer(Role::Voter)], &gone);
     assert!(with_timeout(open.receive()).await.is_err(), "the open stream is closed");
     assert!(with_timeout(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.is_err());
     let error = with_timeout(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap_err();
     assert!(error.contains("not a member"), "{error}");
+
     introduce(&nodes.iter().collect::<Vec<_>>(), &[]);
     assert!(
         with_timeout(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.is_err(),
@@ -158,6 +165,7 @@ async fn members_ignore_certificate_expiry() {
     let identity = || Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap());
     let any = || "127.0.0.1:0".parse().unwrap();
     let nodes = [Node::start_as(&ca, identity(), any(), old), Node::start_as(&ca, identity(), any(), old)];
+
     introduce(&nodes.iter().collect::<Vec<_>>(), &[]);
     serve_all(&nodes[0]);
     with_timeout(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
@@ -171,15 +179,21 @@ async fn reconnects_to_crashed_peer_before_idle_timeout() {
     let old = start_on(&crashing, || Node::start(&ca));
     introduce(&[&client, &old], &[]);
     serve_all(&old);
-    let (id, address, identity) = (old.id(), old.address, old.identity.clone());
+
+    let id = old.id();
+    let address = old.address;
+    let identity = old.identity.clone();
     with_timeout(client.call(id, Protocol::Raft, 1)).await.unwrap();
+
     // Abort its tasks without closing connections.
     let ended = tokio::task::spawn_blocking(move || crashing.shutdown_timeout(Duration::from_secs(5)));
     with_timeout(ended).await.unwrap();
     drop(old);
+
     let again = Node::start_as(&ca, identity, address, SystemTime::now());
     again.peers.replace(vec![client.peer(Role::Voter)], &[]);
     serve_all(&again);
+
     let started = std::time::Instant::now();
     with_timeout(async { while client.call(id, Protocol::Raft, 1).await.is_err() {} }).await;
     assert!(started.elapsed() < Duration::from_secs(4), "the restarted node should reset the old connection");
@@ -195,11 +209,13 @@ fn start_on<T>(runtime: &tokio::runtime::Runtime, start: impl FnOnce() -> T) -> 
 async fn falls_back_to_second_address() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
+
     // A bound socket that never responds.
     let dead = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut peer = nodes[0].peer(Role::Voter);
     peer.addresses.insert(0, dead.local_addr().unwrap());
     nodes[1].peers.replace(vec![peer], &[]);
+
     with_timeout(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
 }
 
@@ -219,6 +235,7 @@ async fn enforces_frame_size_limit() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
     let mut channel = with_timeout(nodes[1].endpoint.open(nodes[0].id(), Protocol::Raft, Method(1))).await.unwrap();
+
     let frame = vec![b'x'; 15 << 20];
     with_timeout(channel.send(&frame)).await.unwrap();
     let response = with_timeout(channel.receive()).await.unwrap().unwrap();

@@ -98,7 +98,8 @@ fn moved(ca: &Ca, old: &Node) -> Node {
 
 /// Voters whose records all point at ports that never respond, except those of the first `unmoved` ones.
 fn with_stale_records(ca: &Ca, count: usize, unmoved: usize) -> (Vec<Node>, UdpSocket) {
-    let (nodes, dead) = (voters(ca, count), UdpSocket::bind("127.0.0.1:0").unwrap());
+    let nodes = voters(ca, count);
+    let dead = UdpSocket::bind("127.0.0.1:0").unwrap();
     let stale = |node: &Node| Peer { addresses: vec![dead.local_addr().unwrap()], ..node.peer(Role::Voter) };
     let mut records: Vec<_> = nodes[..unmoved].iter().map(|node| node.peer(Role::Voter)).collect();
     records.extend(nodes[unmoved..].iter().map(stale));

@@ -211,7 +211,8 @@ async fn secret_is_not_sent_to_another_cluster() {
 #[tokio::test]
 async fn secret_is_not_sent_to_impostor_with_copied_ca() {
     // The impostor's certificate is from another CA, but it presents the real CA certificate.
-    let (real, own) = (authority(), authority());
+    let real = authority();
+    let own = authority();
     let impostor = Node::start(&own);
     let certificate = own
         .issue_for(&node_profile(&impostor), impostor.identity.key(), SystemTime::now(), Duration::from_secs(60))
@@ -300,7 +301,8 @@ async fn joins_over_tcp_if_udp_gets_no_response() {
     lab.server.endpoint.router().listen(crate::router::Audience::Joiners);
     // A port that forwards TCP to the member and swallows UDP.
     let blocked = crate::testing::TcpOnly::start(lab.server.address);
-    let (request, addresses) = (request(&lab.token), [blocked.address]);
+    let request = request(&lab.token);
+    let addresses = [blocked.address];
     let joined = with_timeout(join(&lab.joiner, &lab.token, &addresses, request, &[], SystemTime::now(), lab.timeout))
         .await
         .unwrap();

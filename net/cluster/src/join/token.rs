@@ -224,7 +224,8 @@ mod tests {
 
     #[test]
     fn hash_matches_only_same_secret_and_id() {
-        let (a, b) = (token(1), token(2));
+        let a = token(1);
+        let b = token(2);
         let stored = a.secret.hash(a.id);
         assert!(stored.matches(a.id, &a.secret));
         assert!(!stored.matches(a.id, &b.secret));

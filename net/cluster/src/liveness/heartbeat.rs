@@ -176,7 +176,8 @@ mod tests {
     const SECRET: [u8; 28] = [3; 28];
 
     fn opener(secret: u8) -> Arc<Opener> {
-        let (key, newest) = (Key::new(&[secret; 28]).expect("a key"), AtomicU64::new(0));
+        let key = Key::new(&[secret; 28]).expect("a key");
+        let newest = AtomicU64::new(0);
         Arc::new(Opener { key, newest, from: KeyFingerprint([secret; 32]), purpose: Purpose::Liveness })
     }
 
@@ -186,6 +187,7 @@ mod tests {
         // Two connections may share a key ID.
         let openers = Openers(Mutex::new(HashMap::from([(7, vec![opener(9), opener(3)])])));
         let [first, second, third] = [70, 80, 90].map(|payload| sealer.seal(payload));
+
         let expected_heartbeat =
             |payload| Some(ReceivedHeartbeat { from: KeyFingerprint([3; 32]), purpose: Purpose::Liveness, payload });
         for (index, (datagram, expect)) in
@@ -195,12 +197,14 @@ mod tests {
         {
             assert_eq!(openers.open(datagram), expect, "{index}");
         }
+
         let next = sealer.seal(100);
         for index in 0..LENGTH {
             let mut other = next;
             other[index] ^= 1;
             assert_eq!(openers.open(&other), None, "byte {index}");
         }
+
         assert_eq!(openers.open(&next[1..]), None);
         assert_eq!(openers.open(&next), expected_heartbeat(100));
     }

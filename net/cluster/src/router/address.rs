@@ -68,10 +68,12 @@ mod tests {
     #[test]
     fn kinds_of_addresses_never_overlap() {
         for index in [0, 1, STREAM - 2, STREAM - 1, STREAM, u32::MAX] {
-            let (member, stream) = (of_member(index), mapped(of_stream(index)));
+            let member = of_member(index);
+            let stream = mapped(of_stream(index));
             assert!(is_virtual(member) && is_virtual(stream) && !member.ip().is_unspecified(), "{index}");
             assert_eq!((is_stream(member), is_stream(stream)), (false, true), "{index}");
         }
+
         let ids = (NodeId(u64::MAX), NodeId(7));
         assert_eq!(peer_and_relay(through_relay(ids.0, ids.1)), Some(ids));
         assert_eq!(peer_and_relay("[2001:db8::1]:1".parse().unwrap()), None);

@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn stays_quiet_after_an_attempt_unless_the_candidates_change() {
-        let (mut punch, start) = (Punch::default(), Instant::now());
+        let mut punch = Punch::default();
+        let start = Instant::now();
         let mut offers = Vec::new();
         for second in 0..120 {
             let now = start + Duration::from_secs(second);

@@ -32,7 +32,8 @@ mod tests {
 
     #[test]
     fn allows_the_burst_and_then_the_rate() {
-        let (mut bucket, start) = (TokenBucket::default(), Instant::now());
+        let mut bucket = TokenBucket::default();
+        let start = Instant::now();
         let taken = (0..=1000).filter(|millis| bucket.take(10, 100.0, 55.0, start + Duration::from_millis(*millis)));
         assert_eq!(taken.count(), 15);
     }

@@ -107,7 +107,8 @@ mod tests {
     #[test]
     fn rejects_modified_replayed_and_reflected_datagrams() {
         let key = |byte| SessionKey { id: u32::from(byte), key: Key::new(&[byte; 28]).unwrap() };
-        let (near, far) = (Session::new(key(1), key(2)), Session::new(key(2), key(1)));
+        let near = Session::new(key(1), key(2));
+        let far = Session::new(key(2), key(1));
         let accepts = |session: &Session, datagram: &[u8]| {
             Envelope::read(datagram).is_some_and(|envelope| session.verify(envelope, datagram))
         };

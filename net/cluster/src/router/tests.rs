@@ -13,7 +13,8 @@ use crate::{Channel, Dial, Endpoint, EndpointConfig, Method, Role};
 fn cluster(internet: &Arc<Internet>, places: &[Option<(u8, Nat)>]) -> Vec<Node> {
     let ca = authority();
     let start = |place: &Option<(u8, Nat)>| {
-        let (identity, peers) = (Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap()), PeerTable::new());
+        let identity = Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap());
+        let peers = PeerTable::new();
         let certificate = certificate(&ca, &identity, std::time::SystemTime::now());
         let authority = ca.certificate().to_vec();
         let config = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
@@ -21,6 +22,7 @@ fn cluster(internet: &Arc<Internet>, places: &[Option<(u8, Nat)>]) -> Vec<Node> 
         serve_echo(&endpoint, Protocol::Rpc);
         Node { identity, address: endpoint.local_address().unwrap(), endpoint, peers }
     };
+
     let nodes: Vec<Node> = places.iter().map(start).collect();
     introduce(&nodes.iter().collect::<Vec<_>>(), &[]);
     let closed: Vec<bool> = places.iter().map(Option::is_some).collect();
@@ -91,6 +93,7 @@ async fn every_pair_of_nats_connects_and_goes_direct_where_possible() {
         // Both members have the same private address.
         let nodes = cluster(&Internet::new(), &[None, Some((1, one)), Some((2, other))]);
         let can_punch = other != Strict;
+
         for (from, to) in [(1, 2), (2, 1)] {
             let path = Conversation::open(&nodes[from], &nodes[to])
                 .await
@@ -98,6 +101,7 @@ async fn every_pair_of_nats_connects_and_goes_direct_where_possible() {
                 .await;
             assert_eq!(path.via == Via::Relay(nodes[0].id()), !can_punch, "{one:?} to {other:?}: {path:?}");
         }
+
         Conversation::open(&nodes[0], &nodes[2]).await.until(is_direct).await;
     };
     futures::future::join_all(pairs.map(check)).await;
@@ -148,8 +152,10 @@ async fn connection_survives_relay_failure_and_nat_reset() {
     let nodes = cluster(&internet, &[None, None, Some((1, Nat::Strict)), Some((2, Nat::Strict))]);
     let mut conversation = Conversation::open(&nodes[2], &nodes[3]).await;
     let first = conversation.until(|path| path.punch_failed).await.via;
+
     internet.unplug(nodes.iter().find(|node| first == Via::Relay(node.id())).unwrap().address);
     conversation.until(|path| path.via != first).await;
+
     internet.reset(1);
     internet.reset(2);
     conversation.until(|path| path.round_trip.is_some()).await;
@@ -161,9 +167,12 @@ async fn relay_serves_only_members_and_within_its_rate() {
     let nodes = cluster(&internet, &[None, Some((1, Nat::Strict)), Some((2, Nat::Strict))]);
     let mut conversation = Conversation::open(&nodes[1], &nodes[2]).await;
     conversation.until(|_| true).await;
-    let (relay, sender) = (nodes[0].endpoint.router(), nodes[1].endpoint.router());
+
+    let relay = nodes[0].endpoint.router();
+    let sender = nodes[1].endpoint.router();
     let to = *sender.addresses(nodes[2].id(), &[], &[]).last().unwrap();
     let relayed = || internet.bytes_into(2);
+
     // The relay handles datagrams in order, so it has seen them all once it responds to a call.
     let flood = async || {
         let before = relayed();
@@ -171,9 +180,12 @@ async fn relay_serves_only_members_and_within_its_rate() {
         with_timeout(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.unwrap();
         relayed() - before
     };
+
     assert!(flood().await >= 500_000);
+
     relay.set_topology(Topology { relay_rate: 1, ..topology(&nodes, &[false, true, true]) });
     assert!(flood().await <= 3 * packets::BATCH_BYTES);
+
     relay.set_topology(topology(&nodes, &[false, true, true]));
     nodes[0].peers.replace(vec![nodes[0].peer(Role::Voter), nodes[2].peer(Role::Voter)], &[nodes[1].removed()]);
     // The router drops the link in a task of its own.
@@ -183,6 +195,7 @@ async fn relay_serves_only_members_and_within_its_rate() {
         }
     })
     .await;
+
     let before = relayed();
     sender.send(to, &vec![0; 500_000], 1000);
     with_timeout(nodes[2].call(nodes[0].id(), Protocol::Rpc, 1)).await.unwrap();
@@ -195,6 +208,7 @@ async fn uses_tcp_if_udp_gets_no_response() {
     let nodes = [(); 3].map(|()| Node::start(&ca));
     nodes[0].endpoint.router().listen(Audience::Members);
     let blocked = TcpOnly::start(nodes[0].address);
+
     for (index, node) in nodes.iter().enumerate() {
         // Only the relay has an address, and the second member reaches it only over TCP.
         let address = if index == 1 { blocked.address } else { nodes[0].address };
@@ -204,9 +218,11 @@ async fn uses_tcp_if_udp_gets_no_response() {
         node.endpoint.router().set_topology(topology(&nodes, &[false, true, true]));
         serve_echo(&node.endpoint, Protocol::Rpc);
     }
+
     // On loopback the first dial may time out while TCP comes up, so wait for the link first.
     let router = nodes[1].endpoint.router();
     wait_until(|| router.paths().get(&nodes[0].id()).map(|path| path.via) == Some(Via::Tcp(blocked.address))).await;
+
     Conversation::open(&nodes[2], &nodes[1]).await.until(|_| true).await;
     Conversation::open(&nodes[0], &nodes[1]).await.until(|path| matches!(path.via, Via::Tcp(_))).await;
 }
@@ -218,12 +234,14 @@ async fn open_member_that_loses_udp_reaches_a_relay_over_tcp() {
     let [relay, caller] = &nodes;
     relay.endpoint.router().listen(Audience::Members);
     serve_echo(&relay.endpoint, Protocol::Rpc);
+
     let blocked = TcpOnly::start(relay.address);
     let unreachable = crate::Peer { addresses: Vec::new(), ..caller.peer(Role::Voter) };
     relay.peers.replace(vec![relay.peer(Role::Voter), unreachable], &[]);
     let through_tcp = crate::Peer { addresses: vec![blocked.address], ..relay.peer(Role::Voter) };
     caller.peers.replace(vec![through_tcp, caller.peer(Role::Voter)], &[]);
     nodes.iter().for_each(|node| node.endpoint.router().set_topology(topology(&nodes, &[false, false])));
+
     // This dial brings the link up. On a busy machine it may time out first.
     let _ = caller.call(relay.id(), Protocol::Rpc, 1).await;
     with_timeout(caller.endpoint.router().moved_to_tcp()).await;

@@ -60,9 +60,11 @@ mod tests {
     fn limits_each_key_and_releases_on_drop() {
         let limit = PerKeyLimit::new(2);
         let [a, b] = [1, 2].map(|byte| KeyFingerprint([byte; 32]));
+
         let first = limit.take(a).unwrap();
         let _second = limit.take(a).unwrap();
         assert!(limit.take(a).is_none());
+
         let other = limit.take(b).unwrap();
         drop((first, other));
         assert!(limit.take(a).is_some());

@@ -165,8 +165,8 @@ fn standard_verifier_accepts_client_only_while_valid() {
 
 #[test]
 fn short_lived_certificate_is_backdated_by_five_minutes() {
-    let (ca, request) =
-        (Ca::create(CaKind::Node, "c", now()).unwrap(), csr(&KeyPairP256::generate().unwrap()).unwrap());
+    let ca = Ca::create(CaKind::Node, "c", now()).unwrap();
+    let request = csr(&KeyPairP256::generate().unwrap()).unwrap();
     let der = ca.issue_short_lived(&node(), &request, now(), Duration::from_secs(600)).unwrap();
     let validity = parse_certificate(&der).unwrap().validity().clone();
     assert_eq!(validity.not_after.timestamp() - validity.not_before.timestamp(), 900);

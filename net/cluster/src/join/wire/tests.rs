@@ -55,7 +55,8 @@ fn hex(bytes: &[u8]) -> String {
 fn decodes_v1_messages() {
     assert_eq!(hex(&encode_request(request())), REQUEST_V1);
     assert_eq!(hex(&encode_reply(Ok(response()))), RESPONSE_V1);
-    let (ours, theirs) = ("a".to_string(), "b".to_string());
+    let ours = "a".to_string();
+    let theirs = "b".to_string();
     let range = WireRange { oldest: 1, newest: 2 };
     for (rejection, sample) in [
         (JoinRejection::UnknownToken(TokenId([1; 5])), "0001000101010101"),

@@ -193,17 +193,21 @@ mod tests {
         let [near, far] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a port"));
         let to = far.local_addr().expect("an address");
         let near = Arc::new(Udp::new(near).expect("a socket"));
+
         let transmit = Transmit { destination: to, ecn: None, contents: b"word", segment_size: None, src_ip: None };
         near.try_send(&transmit).expect("sent");
         let mut buffer = [0; 8];
         assert_eq!(far.recv(&mut buffer).expect("arrives"), 4);
+
         let mut poller = near.clone().create_io_poller();
         let mut idle = Context::from_waker(std::task::Waker::noop());
         assert!(poller.as_mut().poll_writable(&mut idle).is_ready(), "ready without a system call");
+
         let full = Err(io::Error::from(ErrorKind::WouldBlock));
         near.socket.get_ref().record(full).expect_err("the error is propagated");
         std::future::poll_fn(|context| poller.as_mut().poll_writable(context)).await.expect("writable again");
         assert!(!near.socket.get_ref().full.load(Ordering::Relaxed));
+
         let near_address = near.local_addr().expect("an address");
         far.send_to(b"answer", near_address).expect("sent");
         let mut meta = [RecvMeta::default()];

@@ -56,7 +56,8 @@ impl World {
 #[test]
 fn prefers_a_direct_path_and_fails_over_before_the_overlay_gives_up() {
     for round_trip in [1, 150] {
-        let (mut world, relays) = (World::new(), [(NEAR, round_trip), (FAR, round_trip + 20)]);
+        let mut world = World::new();
+        let relays = [(NEAR, round_trip), (FAR, round_trip + 20)];
         assert_eq!(world.run(1000, &relays, 0), [NEAR]);
         world.paths.learn(direct(1).into(), world.now);
         assert_eq!(world.run(1000, &[relays[0], relays[1], (direct(1), round_trip + 2)], 0), [NEAR, direct(1)]);

@@ -69,13 +69,17 @@ impl Internet {
 
     /// Adds a host. All sites use the same private subnet.
     pub(super) fn host(self: &Arc<Self>, place: Option<(u8, Nat)>) -> Arc<dyn Datagrams> {
-        let (mut state, site) = (self.0.lock(), place.map(|(site, _)| site));
+        let mut state = self.0.lock();
+        let site = place.map(|(site, _)| site);
         if let Some((site, nat)) = place {
             state.sites.insert(site, Site { nat, flows: HashMap::new(), taken: HashSet::new() });
         }
+
         let number = 1 + state.hosts.keys().filter(|(other, _)| *other == site).count() as u8;
         let ip = if site.is_some() { [192, 168, 1, number] } else { [198, 51, 100, number] };
-        let (location, (sender, arrived)) = ((site, (ip, 7443).into()), mpsc::channel(4096));
+        let location = (site, (ip, 7443).into());
+        let (sender, arrived) = mpsc::channel(4096);
+
         state.hosts.insert(location, sender);
         Arc::new(Host { location, internet: self.clone(), arrived: Mutex::new(arrived) })
     }
@@ -111,9 +115,11 @@ impl State {
         if self.cuts.contains(&(from, to)) {
             return None;
         }
+
         if membership_core::reachability::is_private(to.ip()) {
             return Some(((site, to), from));
         }
+
         if let Some(site) = site {
             from = SocketAddr::new(public_ip(site), self.translate(site, from, to));
         }
@@ -123,6 +129,7 @@ impl State {
         if hops <= HOPS_BETWEEN_SITES || site == Some(*number) {
             return None;
         }
+
         let inside = router.flows.get(&(to.port(), from)).copied();
         if inside.is_none() && router.nat == Nat::NoFirewall {
             router.taken.insert((to.port(), from));
@@ -137,11 +144,13 @@ impl State {
         {
             return *port;
         }
+
         let same = (from.port(), to);
         let keeps_port =
             router.nat != Nat::Strict && !router.taken.contains(&same) && !router.flows.contains_key(&same);
         self.last_port += 1;
         let port = if keeps_port { from.port() } else { 30_000 + self.last_port };
+
         router.flows.insert((port, to), from);
         port
     }
