@@ -52,19 +52,30 @@ pub fn check_role(
     old: Option<&Value>,
 ) -> Result<(), EscalationError> {
     let same = |key: &str| old.is_some_and(|old| empty_is_absent(old.get(key)) == empty_is_absent(new.get(key)));
-    if same("rules") && same("aggregationRule") || user.is_in(MASTERS) {
+    let is_cluster_role = meta::kind(new) == "ClusterRole";
+    // A ClusterRole's labels decide which aggregated roles receive its rules, so changing them can grant those rules.
+    let is_relabeled = is_cluster_role && old.is_some_and(|old| !meta::labels(old).eq(meta::labels(new)));
+    let grants_the_same = same("rules") && same("aggregationRule") && !is_relabeled;
+    if grants_the_same || user.is_in(MASTERS) {
         return Ok(());
     }
-    let (namespace, name) = (meta::namespace(new), meta::name(new));
-    let resource = if meta::kind(new) == "ClusterRole" { "clusterroles" } else { "roles" };
+
+    let namespace = meta::namespace(new);
+    let name = meta::name(new);
+    let resource = if is_cluster_role { "clusterroles" } else { "roles" };
     if authorizer.authorize(&Attributes::resource(user, "escalate", GROUP, resource, namespace, name)).is_allowed() {
         return Ok(());
     }
-    if empty_is_absent(new.get("aggregationRule")).is_some() && !same("aggregationRule") {
+
+    // An aggregation rule can select any permission. Removing one counts too, because the role would then keep
+    // permissions that are later taken from its sources.
+    let is_aggregated = |role: &Value| empty_is_absent(role.get("aggregationRule")).is_some();
+    if is_aggregated(new) || old.is_some_and(is_aggregated) {
         confirm_held(index, user, namespace, &everything()).map_err(|_| {
             EscalationError::Forbidden("must have cluster-admin privileges to use an aggregationRule".to_owned())
         })?;
     }
+
     confirm_held(index, user, namespace, &Rule::of_role(new))
 }
 

@@ -125,6 +125,47 @@ fn prevents_privilege_escalation() {
 }
 
 #[test]
+fn aggregation_cannot_grant_more_than_the_user_holds() {
+    let rules = |resource: &str| json!([{ "verbs": ["get"], "apiGroups": [""], "resources": [resource] }]);
+    let held = role("ClusterRole", "", "r", rules("pods"));
+    let not_held = role("ClusterRole", "", "r", rules("secrets"));
+    let mut aggregated = held.clone();
+    aggregated["aggregationRule"] = json!({ "clusterRoleSelectors": [{ "matchLabels": { "to-r": "true" } }] });
+    let mut emptied = aggregated.clone();
+    emptied["rules"] = json!([]);
+
+    let with_metadata = |role: &Value, field: &str, value: Value| {
+        let mut role = role.clone();
+        role["metadata"][field] = value;
+        role
+    };
+    let labeled = |role: &Value| with_metadata(role, "labels", json!({ "to-view": "true" }));
+    let finalized = |role: &Value| with_metadata(role, "finalizers", json!(["orphan"]));
+
+    let mut index = reader();
+    let escalate = json!([{ "verbs": ["escalate"], "apiGroups": [GROUP], "resources": ["clusterroles"] }]);
+    let subject = json!({ "kind": "User", "name": "eve" });
+    index.put(&role("ClusterRole", "", "escalator", escalate));
+    index.put(&binding("ClusterRoleBinding", "", "escalator", ("ClusterRole", "escalator"), subject));
+
+    let cases = [
+        ("add a rule", &held, aggregated.clone(), false),
+        ("remove a rule", &aggregated, held.clone(), false),
+        ("edit an aggregated role", &aggregated, emptied, false),
+        ("label an aggregated role", &aggregated, labeled(&aggregated), false),
+        ("label permissions that are not held", &not_held, labeled(&not_held), false),
+        ("label permissions that are held", &held, labeled(&held), true),
+        ("finalize an aggregated role", &aggregated, finalized(&aggregated), true),
+        ("finalize permissions that are not held", &not_held, finalized(&not_held), true),
+    ];
+    for (case, old, new, is_allowed) in cases {
+        let may_write = |user: &str| check_role(&index, &index, &User::new(user, &[]), &new, Some(old)).is_ok();
+        assert_eq!(may_write("ann"), is_allowed, "{case}");
+        assert!(may_write("eve"), "{case}");
+    }
+}
+
+#[test]
 fn decision_visits_only_users_bindings() {
     let mut index = reader();
     for number in 0..1000 {
