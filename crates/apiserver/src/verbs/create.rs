@@ -42,8 +42,7 @@ pub(crate) async fn create(
         return Err(ApiError::crd_terminating(kind));
     }
     let generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
-    let mut object = prepare(request, object, &object::uid())?;
-    admission::plugins::certificates::set_requester(request, &mut object);
+    let object = prepare(request, object, &object::uid())?;
     if !generated {
         return create_named(shared, request, options, object, false).await;
     }
@@ -118,7 +117,6 @@ pub(super) fn complete_and_decide(
         let original = std::mem::take(&mut object);
         object = prepare(request, mutated.clone(), meta::uid(&original))?;
         managed_fields::copy(mutated, &mut object);
-        admission::plugins::certificates::set_requester(request, &mut object);
         if meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty() {
             let name = match meta::generate_name(&object) {
                 prefix if prefix == meta::generate_name(&original) => meta::name(&original).to_owned(),
@@ -154,7 +152,8 @@ pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Re
     Reply { payload: Payload::Object(Object::Served(object)), ..reply }
 }
 
-/// Sets the server-controlled metadata. The name may still be unset.
+/// Sets the fields that the server controls. The name may still be unset. Every verb that can create an object calls
+/// this.
 pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
     decode::check_name_and_namespace(&request.target, &mut object)?;
     decode::check_lists(request.target.kind, &object, None)?;
@@ -163,6 +162,7 @@ pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result
     }
     meta::set_uid(&mut object, uid);
     meta::set_creation_timestamp(&mut object, meta::time(request.now));
+    admission::plugins::certificates::set_requester(request, &mut object);
     Ok(object)
 }
 

@@ -154,6 +154,35 @@ async fn node_requests_certificates_only_in_own_name() {
 }
 
 #[tokio::test]
+async fn applied_signing_request_names_its_real_requester() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let rule = json!({
+        "apiGroups": ["certificates.k8s.io"], "resources": ["certificatesigningrequests"], "verbs": ["create", "patch"],
+    });
+    grant(&mut admin, "jane", json!([rule])).await;
+    let mut jane = cluster.connect(&ClientIdentity::User(&cluster.authority, "jane"), Protocol::H1).await;
+
+    let pem = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+    let object = json!({
+        "apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest", "metadata": { "name": "a" },
+        "spec": {
+            "request": STANDARD.encode(pem), "signerName": "example.com/custom", "usages": ["client auth"],
+            "username": "forged", "uid": "forged", "groups": ["forged"], "extra": { "forged": ["forged"] },
+        },
+    });
+
+    // The first request creates the object, and the second updates it.
+    for code in [201, 200] {
+        let apply = http_request("PATCH /apis/certificates.k8s.io/v1/certificatesigningrequests/a?fieldManager=test");
+        let apply = apply.json(&object).with("content-type", "application/apply-patch+yaml");
+        let stored = check(&mut jane, apply, code, "").await.json();
+        assert_eq!(stored["spec"]["username"], "jane");
+        assert!(!stored["spec"].to_string().contains("forged"), "{stored}");
+    }
+}
+
+#[tokio::test]
 async fn node_reads_only_own_volume_attachments() {
     let cluster = Cluster::new().await;
     let admin = cluster.server.client().as_user(User::new("admin", &["system:masters"]), "test");
