@@ -69,6 +69,12 @@ where
         }
         None => {
             may_create()?;
+            // Upstream responds with 403 here, although a POST gets 405.
+            if target.kind.hooks.custom.is_some() && shared.catalogs.current().is_terminating(target.kind) {
+                let why = "create not allowed while custom resource definition is terminating";
+                return Err(ApiError::forbidden(target.kind, &target.name, why));
+            }
+
             let new = (steps.make)(&uid)?;
             create::complete_and_decide(shared, view, (request, options), new, mutation, steps.own_create)
         }

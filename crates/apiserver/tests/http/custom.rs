@@ -88,3 +88,27 @@ async fn stored_versions_are_defaulted_in_the_status_and_checked_with_the_spec()
     let rename = json!({ "spec": { "names": { "shortNames": ["n"] } } });
     check(&mut admin, patch("", rename), 422, "v0 was previously a storage version").await;
 }
+
+#[tokio::test]
+async fn apply_creates_no_object_of_a_terminating_definition() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    define(&mut admin, json!([version("v1", true, json!({ "a": { "type": "string" } }))])).await;
+    let notes = "/apis/example.com/v1/notes";
+    let apply = |name: &str, text: &str| {
+        let request = http_request(&format!("PATCH {notes}/{name}?fieldManager=test"));
+        request.json(&note(name, "v1", &json!({ "a": text }))).with("content-type", "application/apply-patch+yaml")
+    };
+    check(&mut admin, apply("old", "A"), 201, "").await;
+
+    // The definition stays, because the controller that removes its finalizer does not run here.
+    check(&mut admin, http_request(&format!("DELETE {DEFINITIONS}/notes.example.com")), 200, "").await;
+    let post = || http_request(&format!("POST {notes}?dryRun=All")).json(&note("new", "v1", &json!({})));
+    while admin.send(post()).await.code == 201 {
+        tokio::task::yield_now().await;
+    }
+
+    check(&mut admin, post(), 405, "is terminating").await;
+    check(&mut admin, apply("new", "A"), 403, "is terminating").await;
+    check(&mut admin, apply("old", "B"), 200, r#""a":"B""#).await;
+}
