@@ -225,7 +225,7 @@ impl RequestInfo {
 
     fn refine(&mut self, query: &[(&str, &str)]) {
         let value = |name: &str| query.iter().find(|(key, _)| *key == name).map_or("", |(_, value)| *value);
-        let watch = matches!(value("watch"), "1" | "t" | "T" | "true" | "TRUE" | "True");
+        let watch = query.iter().find(|(key, _)| *key == "watch").is_some_and(|(_, value)| is_true(value));
         if self.name.is_empty() && self.verb == "get" {
             self.verb = if watch { "watch" } else { "list" }.to_owned();
         }
@@ -240,6 +240,14 @@ impl RequestInfo {
             }
         }
     }
+}
+
+/// Reads the value of a boolean query parameter as Kubernetes does: everything except `0` and `false` is true, even the
+/// empty string. Authorization and handlers must both use this, or a watch could be authorized as a list.
+#[must_use]
+pub fn is_true(value: &str) -> bool {
+    // Go ignores case by Unicode's rules, under which the long s is an `s`.
+    value != "0" && !value.eq_ignore_ascii_case("false") && !value.eq_ignore_ascii_case("fal\u{17f}e")
 }
 
 fn verb_of(method: &str) -> &'static str {
@@ -279,6 +287,18 @@ mod tests {
         check("GET", "/api/v1/nodes", &one, ["list", "", "nodes", "", "", "x"]);
         check("DELETE", "/api/v1/nodes", &one, ["deletecollection", "", "nodes", "", "", ""]);
         check("POST", "/api/v1/nodes", &one, ["create", "", "nodes", "", "", ""]);
+    }
+
+    #[test]
+    fn every_value_of_watch_except_0_and_false_starts_a_watch() {
+        let verb = |query: &[(&str, &str)]| RequestInfo::parse("GET", "/apis/example.com/v1/notes", query).verb;
+        for value in ["1", "true", "yes", "no", "f", "00", ""] {
+            assert_eq!(verb(&[("watch", value)]), "watch", "{value:?}");
+        }
+        for value in ["0", "false", "False", "fAL\u{17f}E"] {
+            assert_eq!(verb(&[("watch", value), ("watch", "1")]), "list", "{value:?}");
+        }
+        assert_eq!(verb(&[]), "list");
     }
 
     #[test]

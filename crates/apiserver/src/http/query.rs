@@ -59,10 +59,7 @@ impl Query {
     /// Reads a boolean like Go's API machinery: absent, `0` and `false` are false, and anything else is true.
     #[must_use]
     pub fn flag(&self, name: &str) -> bool {
-        self.0
-            .iter()
-            .find(|(k, _)| k == name)
-            .is_some_and(|(_, v)| !matches!(v.to_ascii_lowercase().as_str(), "0" | "false"))
+        self.all(name).next().is_some_and(auth::attributes::is_true)
     }
 }
 
