@@ -287,6 +287,10 @@ fn pod_status(node: &str, write: &Write<'_>) -> Verdict {
     if old.status().resource_claim_statuses() != new.status().resource_claim_statuses() {
         return deny(format!("node {node:?} cannot update resource claim statues"));
     }
+    // A node may read every claim that the status of one of its pods names.
+    if old.status().extended_resource_claim_status_opt() != new.status().extended_resource_claim_status_opt() {
+        return deny(format!("node {node:?} cannot update extended resource claim status"));
+    }
     Ok(())
 }
 

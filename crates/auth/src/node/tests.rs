@@ -163,3 +163,25 @@ fn kubelet_writes_only_for_its_own_pods() {
     write("", token, Operation::Create, bound("q"), Value::Null, elsewhere);
     write("", token, Operation::Create, json!({}), Value::Null, Some("node requested token not bound to a pod"));
 }
+
+#[test]
+fn kubelet_cannot_change_the_extended_resource_claim_of_a_pod() {
+    let pod = |claim: Option<&str>| {
+        let mut pod = json!({ "metadata": { "name": "p" }, "spec": { "nodeName": "n1" }, "status": {} });
+        if let Some(claim) = claim {
+            pod["status"]["extendedResourceClaimStatus"] = json!({ "resourceClaimName": claim });
+        }
+        pod
+    };
+
+    let denied = Some(r#"node "n1" cannot update extended resource claim status"#);
+    let cases = [
+        (None, Some("a"), denied),
+        (Some("a"), Some("b"), denied),
+        (Some("a"), None, denied),
+        (Some("a"), Some("a"), None),
+    ];
+    for (old, new, expected) in cases {
+        write("", ["pods", "status", "a", "p"], Operation::Update, pod(new), pod(old), expected);
+    }
+}
