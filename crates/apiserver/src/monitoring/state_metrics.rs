@@ -164,8 +164,7 @@ impl Visibility {
     /// The time from which the user may see a series, in Unix milliseconds; `None` if the user may not see it at all.
     pub(super) fn visible_since(&mut self, labels: &monitoring_promql::Labels) -> Option<i64> {
         let name = labels.get(monitoring_promql::NAME).cloned().unwrap_or_default();
-        let kind =
-            *self.kinds.entry(name).or_insert_with_key(|name| monitoring_state_metrics::of(name).map(|one| one.kind));
+        let kind = *self.kinds.entry(name).or_insert_with_key(|name| described_kind(name));
         let Some(kind) = kind else { return Some(i64::MIN) };
         if !self.readable.contains_key(kind.plural) {
             let readable = self.namespaces(kind).map(|names| Readable::only(&self.view, names));
@@ -176,6 +175,12 @@ impl Visibility {
             Readable { created, .. } => Some(created.get(labels.get("namespace")?)?.time.as_millisecond()),
         }
     }
+}
+
+/// Returns the kind that a metric describes. The name's prefix does not decide this: `mesh_volume_*` describes volumes.
+fn described_kind(metric: &str) -> Option<&'static Kind> {
+    let objects = KINDS.iter().find(|objects| objects.families().any(|family| family.name == metric))?;
+    Some(objects.kind)
 }
 
 fn namespaces(authorizer: &dyn Authorizer, view: &View, user: &User, kind: &'static Kind) -> Option<BTreeSet<String>> {
@@ -190,6 +195,18 @@ fn namespaces(authorizer: &dyn Authorizer, view: &View, user: &User, kind: &'sta
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_object_metric_needs_the_permission_for_its_kind() {
+        let plural = |metric: &str| described_kind(metric).map(|kind| kind.plural);
+        for objects in KINDS {
+            for family in objects.families() {
+                assert_eq!(plural(family.name), Some(objects.kind.plural), "{}", family.name);
+            }
+        }
+        assert_eq!(plural("mesh_volume_used_bytes"), Some("persistentvolumes"));
+        assert_eq!(plural("container_cpu_usage_seconds_total"), None);
+    }
 
     #[test]
     fn writes_prometheus_text_format() {
