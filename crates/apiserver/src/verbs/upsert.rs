@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::kinds::pod::POD;
 use api_json::Value;
 use store::{Freshness, View};
 
@@ -79,6 +80,13 @@ where
             create::complete_and_decide(shared, view, (request, options), new, mutation, steps.own_create)
         }
     };
+
+    // The wait comes before the quota lock, which would hold up every other write in the namespace.
+    let creates_pod = std::ptr::eq(target.kind, &POD) && target.sub.is_none() && matches!(authorized, Some(Ok(())));
+    if creates_pod && let Ok(pod) = (steps.make)(&uid) {
+        admission::plugins::service_account::default_account::await_default(shared, target.kind, &pod).await;
+    }
+
     let _quota_lock =
         admission::plugins::resource_quota::lock_namespace(shared, target.kind, &target.namespace).await?;
     let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));

@@ -1,6 +1,7 @@
 //! The pod lifecycle in the API: creation, binding, kubelet access and deletion.
 
 use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::kinds::pod::binding::BINDING;
@@ -361,4 +362,21 @@ async fn limit_range_applies_to_pod_level_resources() {
     create(&admin, "p", sized("2")).await.unwrap();
     let why = r#"pods "p" is forbidden: maximum cpu usage per Pod is 2, but limit is 3"#;
     assert_eq!(code_and_text(patch(&admin, "p", "resize", json!({ "spec": sized("3") })).await), (403, why.to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn applied_pod_waits_for_the_default_service_account() {
+    let (_server, admin) = cluster().await;
+    admin.create(&NAMESPACE, "", &json!({ "metadata": { "name": "new" } })).await.unwrap();
+    let mut manifest = pod("a", json!({}));
+    manifest["apiVersion"] = "v1".into();
+    manifest["kind"] = "Pod".into();
+
+    let create_account_late = async {
+        // awaited: nothing; the clock is paused, and the account must come after the first attempt
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        admin.create(&SERVICE_ACCOUNT, "new", &json!({ "metadata": { "name": "default" } })).await.unwrap();
+    };
+    let (applied, ()) = tokio::join!(admin.apply(&POD, "new", &manifest, false), create_account_late);
+    applied.unwrap();
 }
