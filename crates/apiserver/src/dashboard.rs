@@ -34,7 +34,7 @@ const HEADERS: [(&str, &str); 5] = [
 ];
 
 macro_rules! files {
-    ($($name:literal),* $(,)?) => { &[$(($name, include_bytes!(concat!("../ui/", $name)))),*] };
+    ($($name:literal),* $(,)?) => { &[$(($name, include_bytes!(concat!("../../dashboard/ui/", $name)))),*] };
 }
 
 /// Every file in the `ui` directory. `index.html` lists all scripts, so that the browser requests them in parallel.
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn serves_every_file_and_lists_every_script() {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../dashboard/ui");
         let page = std::str::from_utf8(COMPRESSED_FILES["index.html"].plain).unwrap();
         for entry in std::fs::read_dir(dir).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();

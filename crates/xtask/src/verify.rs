@@ -91,7 +91,7 @@ const PYTHON_FILES: &[&str] = &[
 ];
 
 /// The dashboard's modules. Those that contain [`CHECKED`] are linted and type-checked.
-const DASHBOARD: &str = "crates/apiserver/ui";
+const DASHBOARD: &str = "crates/dashboard/ui";
 const CHECKED: &str = "// @ts-check";
 
 /// Runs the checks, even after a failure, and prints a summary.

@@ -124,7 +124,7 @@ fn map_is_readable_with_50_nodes_and_on_a_phone() {
     let program = Program::new(Path::new("unshare"), "--net sh -c")
         .arg(r#"ip link set lo up && exec python3 -B "$0" "$1""#)
         .arg(package.join("tests/ui/large_map.py"))
-        .arg(package.join("../../crates/apiserver/ui"));
+        .arg(package.join("../../crates/dashboard/ui"));
 
     program.limit(LIMIT).run().unwrap().prints(&["all done"]).unwrap();
 }

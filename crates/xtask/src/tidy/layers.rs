@@ -113,6 +113,7 @@ const OURS: &[(&str, &[&str])] = &[
             "tls-compat",
         ],
     ),
+    ("dashboard", &[]),
     ("progress", &["clock"]),
     ("supervisor", &["progress"]),
     ("api-client-testing", &["api", "apiserver", "auth", "net-cluster", "api-client", "store"]),
