@@ -63,6 +63,7 @@ pub(crate) struct Backends {
 
 impl Backends {
     fn install(self, server: &ApiServer) {
+        server.set_dashboard(dashboard::handle);
         server.set_linter(crate::lint::lint);
         server.set_ingress_mutator(crate::lint::ingress_classes::retain_protected);
         server.set_kubelets(Arc::new(self.node_streams));

@@ -77,6 +77,7 @@ async fn main() -> Result<()> {
     let config = Config { advertise_address: format!("127.0.0.1:{port}"), ..Config::default() };
     let storage = Arc::new(MemoryStorage::new(State::default()));
     let server = ApiServer::new(storage, config, &secrets)?;
+    server.set_dashboard(dashboard::handle);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.context("PORT is in use")?;
     let stop = CancellationToken::new();
     let (_streams, queue) = mpsc::channel(1);

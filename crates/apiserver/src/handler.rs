@@ -37,7 +37,7 @@ use crate::router::{Destination, Route};
 use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::streams::{self, StreamRequest};
-use crate::{admin, audit, dashboard, discovery, images, monitoring, resource_metrics};
+use crate::{admin, audit, dashboard_sign_in, discovery, images, monitoring, resource_metrics};
 
 mod large_writes;
 mod span;
@@ -88,13 +88,15 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     let (mut parts, body) = request.into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>();
     let mut head = Head::of(parts);
-    if head.path == dashboard::sign_in::PATH {
-        let mut response = Box::pin(dashboard::sign_in::handle(shared, session, &head, body)).await;
+    if head.path == dashboard_sign_in::PATH {
+        let mut response = Box::pin(dashboard_sign_in::handle(shared, session, &head, body)).await;
         response.headers_mut().insert("audit-id", header_value(&head.audit_id));
         return response;
     }
-    if let Some(file) = dashboard::handle(&head) {
-        return file;
+    if let Some(dashboard) = shared.dashboard.get()
+        && let Some(response) = dashboard(&head.method, &head.path, &head.headers)
+    {
+        return response.map(ReplyBody::Full);
     }
 
     let mut route = Route::of(shared, &mut head);

@@ -14,7 +14,7 @@ pub mod config;
 mod controllers;
 pub mod conversion;
 pub mod credentials;
-mod dashboard;
+mod dashboard_sign_in;
 pub mod discovery;
 mod egress;
 pub mod filters;

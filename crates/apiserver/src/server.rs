@@ -32,7 +32,7 @@ use crate::service_allocation::{PoolError, Pools};
 use crate::state::catalog::{self, Catalogs};
 use crate::state::health::{Health, Probe};
 use crate::state::metrics::Metrics;
-use crate::state::{Linter, ServerState, rbac};
+use crate::state::{Dashboard, Linter, ServerState, rbac};
 use crate::status::ApiError;
 use crate::{audit, resource_metrics};
 
@@ -227,6 +227,11 @@ impl ApiServer {
     /// Sets the function that may change an Ingress's class. Only the first call has an effect.
     pub fn set_ingress_mutator(&self, mutator: crate::state::IngressMutator) {
         let _ = self.shared.ingress_mutator.set(mutator);
+    }
+
+    /// Sets the function that serves the dashboard's files. Only the first call has an effect.
+    pub fn set_dashboard(&self, dashboard: Dashboard) {
+        let _ = self.shared.dashboard.set(dashboard);
     }
 
     /// Returns the health checks, to which other components of the node can add.

@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 use api_json::Value;
 use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use http::{HeaderMap, Method, Response};
 use store::Storage;
 use tokio_util::sync::CancellationToken;
 
@@ -51,6 +53,10 @@ pub type IngressMutator = fn(&store::View, &mut Value, Option<&Value>) -> Option
 /// Checks a new or changed object against what Mesh's own components support. The arguments are the cluster state, the
 /// kind, the object and its previous version. Returns warnings, and records errors that reject the write.
 pub type Linter = fn(&store::View, &api::kinds::Kind, &Value, Option<&Value>, &mut api::field::Errors) -> Vec<String>;
+
+/// Serves the dashboard's files, or returns `None` for any other request. The arguments are the method, the decoded
+/// path and the headers. It runs before authentication, so everything that it serves is public.
+pub type Dashboard = fn(&Method, &str, &HeaderMap) -> Option<Response<Bytes>>;
 
 /// The shared state of an API server.
 #[derive(Debug)]
@@ -103,6 +109,8 @@ pub struct ServerState {
     pub(crate) linter: std::sync::OnceLock<Linter>,
     /// Set by the node.
     pub(crate) ingress_mutator: std::sync::OnceLock<IngressMutator>,
+    /// Set by the node.
+    pub(crate) dashboard: std::sync::OnceLock<Dashboard>,
     /// The Service address and node port ranges.
     pub pools: Pools,
     /// Serializes the writes that are charged to a quota.
@@ -171,6 +179,7 @@ impl ServerState {
             policies: policies::Registry::default(),
             ingress_mutator: std::sync::OnceLock::new(),
             linter: std::sync::OnceLock::new(),
+            dashboard: std::sync::OnceLock::new(),
             pools,
             quota_locks: crate::state::quota_locks::QuotaLocks::default(),
             closing: CancellationToken::new(),

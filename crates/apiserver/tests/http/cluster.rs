@@ -112,6 +112,7 @@ impl Cluster {
         change(&mut config);
         let storage = Faulty::default();
         let server = ApiServer::new(Arc::new(storage.clone()), config, &secrets).unwrap();
+        server.set_dashboard(dashboard::handle);
         server.bootstrap(&authority.certificate.pem()).await.unwrap();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
