@@ -37,7 +37,6 @@ pub const TARGETS: &[Target] = &[
     body::PROTOBUF,
     body::PATCHES,
     streams::SPDY,
-    streams::WEBSOCKET,
     nodes::FRAMES,
     nodes::JOIN,
     nodes::JOIN_TOKEN,

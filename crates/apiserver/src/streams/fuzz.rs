@@ -1,7 +1,6 @@
-//! Entry points to the private SPDY and WebSocket readers, only for the fuzz targets in `tests/fuzz`.
+//! The entry point to the private SPDY reader, only for the fuzz target in `tests/fuzz`.
 
 use super::spdy;
-use super::websocket::{Message, Reader};
 
 /// Reads `bytes` as the client side of a SPDY connection. Returns the number of streams opened.
 pub async fn spdy(bytes: &[u8]) -> usize {
@@ -20,13 +19,4 @@ pub async fn spdy(bytes: &[u8]) -> usize {
         () = counted => {}
     }
     opened
-}
-
-/// Reads `bytes` as the client side of a WebSocket. Returns the total size of its messages.
-pub async fn websocket(bytes: &[u8]) -> usize {
-    let (mut reader, mut count) = (Reader::new(bytes), 0);
-    while let Ok(Some(Message::Data(data) | Message::Ping(data))) = reader.next().await {
-        count += data.len();
-    }
-    count
 }

@@ -10,12 +10,11 @@ use futures::{Stream, StreamExt};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::upgrade::{Transport, UNNAMED};
-use super::websocket::{CLOSE_TIMEOUT, Message, NORMAL, Reader, Writer};
+use super::websocket::{CLOSE_TIMEOUT, WebSocket};
 
 /// The subprotocol for text-only clients: messages are base64.
 pub(super) const TEXT_PROTOCOL: &str = "base64.binary.k8s.io";
@@ -47,49 +46,45 @@ pub(super) async fn send(upgrade: OnUpgrade, form: Form, parts: BoxStream<'stati
     let _ = sent.await.inspect_err(|error| debug!(%error, "WebSocket stream failed"));
 }
 
-async fn serve<S: AsyncRead + AsyncWrite>(io: S, form: Form, parts: impl Stream<Item = Bytes>) -> io::Result<()> {
-    let (reader, writer) = tokio::io::split(io);
-    let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
-    let (pongs, mut pinged) = mpsc::channel(1);
+async fn serve<S>(io: S, form: Form, parts: impl Stream<Item = Bytes>) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let socket = WebSocket::new(io).await;
     let reading = async {
         // Data from the client is ignored.
-        while let Some(message) = reader.next().await? {
-            if let Message::Ping(payload) = message {
-                let _ = pongs.try_send(payload);
-            }
-        }
+        while socket.receive().await?.is_some() {}
         Ok::<_, io::Error>(())
     };
+
     let writing = async {
-        tokio::pin!(parts);
         if form != Form::Event {
             // Some clients wait for an initial message to know that they are connected.
-            write(&mut writer, form, &[]).await?;
+            write(&socket, form, Bytes::new()).await?;
         }
-        loop {
-            tokio::select! {
-                Some(payload) = pinged.recv() => writer.pong(&payload).await?,
-                part = parts.next() => match part {
-                    Some(part) => write(&mut writer, form, &part).await?,
-                    None => return writer.close(NORMAL).await,
-                },
-            }
+
+        tokio::pin!(parts);
+        while let Some(part) = parts.next().await {
+            write(&socket, form, part).await?;
         }
+        socket.close().await
     };
+
     tokio::pin!(reading);
     tokio::select! {
         read = &mut reading => return read,
         written = writing => written?,
     }
+
     // Wait for the client's close frame, because closing first could discard what was sent.
     timeout(CLOSE_TIMEOUT, reading).await.unwrap_or(Ok(()))
 }
 
-async fn write<W: AsyncWrite + Unpin>(writer: &mut Writer<W>, form: Form, part: &[u8]) -> io::Result<()> {
+async fn write<S: AsyncRead + AsyncWrite + Unpin>(socket: &WebSocket<S>, form: Form, part: Bytes) -> io::Result<()> {
     match form {
-        Form::Bytes => writer.binary(part, &[]).await,
-        Form::Base64 => writer.text(&STANDARD.encode(part)).await,
-        Form::Event => writer.text(&String::from_utf8_lossy(part)).await,
+        Form::Bytes => socket.send_binary(part).await,
+        Form::Base64 => socket.send_text(STANDARD.encode(part)).await,
+        Form::Event => socket.send_text(String::from_utf8_lossy(&part).into_owned()).await,
     }
 }
 

@@ -22,7 +22,7 @@ use super::exec::{authorize_connect, require_node};
 use super::session::Idle;
 use super::spdy::{self, Stream};
 use super::upgrade::{self, Transport, UNNAMED};
-use super::websocket::{Message, NORMAL, Reader, Writer};
+use super::websocket::WebSocket;
 use super::{StreamRequest, container};
 use crate::http::body::ReplyBody;
 use crate::node_client::kubelet::{self, Kubelets, PodTarget};
@@ -108,33 +108,28 @@ pub(super) fn spawn_session(
 }
 
 /// Tunnels a byte stream through WebSocket messages.
-async fn tunnel<S: AsyncRead + AsyncWrite>(io: S, inner: DuplexStream) -> io::Result<()> {
-    let (reader, writer) = tokio::io::split(io);
-    let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
+async fn tunnel<S: AsyncRead + AsyncWrite + Unpin>(io: S, inner: DuplexStream) -> io::Result<()> {
+    let socket = WebSocket::new(io).await;
     let (mut from, mut to) = tokio::io::split(inner);
-    let (pongs, mut pinged) = mpsc::channel(1);
+
     let reading = async {
-        while let Some(message) = reader.next().await? {
-            match message {
-                Message::Ping(payload) => drop(pongs.try_send(payload)),
-                Message::Data(data) => to.write_all(&data).await?,
-            }
+        while let Some(data) = socket.receive().await? {
+            to.write_all(&data).await?;
         }
         to.shutdown().await
     };
+
     let writing = async {
         let mut buffer = BytesMut::new();
         loop {
             buffer.reserve(READ_BYTES);
-            tokio::select! {
-                Some(payload) = pinged.recv() => writer.pong(&payload).await?,
-                read = from.read_buf(&mut buffer) => match read? {
-                    0 => return writer.close(NORMAL).await,
-                    _ => writer.binary(&buffer.split(), &[]).await?,
-                },
+            if from.read_buf(&mut buffer).await? == 0 {
+                return socket.close().await;
             }
+            socket.send_binary(buffer.split().freeze()).await?;
         }
     };
+
     tokio::select! { outcome = reading => outcome, outcome = writing => outcome }
 }
 

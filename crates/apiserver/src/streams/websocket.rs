@@ -1,17 +1,31 @@
-//! Server-side WebSocket framing (RFC 6455). Extensions are not supported, and text is not validated as UTF-8.
+//! The server side of a WebSocket, over tokio-tungstenite, and Kubernetes' numbered channels within its messages.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tungstenite::protocol::frame::FrameHeader;
-use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
+use bytes::Bytes;
+use futures::{SinkExt, StreamExt};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::ProtocolError;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message};
 
-/// Maximum message size. Clients send about 32 KiB at a time.
+/// Maximum size of a received message. Clients send about 32 KiB at a time.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The size of a TLS record. Even an idle socket has this buffer.
+const READ_BUFFER_BYTES: usize = 16 << 10;
+
+/// Maximum number of pongs that are buffered for a client that does not read. Each has at most 127 bytes.
+const UNSENT_PONGS_MAX: usize = 1024;
 
 /// Appended to the client's key (RFC 6455 §1.3).
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -19,139 +33,102 @@ const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// How long to wait for the client's close frame.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The possible sizes of a masked frame header: with a 7-bit, a 16-bit and a 64-bit payload length.
-const HEADER_SIZES: [usize; 3] = [6, 8, 14];
-
-/// The normal closure status. Any other status fails the client's command.
-pub(super) const NORMAL: u16 = 1000;
-
-/// A received message.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Message {
-    /// A text or binary message.
-    Data(Bytes),
-    /// A ping, whose payload must be echoed.
-    Ping(Bytes),
-}
-
 /// Returns the `Sec-WebSocket-Accept` value for a client's key.
 pub(super) fn accept(key: &str) -> String {
     let joined = format!("{key}{GUID}");
     STANDARD.encode(ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, joined.as_bytes()))
 }
 
-/// Reads messages.
-pub(super) struct Reader<R> {
-    from: R,
-    /// The fragments of the current message.
-    fragments: BytesMut,
+/// An upgraded connection. It can receive and send at the same time, but only within one task.
+pub(super) struct WebSocket<S> {
+    /// Locked only while it is polled. The halves of `split` would give no access to the connection for a shutdown.
+    stream: Mutex<WebSocketStream<S>>,
+    /// The number of pings since everything was last sent.
+    unsent_pongs: AtomicUsize,
 }
 
-impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(super) fn new(from: R) -> Self {
-        Self { from, fragments: BytesMut::new() }
+impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
+    pub(super) async fn new(io: S) -> Self {
+        let config = WebSocketConfig::default()
+            .read_buffer_size(READ_BUFFER_BYTES)
+            .max_frame_size(Some(MESSAGE_BYTES_MAX))
+            .max_message_size(Some(MESSAGE_BYTES_MAX));
+        let stream = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
+        Self { stream: Mutex::new(stream), unsent_pongs: AtomicUsize::new(0) }
     }
 
-    /// Returns the next message, or `None` when the client has closed the connection.
-    pub(super) async fn next(&mut self) -> io::Result<Option<Message>> {
+    /// Returns the next text or binary message, or `None` when the client has closed the connection. Pings get their
+    /// pongs only while this is being awaited.
+    pub(super) async fn receive(&self) -> io::Result<Option<Bytes>> {
         loop {
-            let mut head = [0; 2];
-            match self.from.read_exact(&mut head).await {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
-                read => read.map(|_| ())?,
-            }
-            let (header, length) = self.header(head).await?;
-            let payload = self.payload(length, header.mask.unwrap_or_default()).await?;
-            match (header.opcode, header.is_final) {
-                (OpCode::Control(Control::Close), _) => return Ok(None),
-                (OpCode::Control(Control::Ping), _) => return Ok(Some(Message::Ping(payload))),
-                (OpCode::Control(_), _) => {}
-                (OpCode::Data(Data::Text | Data::Binary), true) => return Ok(Some(Message::Data(payload))),
-                (OpCode::Data(_), fin) => {
-                    if self.fragments.len() + payload.len() > MESSAGE_BYTES_MAX {
-                        return Err(too_large());
-                    }
-                    self.fragments.extend_from_slice(&payload);
-                    if fin {
-                        return Ok(Some(Message::Data(self.fragments.split().freeze())));
-                    }
-                }
+            match poll_fn(|cx| self.stream.lock().poll_next_unpin(cx)).await {
+                Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => return Ok(Some(message.into_data())),
+                Some(Ok(Message::Ping(_))) => self.limit_pongs().await?,
+                Some(Ok(Message::Pong(_) | Message::Frame(_))) => {}
+                Some(Ok(Message::Close(_))) | None => return Ok(None),
+                Some(Err(error)) if is_disconnect(&error) => return Ok(None),
+                Some(Err(error)) => return Err(io::Error::other(error)),
             }
         }
     }
 
-    /// Reads the rest of the frame header that begins with `start`. Returns it with the payload length.
-    async fn header(&mut self, start: [u8; 2]) -> io::Result<(FrameHeader, u64)> {
-        // An unmasked header is shorter, so waiting for the rest of it could block.
-        if start[1] & 0x80 == 0 {
-            return Err(invalid("client frame is not masked".to_owned()));
+    /// The library buffers a pong for every ping. Its own limit on that buffer would also limit the size of the messages
+    /// that are sent, so stop reading instead.
+    async fn limit_pongs(&self) -> io::Result<()> {
+        if self.unsent_pongs.fetch_add(1, Ordering::Relaxed) >= UNSENT_PONGS_MAX {
+            self.flush().await?;
         }
-        let (mut bytes, mut filled) = ([0; HEADER_SIZES[2]], start.len());
-        bytes[..filled].copy_from_slice(&start);
-        for size in HEADER_SIZES {
-            self.from.read_exact(&mut bytes[filled..size]).await?;
-            filled = size;
-            let parsed = FrameHeader::parse(&mut io::Cursor::new(&bytes[..filled]));
-            if let Some(header) = parsed.map_err(|error| invalid(error.to_string()))? {
-                return Ok(header);
-            }
-        }
-        Err(invalid("incomplete WebSocket frame header".to_owned()))
+        Ok(())
     }
 
-    async fn payload(&mut self, length: u64, mask: [u8; 4]) -> io::Result<Bytes> {
-        let length =
-            usize::try_from(length).ok().filter(|length| *length <= MESSAGE_BYTES_MAX).ok_or_else(too_large)?;
-        let mut payload = BytesMut::zeroed(length);
-        self.from.read_exact(&mut payload).await?;
-
-        // `mesh import` sends gigabytes with a zero mask, which changes nothing.
-        if mask != [0; 4] {
-            payload.iter_mut().zip(mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
-        }
-        Ok(payload.freeze())
-    }
-}
-
-/// Writes messages.
-pub(super) struct Writer<W>(pub(super) W);
-
-impl<W: AsyncWrite + Unpin> Writer<W> {
-    /// Sends a binary message. It takes two parts so that prefixing a channel number needs no extra copy.
-    pub(super) async fn binary(&mut self, first: &[u8], rest: &[u8]) -> io::Result<()> {
-        self.frame(OpCode::Data(Data::Binary), first, rest).await
+    pub(super) async fn send_binary(&self, data: Bytes) -> io::Result<()> {
+        self.send(Message::Binary(data)).await
     }
 
-    pub(super) async fn text(&mut self, text: &str) -> io::Result<()> {
-        self.frame(OpCode::Data(Data::Text), text.as_bytes(), &[]).await
+    pub(super) async fn send_text(&self, text: String) -> io::Result<()> {
+        self.send(Message::text(text)).await
     }
 
     /// Sends data on a numbered channel. For text-only clients, the number is a character and the data is base64.
-    pub(super) async fn numbered(&mut self, channel: u8, bytes: &[u8], is_text: bool) -> io::Result<()> {
-        match is_text {
-            // A client can request more channels than there are characters. Wrap instead of panicking.
-            true => self.text(&format!("{}{}", char::from(b'0'.wrapping_add(channel)), STANDARD.encode(bytes))).await,
-            false => self.binary(&[channel], bytes).await,
+    pub(super) async fn send_numbered(&self, channel: u8, data: &[u8], is_text: bool) -> io::Result<()> {
+        if !is_text {
+            return self.send_binary([&[channel][..], data].concat().into()).await;
         }
+
+        // A client can request more channels than there are characters. Wrap instead of panicking.
+        let channel = char::from(b'0'.wrapping_add(channel));
+        self.send_text(format!("{channel}{}", STANDARD.encode(data))).await
     }
 
-    pub(super) async fn pong(&mut self, payload: &[u8]) -> io::Result<()> {
-        self.frame(OpCode::Control(Control::Pong), payload, &[]).await
+    /// Sends a close frame with the normal status. Any other status fails the client's command.
+    pub(super) async fn close(&self) -> io::Result<()> {
+        self.send(Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))).await
     }
 
-    pub(super) async fn close(&mut self, status: u16) -> io::Result<()> {
-        self.frame(OpCode::Control(Control::Close), &status.to_be_bytes(), &[]).await
+    /// Closes the sending half of the connection. Messages can still be received.
+    pub(super) async fn shutdown(&self) -> io::Result<()> {
+        poll_fn(|cx| Pin::new(self.stream.lock().get_mut()).poll_shutdown(cx)).await
     }
 
-    async fn frame(&mut self, opcode: OpCode, first: &[u8], rest: &[u8]) -> io::Result<()> {
-        let length = first.len() + rest.len();
-        let header = FrameHeader { opcode, is_final: true, ..FrameHeader::default() };
-        let mut frame = Vec::with_capacity(header.len(length as u64) + length);
-        header.format(length as u64, &mut frame).map_err(io::Error::other)?;
-        frame.extend_from_slice(first);
-        frame.extend_from_slice(rest);
-        self.0.write_all(&frame).await?;
-        self.0.flush().await
+    async fn send(&self, message: Message) -> io::Result<()> {
+        poll_fn(|cx| self.stream.lock().poll_ready_unpin(cx)).await.map_err(io::Error::other)?;
+        self.stream.lock().start_send_unpin(message).map_err(io::Error::other)?;
+        self.flush().await
+    }
+
+    async fn flush(&self) -> io::Result<()> {
+        poll_fn(|cx| self.stream.lock().poll_flush_unpin(cx)).await.map_err(io::Error::other)?;
+        self.unsent_pongs.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+/// Returns whether the client only left out the close frame, or the TLS alert that ends a connection.
+fn is_disconnect(error: &Error) -> bool {
+    match error {
+        Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => true,
+        Error::Io(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+        _ => false,
     }
 }
 
@@ -164,33 +141,33 @@ pub(super) fn numbered(message: &Bytes, is_text: bool) -> Option<(u8, Bytes)> {
     }
 }
 
-fn too_large() -> io::Error {
-    invalid(format!("message exceeds {MESSAGE_BYTES_MAX} bytes"))
-}
-
-fn invalid(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
-}
-
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join, sink};
+    use tokio::time::timeout;
+
     use super::*;
 
-    fn masked(first: u8, payload: &[u8]) -> Vec<u8> {
-        let mask = [1, 2, 3, 4];
-        let mut frame = vec![first, 0x80 | u8::try_from(payload.len()).expect("short")];
-        frame.extend_from_slice(&mask);
-        frame.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
-        frame
+    const PING: u8 = 0x89;
+
+    /// Returns a client's frame with a zero mask. `first` holds the FIN bit and the opcode.
+    fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
+        let length = match u8::try_from(payload.len()) {
+            Ok(short @ ..126) => vec![0x80 | short],
+            _ => [&[0xff][..], &(payload.len() as u64).to_be_bytes()].concat(),
+        };
+        [&[first][..], &length, &[0; 4], payload].concat()
     }
 
-    async fn check(frames: &[Vec<u8>], expect: &[Message], error: bool) {
+    async fn receive_all(frames: &[Vec<u8>]) -> io::Result<Vec<Bytes>> {
         let bytes = frames.concat();
-        let mut reader = Reader::new(&bytes[..]);
-        for message in expect {
-            assert_eq!(reader.next().await.expect("reads").as_ref(), Some(message));
+        let socket = WebSocket::new(join(&bytes[..], sink())).await;
+
+        let mut messages = Vec::new();
+        while let Some(message) = socket.receive().await? {
+            messages.push(message);
         }
-        assert_eq!(reader.next().await.is_err(), error);
+        Ok(messages)
     }
 
     #[test]
@@ -199,39 +176,62 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reassembles_messages_and_rejects_invalid_frames() {
-        let data = |bytes: &'static [u8]| Message::Data(Bytes::from_static(bytes));
-        check(&[masked(0x82, b"ab"), masked(0x81, b"")], &[data(b"ab"), data(b"")], false).await;
-        let fragments = [masked(0x02, b"a"), masked(0x89, b"p"), masked(0x00, b"b"), masked(0x80, b"c")];
-        check(&fragments, &[Message::Ping(Bytes::from_static(b"p")), data(b"abc")], false).await;
-        check(&[masked(0x8a, b""), masked(0x88, b"\x03\xe8"), masked(0x82, b"late")], &[], false).await;
-        check(&[vec![0x82, 0x01, b'a']], &[], true).await;
-        check(&[masked(0x83, b"a")], &[], true).await;
-        let huge = [&[0x82, 0xff][..], &u64::MAX.to_be_bytes()].concat();
-        check(&[huge], &[], true).await;
+    async fn receives_data_until_a_close_frame_or_a_disconnect() {
+        assert_eq!(receive_all(&[frame(0x82, b"ab"), frame(0x81, b"")]).await.unwrap(), ["ab", ""]);
+
+        let fragments = [frame(0x02, b"a"), frame(PING, b"p"), frame(0x00, b"b"), frame(0x80, b"c")];
+        assert_eq!(receive_all(&fragments).await.unwrap(), ["abc"]);
+
+        let closed = [frame(0x8a, b""), frame(0x88, b"\x03\xe8"), frame(0x82, b"late")];
+        assert!(receive_all(&closed).await.unwrap().is_empty());
     }
 
     #[tokio::test]
-    async fn reads_extended_lengths_up_to_the_limit() {
-        let frame = |length: usize| {
-            let (mut frame, opcode) = (Vec::new(), OpCode::Data(Data::Binary));
-            let header = FrameHeader { opcode, mask: Some([7; 4]), ..FrameHeader::default() };
-            header.format(length as u64, &mut frame).expect("writes to memory");
-            frame.resize(frame.len() + length, 7);
-            frame
+    async fn limits_the_size_of_messages() {
+        let largest = vec![0; MESSAGE_BYTES_MAX];
+        assert_eq!(receive_all(&[frame(0x82, &largest)]).await.unwrap()[0].len(), MESSAGE_BYTES_MAX);
+        assert!(receive_all(&[frame(0x82, &vec![0; MESSAGE_BYTES_MAX + 1])]).await.is_err());
+        assert!(receive_all(&[frame(0x02, &largest), frame(0x80, b"a")]).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn responds_to_a_ping_while_it_waits_for_data() {
+        let (server, mut client) = duplex(1 << 10);
+        let socket = WebSocket::new(server).await;
+        let ping = async move {
+            client.write_all(&frame(PING, b"p")).await.unwrap();
+            let mut pong = [0; 3];
+            client.read_exact(&mut pong).await.unwrap();
+            pong
         };
-        for length in [125, 126, 0xffff, 0x10000, MESSAGE_BYTES_MAX] {
-            check(&[frame(length)], &[Message::Data(vec![0; length].into())], false).await;
+
+        let (received, pong) = tokio::join!(socket.receive(), ping);
+        assert_eq!(received.unwrap(), None);
+        assert_eq!(pong, [0x8a, 1, b'p']);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn buffers_only_some_pongs_for_a_client_that_does_not_read() {
+        for (pings, keeps_reading) in [(UNSENT_PONGS_MAX, true), (2 * UNSENT_PONGS_MAX, false)] {
+            let bytes = [frame(PING, b"p").repeat(pings), frame(0x82, b"a")].concat();
+            let (unread, _client) = duplex(1);
+            let socket = WebSocket::new(join(&bytes[..], unread)).await;
+            assert_eq!(timeout(CLOSE_TIMEOUT, socket.receive()).await.is_ok(), keeps_reading, "{pings}");
         }
-        check(&[frame(MESSAGE_BYTES_MAX + 1)], &[], true).await;
     }
 
     #[tokio::test]
-    async fn uses_shortest_length_encoding() {
-        for (length, head) in [(1, 2), (125, 2), (126, 4), (0xffff, 4), (0x10000, 10)] {
-            let mut writer = Writer(Vec::new());
-            writer.binary(&[7], &vec![0; length - 1]).await.expect("writes");
-            assert_eq!(writer.0.len(), head + length);
-        }
+    async fn receives_after_closing_its_own_half() {
+        let (server, mut client) = duplex(1 << 10);
+        let socket = WebSocket::new(server).await;
+        socket.close().await.unwrap();
+        socket.shutdown().await.unwrap();
+
+        let mut sent = Vec::new();
+        client.read_to_end(&mut sent).await.unwrap();
+        assert_eq!(sent, [0x88, 2, 3, 0xe8]);
+
+        client.write_all(&[frame(PING, b""), frame(0x82, b"a")].concat()).await.unwrap();
+        assert_eq!(socket.receive().await.unwrap().unwrap(), "a");
     }
 }

@@ -8,14 +8,18 @@ use std::io;
 use api_json::Value;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
+use futures::stream::{SplitSink, SplitStream};
+use futures::{SinkExt, StreamExt};
 use go_compat::url::escape;
 use http::{Method, Request, header};
 use import_core::Resource;
 use kubeconfig_client::Stream;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tungstenite::protocol::frame::FrameHeader;
-use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::ProtocolError;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{self, Message};
 
 use crate::Error;
 use crate::cluster::{Cluster, path, text};
@@ -31,7 +35,10 @@ const STATUS: u8 = 3;
 const CHUNK_BYTES: usize = 128 << 10;
 
 /// Servers send 32 KiB at a time.
-const FRAME_BYTES_MAX: u64 = 4 << 20;
+const RECEIVED_BYTES_MAX: usize = 4 << 20;
+
+/// Limits the pongs that wait behind a chunk while the server is not reading.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
 
 /// The most that is retained of standard error and of the exit status.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
@@ -60,13 +67,22 @@ impl Process {
             .map_err(|cause| Error::Exec { pod: description.to_owned(), cause: io::Error::other(cause) })?;
 
         let stream = cluster.server.upgrade(request).await.map_err(|cause| cluster.error(&Method::GET, &url, cause))?;
-        let (reader, writer) = tokio::io::split(stream);
+        let (writer, reader) = websocket(stream).await.split();
         Ok(Self { input: Input(Some(writer)), output: Output::new(reader, description) })
     }
 }
 
+async fn websocket<S: AsyncRead + AsyncWrite + Unpin>(upgraded: S) -> WebSocketStream<S> {
+    let config = WebSocketConfig::default()
+        .read_buffer_size(CHUNK_BYTES)
+        .max_write_buffer_size(UNSENT_BYTES_MAX)
+        .max_frame_size(Some(RECEIVED_BYTES_MAX))
+        .max_message_size(Some(RECEIVED_BYTES_MAX));
+    WebSocketStream::from_raw_socket(upgraded, Role::Client, Some(config)).await
+}
+
 /// A command's standard input, until a write fails.
-pub(super) struct Input(Option<WriteHalf<Box<dyn Stream>>>);
+pub(super) struct Input(Option<SplitSink<WebSocketStream<Box<dyn Stream>>, Message>>);
 
 impl Input {
     /// Sends bytes. If the command has exited or the connection is lost, its [`Output`] reports the reason.
@@ -76,37 +92,26 @@ impl Input {
         }
     }
 
-    async fn try_write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    async fn try_write(&mut self, bytes: &[u8]) -> tungstenite::Result<()> {
         let Some(writer) = &mut self.0 else { return Ok(()) };
-
-        // Masks protect caches on unencrypted paths. This connection always has TLS, and a zero mask costs no CPU time.
-        let header = FrameHeader { opcode: OpCode::Data(Data::Binary), mask: Some([0; 4]), ..FrameHeader::default() };
         for chunk in bytes.chunks(CHUNK_BYTES) {
-            let mut frame = Vec::new();
-            header.format(1 + chunk.len() as u64, &mut frame).map_err(io::Error::other)?;
-            frame.push(STDIN);
-            frame.extend_from_slice(chunk);
-            writer.write_all(&frame).await?;
+            writer.send(Message::binary([&[STDIN][..], chunk].concat())).await?;
         }
-
-        writer.flush().await
+        Ok(())
     }
 }
 
 /// A command's output and exit status.
-pub(super) struct Output<R = ReadHalf<Box<dyn Stream>>> {
-    reader: R,
+pub(super) struct Output<S = Box<dyn Stream>> {
+    reader: SplitStream<WebSocketStream<S>>,
     pod: String,
-    buffer: BytesMut,
-    /// The channel of the current message, once its first byte has arrived.
-    channel: Option<u8>,
     status: Vec<u8>,
     pub(super) stderr: Vec<u8>,
 }
 
-impl<R: AsyncRead + Unpin> Output<R> {
-    fn new(reader: R, pod: &str) -> Self {
-        Self { reader, pod: pod.into(), buffer: BytesMut::new(), channel: None, status: Vec::new(), stderr: Vec::new() }
+impl<S: AsyncRead + AsyncWrite + Unpin> Output<S> {
+    fn new(reader: SplitStream<WebSocketStream<S>>, pod: &str) -> Self {
+        Self { reader, pod: pod.into(), status: Vec::new(), stderr: Vec::new() }
     }
 
     /// Returns the next bytes of standard output, or `None` once the command has reported success.
@@ -116,19 +121,8 @@ impl<R: AsyncRead + Unpin> Output<R> {
 
     async fn read(&mut self) -> io::Result<Option<Bytes>> {
         loop {
-            let (header, mut payload) = self.frame().await?;
-            match header.opcode {
-                OpCode::Control(Control::Close) => return Err(connection_lost()),
-                OpCode::Control(_) => continue,
-                OpCode::Data(Data::Continue) => {}
-                OpCode::Data(_) => self.channel = None,
-            }
-
-            if self.channel.is_none() {
-                self.channel = payload.try_get_u8().ok();
-            }
-
-            match self.channel {
+            let mut payload = self.message().await?;
+            match payload.try_get_u8().ok() {
                 Some(STDOUT) if !payload.is_empty() => return Ok(Some(payload)),
                 Some(STDERR) => append(&mut self.stderr, &payload),
                 Some(STATUS) => append(&mut self.status, &payload),
@@ -148,24 +142,17 @@ impl<R: AsyncRead + Unpin> Output<R> {
         }
     }
 
-    async fn frame(&mut self) -> io::Result<(FrameHeader, Bytes)> {
+    /// Returns the next text or binary message.
+    async fn message(&mut self) -> io::Result<Bytes> {
         loop {
-            let mut cursor = io::Cursor::new(&self.buffer[..]);
-            if let Some((header, length)) = FrameHeader::parse(&mut cursor).map_err(io::Error::other)? {
-                if length > FRAME_BYTES_MAX || header.mask.is_some() {
-                    return Err(io::Error::other("invalid WebSocket frame"));
-                }
-
-                let start = cursor.position() as usize;
-                let end = start + length as usize;
-                if end <= self.buffer.len() {
-                    return Ok((header, self.buffer.split_to(end).freeze().slice(start..)));
-                }
-            }
-
-            self.buffer.reserve(CHUNK_BYTES);
-            if self.reader.read_buf(&mut self.buffer).await? == 0 {
-                return Err(connection_lost());
+            match self.reader.next().await {
+                Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => return Ok(message.into_data()),
+                Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => {}
+                Some(Ok(Message::Close(_)))
+                | Some(Err(tungstenite::Error::Protocol(ProtocolError::ResetWithoutClosingHandshake)))
+                | None => return Err(connection_lost()),
+                Some(Err(tungstenite::Error::Io(error))) => return Err(error),
+                Some(Err(error)) => return Err(io::Error::other(error)),
             }
         }
     }
@@ -182,16 +169,15 @@ fn connection_lost() -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
-
     use super::*;
 
     /// An empty message, a fragmented one with a ping inside, and success.
     const SESSION: &[u8] = b"\x82\x01\x01\x02\x03\x01ab\x89\x00\x80\x02\x03d\x82\x15\x03{\"status\":\"Success\"}";
 
     async fn stdout(stream: &[u8]) -> Result<Vec<u8>, Error> {
-        let mut output = Output::new(stream, "pod");
+        let (_, reader) = websocket(tokio::io::join(stream, tokio::io::sink())).await.split();
+        let mut output = Output::new(reader, "pod");
+
         let mut all = Vec::new();
         while let Some(bytes) = output.next().await? {
             all.extend(bytes);
@@ -208,18 +194,5 @@ mod tests {
 
         let failure = stdout(b"\x82\x05\x02full\x82\x15\x03{\"status\":\"Failure\"}").await;
         assert_eq!(failure.unwrap_err().to_string(), "pod: full");
-    }
-
-    #[tokio::test]
-    async fn survives_random_damage() {
-        let mut rng = StdRng::seed_from_u64(0);
-        for _ in 0..20_000 {
-            let mut stream = SESSION.to_vec();
-            for _ in 0..rng.random_range(1..5) {
-                stream[rng.random_range(0..SESSION.len())] = rng.random();
-            }
-
-            assert!(stdout(&stream).await.unwrap_or_default().len() < stream.len());
-        }
     }
 }

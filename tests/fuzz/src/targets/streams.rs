@@ -1,6 +1,6 @@
 //! The streaming protocols of exec and port forwarding.
 
-use super::{texts, wait};
+use super::wait;
 use crate::Target;
 
 /// SPDY frames, including compressed headers.
@@ -16,19 +16,5 @@ pub(super) const SPDY: Target = Target {
         open.extend(packed);
         let end = [0x80, 3, 0, 7, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0];
         vec![ping.to_vec(), [&open[..], &data, &ping, &end].concat(), open]
-    },
-};
-
-/// WebSocket frames.
-pub(super) const WEBSOCKET: Target = Target {
-    name: "WebSocket",
-    run: |bytes| _ = wait(apiserver::streams::fuzz::websocket(bytes)),
-    seeds: || {
-        let mut all = texts(&["\u{1}\u{2}"]);
-        all.push(
-            [&[0x82, 0x83, 1, 2, 3, 4, 0, 7, 8][..], &[0x89, 0x80, 0, 0, 0, 0], &[0x88, 0x80, 0, 0, 0, 0]].concat(),
-        );
-        all.push([&[0x02, 0xfe, 0, 126, 0, 0, 0, 0][..], &[b'x'; 126], &[0x80, 0x80, 0, 0, 0, 0]].concat());
-        all
     },
 };

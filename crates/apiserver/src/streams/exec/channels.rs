@@ -3,14 +3,14 @@
 use std::io;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::node_client::kubelet::Command;
-use crate::streams::session::{ERROR, ExitFormat, Incoming, LINGER, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT};
+use crate::streams::session::{ERROR, ExitFormat, Incoming, LINGER, Outgoing, RESIZE, STDERR, STDIN, STDOUT};
 use crate::streams::upgrade::UNNAMED;
-use crate::streams::websocket::{CLOSE_TIMEOUT, Message, NORMAL, Reader, Writer, numbered};
+use crate::streams::websocket::{CLOSE_TIMEOUT, WebSocket, numbered};
 
 /// Only version 5 can close stdin.
 const V5: &str = "v5.channel.k8s.io";
@@ -32,69 +32,62 @@ const WITH_STATUS: [&str; 3] = [V5, V4, V4_TEXT];
 const CLOSE: u8 = 255;
 
 /// Serves a client until the command exits or the client disconnects.
-pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
+pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     io: S,
     protocol: &'static str,
     command: &Command,
     input: mpsc::Sender<Incoming>,
     mut output: mpsc::Receiver<Outgoing>,
 ) -> io::Result<()> {
-    let (reader, writer) = tokio::io::split(io);
-    let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
+    let socket = WebSocket::new(io).await;
     let is_text = TEXT_PROTOCOLS.contains(&protocol);
-    let ending = if WITH_STATUS.contains(&protocol) { ExitFormat::Status } else { ExitFormat::PlainText };
-    let (pongs, mut pinged) = mpsc::channel(QUEUE);
+    let exit_format = if WITH_STATUS.contains(&protocol) { ExitFormat::Status } else { ExitFormat::PlainText };
+
     let reading = async {
-        while let Some(message) = reader.next().await? {
-            match message {
-                // It is safe to drop a ping, because another will follow.
-                Message::Ping(payload) => drop(pongs.try_send(payload)),
-                Message::Data(data) => {
-                    if let Some(message) = incoming(&data, is_text) {
-                        // Keep reading after the command has exited. Otherwise a client that is still sending would be
-                        // cut off before it receives the exit status.
-                        let _ = input.send(message).await;
-                    }
-                }
+        while let Some(data) = socket.receive().await? {
+            if let Some(message) = incoming(&data, is_text) {
+                // Keep reading after the command has exited. Otherwise a client that is still sending would be cut off
+                // before it receives the exit status.
+                let _ = input.send(message).await;
             }
         }
+
         drop(input);
-        Ok::<_, io::Error>(reader)
+        Ok::<_, io::Error>(())
     };
+
     let writing = async {
         // Some clients wait for an initial message to know that they are connected. kubectl uses version 5, and prints
         // "Unknown stream id" if a message arrives before it has set up its streams (kubernetes/kubernetes#131189).
         let waits_for_start = protocol == V5;
         if !waits_for_start {
-            writer.numbered(first(command), &[], is_text).await?;
+            socket.send_numbered(first(command), &[], is_text).await?;
         }
-        loop {
-            tokio::select! {
-                Some(payload) = pinged.recv() => writer.pong(&payload).await?,
-                message = output.recv() => match message {
-                    Some(Outgoing::Started) if waits_for_start => writer.numbered(first(command), &[], is_text).await?,
-                    Some(Outgoing::Started) => {}
-                    Some(Outgoing::Data(number, data)) => writer.numbered(number, &data, is_text).await?,
-                    Some(Outgoing::Ended(status)) => {
-                        if let Some(encoded) = ending.write(&status) {
-                            writer.numbered(ERROR, &encoded, is_text).await?;
-                        }
-                        break;
+
+        while let Some(message) = output.recv().await {
+            match message {
+                Outgoing::Started if waits_for_start => socket.send_numbered(first(command), &[], is_text).await?,
+                Outgoing::Started => {}
+                Outgoing::Data(number, data) => socket.send_numbered(number, &data, is_text).await?,
+                Outgoing::Ended(status) => {
+                    if let Some(encoded) = exit_format.write(&status) {
+                        socket.send_numbered(ERROR, &encoded, is_text).await?;
                     }
-                    None => break,
-                },
+                    break;
+                }
             }
         }
-        writer.close(NORMAL).await?;
+        socket.close().await?;
 
         // The client's close frame ends `reading`. A client that sends none waits for the end of the stream instead.
         sleep(CLOSE_TIMEOUT).await;
-        writer.0.shutdown().await?;
+        socket.shutdown().await?;
         sleep(LINGER).await;
         Ok(())
     };
+
     tokio::select! {
-        read = reading => read.map(drop),
+        read = reading => read,
         written = writing => written,
     }
 }
@@ -125,6 +118,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
+    use crate::streams::session::QUEUE;
 
     static COMMAND: Command = Command { command: Vec::new(), stdin: true, stdout: true, stderr: false, tty: false };
 

@@ -15,7 +15,7 @@ use crate::http::query::Query;
 use crate::node_client::kubelet::{Kubelets, PodTarget};
 use crate::status::ApiError;
 use crate::streams::session::{Idle, QUEUE};
-use crate::streams::websocket::{Message, NORMAL, Reader, Writer, numbered};
+use crate::streams::websocket::{WebSocket, numbered};
 
 /// The first byte of each message is the channel number. The base64 variant sends text messages.
 pub(super) const BINARY_PROTOCOL: &str = "v4.channel.k8s.io";
@@ -54,51 +54,47 @@ impl Channel {
 }
 
 /// Forwards until all connections have closed or the client disconnects.
-pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
+pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     io: S,
     is_text: bool,
     ports: &[u16],
     kubelets: &Arc<dyn Kubelets>,
     destination: &PodTarget,
 ) -> io::Result<()> {
-    let (reader, writer) = tokio::io::split(io);
-    let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
-    let ((to, mut frames), (pongs, mut pinged)) = (mpsc::channel(QUEUE), mpsc::channel(1));
-    let (idle, mut inputs, mut connections) = (Idle::new(), Vec::new(), JoinSet::new());
+    let socket = WebSocket::new(io).await;
+    let (to, mut frames) = mpsc::channel(QUEUE);
+    let idle = Idle::new();
+
+    let mut inputs = Vec::new();
+    let mut connections = JoinSet::new();
     for (number, port) in (0..=u8::MAX).step_by(2).zip(ports.iter().copied()) {
         let (input, from) = mpsc::channel(QUEUE);
         inputs.push(input);
         let pair = [number, number + 1].map(|number| Channel { number, to: to.clone() });
         connections.spawn(connect(kubelets.clone(), destination.clone(), port, from, pair, idle.clone()));
     }
+    // `frames` must end when the last connection has closed.
     drop(to);
+
     let reading = async {
-        while let Some(message) = reader.next().await? {
-            match message {
-                Message::Ping(payload) => drop(pongs.try_send(payload)),
-                Message::Data(data) => {
-                    let Some((channel, data)) = numbered(&data, is_text) else { continue };
-                    let input = inputs.get(usize::from(channel / 2)).filter(|_| channel % 2 == 0);
-                    if let Some(input) = input {
-                        // The send fails only if the connection has already closed.
-                        let _ = input.send(data).await;
-                    }
-                }
+        while let Some(message) = socket.receive().await? {
+            let Some((channel, data)) = numbered(&message, is_text) else { continue };
+            let input = inputs.get(usize::from(channel / 2)).filter(|_| channel % 2 == 0);
+            if let Some(input) = input {
+                // The send fails only if the connection has already closed.
+                let _ = input.send(data).await;
             }
         }
         Ok(())
     };
+
     let writing = async {
-        loop {
-            tokio::select! {
-                Some(payload) = pinged.recv() => writer.pong(&payload).await?,
-                frame = frames.recv() => match frame {
-                    Some((channel, bytes)) => writer.numbered(channel, &bytes, is_text).await?,
-                    None => return writer.close(NORMAL).await,
-                },
-            }
+        while let Some((channel, data)) = frames.recv().await {
+            socket.send_numbered(channel, &data, is_text).await?;
         }
+        socket.close().await
     };
+
     tokio::select! {
         outcome = reading => outcome,
         outcome = writing => outcome,
