@@ -104,10 +104,12 @@ impl<'a> Attributes<'a> {
     #[must_use]
     pub fn forbidden(&self) -> String {
         let quote = |text: &str| api::gotext::quote(text);
-        let (user, verb) = (quote(&self.user.name), self.verb);
+        let user = quote(&self.user.name);
+        let verb = self.verb;
         if !self.is_resource {
             return escape(&format!("User {user} cannot {verb} path {}", quote(self.path)));
         }
+
         let resource = match self.subresource {
             "" => quote(self.resource),
             part => quote(&format!("{}/{part}", self.resource)),
@@ -116,6 +118,7 @@ impl<'a> Attributes<'a> {
             "" => "at the cluster scope".to_owned(),
             namespace => format!("in the namespace {}", quote(namespace)),
         };
+
         escape(&format!("User {user} cannot {verb} resource {resource} in API group {} {scope}", quote(self.group)))
     }
 
@@ -126,7 +129,8 @@ impl<'a> Attributes<'a> {
         if !COLLECTION_VERBS.contains(&self.verb) {
             return self;
         }
-        let name = if self.name.is_empty() { sole_name(self.verb, fields) } else { self.name };
+
+        let name = if self.name.is_empty() { selected_name(self.verb, fields) } else { self.name };
         Self { name, field_selector: fields, label_selector: labels, ..self }
     }
 
@@ -144,7 +148,7 @@ fn escape(text: &str) -> String {
 
 /// Returns the single name that a list or watch selects. This never applies to a delete: permission to delete one
 /// object does not allow `deletecollection`.
-fn sole_name<'a>(verb: &str, fields: &'a str) -> &'a str {
+fn selected_name<'a>(verb: &str, fields: &'a str) -> &'a str {
     let name = selected(fields, "metadata.name").filter(|name| api::names::path_segment(name).is_empty());
     if matches!(verb, "list" | "watch") { name.unwrap_or_default() } else { "" }
 }
@@ -170,11 +174,12 @@ impl RequestInfo {
             ["apis", group, version, rest @ ..] => info.versioned(group, version, rest),
             _ => return info,
         };
-        if let Some((rest, watch)) = rest {
+
+        if let Some((rest, is_watch)) = rest {
             info.is_resource = true;
-            info.verb = if watch { "watch" } else { verb_of(method) }.to_owned();
-            info.parts(rest);
-            info.refine(query);
+            info.verb = if is_watch { "watch" } else { verb_of(method) }.to_owned();
+            info.set_target(rest);
+            info.apply_query(query);
         }
         info
     }
@@ -200,43 +205,51 @@ impl RequestInfo {
 
     /// Sets the group and version. Returns the rest of the path, if any, and whether it had the legacy `watch/` prefix.
     fn versioned<'p, 's>(&mut self, group: &str, version: &str, rest: &'p [&'s str]) -> Option<(&'p [&'s str], bool)> {
-        let (rest, watch) = match rest {
+        let (rest, is_watch) = match rest {
             ["watch", rest @ ..] => (rest, true),
             _ => (rest, false),
         };
         if rest.is_empty() {
             return None;
         }
-        (self.group, self.version) = (group.to_owned(), version.to_owned());
-        Some((rest, watch))
+
+        self.group = group.to_owned();
+        self.version = version.to_owned();
+        Some((rest, is_watch))
     }
 
-    fn parts(&mut self, segments: &[&str]) {
+    fn set_target(&mut self, segments: &[&str]) {
         let mut rest = segments;
         if let ["namespaces", namespace, after @ ..] = segments {
+            // A namespace is its own `namespace`, so a RoleBinding in it can grant access to it.
             self.namespace = (*namespace).to_owned();
             if !after.is_empty() && !NAMESPACE_SUBRESOURCES.contains(&after[0]) {
                 rest = after;
             }
         }
+
         let part = |index: usize| rest.get(index).map_or_else(String::new, |segment| (*segment).to_owned());
-        (self.resource, self.name, self.subresource) = (part(0), part(1), part(2));
+        self.resource = part(0);
+        self.name = part(1);
+        self.subresource = part(2);
     }
 
-    fn refine(&mut self, query: &[(&str, &str)]) {
+    fn apply_query(&mut self, query: &[(&str, &str)]) {
         let value = |name: &str| query.iter().find(|(key, _)| *key == name).map_or("", |(_, value)| *value);
-        let watch = query.iter().find(|(key, _)| *key == "watch").is_some_and(|(_, value)| is_true(value));
+        let is_watch = query.iter().find(|(key, _)| *key == "watch").is_some_and(|(_, value)| is_true(value));
+
         if self.name.is_empty() && self.verb == "get" {
-            self.verb = if watch { "watch" } else { "list" }.to_owned();
+            self.verb = if is_watch { "watch" } else { "list" }.to_owned();
         }
         if self.name.is_empty() && self.verb == "delete" {
             self.verb = "deletecollection".to_owned();
         }
+
         if COLLECTION_VERBS.contains(&self.verb.as_str()) {
             self.field_selector = value("fieldSelector").to_owned();
             self.label_selector = value("labelSelector").to_owned();
             if self.name.is_empty() {
-                self.name = sole_name(&self.verb, &self.field_selector).to_owned();
+                self.name = selected_name(&self.verb, &self.field_selector).to_owned();
             }
         }
     }

@@ -71,6 +71,7 @@ impl Treatment {
                 self.omitted[stage as usize] = true;
             }
         }
+
         Self { omit_managed_fields: section.flag("omitManagedFields").unwrap_or(self.omit_managed_fields), ..self }
     }
 }
@@ -108,10 +109,12 @@ impl Policy {
             file.expect_kind("audit.k8s.io", "Policy");
             file.allow_only(&["apiVersion", "kind", "metadata", "rules", "omitStages", "omitManagedFields"]);
             let defaults = Treatment::default().with(file);
+
             let rules: Vec<Rule> = file.children("rules").iter().map(|rule| Rule::read(rule, defaults)).collect();
             if rules.is_empty() {
                 file.error("rules", "must have at least one rule");
             }
+
             Self(rules)
         })
     }
@@ -123,7 +126,7 @@ impl Policy {
     }
 }
 
-fn admits(list: &[String], value: &str) -> bool {
+fn is_empty_or_contains(list: &[String], value: &str) -> bool {
     list.is_empty() || list.iter().any(|item| item == value)
 }
 
@@ -140,7 +143,9 @@ impl Rule {
             "omitStages",
             "omitManagedFields",
         ]);
+
         let level = section.choose("level", &section.text("level"), &LEVELS).unwrap_or_default();
+        // A rule's omitted stages add to the policy's, but its `omitManagedFields` replaces the policy's.
         let rule = Self {
             users: section.texts("users"),
             groups: section.texts("userGroups"),
@@ -150,6 +155,7 @@ impl Rule {
             paths: section.texts("nonResourceURLs"),
             treatment: Treatment { level, ..defaults.with(section) },
         };
+
         for path in rule.paths.iter().filter(|path| *path != "*") {
             if !path.starts_with('/') || path.strip_suffix('*').unwrap_or(path).contains('*') {
                 section.error(
@@ -158,9 +164,11 @@ impl Rule {
                 );
             }
         }
+
         if !rule.paths.is_empty() && rule.is_about_resources() {
             section.error("nonResourceURLs", "cannot be combined with resources or namespaces");
         }
+
         rule
     }
 
@@ -170,14 +178,19 @@ impl Rule {
 
     fn matches(&self, request: &Attributes<'_>) -> bool {
         let is_member = self.groups.is_empty() || self.groups.iter().any(|group| request.user.is_in(group));
-        if !is_member || !admits(&self.users, &request.user.name) || !admits(&self.verbs, request.verb) {
+        if !is_member
+            || !is_empty_or_contains(&self.users, &request.user.name)
+            || !is_empty_or_contains(&self.verbs, request.verb)
+        {
             return false;
         }
+
         if self.is_about_resources() {
             return request.is_resource
-                && admits(&self.namespaces, request.namespace)
+                && is_empty_or_contains(&self.namespaces, request.namespace)
                 && (self.resources.is_empty() || self.resources.iter().any(|group| group.matches(request)));
         }
+
         let covers = |path: &String| {
             path.strip_suffix('*').map_or(path == request.path, |start| request.path.starts_with(start))
         };
@@ -188,27 +201,32 @@ impl Rule {
 impl GroupResources {
     fn read(section: &Section<'_>) -> Self {
         section.allow_only(&["group", "resources", "resourceNames"]);
-        let (group, resources, names) =
-            (section.text("group"), section.texts("resources"), section.texts("resourceNames"));
+        let group = section.text("group");
+        let resources = section.texts("resources");
+        let names = section.texts("resourceNames");
+
         if !["", "*"].contains(&group.as_str()) && !api::names::dns1123_subdomain(&group).is_empty() {
             section.error("group", format_args!("{group:?} must be an API group without a version"));
         }
         if resources.is_empty() && !names.is_empty() {
             section.error("resourceNames", "requires at least one resource");
         }
+
         Self { group, resources, names }
     }
 
     fn matches(&self, request: &Attributes<'_>) -> bool {
         let covers = |pattern: &String| match pattern.split_once('/') {
             None => pattern == "*" || (pattern == request.resource && request.subresource.is_empty()),
+            // As upstream, `pods/*` also matches `pods` itself.
             Some((resource, "*")) => resource == request.resource,
             Some((resource, subresource)) => {
                 (resource == "*" || resource == request.resource) && subresource == request.subresource
             }
         };
+
         (self.group == "*" || self.group == request.group)
-            && admits(&self.names, request.name)
+            && is_empty_or_contains(&self.names, request.name)
             && (self.resources.is_empty() || self.resources.iter().any(covers))
     }
 }
@@ -232,10 +250,13 @@ mod tests {
 - {level: Request, namespaces: ['']}
 - {level: RequestResponse, resources: [{group: apps, resources: ['deployments/*']}], omitStages: [Panic]}",
         );
+
         let evaluate = |user: &str, path: &str| {
-            let (user, info) = (User::new(user, &[&format!("{user}s")]), RequestInfo::parse("GET", path, &[]));
+            let user = User::new(user, &[&format!("{user}s")]);
+            let info = RequestInfo::parse("GET", path, &[]);
             policy.as_ref().unwrap().evaluate(&info.attributes(&user))
         };
+
         for (user, path, level) in [
             ("proxy", "/api/v1/watch/secrets", Level::None),
             ("proxy", "/api/v1/secrets", Level::Metadata),
@@ -251,6 +272,7 @@ mod tests {
         ] {
             assert_eq!(evaluate(user, path).level, level, "{user} {path}");
         }
+
         let last = evaluate("ann", "/apis/apps/v1/namespaces/n/deployments/d");
         assert_eq!(STAGES.map(|(_, stage)| last.records(stage)), [false, true, true, false]);
     }

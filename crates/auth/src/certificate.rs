@@ -12,6 +12,9 @@ use crate::user::{CertificateError, User};
 /// an hour.
 const SHORT_LIVED_SERIAL_BYTES: usize = 17;
 
+/// The difference between those two ways to backdate. Revocation compares issue times, so it needs them to be equal.
+const BACKDATING_DIFFERENCE_SECONDS: i64 = 55 * 60;
+
 /// A client certificate that TLS has verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
@@ -46,18 +49,23 @@ impl Certificate {
     pub fn read(der: &[u8]) -> Result<Self, CertificateError> {
         let id = id(der);
         let user = Arc::new(User::from_certificate(der, &id)?);
-        let (_, read) =
+
+        let (_, parsed) =
             X509Certificate::from_der(der).map_err(|error| CertificateError::Malformed(error.to_string()))?;
-        let authority = read.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        let authority = parsed.extensions().iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(named) => named.key_identifier.as_ref().map(|key| key.0.to_vec()),
             _ => None,
         });
-        let (from, until) = (read.validity().not_before.timestamp(), read.validity().not_after.timestamp());
-        let from = if read.raw_serial().len() == SHORT_LIVED_SERIAL_BYTES { from - 55 * 60 } else { from };
 
-        let content_id = self::id(read.tbs_certificate.as_ref());
+        let mut not_before = parsed.validity().not_before.timestamp();
+        if parsed.raw_serial().len() == SHORT_LIVED_SERIAL_BYTES {
+            not_before -= BACKDATING_DIFFERENCE_SECONDS;
+        }
+        let not_after = parsed.validity().not_after.timestamp();
+
+        let content_id = self::id(parsed.tbs_certificate.as_ref());
         let authority_key_id = authority.unwrap_or_default();
-        Ok(Self { user, id, content_id, not_before: from, not_after: until, authority_key_id })
+        Ok(Self { user, id, content_id, not_before, not_after, authority_key_id })
     }
 
     /// Returns the IDs under which it can be revoked.
@@ -86,12 +94,12 @@ pub fn id(der: &[u8]) -> String {
 /// Returns the subject key identifier of a DER CA certificate, or empty if it has none.
 #[must_use]
 pub fn key_id(authority: &[u8]) -> Vec<u8> {
-    let Ok((_, read)) = X509Certificate::from_der(authority) else { return Vec::new() };
-    let own = read.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+    let Ok((_, parsed)) = X509Certificate::from_der(authority) else { return Vec::new() };
+    let key_id = parsed.extensions().iter().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(key) => Some(key.0.to_vec()),
         _ => None,
     });
-    own.unwrap_or_default()
+    key_id.unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -103,6 +111,7 @@ mod tests {
         let certificate = |user: &str, id: &str, from| Certificate {
             user: Arc::new(User::new(user, &[])),
             id: id.into(),
+
             content_id: String::new(),
             not_before: from,
             not_after: from + 1,
@@ -138,11 +147,14 @@ mod tests {
             let certificate = params.self_signed(&key).unwrap().der().to_vec();
             (certificate, Issuer::new(params, key))
         };
-        let ((signer, issuer), (other, _)) = (authority(), authority());
+        let (signer, issuer) = authority();
+        let (other, _) = authority();
+
         let mut params = CertificateParams::default();
         params.use_authority_key_identifier_extension = true;
         params.distinguished_name.push(DnType::CommonName, "ann");
         let leaf = params.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
+
         let read = Certificate::read(leaf.der()).unwrap();
         assert_eq!((read.user.name.as_str(), read.id.len()), ("ann", 64));
         assert_eq!(read.authority_key_id, key_id(&signer));

@@ -25,8 +25,10 @@ pub(crate) fn parse<T>(bytes: &[u8], read: impl FnOnce(&Section<'_>) -> T) -> Re
     if !value.is_object() {
         return Err(if value.is_null() { "the file is empty" } else { "expected a YAML mapping" }.to_owned());
     }
+
     let errors = RefCell::new(duplicates);
     let result = read(&Section { value: &value, path: String::new(), errors: &errors });
+
     let errors = errors.into_inner();
     if errors.is_empty() { Ok(result) } else { Err(errors[..errors.len().min(MAX_ERRORS)].join("; ")) }
 }
@@ -157,12 +159,12 @@ impl<'a> Section<'a> {
 
     /// Looks up `text`, which is a value of the field `name`, among `choices`.
     pub(crate) fn choose<T: Copy>(&self, name: &str, text: &str, choices: &[(&str, T)]) -> Option<T> {
-        let found = choices.iter().find(|(choice, _)| *choice == text).map(|(_, value)| *value);
-        if found.is_none() {
+        let chosen = choices.iter().find(|(choice, _)| *choice == text).map(|(_, value)| *value);
+        if chosen.is_none() {
             let names: Vec<&str> = choices.iter().map(|(choice, _)| *choice).collect();
             self.error(name, format_args!("{text:?} must be one of {}", names.join(", ")));
         }
-        found
+        chosen
     }
 
     /// Compiles a CEL expression over one map variable. Returns `None` if the field is absent or invalid.
@@ -176,6 +178,7 @@ impl<'a> Section<'a> {
             }
             Ok(rule)
         };
+
         let rule = compile().map_err(|why: String| self.error(name, why)).ok()?;
         Some(Expression { rule, source })
     }

@@ -97,6 +97,7 @@ impl Authorizer for Chain<'_> {
                 reasons.push(result.reason);
             }
         }
+
         AuthzResult::no_opinion(reasons.join("\n"))
     }
 }
@@ -116,9 +117,9 @@ impl Authorizer for Masters {
 impl Authorizer for AlwaysAllowed {
     fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         let path = request.path;
-        let open = OPEN_PATHS.iter().any(|open| path == *open || open.ends_with('/') && path.starts_with(open));
-        let reads = matches!(request.verb, "get" | "head");
-        if !request.is_resource && reads && open { AuthzResult::allow("") } else { AuthzResult::no_opinion("") }
+        let is_open = OPEN_PATHS.iter().any(|open| path == *open || (open.ends_with('/') && path.starts_with(open)));
+        let is_read = matches!(request.verb, "get" | "head");
+        if !request.is_resource && is_read && is_open { AuthzResult::allow("") } else { AuthzResult::no_opinion("") }
     }
 }
 
@@ -130,15 +131,14 @@ impl std::fmt::Debug for MetricsAuthorizer<'_> {
 
 impl Authorizer for MetricsAuthorizer<'_> {
     fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
-        let (is_usage, reads) = (request.group == "metrics.k8s.io", matches!(request.verb, "get" | "list"));
-        let known = matches!((request.resource, request.subresource), ("pods" | "nodes", ""));
-        match is_usage && reads && known {
-            true => AuthzResult {
-                reason: String::new(),
-                ..self.0.authorize(&Attributes { group: "", version: "v1", ..*request })
-            },
-            false => AuthzResult::no_opinion(""),
+        let is_read = matches!(request.verb, "get" | "list");
+        let is_measured = matches!((request.resource, request.subresource), ("pods" | "nodes", ""));
+        if request.group != "metrics.k8s.io" || !is_read || !is_measured {
+            return AuthzResult::no_opinion("");
         }
+
+        let result = self.0.authorize(&Attributes { group: "", version: "v1", ..*request });
+        AuthzResult { reason: String::new(), ..result }
     }
 }
 

@@ -55,7 +55,8 @@ impl Impersonation {
     pub fn from_headers<'a>(
         headers: impl Iterator<Item = (&'a str, &'a [u8])>,
     ) -> Result<Option<Self>, ImpersonationError> {
-        let (mut requested, mut count) = (User::default(), 0);
+        let mut requested = User::default();
+        let mut count = 0;
         for (name, value) in headers.filter(|(name, _)| name.starts_with(PREFIX)) {
             count += 1;
             let value = std::str::from_utf8(value).map_err(|_| ImpersonationError::Unreadable(name.to_owned()))?;
@@ -71,14 +72,18 @@ impl Impersonation {
                 }
             }
         }
+
         if count > VALUES_MAX {
             return Err(ImpersonationError::TooMany(count));
         }
-        match requested.name.is_empty() {
-            false => Ok(Some(Self(requested))),
-            true if requested == User::default() => Ok(None),
-            true => Err(ImpersonationError::NoUser(printed(&requested))),
+
+        if !requested.name.is_empty() {
+            return Ok(Some(Self(requested)));
         }
+        if requested != User::default() {
+            return Err(ImpersonationError::NoUser(format_like_go(&requested)));
+        }
+        Ok(None)
     }
 
     /// Returns the impersonated user if the requester may make this request as that user.
@@ -91,13 +96,14 @@ impl Impersonation {
 }
 
 /// Formats the user as in upstream's message, which uses Go's struct syntax.
-fn printed(user: &User) -> String {
+fn format_like_go(user: &User) -> String {
     let list = |items: &[String]| items.iter().map(|item| quote(item)).collect::<Vec<_>>().join(", ");
     let mut text = format!("&user.DefaultInfo{{Name:\"\", UID:{}, Groups:[]string", quote(&user.uid));
     _ = match user.groups.as_slice() {
         [] => write!(text, "(nil)"),
         groups => write!(text, "{{{}}}", list(groups)),
     };
+
     let extra = user.extra.iter().map(|(key, values)| format!("{}:[]string{{{}}}", quote(key), list(values)));
     let extra: Vec<String> = extra.collect();
     _ = match extra.is_empty() {

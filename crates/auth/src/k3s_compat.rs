@@ -81,6 +81,7 @@ fn required_label_value(spec: &PodSpec, label: &str) -> Option<&'static str> {
     if !spec.node_name().is_empty() {
         return None;
     }
+
     if let Some(selected) = spec.node_selector().get(label) {
         return LABEL_VALUES.into_iter().find(|value| selected == *value);
     }

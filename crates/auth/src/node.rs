@@ -30,10 +30,10 @@ pub struct NodeAuthorizer<'a> {
 /// Returns the rules that do not depend on the node.
 #[must_use]
 pub fn static_rules() -> Vec<Rule> {
-    let rule = |row: &crate::bootstrap::RuleSpec| Rule {
-        verbs: split_list(row.verbs),
-        api_groups: split_list(row.groups),
-        resources: split_list(row.resources),
+    let rule = |spec: &crate::bootstrap::RuleSpec| Rule {
+        verbs: split_list(spec.verbs),
+        api_groups: split_list(spec.groups),
+        resources: split_list(spec.resources),
         ..Rule::default()
     };
     NODE_RULES.iter().map(rule).collect()
@@ -45,6 +45,7 @@ impl Authorizer for NodeAuthorizer<'_> {
         if !request.is_resource {
             return self.by_rules(request);
         }
+
         match (request.group, request.resource) {
             ("", "persistentvolumeclaims") if request.subresource == "status" => self.claim_status(node, request),
             ("", "secrets" | "configmaps" | "persistentvolumeclaims") => self.referenced(node, request),
@@ -53,7 +54,7 @@ impl Authorizer for NodeAuthorizer<'_> {
             ("", "nodes") => own_node(node, request),
             ("", "pods") => self.pods(node, request),
             ("coordination.k8s.io", "leases") => lease(node, request),
-            ("storage.k8s.io", "csinodes") => self.drivers(node, request),
+            ("storage.k8s.io", "csinodes") => self.csi_node(node, request),
             ("storage.k8s.io", "volumeattachments") => self.attachment(node, request),
             ("resource.k8s.io", "resourceclaims") => self.device_claim(node, request),
             ("resource.k8s.io", "resourceslices") => slice(node, request),
@@ -80,7 +81,8 @@ impl NodeAuthorizer<'_> {
     }
 
     /// Authorizes access to the node's own CSINode.
-    fn drivers(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+    fn csi_node(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+        // The path of a create has no name, so NodeRestriction checks the one in the object.
         match request.verb == "create" || request.name == node {
             true => self.by_rules(request),
             false => AuthzResult::no_opinion("can only access CSINode with the same name as the requesting node"),
@@ -90,7 +92,7 @@ impl NodeAuthorizer<'_> {
     fn attachment(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match self.index.has_attachment(node, request.name) {
             true => self.by_rules(request),
-            false => AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object")),
+            false => unrelated(node),
         }
     }
 
@@ -114,6 +116,8 @@ impl NodeAuthorizer<'_> {
         if request.namespace.is_empty() || request.name.is_empty() {
             return AuthzResult::no_opinion("can only read namespaced object of this type");
         }
+
+        // A volume's Secret can be in any namespace, and no pod refers to it directly.
         if request.resource == "secrets" && self.index.needs_volume_secret(node, request.namespace, request.name) {
             return AuthzResult::allow("");
         }
@@ -125,14 +129,14 @@ impl NodeAuthorizer<'_> {
         let reads = matches!(request.verb, "get" | "list" | "watch") && request.subresource.is_empty();
         match reads && !request.name.is_empty() && self.index.uses_volume(node, request.name) {
             true => AuthzResult::allow(""),
-            false => AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object")),
+            false => unrelated(node),
         }
     }
 
     fn related(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match self.index.uses(node, request.resource, request.namespace, request.name) {
             true => AuthzResult::allow(""),
-            false => AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object")),
+            false => unrelated(node),
         }
     }
 
@@ -157,6 +161,10 @@ impl NodeAuthorizer<'_> {
             _ => AuthzResult::no_opinion(""),
         }
     }
+}
+
+fn unrelated(node: &str) -> AuthzResult {
+    AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object"))
 }
 
 fn own_node(node: &str, request: &Attributes<'_>) -> AuthzResult {
@@ -195,6 +203,7 @@ fn lease(node: &str, request: &Attributes<'_>) -> AuthzResult {
     if request.namespace != LEASE_NAMESPACE {
         return AuthzResult::no_opinion(format!("can only access leases in the {LEASE_NAMESPACE:?} system namespace"));
     }
+    // The path of a create has no name, so NodeRestriction checks the one in the object.
     if request.verb != "create" && request.name != node {
         return AuthzResult::no_opinion("can only access node lease with the same name as the requesting node");
     }

@@ -90,11 +90,13 @@ impl AuthenticationConfig {
         config_file::parse(bytes, |file| {
             file.expect_kind("apiserver.config.k8s.io", "AuthenticationConfiguration");
             file.allow_only(&["apiVersion", "kind", "jwt", "anonymous"]);
+
             let sections = file.children("jwt");
             if sections.len() > MAX_ISSUERS {
                 file.error("jwt", format_args!("must have at most {MAX_ISSUERS} items"));
                 return Self::default();
             }
+
             let issuers: Vec<Issuer> = sections.iter().map(Issuer::read).collect();
             let mut seen = BTreeSet::new();
             for (section, issuer) in sections.iter().zip(&issuers) {
@@ -104,6 +106,7 @@ impl AuthenticationConfig {
                     section.error("issuer.url", format_args!("{:?} is listed twice", issuer.url));
                 }
             }
+
             let anonymous = file.has("anonymous").then(|| Anonymous::read(&file.child("anonymous")));
             Self { issuers, anonymous: anonymous.unwrap_or_default() }
         })
@@ -113,6 +116,7 @@ impl AuthenticationConfig {
 impl Issuer {
     fn read(section: &Section<'_>) -> Self {
         section.allow_only(&["issuer", "claimValidationRules", "claimMappings", "userValidationRules"]);
+
         let issuer = section.child("issuer");
         issuer.allow_only(&[
             "url",
@@ -122,7 +126,9 @@ impl Issuer {
             "audienceMatchPolicy",
             "egressSelectorType",
         ]);
-        let (url, discovery_url) = (issuer.required("url"), issuer.text("discoveryURL"));
+
+        let url = issuer.required("url");
+        let discovery_url = issuer.text("discoveryURL");
         check_url(&issuer, "url", &url);
         check_url(&issuer, "discoveryURL", &discovery_url);
         if !url.is_empty() && url.trim_end_matches('/') == discovery_url.trim_end_matches('/') {
@@ -138,6 +144,7 @@ impl Issuer {
         if !egress.is_empty() {
             issuer.choose("egressSelectorType", &egress, &[("controlplane", ()), ("cluster", ())]);
         }
+
         let discovery_url = match discovery_url.is_empty() {
             true => format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')),
             false => discovery_url,
@@ -168,10 +175,12 @@ impl Issuer {
         if token.issuer() != self.url {
             return Err(format!("the token is from {:?}, not {:?}", token.issuer(), self.url));
         }
+
         let audiences = token.audiences();
         if !audiences.iter().any(|audience| self.audiences.iter().any(|accepted| accepted == audience)) {
             return Err(format!("expected an audience in {:?}, got {audiences:?}", self.audiences));
         }
+
         if token.time("exp")?.ok_or("the token has no exp claim")? <= now {
             return Err("the token has expired".to_owned());
         }
@@ -187,6 +196,7 @@ fn audiences(issuer: &Section<'_>) -> Vec<String> {
     if audiences.is_empty() || audiences.iter().any(String::is_empty) {
         issuer.error("audiences", "must list at least one client ID, and no empty ones");
     }
+
     match issuer.text("audienceMatchPolicy").as_str() {
         "MatchAny" => {}
         "" if audiences.len() <= 1 => {}

@@ -18,7 +18,8 @@ pub const GROUP: &str = "rbac.authorization.k8s.io";
 
 impl Authorizer for RbacIndex {
     fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
-        let (mut allowed, mut missing) = (None, Vec::new());
+        let mut allowed = None;
+        let mut missing = Vec::new();
         self.visit(request.user, request.namespace, &mut |grant| {
             match grant.rules {
                 Some(rules) if rules.iter().any(|rule| rule.allows(request)) => allowed = Some(grant.to_string()),
@@ -27,16 +28,17 @@ impl Authorizer for RbacIndex {
             }
             allowed.is_none()
         });
+
         match allowed {
             Some(grant) => AuthzResult::allow(format!("RBAC: allowed by {grant}")),
             None if missing.is_empty() => AuthzResult::no_opinion(""),
-            None => AuthzResult::no_opinion(format!("RBAC: {}", joined(missing))),
+            None => AuthzResult::no_opinion(format!("RBAC: {}", join_distinct(missing))),
         }
     }
 }
 
 /// Joins messages, removing duplicates.
-fn joined(mut messages: Vec<String>) -> String {
+fn join_distinct(mut messages: Vec<String>) -> String {
     let mut seen = std::collections::HashSet::new();
     messages.retain(|message| seen.insert(message.clone()));
     match messages.as_slice() {

@@ -24,8 +24,8 @@ pub fn self_subject(mut review: Value, user: &User) -> Value {
 
 /// Completes a TokenReview with the token's user and audiences, or with the error.
 #[must_use]
-pub fn token(mut review: Value, found: Result<(&User, &[String]), &str>) -> Value {
-    review["status"] = match found {
+pub fn token(mut review: Value, outcome: Result<(&User, &[String]), &str>) -> Value {
+    review["status"] = match outcome {
         Ok((user, audiences)) => {
             json!({ "authenticated": true, "user": user.to_value(), "audiences": audiences })
         }
@@ -55,6 +55,7 @@ pub(crate) fn spec(request: &Attributes<'_>) -> Value {
         spec["nonResourceAttributes"] = json!({ "verb": verb, "path": path });
         return spec;
     }
+
     spec["resourceAttributes"] = json!({
         "verb": verb, "group": group, "version": version, "resource": resource, "subresource": subresource,
         "namespace": namespace, "name": name,
@@ -67,11 +68,12 @@ pub(crate) fn spec(request: &Attributes<'_>) -> Value {
 #[must_use]
 pub fn self_rules(mut review: Value, user: &User, index: &RbacIndex) -> Value {
     let (rules, errors) = index.rules_for(user, SelfSubjectRulesReview::of(&review).spec().namespace());
-    let part = |resources: bool| -> Vec<Value> {
-        let of_part = rules.iter().filter(|rule| rule.non_resource_urls.is_empty() == resources);
-        of_part.map(crate::rbac::Rule::to_value).collect()
+    let select = |is_resource_rule: bool| -> Vec<Value> {
+        let selected = rules.iter().filter(|rule| rule.non_resource_urls.is_empty() == is_resource_rule);
+        selected.map(crate::rbac::Rule::to_value).collect()
     };
-    review["status"] = json!({ "resourceRules": part(true), "nonResourceRules": part(false), "incomplete": false });
+
+    review["status"] = json!({ "resourceRules": select(true), "nonResourceRules": select(false), "incomplete": false });
     if !errors.is_empty() {
         review["status"]["evaluationError"] = errors.join(", ").into();
     }
@@ -83,7 +85,8 @@ pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
     let review = SubjectAccessReview::of(review);
     let spec = Path::new("spec");
     let part = |name: &str| review.as_value().pointer(&format!("/spec/{name}")).filter(|part| part.is_object());
-    let (resource, path) = (part("resourceAttributes"), part("nonResourceAttributes"));
+    let resource = part("resourceAttributes");
+    let path = part("nonResourceAttributes");
     match (resource, path) {
         (Some(_), Some(both)) => errors.invalid(
             &spec.child("nonResourceAttributes"),
@@ -97,25 +100,28 @@ pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
         ),
         _ => {}
     }
-    let of_others = kind != "SelfSubjectAccessReview";
-    if of_others && review.spec().user().is_empty() && review.spec().groups().is_empty() {
+
+    let names_subject = kind != "SelfSubjectAccessReview";
+    if names_subject && review.spec().user().is_empty() && review.spec().groups().is_empty() {
         errors.invalid(&spec.child("user"), "", "at least one of user or group must be specified");
     }
+
     if let Some(resource) = resource {
         selectors::validate(resource, &spec.child("resourceAttributes"), errors);
     }
-    let local = kind == "LocalSubjectAccessReview";
-    validate_metadata(review.as_value(), local, errors);
-    if local {
+
+    let is_local = kind == "LocalSubjectAccessReview";
+    validate_metadata(review.as_value(), is_local, errors);
+    if is_local {
         validate_local(review, (resource, path), errors);
     }
 }
 
 /// A review has no metadata, except for the namespace of a local review.
-fn validate_metadata(review: &Value, local: bool, errors: &mut Errors) {
-    let is_set = |name: &str, value: &Value| !(is_empty(value) || local && name == "namespace");
+fn validate_metadata(review: &Value, is_local: bool, errors: &mut Errors) {
+    let is_set = |name: &str, value: &Value| !(is_empty(value) || (is_local && name == "namespace"));
     if entries(review, "/metadata").any(|(name, value)| is_set(name, value)) {
-        let why = if local { "must be empty except for namespace" } else { "must be empty" };
+        let why = if is_local { "must be empty except for namespace" } else { "must be empty" };
         errors.invalid(&Path::new("metadata"), review["metadata"].clone(), why);
     }
 }
@@ -137,8 +143,9 @@ fn validate_local(
     errors: &mut Errors,
 ) {
     let spec = Path::new("spec");
-    let (requested, own) = (resource.map(|of| ResourceAttributes::of(of).namespace()), review.metadata().namespace());
-    if let Some(namespace) = requested.filter(|requested| *requested != own) {
+    let requested = resource.map(|attributes| ResourceAttributes::of(attributes).namespace());
+    let review_namespace = review.metadata().namespace();
+    if let Some(namespace) = requested.filter(|requested| *requested != review_namespace) {
         let at = spec.child("resourceAttributes");
         errors.invalid(&at.child("namespace"), namespace, "must match metadata.namespace");
     }
@@ -158,12 +165,14 @@ fn attributes<'a>(review: &'a SubjectAccessReview, selectors: &'a Selectors, use
     if let Some(path) = review.spec().non_resource_attributes_opt() {
         return Attributes::path(user, path.verb(), path.path());
     }
-    let of = review.spec().resource_attributes();
-    let (group, resource) = (of.group(), of.resource());
-    let request = Attributes::resource(user, of.verb(), group, resource, of.namespace(), of.name());
+
+    let given = review.spec().resource_attributes();
+    let group = given.group();
+    let resource = given.resource();
+    let request = Attributes::resource(user, given.verb(), group, resource, given.namespace(), given.name());
     Attributes {
-        subresource: of.subresource(),
-        version: of.version(),
+        subresource: given.subresource(),
+        version: given.version(),
         field_selector: &selectors.fields,
         label_selector: &selectors.labels,
         ..request
@@ -177,6 +186,7 @@ fn subject(review: &SubjectAccessReview) -> User {
         .extra()
         .iter()
         .map(|(key, values)| (key.to_lowercase(), strings(values.as_array().map_or(&[], Vec::as_slice))));
+
     User {
         name: review.spec().user().to_owned(),
         uid: review.spec().uid().to_owned(),
@@ -237,7 +247,9 @@ mod tests {
             let found: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
             assert_eq!(found, expect, "{kind} {review}");
         };
-        let (all, own, local) = ("SubjectAccessReview", "SelfSubjectAccessReview", "LocalSubjectAccessReview");
+        let all = "SubjectAccessReview";
+        let own = "SelfSubjectAccessReview";
+        let local = "LocalSubjectAccessReview";
         let neither = "spec.resourceAttributes: Invalid value: null: exactly one of nonResourceAttributes or resourceAttributes must be specified";
         let no_subject = "spec.user: Invalid value: \"\": at least one of user or group must be specified";
         check(all, json!({ "metadata": { "creationTimestamp": null }, "spec": {} }), &[neither, no_subject]);

@@ -82,8 +82,9 @@ impl User {
     /// Returns the user of a ServiceAccount, without the extras from its token.
     #[must_use]
     pub fn service_account(namespace: &str, name: &str, uid: &str) -> Self {
-        let of_namespace = format!("{SERVICE_ACCOUNTS}:{namespace}");
-        let user = Self::new(&service_account_name(namespace, name), &[SERVICE_ACCOUNTS, &of_namespace, AUTHENTICATED]);
+        let namespace_group = format!("{SERVICE_ACCOUNTS}:{namespace}");
+        let user =
+            Self::new(&service_account_name(namespace, name), &[SERVICE_ACCOUNTS, &namespace_group, AUTHENTICATED]);
         Self { uid: uid.to_owned(), ..user }
     }
 
@@ -95,9 +96,12 @@ impl User {
         let (_, certificate) =
             X509Certificate::from_der(der).map_err(|error| CertificateError::Malformed(error.to_string()))?;
         let subject = certificate.subject();
+
+        // If there are several common names, the last one counts, as in Go.
         let name = texts(subject, X509Name::iter_common_name).pop().filter(|name| !name.is_empty());
         let mut user = Self { name: name.ok_or(CertificateError::NoCommonName)?, ..Self::default() };
         user.groups = texts(subject, X509Name::iter_organization);
+
         if !credential_id.is_empty() {
             user.extra.insert(CREDENTIAL_ID.to_owned(), vec![format!("X509SHA256={credential_id}")]);
         }

@@ -49,6 +49,7 @@ impl Connection {
                 file.error("clusters", "must have one cluster, or current-context must select one");
                 return Self::default();
             };
+
             let fields = ["certificate-authority", "certificate-authority-data", "insecure-skip-tls-verify"];
             cluster.allow_only(&[&["server", "extensions"], &fields[..]].concat());
             let mut connection = Self {
@@ -63,8 +64,12 @@ impl Connection {
             if !connection.ca_bundle.is_empty() && !has_certificate(&connection.ca_bundle) {
                 cluster.error("certificate-authority", "must contain certificates in PEM");
             }
+
             // A context that names no user has no credentials.
-            let user = named("user").map_or_else(|| Some(String::new()), |name| (!name.is_empty()).then_some(name));
+            let user = match named("user") {
+                Some(name) if name.is_empty() => None,
+                name => Some(name.unwrap_or_default()),
+            };
             if let Some(user) = user.and_then(|name| entry(file, "user", &name)) {
                 connection.read_credentials(&user, files);
             }
@@ -75,10 +80,13 @@ impl Connection {
     fn read_credentials(&mut self, user: &Section<'_>, files: Files<'_>) {
         let certificate = ["client-certificate", "client-certificate-data", "client-key", "client-key-data"];
         user.allow_only(&[&certificate[..], &["token", "username", "password", "extensions"]].concat());
-        (self.certificate, self.key) = (data(user, "client-certificate", files), data(user, "client-key", files));
+
+        self.certificate = data(user, "client-certificate", files);
+        self.key = data(user, "client-key", files);
         if self.certificate.is_empty() != self.key.is_empty() {
             user.error("client-key", "a client certificate and its key must be set together");
         }
+
         self.authorization = match (user.text("token").trim(), user.text("username").as_str()) {
             ("", "") => String::new(),
             ("", name) => format!("Basic {}", STANDARD.encode(format!("{name}:{}", user.text("password")))),
@@ -90,15 +98,15 @@ impl Connection {
 /// Returns the `kind` section of the named entry in the list `<kind>s`, or of its only entry if `name` is empty.
 fn entry<'a>(file: &Section<'a>, kind: &str, name: &str) -> Option<Section<'a>> {
     let entries = file.children(&format!("{kind}s"));
-    let found = match (name, entries.as_slice()) {
+    let entry = match (name, entries.as_slice()) {
         ("", [only]) => Some(only),
         ("", _) => None,
         _ => entries.iter().find(|entry| entry.text("name") == name),
     };
-    if found.is_none() && !name.is_empty() {
+    if entry.is_none() && !name.is_empty() {
         file.error(&format!("{kind}s"), format_args!("has no entry named {name:?}"));
     }
-    found.map(|entry| entry.child(kind))
+    entry.map(|entry| entry.child(kind))
 }
 
 /// Returns the base64 data in `<field>-data`, or the file that `<field>` names.
@@ -108,6 +116,7 @@ fn data(section: &Section<'_>, field: &str, files: Files<'_>) -> Vec<u8> {
     if !encoded.is_empty() {
         return STANDARD.decode(encoded).map_err(|_| section.error(&inline, "must be base64")).unwrap_or_default();
     }
+
     section.has(field).then(|| referenced_file(section, field, files)).flatten().unwrap_or_default()
 }
 
@@ -115,11 +124,11 @@ fn data(section: &Section<'_>, field: &str, files: Files<'_>) -> Vec<u8> {
 fn referenced_file(section: &Section<'_>, field: &str, files: Files<'_>) -> Option<Vec<u8>> {
     let path = section.text(field);
     let name = path.rsplit('/').next().filter(|name| !name.is_empty())?;
-    let found = files(name);
-    if found.is_none() {
+    let contents = files(name);
+    if contents.is_none() {
         section.error(field, format_args!("add the file to this Secret under the key {name:?}"));
     }
-    found
+    contents
 }
 
 /// Returns whether PEM text contains a valid certificate.

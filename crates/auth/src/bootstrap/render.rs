@@ -30,10 +30,11 @@ pub enum Change {
 /// Returns all default roles and bindings, roles first.
 #[must_use]
 pub fn desired() -> Vec<Value> {
-    let rows = USER_ROLES.iter().chain(SYSTEM_ROLES).chain(NAMESPACED_ROLES);
-    let mut objects: Vec<Value> = rows.map(role).collect();
+    let specs = USER_ROLES.iter().chain(SYSTEM_ROLES).chain(NAMESPACED_ROLES);
+    let mut objects: Vec<Value> = specs.map(role).collect();
     objects.extend(CONTROLLERS.iter().map(|(name, rules)| controller_role(name, rules)));
     fill_aggregated(&mut objects);
+
     objects.extend(BINDINGS.iter().map(binding));
     objects.extend(CONTROLLERS.iter().map(|(name, _)| controller_binding(name)));
     objects
@@ -57,21 +58,25 @@ fn repair(present: &Value, expected: Value) -> Option<Change> {
     if present.get("roleRef") != expected.get("roleRef") {
         return Some(Change::Replace(expected));
     }
+
     let mut repaired = present.clone();
     for map in ["labels", "annotations"] {
         add_entries(&mut repaired, map, &expected);
     }
+    // The rules of an aggregated role are left alone, because the aggregation controller writes them.
     match expected.get("aggregationRule") {
         Some(rule) => repaired["aggregationRule"] = rule.clone(),
         None if expected.get("rules").is_some() => add_rules(&mut repaired, &expected),
         None => add_items(&mut repaired, "subjects", items(&expected, "/subjects")),
     }
+
     (repaired != *present).then_some(Change::Update(repaired))
 }
 
 fn add_entries(object: &mut Value, map: &str, expected: &Value) {
     let Some(expected) = expected["metadata"][map].as_object() else { return };
     let Some(present) = object.get_mut("metadata").and_then(|metadata| child(metadata, map)) else { return };
+
     for (key, value) in expected {
         present.entry(key.as_str()).or_insert_with(|| value.clone());
     }
@@ -81,16 +86,16 @@ fn add_entries(object: &mut Value, map: &str, expected: &Value) {
 fn add_rules(object: &mut Value, expected: &Value) {
     let held = Rule::of_role(object);
     let covered = |rule: &Rule| rule.atoms().iter().all(|atom| held.iter().any(|own| own.covers(atom)));
-    let lacking: Vec<Value> =
+    let missing: Vec<Value> =
         Rule::of_role(expected).iter().filter(|rule| !covered(rule)).map(Rule::to_value).collect();
-    add_items(object, "rules", &lacking);
+    add_items(object, "rules", &missing);
 }
 
 fn add_items(object: &mut Value, list: &str, expected: &[Value]) {
     let present = items(object, &format!("/{list}")).to_vec();
-    let lacking: Vec<Value> = expected.iter().filter(|item| !present.contains(item)).cloned().collect();
-    if !lacking.is_empty() {
-        object[list] = present.into_iter().chain(lacking).collect();
+    let missing: Vec<Value> = expected.iter().filter(|item| !present.contains(item)).cloned().collect();
+    if !missing.is_empty() {
+        object[list] = present.into_iter().chain(missing).collect();
     }
 }
 
@@ -107,17 +112,19 @@ fn fill_aggregated(objects: &mut [Value]) {
     }
 }
 
-fn role(row: &RoleSpec) -> Value {
-    let kind = if row.namespace.is_empty() { "ClusterRole" } else { "Role" };
-    let mut role = object(kind, row.namespace, row.name);
-    role["rules"] = row.rules.iter().map(rule).collect();
-    if !row.aggregate_to.is_empty() {
-        role["metadata"]["labels"][aggregate_label(row.aggregate_to)] = "true".into();
+fn role(spec: &RoleSpec) -> Value {
+    let kind = if spec.namespace.is_empty() { "ClusterRole" } else { "Role" };
+    let mut role = object(kind, spec.namespace, spec.name);
+    role["rules"] = spec.rules.iter().map(rule).collect();
+
+    if !spec.aggregate_to.is_empty() {
+        role["metadata"]["labels"][aggregate_label(spec.aggregate_to)] = "true".into();
     }
-    if !row.aggregates.is_empty() {
-        let selector = json!({ "matchLabels": { aggregate_label(row.aggregates): "true" } });
+    if !spec.aggregates.is_empty() {
+        let selector = json!({ "matchLabels": { aggregate_label(spec.aggregates): "true" } });
         role["aggregationRule"] = json!({ "clusterRoleSelectors": [selector] });
     }
+
     role
 }
 
@@ -125,13 +132,13 @@ fn aggregate_label(whole: &str) -> String {
     format!("{GROUP}/aggregate-to-{whole}")
 }
 
-fn rule(row: &RuleSpec) -> Value {
+fn rule(spec: &RuleSpec) -> Value {
     let rule = Rule {
-        verbs: split_list(row.verbs),
-        api_groups: if row.resources.is_empty() { Vec::new() } else { split_list(row.groups) },
-        resources: if row.resources.is_empty() { Vec::new() } else { split_list(row.resources) },
-        resource_names: if row.names.is_empty() { Vec::new() } else { split_list(row.names) },
-        non_resource_urls: if row.urls.is_empty() { Vec::new() } else { split_list(row.urls) },
+        verbs: split_list(spec.verbs),
+        api_groups: if spec.resources.is_empty() { Vec::new() } else { split_list(spec.groups) },
+        resources: if spec.resources.is_empty() { Vec::new() } else { split_list(spec.resources) },
+        resource_names: if spec.names.is_empty() { Vec::new() } else { split_list(spec.names) },
+        non_resource_urls: if spec.urls.is_empty() { Vec::new() } else { split_list(spec.urls) },
     };
     rule.to_value()
 }
@@ -143,15 +150,16 @@ pub(crate) fn split_list(list: &str) -> Vec<String> {
     entries
 }
 
-fn binding(row: &BindingSpec) -> Value {
-    let (kind, role) = match row.namespace {
+fn binding(spec: &BindingSpec) -> Value {
+    let (kind, role) = match spec.namespace {
         "" => ("ClusterRoleBinding", "ClusterRole"),
         _ => ("RoleBinding", "Role"),
     };
-    let mut binding = object(kind, row.namespace, row.name);
-    binding["roleRef"] = json!({ "apiGroup": GROUP, "kind": role, "name": row.role });
-    if !row.subjects.is_empty() {
-        binding["subjects"] = row.subjects.iter().map(|(kind, name)| subject(kind, name)).collect();
+
+    let mut binding = object(kind, spec.namespace, spec.name);
+    binding["roleRef"] = json!({ "apiGroup": GROUP, "kind": role, "name": spec.role });
+    if !spec.subjects.is_empty() {
+        binding["subjects"] = spec.subjects.iter().map(|(kind, name)| subject(kind, name)).collect();
     }
     binding
 }

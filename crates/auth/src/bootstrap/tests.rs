@@ -29,7 +29,8 @@ fn check(user: &User, method: &str, path: &str, expect: bool) {
 
 #[test]
 fn default_roles_grant_expected_permissions() {
-    let (ann, anybody) = (User::new("ann", &[AUTHENTICATED]), User::new("x", &[AUTHENTICATED]));
+    let ann = User::new("ann", &[AUTHENTICATED]);
+    let anybody = User::new("x", &[AUTHENTICATED]);
     check(&anybody, "GET", "/apis/apps/v1", true);
     check(&anybody, "GET", "/openapi/v3", true);
     check(&anybody, "GET", "/metrics", false);
@@ -61,7 +62,8 @@ fn default_roles_grant_expected_permissions() {
 
 #[test]
 fn names_are_unique_and_objects_valid() {
-    let (objects, mut seen) = (desired(), HashSet::new());
+    let objects = desired();
+    let mut seen = HashSet::new();
     for object in &objects {
         let name = (meta::kind(object), meta::namespace(object), meta::name(object));
         assert!(seen.insert(name), "{name:?}");

@@ -31,7 +31,7 @@ struct Mode {
 const CONSTRAINED: [Mode; 4] = [
     Mode {
         name: ASSOCIATED_NODE,
-        applies: |requested, by| only_named(requested) && runs_on(by, node(&requested.name)),
+        applies: |requested, requester| only_named(requested) && runs_on(requester, node(&requested.name)),
     },
     Mode { name: "arbitrary-node", applies: |requested, _| only_named(requested) && node(&requested.name).is_some() },
     Mode {
@@ -55,23 +55,25 @@ pub(super) fn decide(
     request: &Attributes<'_>,
     authorizer: &dyn Authorizer,
 ) -> Result<User, ImpersonationError> {
-    let mut first = None;
+    let mut first_denial = None;
     for mode in CONSTRAINED.iter().filter(|mode| (mode.applies)(requested, request.user)) {
         let verb = format!("impersonate-on:{}:{}", mode.name, request.verb);
-        let on = require(authorizer, &Attributes { verb: &verb, ..*request });
+        let on_request = require(authorizer, &Attributes { verb: &verb, ..*request });
         let mode_check = ModeCheck {
             requester: request.user,
             authorizer,
             mode: Some(mode),
             verb: format!("impersonate:{}", mode.name),
         };
-        match on.and_then(|()| mode_check.decide(requested)) {
+        match on_request.and_then(|()| mode_check.decide(requested)) {
             Ok(user) => return Ok(user),
-            Err(error) => _ = first.get_or_insert(error),
+            Err(error) => _ = first_denial.get_or_insert(error),
         }
     }
+
+    // Every constrained mode that applies was denied, so only the legacy permission is left.
     let mode_check = ModeCheck { requester: request.user, authorizer, mode: None, verb: "impersonate".to_owned() };
-    mode_check.decide(requested).map_err(|own| first.unwrap_or(own))
+    mode_check.decide(requested).map_err(|denial| first_denial.unwrap_or(denial))
 }
 
 fn require(authorizer: &dyn Authorizer, attrs: &Attributes<'_>) -> Verdict {
@@ -80,11 +82,10 @@ fn require(authorizer: &dyn Authorizer, attrs: &Attributes<'_>) -> Verdict {
 }
 
 fn forbidden(attrs: &Attributes<'_>, message: String) -> ImpersonationError {
-    let own = |text: &str| text.to_owned();
     ImpersonationError::Forbidden {
-        group: own(attrs.group),
-        resource: own(attrs.resource),
-        name: own(attrs.name),
+        group: attrs.group.to_owned(),
+        resource: attrs.resource.to_owned(),
+        name: attrs.name.to_owned(),
         message,
     }
 }
@@ -100,12 +101,13 @@ struct ModeCheck<'a> {
 
 impl ModeCheck<'_> {
     fn decide(&self, requested: &User) -> Result<User, ImpersonationError> {
-        let groups = self.name(requested)?;
+        let groups = self.authorize_name(requested)?;
         if !requested.uid.is_empty() {
             self.require_on(AUTHENTICATION, "uids", "", &requested.uid)?;
         }
-        self.groups(&requested.groups)?;
-        self.extra(requested)?;
+        self.authorize_groups(&requested.groups)?;
+        self.authorize_extra(requested)?;
+
         Ok(with_implied_group(User { groups, ..requested.clone() }))
     }
 
@@ -123,13 +125,14 @@ impl ModeCheck<'_> {
     }
 
     /// Authorizes the user name, and returns the groups that go with it.
-    fn name(&self, requested: &User) -> Result<Vec<String>, ImpersonationError> {
+    fn authorize_name(&self, requested: &User) -> Result<Vec<String>, ImpersonationError> {
         if let (Some(mode), Some(node)) = (self.mode, node(&requested.name)) {
             // Permission to impersonate the associated node does not depend on the node's name.
             let name = if mode.name == ASSOCIATED_NODE { "*" } else { node };
             self.require_on(AUTHENTICATION, "nodes", "", name)?;
             return Ok(vec![NODES.to_owned()]);
         }
+
         let Some((namespace, name)) = account(&requested.name) else {
             self.require_on(self.group(), "users", "", &requested.name)?;
             return Ok(requested.groups.clone());
@@ -141,7 +144,7 @@ impl ModeCheck<'_> {
         })
     }
 
-    fn groups(&self, groups: &[String]) -> Verdict {
+    fn authorize_groups(&self, groups: &[String]) -> Verdict {
         if self.mode.is_some() {
             let deny = |name, why: &str| {
                 let attrs = self.attributes(AUTHENTICATION, "groups", name);
@@ -153,27 +156,31 @@ impl ModeCheck<'_> {
             if groups.iter().any(|group| group == MASTERS) {
                 return deny(MASTERS, "impersonating the system:masters group is not allowed");
             }
+
             if groups.len() >= WILDCARD_THRESHOLD && self.require_on(AUTHENTICATION, "groups", "", "*").is_ok() {
                 return Ok(());
             }
         }
+
         groups.iter().try_for_each(|group| self.require_on(self.group(), "groups", "", group))
     }
 
-    fn extra(&self, requested: &User) -> Verdict {
-        let mut all = requested.extra.iter().flat_map(|(key, values)| values.iter().map(move |value| (key, value)));
+    fn authorize_extra(&self, requested: &User) -> Verdict {
+        let mut extras = requested.extra.iter().flat_map(|(key, values)| values.iter().map(move |value| (key, value)));
         if self.mode.is_some() {
-            if let Some(why) = all.clone().find_map(|(key, value)| invalid_extra(key, value)) {
+            if let Some(why) = extras.clone().find_map(|(key, value)| invalid_extra(key, value)) {
                 let attrs = self.attributes(AUTHENTICATION, "userextras", "");
                 return Err(forbidden(&attrs, format!("{}: {why}", attrs.forbidden())));
             }
-            if all.clone().count() >= WILDCARD_THRESHOLD
+
+            if extras.clone().count() >= WILDCARD_THRESHOLD
                 && self.require_on(AUTHENTICATION, "userextras", "*", "*").is_ok()
             {
                 return Ok(());
             }
         }
-        all.try_for_each(|(key, value)| self.require_on(AUTHENTICATION, "userextras", key, value))
+
+        extras.try_for_each(|(key, value)| self.require_on(AUTHENTICATION, "userextras", key, value))
     }
 }
 
@@ -194,9 +201,11 @@ fn invalid_extra(key: &str, value: &str) -> Option<String> {
             api::gotext::quote(part)
         )
     };
+
     if key.is_empty() {
         return Some("impersonating the empty string key in extra is not allowed".to_owned());
     }
+
     let Some((domain, path)) = key.split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty())
     else {
         return Some(invalid(key, r#"must be a domain-prefixed path (such as "acme.io/foo")"#));
@@ -207,6 +216,7 @@ fn invalid_extra(key: &str, value: &str) -> Option<String> {
     if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte)) {
         return Some(invalid(path, "Invalid path"));
     }
+
     if key.chars().any(char::is_uppercase) {
         let key = api::gotext::quote(key);
         return Some(format!("impersonating a non-lowercase key in extra is not allowed: {key}"));
@@ -233,6 +243,6 @@ fn account(name: &str) -> Option<(&str, &str)> {
 
 /// Returns whether the user is a ServiceAccount whose pod runs on `node`.
 fn runs_on(user: &User, node: Option<&str>) -> bool {
-    let on = user.extra.get(NODE_NAME).map(Vec::as_slice);
-    account(&user.name).is_some() && matches!((on, node), (Some([on]), Some(node)) if on == node)
+    let Some([own_node]) = user.extra.get(NODE_NAME).map(Vec::as_slice) else { return false };
+    account(&user.name).is_some() && node == Some(own_node.as_str())
 }

@@ -28,9 +28,11 @@ pub fn unlisted_audience<'a>(
         [one] => one.as_str().unwrap_or_default(),
         _ => return Err(RestrictionError("node may only request 0 or 1 audiences".to_owned())),
     };
+
     let sources = pod.spec().volumes().iter().flat_map(|volume| volume.projected().sources());
     let mut tokens = sources.filter_map(|source| source.service_account_token_opt());
     let mut driver_requests = CSIDriver::of_slice(drivers).iter().flat_map(|driver| driver.spec().token_requests());
+
     let is_named = tokens.any(|token| token.audience() == requested)
         || driver_requests.any(|request| request.audience() == requested);
     Ok((!is_named).then_some(requested))
@@ -62,6 +64,7 @@ mod tests {
             let got = unlisted_audience(&request, pod, &drivers).map_err(|error| error.0);
             assert_eq!(got.as_ref().map(|found| *found).map_err(String::as_str), expect, "{audiences:?} {pod}");
         };
+
         let vault = pod(&[json!({ "emptyDir": {} }), volume(&[json!({ "secret": {} }), token(json!("vault"))])]);
         check(&["vault"], &vault, Ok(None));
         check(&["other"], &vault, Ok(Some("other")));

@@ -53,26 +53,31 @@ impl NodeIndex {
         let namespace = pod.metadata().namespace();
         let name = pod.metadata().name();
         self.remove(namespace, name);
+
         let node = pod.spec().node_name().to_owned();
         if node.is_empty() {
             return;
         }
+
         // A mirror pod grants access to no other object.
         let mut uses = if meta::annotation(pod.as_value(), MIRROR).is_some() { HashSet::new() } else { uses(pod) };
         uses.insert(("pods", name.to_owned()));
+
         let used = self.used.entry(node.clone()).or_default();
-        for of in &uses {
-            *used.entry((namespace.to_owned(), of.clone())).or_default() += 1;
+        for object in &uses {
+            *used.entry((namespace.to_owned(), object.clone())).or_default() += 1;
         }
+
         self.pods.insert((namespace.to_owned(), name.to_owned()), ScheduledPod { node, uses });
     }
 
     /// Removes a pod.
     pub fn remove(&mut self, namespace: &str, name: &str) {
-        let Some(bound) = self.pods.remove(&(namespace.to_owned(), name.to_owned())) else { return };
-        let Some(used) = self.used.get_mut(&bound.node) else { return };
-        for of in bound.uses {
-            let key = (namespace.to_owned(), of);
+        let Some(pod) = self.pods.remove(&(namespace.to_owned(), name.to_owned())) else { return };
+        let Some(used) = self.used.get_mut(&pod.node) else { return };
+
+        for object in pod.uses {
+            let key = (namespace.to_owned(), object);
             if let Some(count) = used.get_mut(&key) {
                 *count -= 1;
                 if *count == 0 {
@@ -80,28 +85,32 @@ impl NodeIndex {
                 }
             }
         }
+
         if used.is_empty() {
-            self.used.remove(&bound.node);
+            self.used.remove(&pod.node);
         }
     }
 
     /// Adds or updates a PersistentVolume.
     pub fn put_volume(&mut self, volume: &Value) {
-        let (name, spec) = (meta::name(volume).to_owned(), PersistentVolume::of(volume).spec());
-        let by = (spec.claim_ref().namespace().to_owned(), spec.claim_ref().name().to_owned());
+        let name = meta::name(volume).to_owned();
+        let spec = PersistentVolume::of(volume).spec();
+        let claim = (spec.claim_ref().namespace().to_owned(), spec.claim_ref().name().to_owned());
         self.remove_volume(&name);
-        if by.1.is_empty() {
+        if claim.1.is_empty() {
             return;
         }
+
         // The other Secrets of a CSI volume are for its controller.
         let csi = spec.csi();
         let secrets = [csi.node_publish_secret_ref(), csi.node_stage_secret_ref(), csi.node_expand_secret_ref()];
         let secrets = secrets.iter().map(|secret| (secret.namespace().to_owned(), secret.name().to_owned()));
         let secrets: Vec<(String, String)> = secrets.filter(|(_, name)| !name.is_empty()).collect();
+
         for secret in &secrets {
             self.volumes_by_secret.entry(secret.clone()).or_default().insert(name.clone());
         }
-        self.volumes.insert(name, BoundVolume { claim: by, secrets });
+        self.volumes.insert(name, BoundVolume { claim, secrets });
     }
 
     /// Removes a PersistentVolume.
@@ -144,15 +153,14 @@ impl NodeIndex {
     /// Returns whether a pod on the node references the claim bound to this PersistentVolume.
     #[must_use]
     pub fn uses_volume(&self, node: &str, name: &str) -> bool {
-        let claim = self.volumes.get(name);
-        claim.is_some_and(|BoundVolume { claim: (namespace, claim), .. }| {
-            self.uses(node, "persistentvolumeclaims", namespace, claim)
-        })
+        let Some(BoundVolume { claim: (namespace, claim), .. }) = self.volumes.get(name) else { return false };
+        self.uses(node, "persistentvolumeclaims", namespace, claim)
     }
 
     /// Returns whether the object is a pod on the node, or is referenced by one.
     #[must_use]
     pub fn uses(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool {
+        // The key needs the resource's name as a static string.
         let Some(resource) = RESOURCES.iter().find(|known| **known == resource) else { return false };
         let key = (namespace.to_owned(), (*resource, name.to_owned()));
         self.used.get(node).is_some_and(|used| used.contains_key(&key))
@@ -191,10 +199,12 @@ pub(super) fn uses(pod: &Pod) -> HashSet<ObjectRef> {
             uses.insert((resource, name.to_owned()));
         }
     };
+
     add("serviceaccounts", pod.spec().service_account_name());
     for secret in pod.spec().image_pull_secrets() {
         add("secrets", secret.name());
     }
+
     for volume in pod.spec().volumes() {
         secrets_of(volume).into_iter().for_each(|name| add("secrets", name));
         add("configmaps", volume.config_map().name());
@@ -206,8 +216,10 @@ pub(super) fn uses(pod: &Pod) -> HashSet<ObjectRef> {
             add("persistentvolumeclaims", &claim);
         }
     }
+
     claims_of_pod(pod.as_value()).for_each(|claim| add("resourceclaims", claim));
     add("resourceclaims", pod.status().extended_resource_claim_status().resource_claim_name());
+
     let ephemeral = pod.spec().ephemeral_containers().iter().map(|container| Container::of(container.as_value()));
     for container in pod.spec().containers().iter().chain(pod.spec().init_containers()).chain(ephemeral) {
         for source in container.env_from() {
@@ -219,5 +231,6 @@ pub(super) fn uses(pod: &Pod) -> HashSet<ObjectRef> {
             add("configmaps", variable.value_from().config_map_key_ref().name());
         }
     }
+
     uses
 }

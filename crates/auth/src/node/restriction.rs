@@ -109,12 +109,12 @@ fn deny(why: impl Into<String>) -> Verdict {
 const CLAIM_STATUS_FIELDS: &[&str] = &["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
 
 fn claim_status(node: &str, write: &Write<'_>) -> Verdict {
-    let others = |claim: Option<&Value>| {
+    let other_fields = |claim: Option<&Value>| {
         let mut status = claim.and_then(|claim| claim["status"].as_object().cloned()).unwrap_or_default();
         CLAIM_STATUS_FIELDS.iter().for_each(|field| _ = status.remove(field));
         status
     };
-    match others(write.new) == others(write.old) {
+    match other_fields(write.new) == other_fields(write.old) {
         true => Ok(()),
         false => deny(format!(
             "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
@@ -130,8 +130,10 @@ fn signing_request(node: &str, write: &Write<'_>) -> Verdict {
     let (Operation::Create, Some(new)) = (write.operation, write.new.map(CertificateSigningRequest::of)) else {
         return Ok(());
     };
+
     let request = certificate_signing_request::read(new.as_value())
         .map_err(|why| RestrictionError(format!("unable to parse csr: {why}")))?;
+
     match request.name.strip_prefix("system:node:") {
         Some(named) if named == node => Ok(()),
         None if !KUBELET_SIGNERS.contains(&new.spec().signer_name()) => Ok(()),
@@ -153,6 +155,7 @@ fn slice(node: &str, write: &Write<'_>) -> Verdict {
         Operation::Update => "update",
         Operation::Delete => "delete",
     };
+
     let is_own = |slice: Option<&Value>| slice.is_none_or(|slice| ResourceSlice::of(slice).spec().node_name() == node);
     match is_own(write.new) && is_own(write.old) {
         true => Ok(()),
@@ -168,6 +171,7 @@ fn own_node(node: &str, write: &Write<'_>) -> Verdict {
     if requested != node {
         return deny(format!("node {node:?} is not allowed to modify node {requested:?}"));
     }
+
     match (write.operation, write.new.map(Node::of), write.old.map(Node::of)) {
         (Operation::Create, Some(new), _) => create_node(node, new.as_value()),
         (Operation::Update, Some(new), Some(old)) => update_node(node, new, old),
@@ -183,6 +187,7 @@ fn create_node(node: &str, new: &Value) -> Verdict {
     if !meta::owner_references(new).is_empty() {
         return deny(format!("node {node:?} is not allowed to set ownerReferences"));
     }
+
     let labels: Vec<&str> = meta::labels(new).map(|(key, _)| key).filter(|key| is_forbidden(key)).collect();
     if labels.is_empty() {
         return Ok(());
@@ -197,11 +202,13 @@ fn update_node(node: &str, new: &Node, old: &Node) -> Verdict {
     if new.spec().taints() != old.spec().taints() {
         return deny(format!("node {node:?} is not allowed to modify taints"));
     }
+
     let labels: BTreeSet<&str> =
         changed_labels(new.as_value(), old.as_value()).filter(|key| is_forbidden(key)).collect();
     if labels.is_empty() {
         return Ok(());
     }
+
     let labels: Vec<&str> = labels.into_iter().collect();
     deny(format!("is not allowed to modify labels: {}", labels.join(", ")))
 }
@@ -217,12 +224,14 @@ fn is_forbidden(label: &str) -> bool {
     }
 
     let Some((domain, _)) = label.split_once('/') else { return false };
-    let within = |parent: &str| domain == parent || domain.strip_suffix(parent).is_some_and(|rest| rest.ends_with('.'));
-    if within(RESTRICTED_DOMAIN) {
+    let is_within =
+        |parent: &str| domain == parent || domain.strip_suffix(parent).is_some_and(|rest| rest.ends_with('.'));
+    if is_within(RESTRICTED_DOMAIN) {
         return true;
     }
-    let reserved = within("kubernetes.io") || within("k8s.io");
-    reserved && !KUBELET_LABELS.contains(&label) && !KUBELET_DOMAINS.iter().any(|own| within(own))
+
+    let is_reserved = is_within("kubernetes.io") || is_within("k8s.io");
+    is_reserved && !KUBELET_LABELS.contains(&label) && !KUBELET_DOMAINS.iter().any(|own| is_within(own))
 }
 
 fn pod(node: &str, write: &Write<'_>) -> Verdict {
@@ -244,6 +253,7 @@ fn create_pod(node: &str, new: &Pod) -> Verdict {
     if new.spec().node_name() != node {
         return deny(format!("node {node:?} can only create pods with spec.nodeName set to itself"));
     }
+
     let owner = match new.metadata().owner_references() {
         [owner] => owner,
         [] => return deny(format!("node {node:?} can only create pods with an owner reference set to itself")),
@@ -258,9 +268,12 @@ fn create_pod(node: &str, new: &Pod) -> Verdict {
     if owner.block_owner_deletion() {
         return deny(format!("node {node:?} must not set blockOwnerDeletion on an owner reference"));
     }
+
+    // The node authorizer lets a node read what its pods refer to, so a node must not choose those references.
     if !new.spec().service_account_name().is_empty() {
         return deny(format!("node {node:?} can not create pods that reference a service account"));
     }
+
     let uses = uses(new);
     for resource in ["secrets", "configmaps", "persistentvolumeclaims"] {
         if uses.iter().any(|(used, _)| *used == resource) {
@@ -278,9 +291,11 @@ fn pod_status(node: &str, write: &Write<'_>) -> Verdict {
     else {
         return deny(format!("unexpected operation, node {node:?} can only update pod status"));
     };
+
     if old.spec().node_name() != node {
         return deny(format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself"));
     }
+
     if old.metadata().labels() != new.metadata().labels() {
         return deny(format!("node {node:?} cannot update labels through pod status"));
     }
@@ -305,7 +320,9 @@ fn eviction(node: &str, write: &Write<'_>) -> Verdict {
 
 fn token(node: &str, write: &Write<'_>, index: &NodeIndex) -> Verdict {
     let object = TokenRequest::of(write.new.unwrap_or(&Value::Null)).spec().bound_object_ref();
-    let (version, kind, name) = (object.api_version(), object.kind(), object.name());
+    let version = object.api_version();
+    let kind = object.kind();
+    let name = object.name();
     if (version, kind) != ("v1", "Pod") || name.is_empty() {
         return deny("node requested token not bound to a pod");
     }

@@ -24,7 +24,8 @@ fn index() -> NodeIndex {
 }
 
 fn check(node: &str, method: &str, path: &str, query: &[(&str, &str)], expect: Option<&str>) {
-    let (index, rules) = (index(), static_rules());
+    let index = index();
+    let rules = static_rules();
     let user = User::node(node);
     let info = RequestInfo::parse(method, path, query);
     let result = NodeAuthorizer { index: &index, rules: &rules }.authorize(&info.attributes(&user));
@@ -87,7 +88,8 @@ fn removing_pod_removes_its_references() {
 fn write(group: &str, path: [&str; 4], operation: Operation, new: Value, old: Value, expect: Option<&str>) {
     let [resource, subresource, namespace, name] = path;
     let some = |value| (value != &Value::Null).then_some(value);
-    let (new, old) = (some(&new), some(&old));
+    let new = some(&new);
+    let old = some(&old);
     let write = Write { operation, group, resource, subresource, namespace, name, new, old };
     let got = restrict(&User::node("n1"), &write, &index()).err().map(|error| error.to_string());
     assert_eq!(got.as_deref(), expect, "{path:?}");

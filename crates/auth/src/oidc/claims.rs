@@ -35,7 +35,8 @@ enum Mapping {
 
 impl ClaimRules {
     pub(super) fn read(issuer: &Section<'_>) -> Self {
-        let (mut required_claims, mut claim_conditions) = (Vec::new(), Vec::new());
+        let mut required_claims = Vec::new();
+        let mut claim_conditions = Vec::new();
         for rule in issuer.children("claimValidationRules") {
             match rule.text("claim") {
                 claim if claim.is_empty() => claim_conditions.extend(Condition::read(&rule, "claims")),
@@ -45,12 +46,14 @@ impl ClaimRules {
                 }
             }
         }
+
         let mappings = issuer.child("claimMappings");
         mappings.allow_only(&["username", "groups", "uid", "extra"]);
         let username = mappings.child("username");
         if username.text("claim").is_empty() && username.text("expression").trim().is_empty() {
             username.error("", "claim or expression is required");
         }
+
         let user_rules = issuer.children("userValidationRules");
         let rules = Self {
             required_claims,
@@ -61,6 +64,7 @@ impl ClaimRules {
             extra: read_extra(&mappings),
             user_conditions: user_rules.iter().filter_map(|rule| Condition::read(rule, "user")).collect(),
         };
+
         if rules.trusts_unverified_email() {
             let why = "uses claims.email, so it, an extra mapping or a validation rule must use claims.email_verified";
             username.error("expression", why);
@@ -73,9 +77,10 @@ impl ClaimRules {
         let Some(Mapping::Expression(username)) = &self.username else { return false };
         let uses =
             |expression: &Expression, claim| FieldUsage::of([&expression.rule], &["claims"]).below(claim).is_some();
+
         let conditions = self.claim_conditions.iter().map(|condition| &condition.expression);
-        let mut all = conditions.chain(self.extra.iter().map(|(_, expression)| expression)).chain([username]);
-        uses(username, "email") && !all.any(|expression| uses(expression, "email_verified"))
+        let mut expressions = conditions.chain(self.extra.iter().map(|(_, expression)| expression)).chain([username]);
+        uses(username, "email") && !expressions.any(|expression| uses(expression, "email_verified"))
     }
 
     pub(super) fn user(&self, claims: &Value) -> Result<User, String> {
@@ -86,18 +91,26 @@ impl ClaimRules {
             }
         }
         self.claim_conditions.iter().try_for_each(|rule| rule.check(("claims", &token.variable), &token.steps))?;
+
         let mut user = User { name: token.username(self.username.as_ref())?, ..User::default() };
         user.groups = self.groups.as_ref().map(|groups| token.groups(groups)).transpose()?.unwrap_or_default();
         user.uid = self.uid.as_ref().map(|uid| token.text(uid)).transpose()?.unwrap_or_default();
+
         if let Some(id) = claims["jti"].as_str().filter(|id| !id.is_empty()) {
             user.extra.insert(CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]);
         }
+
         for (key, expression) in &self.extra {
             let values = token.texts(expression)?;
-            user.extra.extend((!values.is_empty()).then(|| (key.clone(), values)));
+            if !values.is_empty() {
+                user.extra.insert(key.clone(), values);
+            }
         }
-        let info = json!({ "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra });
-        self.user_conditions.iter().try_for_each(|rule| rule.check(("user", &datum(&info)), &token.steps))?;
+
+        let user_info = json!({ "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra });
+        self.user_conditions.iter().try_for_each(|rule| rule.check(("user", &datum(&user_info)), &token.steps))?;
+
+        // The user rules have run by now, so they see only the groups that the provider gave.
         user.authenticated();
         Ok(user)
     }
@@ -114,14 +127,16 @@ impl Condition {
 
     fn check(&self, variable: (&str, &Datum), steps: &Steps) -> Result<(), String> {
         let failure = || format!("validation expression '{}' failed: {}", self.expression.source, self.message);
-        self.expression.holds(variable, steps)?.then_some(()).ok_or_else(failure)
+        if self.expression.holds(variable, steps)? { Ok(()) } else { Err(failure()) }
     }
 }
 
 impl Mapping {
     fn read(section: &Section<'_>, has_prefix: bool) -> Option<Self> {
-        section.allow_only(&["claim", "expression", "prefix"][..2 + usize::from(has_prefix)]);
-        let (name, prefix) = (section.text("claim"), section.text("prefix"));
+        section.allow_only(if has_prefix { &["claim", "expression", "prefix"] } else { &["claim", "expression"] });
+
+        let name = section.text("claim");
+        let prefix = section.text("prefix");
         match (name.is_empty(), section.expression("expression", "claims", false)) {
             (true, None) => return None,
             (true, Some(expression)) if prefix.is_empty() => return Some(Self::Expression(expression)),
@@ -141,6 +156,7 @@ fn read_extra(mappings: &Section<'_>) -> Vec<(String, Expression)> {
     let read = |section: &Section<'_>| {
         section.allow_only(&["key", "valueExpression"]);
         let key = section.required("key");
+
         let (domain, path) = key.split_once('/').unwrap_or_default();
         let is_reserved = [".k8s.io", ".kubernetes.io"].iter().any(|end| format!(".{domain}").ends_with(end));
         if path.is_empty() || !api::names::dns1123_subdomain(domain).is_empty() || key != key.to_lowercase() {
@@ -150,6 +166,7 @@ fn read_extra(mappings: &Section<'_>) -> Vec<(String, Expression)> {
         } else if !keys.insert(key.clone()) {
             section.error("key", format_args!("{key:?} is listed twice"));
         }
+
         section.required("valueExpression");
         Some((key, section.expression("valueExpression", "claims", false)?))
     };
@@ -216,6 +233,7 @@ fn strings(value: &Value, source: &str) -> Result<Vec<String>, String> {
         Value::Array(items) => items.as_slice(),
         one => std::slice::from_ref(one),
     };
+
     let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
     let texts = texts.ok_or_else(|| format!("'{source}' must be a string or a list of strings"))?;
     Ok(texts.into_iter().filter(|text| !text.is_empty()).map(str::to_owned).collect())
@@ -227,8 +245,10 @@ fn datum(value: &Value) -> Datum {
         Value::Number(number) => Datum::double(number.as_f64().unwrap_or_default()),
         Value::Array(items) => Datum::list(items.iter().map(datum)),
         Value::Object(fields) => Datum::map(fields.iter().flat_map(|(name, value)| {
-            let (value, escaped) = (datum(value), api_cel::names::escaped(name));
-            let alias = (escaped != name.as_str() && !fields.contains_key(&escaped)).then(|| (escaped, value.clone()));
+            let value = datum(value);
+            let escaped = api_cel::names::escaped(name);
+            let needs_alias = escaped != name.as_str() && !fields.contains_key(&escaped);
+            let alias = needs_alias.then(|| (escaped, value.clone()));
             alias.into_iter().chain([(name.to_string(), value)])
         })),
         other => Datum::json(other),

@@ -47,7 +47,11 @@ impl<'a> Jwt<'a> {
     /// Returns `None` if the text is not a JWT in compact form.
     #[must_use]
     pub fn parse(token: &'a str) -> Option<Self> {
-        let (signed, signature) = token.rsplit_once('.').filter(|_| token.len() <= MAX_TOKEN_BYTES)?;
+        if token.len() > MAX_TOKEN_BYTES {
+            return None;
+        }
+
+        let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let object = |part: &str| serde_json::from_slice(&decode(part)?).ok().filter(Value::is_object);
         Some(Self { signed, signature: decode(signature)?, header: object(header)?, claims: object(claims)? })
@@ -132,11 +136,15 @@ impl KeySet {
     /// See [`SignatureError`].
     pub fn verify(&self, token: &Jwt<'_>) -> Result<(), SignatureError> {
         let field = |name: &str| token.header[name].as_str().unwrap_or_default();
-        let (name, id) = (field("alg"), field("kid"));
+        let name = field("alg");
+        let key_id = field("kid");
+
         let algorithm = ALGORITHMS.iter().find(|(known, _)| *known == name).map(|(_, algorithm)| *algorithm);
+        // The name comes from an unverified token, so only its start goes into the message.
         let algorithm = algorithm.ok_or_else(|| SignatureError::Algorithm(name.chars().take(16).collect()))?;
-        let mut candidates = self.0.iter().filter(|key| id.is_empty() || key.id == id);
-        candidates.any(|key| key.verifies(algorithm, token)).then_some(()).ok_or(SignatureError::NoKey)
+
+        let mut candidates = self.0.iter().filter(|key| key_id.is_empty() || key.id == key_id);
+        if candidates.any(|key| key.verifies(algorithm, token)) { Ok(()) } else { Err(SignatureError::NoKey) }
     }
 }
 
@@ -145,6 +153,7 @@ impl Key {
         let field = |name: &str| key[name].as_str().unwrap_or_default();
         // ring rejects the leading zero that some providers add.
         let integer = |name: &str| Some(decode(field(name))?.into_iter().skip_while(|byte| *byte == 0).collect());
+
         let material = match (field("kty"), field("use")) {
             ("RSA", "" | "sig") => Material::Rsa { modulus: integer("n")?, exponent: integer("e")? },
             ("EC", "" | "sig") => {
@@ -158,7 +167,8 @@ impl Key {
     }
 
     fn verifies(&self, algorithm: Algorithm, token: &Jwt<'_>) -> bool {
-        let (message, signature) = (token.signed.as_bytes(), token.signature.as_slice());
+        let message = token.signed.as_bytes();
+        let signature = token.signature.as_slice();
         match (algorithm, &self.material) {
             (Algorithm::Rsa(parameters), Material::Rsa { modulus, exponent }) => {
                 RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, message, signature).is_ok()

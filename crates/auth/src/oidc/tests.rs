@@ -135,7 +135,8 @@ fn maps_and_validates_claims() {
 
 #[test]
 fn verifies_signatures_with_the_named_key() {
-    let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
+    let random = SystemRandom::new();
+    let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
     let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
     let key = EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref(), &random).unwrap();
     let (x, y) = key.public_key().as_ref()[1..].split_at(32);

@@ -19,7 +19,8 @@ fn read<'a>(labels: &'a BTreeMap<String, String>) -> impl Fn(&str) -> Option<&'a
 }
 
 fn check_policy(text: &str, expect: [&str; 3], wrong: &[&str]) {
-    let (labels, mut errors) = (labelled(text), Errors::new());
+    let labels = labelled(text);
+    let mut errors = Errors::new();
     let policy = labels::policy(read(&labels), Policy::default(), &mut errors);
     let got = [policy.enforce, policy.audit, policy.warn].map(|of| of.to_string());
     assert_eq!(got, expect, "{text}");
@@ -101,7 +102,8 @@ fn validates_namespace_labels_and_detects_stricter_level() {
     let exemptions = Exemptions { namespaces: vec!["free".into()], ..Exemptions::default() };
     let settings = Settings { exemptions, ..Settings::default() };
     let check = |name: &str, new: &str, old: Option<&str>, expect: (usize, Option<&str>, &str)| {
-        let (new, old) = (labelled(new), old.map(labelled));
+        let new = labelled(new);
+        let old = old.map(labelled);
         let verdict = namespace(&settings, name, read(&new), old.as_ref().map(read));
         let stricter = verdict.stricter.map(|of| of.to_string()).unwrap_or_default();
         assert_eq!((verdict.errors.0.len(), verdict.warning.as_deref(), &*stricter), expect, "{name} {new:?} {old:?}");
@@ -125,8 +127,8 @@ fn validates_namespace_labels_and_detects_stricter_level() {
 #[test]
 fn reports_each_existing_violation_once() {
     let pod = |name: &str, spec: Value| json!({ "metadata": { "name": name }, "spec": spec });
-    let (pid, net) =
-        (json!({ "hostPID": true }), json!({ "hostNetwork": true, "volumes": [{ "name": "v", "hostPath": {} }] }));
+    let pid = json!({ "hostPID": true });
+    let net = json!({ "hostNetwork": true, "volumes": [{ "name": "v", "hostPath": {} }] });
     let exemptions = Exemptions { runtime_classes: vec!["vm".into()], ..Exemptions::default() };
     let mut existing = ExistingPods::new(policy("enforce=baseline").enforce, &exemptions);
     let pods = [

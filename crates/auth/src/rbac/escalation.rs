@@ -51,11 +51,12 @@ pub fn check_role(
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), EscalationError> {
-    let same = |key: &str| old.is_some_and(|old| empty_is_absent(old.get(key)) == empty_is_absent(new.get(key)));
+    let is_unchanged =
+        |key: &str| old.is_some_and(|old| empty_is_absent(old.get(key)) == empty_is_absent(new.get(key)));
     let is_cluster_role = meta::kind(new) == "ClusterRole";
     // A ClusterRole's labels decide which aggregated roles receive its rules, so changing them can grant those rules.
     let is_relabeled = is_cluster_role && old.is_some_and(|old| !meta::labels(old).eq(meta::labels(new)));
-    let grants_the_same = same("rules") && same("aggregationRule") && !is_relabeled;
+    let grants_the_same = is_unchanged("rules") && is_unchanged("aggregationRule") && !is_relabeled;
     if grants_the_same || user.is_in(MASTERS) {
         return Ok(());
     }
@@ -90,12 +91,14 @@ pub fn check_binding(
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), EscalationError> {
-    let same = |key: &str| old.is_some_and(|old| empty_is_absent(old.get(key)) == empty_is_absent(new.get(key)));
-    if same("roleRef") && same("subjects") || user.is_in(MASTERS) {
+    let is_unchanged =
+        |key: &str| old.is_some_and(|old| empty_is_absent(old.get(key)) == empty_is_absent(new.get(key)));
+    if is_unchanged("roleRef") && is_unchanged("subjects") || user.is_in(MASTERS) {
         return Ok(());
     }
     let role_ref = RoleBinding::of(new).role_ref();
-    let (kind, name) = (role_ref.kind(), role_ref.name());
+    let kind = role_ref.kind();
+    let name = role_ref.name();
     let namespace = meta::namespace(new);
     let resource = if kind == "ClusterRole" { "clusterroles" } else { "roles" };
     if authorizer.authorize(&Attributes::resource(user, "bind", GROUP, resource, namespace, name)).is_allowed() {
@@ -127,14 +130,15 @@ fn confirm_held(index: &RbacIndex, user: &User, namespace: &str, granted: &[Rule
              escalation; split the role, or use an account with the escalate and bind permissions"
         )));
     }
-    let uncovered = |atom: &Rule| !held.iter().any(|rule| rule.covers(atom));
-    let missing: Vec<Rule> = granted.iter().flat_map(Rule::atoms).filter(uncovered).collect();
+    let is_missing = |atom: &Rule| !held.iter().any(|rule| rule.covers(atom));
+    let missing: Vec<Rule> = granted.iter().flat_map(Rule::atoms).filter(is_missing).collect();
     if missing.is_empty() {
         return Ok(());
     }
     let lines: BTreeSet<String> = merged(missing).iter().map(Rule::compact).collect();
     let lines: Vec<String> = lines.into_iter().collect();
-    let (name, groups) = (api::gotext::quote(&user.name), quoted(&user.groups));
+    let name = api::gotext::quote(&user.name);
+    let groups = quoted(&user.groups);
     let resolution = match errors.is_empty() {
         true => String::new(),
         false => format!("; resolution errors: [{}]", errors.join(" ")),

@@ -76,7 +76,9 @@ impl RbacIndex {
 
     /// Adds or updates a Role, ClusterRole, RoleBinding or ClusterRoleBinding. Returns `false` for any other kind.
     pub fn put(&mut self, object: &Value) -> bool {
-        let (kind, namespace, name) = (meta::kind(object), meta::namespace(object), meta::name(object));
+        let kind = meta::kind(object);
+        let namespace = meta::namespace(object);
+        let name = meta::name(object);
         match kind {
             "ClusterRole" => self.put_cluster_role(name, object),
             "Role" => {
@@ -106,6 +108,7 @@ impl RbacIndex {
                     "Role" => _ = scope.roles.remove(name),
                     _ => scope.unbind(name),
                 }
+
                 if scope.roles.is_empty() && scope.bindings.is_empty() {
                     self.namespaces.remove(namespace);
                 }
@@ -117,8 +120,8 @@ impl RbacIndex {
     /// Calls `visitor` for each binding that applies to the user, cluster-wide ones first, until it returns `false`. A
     /// binding is visited once per matching subject.
     pub fn visit(&self, user: &User, namespace: &str, visitor: &mut dyn FnMut(Grant<'_>) -> bool) {
-        let inner = (!namespace.is_empty()).then(|| self.namespaces.get(namespace)).flatten();
-        for scope in [Some(&self.cluster), inner].into_iter().flatten() {
+        let namespaced = if namespace.is_empty() { None } else { self.namespaces.get(namespace) };
+        for scope in [Some(&self.cluster), namespaced].into_iter().flatten() {
             for entry in scope.entries(user) {
                 let binding = &*entry.binding;
                 let rules = self.rules(&binding.role_kind, &binding.namespace, &binding.role);
@@ -143,8 +146,11 @@ impl RbacIndex {
     /// Returns the user's rules in a namespace (cluster-wide if empty), and errors for bindings whose role is missing.
     #[must_use]
     pub fn rules_for(&self, user: &User, namespace: &str) -> (Vec<Rule>, Vec<String>) {
-        let (mut rules, mut errors, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
+        let mut rules = Vec::new();
+        let mut errors = Vec::new();
+        let mut seen = HashSet::new();
         self.visit(user, namespace, &mut |grant| {
+            // `visit` reports a binding once for each subject that matches the user.
             if seen.insert(std::ptr::from_ref(grant.binding)) {
                 match grant.rules {
                     Some(granted) => rules.extend_from_slice(granted),
@@ -167,8 +173,10 @@ impl RbacIndex {
             Some(aggregation) => _ = self.aggregated.insert(name.to_owned(), aggregation),
             None => _ = self.aggregated.remove(name),
         }
+
         self.labels.insert(name.to_owned(), labels);
         self.cluster.roles.insert(name.to_owned(), rules);
+
         self.aggregate();
     }
 
@@ -180,6 +188,7 @@ impl RbacIndex {
             for (name, aggregation) in &self.aggregated {
                 let roles = self.labels.iter().filter(|(other, labels)| *other != name && aggregation.selects(labels));
                 let mut names: Vec<&String> = roles.map(|(name, _)| name).collect();
+                // The labels are in a hash map. Sorting gives the rules the same order in every round.
                 names.sort_unstable();
                 let sources = names.iter().filter_map(|name| self.cluster.roles.get(*name));
                 let rules = super::aggregate::union(sources.map(|rules| &**rules));
@@ -188,6 +197,7 @@ impl RbacIndex {
                     changed = true;
                 }
             }
+
             if !changed {
                 return;
             }
@@ -203,6 +213,7 @@ impl Scope {
 
     fn bind(&mut self, binding: Binding) {
         self.unbind(&binding.name);
+
         let binding = Arc::new(binding);
         for (index, subject) in binding.subjects.iter().enumerate() {
             let entry = Entry { binding: Arc::clone(&binding), subject: index };
@@ -226,6 +237,7 @@ impl Scope {
         }
     }
 
+    /// Returns the map and the key under which a subject's bindings are indexed. A ServiceAccount is indexed as a user.
     fn slot(&mut self, subject: &Subject) -> Option<(&mut HashMap<String, Vec<Entry>>, String)> {
         match subject.kind.as_str() {
             "User" => Some((&mut self.users, subject.name.clone())),
@@ -244,6 +256,7 @@ impl Binding {
         let subject = |subject: &api_views::Subject| Subject {
             kind: subject.kind().to_owned(),
             name: subject.name().to_owned(),
+            // A RoleBinding's subject without a namespace is in the binding's namespace.
             namespace: Some(subject.namespace()).filter(|own| !own.is_empty()).unwrap_or(namespace).to_owned(),
         };
         Self {
@@ -272,7 +285,8 @@ pub(super) fn role_not_found(kind: &str, name: &str) -> String {
 impl fmt::Display for Grant<'_> {
     /// Formats the grant for the reason of an authorization decision.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (binding, subject) = (self.binding, self.subject);
+        let binding = self.binding;
+        let subject = self.subject;
         match binding.namespace.as_str() {
             "" => write!(f, "ClusterRoleBinding {:?}", binding.name)?,
             namespace => write!(f, "RoleBinding \"{}/{namespace}\"", binding.name)?,

@@ -70,6 +70,7 @@ impl Rule {
         if !request.is_resource {
             return self.non_resource_urls.iter().any(|rule| path_matches(rule, request.path));
         }
+
         has(&self.api_groups, request.group)
             && self.resources.iter().any(|rule| resource_matches(rule, request.resource, request.subresource))
             && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == request.name))
@@ -86,12 +87,14 @@ impl Rule {
         };
         let name = |name: &String| self.resource_names.contains(name);
         let path = |path: &String| self.non_resource_urls.iter().any(|own| path_matches(own, path));
-        let names =
-            self.resource_names.is_empty() || !other.resource_names.is_empty() && other.resource_names.iter().all(name);
+        // An empty list stands for all names, so only another empty list covers it.
+        let covers_names = self.resource_names.is_empty()
+            || (!other.resource_names.is_empty() && other.resource_names.iter().all(name));
+
         all(&self.verbs, &other.verbs)
             && all(&self.api_groups, &other.api_groups)
             && other.resources.iter().all(resource)
-            && names
+            && covers_names
             && other.non_resource_urls.iter().all(path)
     }
 
@@ -103,6 +106,7 @@ impl Rule {
             [] => vec![Vec::new()],
             names => names.iter().map(|name| one(name)).collect(),
         };
+
         let mut atoms = Vec::new();
         for verb in &self.verbs {
             for (group, resource) in pairs(&self.api_groups, &self.resources) {
@@ -130,6 +134,7 @@ impl Rule {
             ("ResourceNames", &self.resource_names),
             ("Verbs", &self.verbs),
         ];
+
         let parts = parts.iter().filter(|(_, list)| !list.is_empty());
         let parts: Vec<String> = parts.map(|(name, list)| format!("{name}:{}", quoted(list))).collect();
         format!("{{{}}}", parts.join(", "))
@@ -158,10 +163,10 @@ fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
     match rule.split_once('/') {
         None => false,
         Some((ALL, part)) => !subresource.is_empty() && part == subresource,
-        Some((whole, part)) => whole == resource && part == subresource,
+        Some((rule_resource, part)) => rule_resource == resource && part == subresource,
     }
 }
 
 fn path_matches(rule: &str, path: &str) -> bool {
-    rule == path || rule.ends_with('*') && path.starts_with(rule.trim_end_matches('*'))
+    rule == path || (rule.ends_with('*') && path.starts_with(rule.trim_end_matches('*')))
 }

@@ -48,7 +48,8 @@ fn check(user: &User, method: &str, path: &str, expect: Result<&str, &str>) {
 
 #[test]
 fn decides_by_users_bindings() {
-    let (ann, dev) = (User::new("ann", &[]), User::new("bob", &["devs"]));
+    let ann = User::new("ann", &[]);
+    let dev = User::new("bob", &["devs"]);
     let sa = User::service_account("x", "sa", "");
     let all = r#"RBAC: allowed by ClusterRoleBinding "all" of ClusterRole "reader" to User "ann""#;
     check(&ann, "GET", "/api/v1/pods", Ok(all));
@@ -73,7 +74,8 @@ fn decides_by_users_bindings() {
 fn removed_binding_grants_nothing() {
     let mut index = reader();
     index.remove("ClusterRoleBinding", "", "all");
-    let (user, info) = (User::new("ann", &[]), RequestInfo::parse("GET", "/api/v1/pods", &[]));
+    let user = User::new("ann", &[]);
+    let info = RequestInfo::parse("GET", "/api/v1/pods", &[]);
     assert!(!index.authorize(&info.attributes(&user)).is_allowed());
 }
 
@@ -99,7 +101,8 @@ fn aggregation_is_transitive() {
         part("x", "to-edit", "pods"),
         binding("ClusterRoleBinding", "", "b", ("ClusterRole", "admin"), user),
     ]);
-    let (ann, info) = (User::new("ann", &[]), RequestInfo::parse("GET", "/api/v1/namespaces/a/pods/p", &[]));
+    let ann = User::new("ann", &[]);
+    let info = RequestInfo::parse("GET", "/api/v1/namespaces/a/pods/p", &[]);
     assert!(index.authorize(&info.attributes(&ann)).is_allowed());
     index.remove("ClusterRole", "", "x");
     assert!(!index.authorize(&info.attributes(&ann)).is_allowed());
@@ -173,7 +176,8 @@ fn decision_visits_only_users_bindings() {
         let name = format!("binding-{number}");
         index.put(&binding("ClusterRoleBinding", "", &name, ("ClusterRole", "reader"), subject));
     }
-    let (user, mut seen) = (User::new("user-500", &["devs"]), Vec::new());
+    let user = User::new("user-500", &["devs"]);
+    let mut seen = Vec::new();
     index.visit(&user, "a", &mut |grant| {
         seen.push(grant.to_string());
         true
@@ -201,7 +205,8 @@ fn review_may_include_subresource_in_resource() {
 fn role_expansion_is_limited() {
     let names: Vec<String> = (0..1_000).map(|index| format!("n{index}")).collect();
     let rule = json!({ "verbs": names, "apiGroups": names, "resources": names, "resourceNames": names });
-    let (index, large) = (reader(), role("Role", "a", "large", json!([rule])));
+    let index = reader();
+    let large = role("Role", "a", "large", json!([rule]));
     let error = escalation::check_role(&index, &index, &User::new("ann", &[]), &large, None).unwrap_err();
     assert!(error.to_string().starts_with("the role grants 1000000000000 combinations"), "{error}");
 }

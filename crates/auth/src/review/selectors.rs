@@ -26,27 +26,33 @@ pub(super) struct Selectors {
 impl Selectors {
     /// Parses the selectors of `resourceAttributes`.
     pub(super) fn of(attributes: &Value) -> Self {
-        let mut read = Self::default();
-        if let Some(of) = attributes.get(FIELD) {
-            let (whole, parsed) = match items(of, "/requirements") {
-                [] => raw(Fields::parse(text(of, "/rawSelector"))),
-                several => each(several, field, |parsed| Fields(parsed).to_string()),
+        let mut selectors = Self::default();
+        if let Some(selector) = attributes.get(FIELD) {
+            let (is_complete, parsed) = match items(selector, "/requirements") {
+                [] => parse_raw(Fields::parse(text(selector, "/rawSelector"))),
+                requirements => parse_requirements(requirements, field, |parsed| Fields(parsed).to_string()),
             };
-            read.fields = read.note(FIELD, whole, parsed);
+            selectors.fields = selectors.note_ignored(FIELD, is_complete, parsed);
         }
-        if let Some(of) = attributes.get(LABEL) {
-            let (whole, parsed) = match items(of, "/requirements") {
-                [] => raw(Labels::parse(text(of, "/rawSelector"))),
-                several => each(several, |one| selector::from_expression(one).ok(), |all| Labels::of(all).to_string()),
+
+        if let Some(selector) = attributes.get(LABEL) {
+            let (is_complete, parsed) = match items(selector, "/requirements") {
+                [] => parse_raw(Labels::parse(text(selector, "/rawSelector"))),
+                requirements => parse_requirements(
+                    requirements,
+                    |expression| api::selector::from_expression(expression).ok(),
+                    |parsed| Labels::of(parsed).to_string(),
+                ),
             };
-            read.labels = read.note(LABEL, whole, parsed);
+            selectors.labels = selectors.note_ignored(LABEL, is_complete, parsed);
         }
-        read
+
+        selectors
     }
 
     /// Records whether part of a selector was dropped, and returns the rest.
-    fn note(&mut self, name: &str, whole: bool, rest: String) -> String {
-        if !whole {
+    fn note_ignored(&mut self, name: &str, is_complete: bool, rest: String) -> String {
+        if !is_complete {
             let part = if rest.is_empty() { "" } else { "partially " };
             self.ignored.push(format!("spec.resourceAttributes.{name} {part}ignored due to parse error"));
         }
@@ -58,21 +64,24 @@ impl Selectors {
 pub(super) fn describe(request: &crate::Attributes<'_>, attributes: &mut Value) {
     let requirement =
         |key: &str, operator: &str, values: &[String]| json!({ "key": key, "operator": operator, "values": values });
+
     let fields = Fields::parse(request.field_selector).map(|fields| fields.0).unwrap_or_default();
-    let fields = fields
-        .iter()
-        .map(|one| requirement(&one.field, if one.equal { "In" } else { "NotIn" }, std::slice::from_ref(&one.value)));
+    let fields = fields.iter().map(|term| {
+        requirement(&term.field, if term.equal { "In" } else { "NotIn" }, std::slice::from_ref(&term.value))
+    });
+
     let labels = Labels::parse(request.label_selector).unwrap_or_else(|_| Labels::everything());
-    let labels = labels.requirements().iter().filter_map(|one| {
-        let operator = match one.operator {
+    let labels = labels.requirements().iter().filter_map(|term| {
+        let operator = match term.operator {
             Operator::Equals | Operator::DoubleEquals | Operator::In => "In",
             Operator::NotEquals | Operator::NotIn => "NotIn",
             Operator::Exists => "Exists",
             Operator::DoesNotExist => "DoesNotExist",
             Operator::GreaterThan | Operator::LessThan => return None,
         };
-        Some(requirement(&one.key, operator, &one.values))
+        Some(requirement(&term.key, operator, &term.values))
     });
+
     for (name, requirements) in [(FIELD, fields.collect::<Vec<_>>()), (LABEL, labels.collect())] {
         if !requirements.is_empty() {
             attributes[name] = json!({ "requirements": requirements });
@@ -81,12 +90,16 @@ pub(super) fn describe(request: &crate::Attributes<'_>, attributes: &mut Value) 
 }
 
 /// Returns whether `rawSelector` was parsed, and its canonical form.
-fn raw<T: ToString, E>(read: Result<T, E>) -> (bool, String) {
+fn parse_raw<T: ToString, E>(read: Result<T, E>) -> (bool, String) {
     read.map_or_else(|_| (false, String::new()), |parsed| (true, parsed.to_string()))
 }
 
 /// Returns whether all requirements were parsed, and the selector made of those that were.
-fn each<T>(all: &[Value], read: impl Fn(&Value) -> Option<T>, write: impl FnOnce(Vec<T>) -> String) -> (bool, String) {
+fn parse_requirements<T>(
+    all: &[Value],
+    read: impl Fn(&Value) -> Option<T>,
+    write: impl FnOnce(Vec<T>) -> String,
+) -> (bool, String) {
     let parsed: Vec<T> = all.iter().filter_map(read).collect();
     (parsed.len() == all.len(), write(parsed))
 }
@@ -106,15 +119,15 @@ fn field(requirement: &Value) -> Option<FieldRequirement> {
 /// Validates the selectors, with upstream's field errors. Unknown operators are accepted, so that newer clients work
 /// with older servers.
 pub(super) fn validate(attributes: &Value, path: &Path<'_>, errors: &mut Errors) {
-    validate_one(attributes, (FIELD, path), errors, |one, path, errors| {
-        if text(one, "/key").is_empty() {
+    validate_one(attributes, (FIELD, path), errors, |requirement, path, errors| {
+        if text(requirement, "/key").is_empty() {
             errors.required(&path.child("key"), "must be specified");
         }
-        selector::validate_operator(one, path, errors);
+        selector::validate_operator(requirement, path, errors);
     });
-    validate_one(attributes, (LABEL, path), errors, |one, path, errors| {
-        selector::validate_operator(one, path, errors);
-        selector::validate_label(one, path, errors);
+    validate_one(attributes, (LABEL, path), errors, |requirement, path, errors| {
+        selector::validate_operator(requirement, path, errors);
+        selector::validate_label(requirement, path, errors);
     });
 }
 
@@ -124,10 +137,13 @@ fn validate_one(
     errors: &mut Errors,
     check: fn(&Value, &Path<'_>, &mut Errors),
 ) {
-    let Some(of) = attributes.get(name).filter(|of| of.is_object()) else { return };
+    let Some(selector) = attributes.get(name).filter(|selector| selector.is_object()) else { return };
+
     let path = parent.child(name);
     let list = path.child("requirements");
-    let (raw, requirements) = (text(of, "/rawSelector"), items(of, "/requirements"));
+    let raw = text(selector, "/rawSelector");
+    let requirements = items(selector, "/requirements");
+
     match (raw.is_empty(), requirements.is_empty()) {
         (false, false) => {
             errors.invalid(&path.child("rawSelector"), raw, "may not specified at the same time as requirements");
@@ -137,7 +153,8 @@ fn validate_one(
         }
         _ => {}
     }
-    requirements.iter().enumerate().for_each(|(index, one)| check(one, &list.index(index), errors));
+
+    requirements.iter().enumerate().for_each(|(index, requirement)| check(requirement, &list.index(index), errors));
 }
 
 #[cfg(test)]

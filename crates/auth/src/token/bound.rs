@@ -47,6 +47,7 @@ pub fn check_bound(claims: &Claims, lookup: &dyn Lookup) -> Result<(), BoundErro
     let bound = &claims.bound;
     let namespace = bound.namespace.as_str();
     check(lookup, "service account", "serviceaccounts", namespace, &bound.serviceaccount)?;
+
     if let Some(pod) = &bound.pod {
         // The node in a pod-bound token is informational and is not checked.
         return check(lookup, "pod", "pods", namespace, pod);

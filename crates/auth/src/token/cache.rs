@@ -35,6 +35,7 @@ impl TokenCache {
             verifier.check(claims, audiences, now)?;
             return Ok(Arc::clone(claims));
         }
+
         let claims = match self.old.get(&digest) {
             Some(claims) => {
                 verifier.check(claims, audiences, now)?;

@@ -66,11 +66,13 @@ impl Claims {
         let bound = &self.bound;
         let account = &bound.serviceaccount;
         let mut user = User::service_account(&bound.namespace, &account.name, &account.uid);
+
         let mut set_extra = |key: &str, value: &str| {
             if !value.is_empty() {
                 user.extra.insert(key.to_owned(), vec![value.to_owned()]);
             }
         };
+
         if let Some(pod) = &bound.pod {
             set_extra("authentication.kubernetes.io/pod-name", &pod.name);
             set_extra("authentication.kubernetes.io/pod-uid", &pod.uid);
@@ -82,13 +84,15 @@ impl Claims {
         if !self.jti.is_empty() {
             set_extra(CREDENTIAL_ID, &format!("JTI={}", self.jti));
         }
+
         user
     }
 
     /// Returns whether the subject matches the ServiceAccount.
     #[must_use]
     pub(crate) fn is_consistent(&self) -> bool {
-        let (bound, account) = (&self.bound, &self.bound.serviceaccount);
+        let bound = &self.bound;
+        let account = &self.bound.serviceaccount;
         !account.name.is_empty()
             && !bound.namespace.is_empty()
             && self.sub == service_account_name(&bound.namespace, &account.name)

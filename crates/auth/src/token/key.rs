@@ -79,6 +79,7 @@ impl Signer {
         provider::install();
         let key = EncodingKey::from_ec_pem(pem.as_bytes()).map_err(KeyError::Malformed)?;
         let mut jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).map_err(KeyError::Malformed)?;
+
         let kid = jwk.thumbprint(ThumbprintHash::SHA256).map_err(KeyError::Malformed)?;
         jwk.common.key_id = Some(kid.clone());
         jwk.common.public_key_use = Some(PublicKeyUse::Signature);
@@ -114,6 +115,7 @@ impl Signer {
             let key = DecodingKey::from_jwk(&signer.jwk).map_err(KeyError::Malformed)?;
             Ok((signer.kid.clone(), key))
         };
+
         Ok(Verifier {
             keys: signers().map(key).collect::<Result<_, KeyError>>()?,
             jwks: signers().map(|signer| signer.jwk.clone()).collect(),
@@ -181,9 +183,12 @@ impl Verifier {
         if token.len() > TOKEN_MAX || token.matches('.').count() != 2 {
             return Err(VerifyError::Other);
         }
+
         let header = jsonwebtoken::decode_header(token).map_err(|_| VerifyError::Other)?;
+        // The issuer selects the layout of the claims. Nothing else is read before the signature is verified.
         let unverified =
             jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token).map_err(|_| VerifyError::Other)?;
+
         let kid = header.kid.as_deref();
         let claims = match unverified.get("iss").and_then(Value::as_str) {
             Some(issuer) if issuer == self.issuer => self.verified_claims(token, kid)?,

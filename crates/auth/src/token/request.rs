@@ -40,8 +40,10 @@ pub fn validate_request(request: &Value, errors: &mut Errors) {
     if seconds > MAX_SECONDS {
         errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
     }
+
     if let Some(object) = request.pointer("/spec/boundObjectRef").filter(|value| value.is_object()) {
-        let (version, kind) = (text(object, "/apiVersion"), text(object, "/kind"));
+        let version = text(object, "/apiVersion");
+        let kind = text(object, "/kind");
         if !matches!((version, kind), ("v1", "Pod" | "Secret" | "Node")) {
             let detail = "cannot bind token to this object: only v1 Pod, Secret and Node are supported";
             errors.invalid(&spec.child("boundObjectRef"), format!("{version}, Kind={kind}"), detail);
@@ -54,9 +56,11 @@ pub fn validate_request(request: &Value, errors: &mut Errors) {
 pub fn read_request(request: &Value, api_audiences: &[String]) -> TokenSpec {
     let audiences = items(request, "/spec/audiences").iter().filter_map(Value::as_str).map(str::to_owned);
     let audiences: Vec<String> = audiences.collect();
+
     let object = request.pointer("/spec/boundObjectRef").filter(|object| object.is_object());
     let reference =
         |object: &Value| Reference { name: text(object, "/name").to_owned(), uid: text(object, "/uid").to_owned() };
+
     TokenSpec {
         audiences: if audiences.is_empty() { api_audiences.to_vec() } else { audiences },
         seconds: request.pointer("/spec/expirationSeconds").and_then(Value::as_i64).unwrap_or(DEFAULT_SECONDS),

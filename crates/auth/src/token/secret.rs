@@ -88,7 +88,8 @@ impl Signer {
     /// [`KeyError::Sign`] if signing fails.
     pub fn mint_for(&self, secret: &Value) -> Result<String, KeyError> {
         let annotation = |name| meta::annotation(secret, name).unwrap_or_default().to_owned();
-        let (namespace, account) = (meta::namespace(secret).to_owned(), annotation(ACCOUNT_NAME));
+        let namespace = meta::namespace(secret).to_owned();
+        let account = annotation(ACCOUNT_NAME);
         self.sign(&SecretClaims {
             iss: ISSUER.to_owned(),
             sub: service_account_name(&namespace, &account),
@@ -146,17 +147,20 @@ pub fn check_secret(
     account: Option<&Value>,
 ) -> Result<(), SecretError> {
     let secret = secret.filter(|secret| !meta::is_being_deleted(secret)).ok_or(SecretError::Gone)?;
-    let held = decoded(secret, "token").unwrap_or_default();
-    if payload_digest(&held) != payload_digest(token.as_bytes()) {
+    let stored_token = decoded(secret, "token").unwrap_or_default();
+    if payload_digest(&stored_token) != payload_digest(token.as_bytes()) {
         return Err(SecretError::Other);
     }
-    let (namespace, claimed) = (claims.bound.namespace.clone(), &claims.bound.serviceaccount);
+
+    let namespace = claims.bound.namespace.clone();
+    let claimed = &claims.bound.serviceaccount;
     let Some(account) = account.filter(|account| !meta::is_being_deleted(account)) else {
         return Err(SecretError::NoAccount { namespace, name: claimed.name.clone() });
     };
     if meta::uid(account) != claimed.uid {
         return Err(SecretError::OtherAccount { uid: meta::uid(account).to_owned(), claim: claimed.uid.clone() });
     }
+
     if meta::label(secret, INVALID_SINCE).is_some_and(|since| !since.is_empty()) {
         let secret = text(secret, "/metadata/name").to_owned();
         return Err(SecretError::Marked { namespace, secret, account: claimed.name.clone() });
@@ -169,8 +173,9 @@ pub fn check_secret(
 #[must_use]
 pub fn last_used_update(secret: &Value, now: Timestamp) -> Option<String> {
     let day = |at: Timestamp| at.strftime("%Y-%m-%d").to_string();
-    let (today, tomorrow) = (day(now), now.checked_add(Span::new().hours(24)).map(day));
-    let noted = meta::label(secret, LAST_USED).unwrap_or_default();
-    let is_noted = noted == today || tomorrow.is_ok_and(|tomorrow| noted == tomorrow);
-    (!is_noted).then_some(today)
+    let today = day(now);
+    let tomorrow = now.checked_add(Span::new().hours(24)).map(day);
+    let last_used = meta::label(secret, LAST_USED).unwrap_or_default();
+    let is_current = last_used == today || tomorrow.is_ok_and(|tomorrow| last_used == tomorrow);
+    (!is_current).then_some(today)
 }

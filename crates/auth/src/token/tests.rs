@@ -55,7 +55,8 @@ fn token_authenticates_its_service_account() {
 
 #[test]
 fn rejects_tokens_with_a_reason() {
-    let (signer, other) = (signer(), signer());
+    let other = signer();
+    let signer = signer();
     let verifier = signer.verifier(&[], &["api"]).unwrap();
     let check = |token: &str, now: i64, expect: VerifyError| {
         assert_eq!(verifier.verify(token, &[], now).unwrap_err(), expect);
@@ -79,7 +80,8 @@ fn rejects_tokens_with_a_reason() {
 
 #[test]
 fn older_key_still_verifies() {
-    let (old, new) = (signer(), signer());
+    let old = signer();
+    let new = signer();
     let verifier = new.verifier(&[&old], &["api"]).unwrap();
     assert!(verifier.verify(&old.mint(&claims()).unwrap(), &[], NOW).is_ok());
     assert_eq!(verifier.jwks()["keys"].as_array().unwrap().len(), 2);

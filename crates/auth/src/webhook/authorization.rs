@@ -20,6 +20,9 @@ const MAX_CONDITIONS: usize = 64;
 /// Maximum timeout of a webhook, as upstream.
 const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A webhook's reason is cut to this length.
+const MAX_REASON_BYTES: usize = 1024;
+
 /// A parsed `AuthorizationConfiguration`.
 #[derive(Debug, Default)]
 pub struct AuthorizationConfig {
@@ -54,10 +57,14 @@ impl AuthorizationConfig {
         config_file::parse(bytes, |file| {
             file.expect_kind("apiserver.config.k8s.io", "AuthorizationConfiguration");
             file.allow_only(&["apiVersion", "kind", "authorizers"]);
-            let (mut webhooks, mut before_rbac) = (Vec::new(), None);
+
+            let mut webhooks = Vec::new();
+            let mut before_rbac = None;
             for authorizer in file.children("authorizers") {
                 let kind = authorizer.text("type");
-                authorizer.allow_only(&["type", "name", "webhook"][..2 + usize::from(kind == "Webhook")]);
+                let fields: &[&str] = if kind == "Webhook" { &["type", "name", "webhook"] } else { &["type", "name"] };
+                authorizer.allow_only(fields);
+
                 match kind.as_str() {
                     "Node" => {}
                     "RBAC" => before_rbac = before_rbac.or(Some(webhooks.len())),
@@ -66,6 +73,7 @@ impl AuthorizationConfig {
                     _ => authorizer.error("type", format_args!("{kind:?} must be one of Node, RBAC, Webhook")),
                 }
             }
+
             if before_rbac.is_none() {
                 file.error("authorizers", "must list RBAC, which cannot be turned off");
             }
@@ -89,10 +97,12 @@ impl Webhook {
             "connectionInfo",
             "matchConditions",
         ]);
+
         let timeout = duration(&section, "timeout").filter(|timeout| *timeout <= MAX_TIMEOUT);
         if timeout.is_none() {
             section.error("timeout", "must be a duration up to 30s");
         }
+
         let ttl = |field: &str, switch: &str, default: u64| match section.flag(switch) {
             Some(false) => Duration::ZERO,
             _ => duration(&section, field).unwrap_or(Duration::from_secs(default)),
@@ -100,6 +110,7 @@ impl Webhook {
         let choice = |field: &str, [no, yes]: [&str; 2]| {
             section.choose(field, &section.text(field), &[(no, false), (yes, true)]).unwrap_or_default()
         };
+
         let conditions = section.children("matchConditions");
         if conditions.len() > MAX_CONDITIONS {
             section.error("matchConditions", format_args!("must have at most {MAX_CONDITIONS} items"));
@@ -109,6 +120,7 @@ impl Webhook {
             condition.required("expression");
             condition.expression("expression", "request", true)
         };
+
         Self {
             name: authorizer.required("name"),
             connection: connection(&section.child("connectionInfo"), files).unwrap_or_default(),
@@ -128,8 +140,11 @@ impl Webhook {
     pub fn review(&self, request: &Attributes<'_>) -> Result<String, AuthzResult> {
         let mut spec = review::spec(request);
         if !self.conditions.is_empty() {
-            let (variable, steps) = (Datum::json(&spec), config_file::budget());
-            let results: Vec<_> = self.conditions.iter().map(|one| one.holds(("request", &variable), &steps)).collect();
+            let variable = Datum::json(&spec);
+            let steps = config_file::budget();
+            let results: Vec<_> =
+                self.conditions.iter().map(|condition| condition.holds(("request", &variable), &steps)).collect();
+            // A false condition outranks an error in another one.
             if results.contains(&Ok(false)) {
                 return Err(AuthzResult::no_opinion(""));
             }
@@ -137,7 +152,9 @@ impl Webhook {
                 return Err(self.failed(&why));
             }
         }
+
         if self.is_beta {
+            // v1beta1 spells this field without the `s`.
             spec["group"] = spec.as_object_mut().and_then(|spec| spec.remove("groups")).unwrap_or_default();
         }
         let version = if self.is_beta { "authorization.k8s.io/v1beta1" } else { "authorization.k8s.io/v1" };
@@ -151,8 +168,10 @@ impl Webhook {
     pub fn decision(&self, response: &[u8]) -> Result<(AuthzResult, Duration), String> {
         let review: Value = serde_json::from_slice(response).map_err(|error| format!("invalid response: {error}"))?;
         let status = review.get("status").filter(|status| status.is_object()).ok_or("the response has no status")?;
+
         let reason = status["reason"].as_str().unwrap_or_default();
-        let reason = &reason[..reason.floor_char_boundary(1024)];
+        let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
+
         Ok(match (status["denied"] == true, status["allowed"] == true) {
             (true, _) => (AuthzResult::deny(reason), self.denied_ttl),
             (false, true) => (AuthzResult::allow(reason), self.allowed_ttl),
