@@ -82,7 +82,8 @@ async fn main() -> Result<()> {
     let stop = CancellationToken::new();
     let (_streams, queue) = mpsc::channel(1);
     let running = tokio::spawn({
-        let (server, stop) = (server.clone(), stop.clone());
+        let server = server.clone();
+        let stop = stop.clone();
         async move { server.run(listener, queue, stop).await }
     });
     server.bootstrap(&ca.certificate.pem()).await?;

@@ -174,7 +174,8 @@ impl Client {
     /// # Errors
     /// The API error.
     pub async fn update(&self, kind: &'static Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
-        let (namespace, name) = (api::meta::namespace(object), api::meta::name(object));
+        let namespace = api::meta::namespace(object);
+        let name = api::meta::name(object);
         let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
         self.object(Verb::Update, target, Vec::new(), Body::Decoded(object.clone()), BodyType::Json).await
     }
@@ -221,8 +222,8 @@ impl Client {
     ) -> Result<Vec<String>, ApiError> {
         let parameters = [("force", "true"), ("fieldManager", &self.agent), ("dryRun", "All")];
         let query = owned(&parameters[..2 + usize::from(dry_run)]);
-        let (target, body) =
-            (Target::new(kind, namespace, api::meta::name(object)), Body::Encoded(object.to_string().into()));
+        let target = Target::new(kind, namespace, api::meta::name(object));
+        let body = Body::Encoded(object.to_string().into());
         let request = self.request(Verb::Patch, target, query, body, BodyType::Apply);
         let warnings = request.warnings.clone();
         pipeline::run(&self.shared, request).await.map(|_| warnings.take())

@@ -86,7 +86,8 @@ pub(crate) async fn convert_for_selection(
     records(shared, kind, all.iter_mut().collect()).await?;
     for record in &mut all {
         let object = object::served(kind, record);
-        let (body, fields) = (object::encode(&object), object::fields(kind, &object));
+        let body = object::encode(&object);
+        let fields = object::fields(kind, &object);
         *record = Arc::new(Record { body, fields, ..Record::clone(record) });
     }
     Ok(all)

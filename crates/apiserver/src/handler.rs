@@ -187,7 +187,8 @@ async fn dispatch(
             Box::pin(images::handle(shared, (&user, lifetime), head, (operation, info), body)).await
         }
         Destination::Resource { target, verb, format } => {
-            let (target, verb) = (target.clone(), verb.ok_or_else(ApiError::method_not_allowed)?);
+            let target = target.clone();
+            let verb = verb.ok_or_else(ApiError::method_not_allowed)?;
             match streams::is_stream(&target) {
                 // Pod logs, exec, port forwarding and proxying last as long as the client wants.
                 true => {
@@ -253,7 +254,9 @@ async fn object(
     let renderer = Renderer::new(&shared.cache, target.kind, format, &head.query, now)?;
     let user_agent = head.text(header::USER_AGENT).unwrap_or_default().to_owned();
     let query = head.query.clone();
-    let (term, admission_warnings, conversions) = (None, AdmissionWarnings::default(), Conversions::of(target.kind));
+    let term = None;
+    let admission_warnings = AdmissionWarnings::default();
+    let conversions = Conversions::of(target.kind);
     let request = request::Request {
         user,
         verb,

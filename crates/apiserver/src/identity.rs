@@ -86,7 +86,8 @@ fn read_status(status: &Value, requested: &[String], own: &[String]) -> Review {
         return Err(format!("the token webhook rejected the token: {:.256}", text(&status["error"])));
     }
     let extra = info["extra"].as_object().into_iter().flatten().map(|(key, values)| (key.to_string(), texts(values)));
-    let (name, uid) = (text(&info["username"]), text(&info["uid"]));
+    let name = text(&info["username"]);
+    let uid = text(&info["uid"]);
     let mut user = User { name, uid, groups: texts(&info["groups"]), extra: extra.collect() };
     user.authenticated();
     let valid = texts(&status["audiences"]);

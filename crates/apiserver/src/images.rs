@@ -99,7 +99,9 @@ async fn execute(
 ) -> Result<Value, ApiError> {
     let backend =
         shared.images.backend.get().ok_or_else(|| ApiError::unavailable("this API server stores no images"))?;
-    let (namespace, name, timeout) = (&info.namespace, &info.name, shared.config.body_timeout());
+    let namespace = &info.namespace;
+    let name = &info.name;
+    let timeout = shared.config.body_timeout();
     match operation {
         Operation::List => backend.list(namespace).await,
         Operation::Missing => backend.missing(namespace, body::read(body, timeout).await?).await,

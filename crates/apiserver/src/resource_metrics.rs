@@ -106,7 +106,8 @@ async fn list(
     let records = view.range(&selection.scope.prefix, None).filter(|record| selection.matches(record));
     let items: Vec<Value> =
         records.filter_map(|record| Some(whole((entry.find)(&usage, record)?, record, now))).collect();
-    let (kind, version) = (format!("{}List", entry.kind), format!("{GROUP}/{VERSION}"));
+    let kind = format!("{}List", entry.kind);
+    let version = format!("{GROUP}/{VERSION}");
     Ok(json!({ "kind": kind, "apiVersion": version, "metadata": {}, "items": items }))
 }
 

@@ -49,7 +49,8 @@ pub(crate) fn on_write(
     if !std::ptr::eq(kind, &SERVICE) {
         return Ok(Default::default());
     }
-    let (new, ranges) = (new.to_mut(), ranges::Ranges::of(pools, view));
+    let new = new.to_mut();
+    let ranges = ranges::Ranges::of(pools, view);
     let pools = &*ranges.pools;
     let mut errors = Errors::new();
     families::choose(new, old, &pools.families(), &mut errors);
@@ -121,7 +122,8 @@ fn port_claims(service: &Value) -> BTreeSet<store::Key> {
 fn changes(now: Timestamp, old: Option<&Value>, new: Option<&Value>) -> Vec<Op> {
     let Some(service) = new.or(old) else { return Vec::new() };
     let owner: std::sync::Arc<str> = owner(service).into();
-    let (had, has) = (old.map(addresses).unwrap_or_default(), new.map(addresses).unwrap_or_default());
+    let had = old.map(addresses).unwrap_or_default();
+    let has = new.map(addresses).unwrap_or_default();
     let mut ops = Vec::new();
     for ip in had.difference(&has) {
         ops.push(Op::Release { name: ip_claim(ip), owner: owner.clone() });
@@ -131,7 +133,8 @@ fn changes(now: Timestamp, old: Option<&Value>, new: Option<&Value>) -> Vec<Op> 
         ops.push(Op::Claim { name: ip_claim(ip), owner: owner.clone() });
         ops.push(object::put(&IP_ADDRESS, object::key(&IP_ADDRESS, "", ip), &ip_object(ip, service, now)));
     }
-    let (had, has) = (old.map(port_claims).unwrap_or_default(), new.map(port_claims).unwrap_or_default());
+    let had = old.map(port_claims).unwrap_or_default();
+    let has = new.map(port_claims).unwrap_or_default();
     ops.extend(had.difference(&has).map(|name| Op::Release { name: name.clone(), owner: owner.clone() }));
     ops.extend(has.difference(&had).map(|name| Op::Claim { name: name.clone(), owner: owner.clone() }));
     ops

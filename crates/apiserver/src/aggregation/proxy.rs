@@ -50,7 +50,8 @@ pub(crate) async fn handle(
     reject_redirect(&response)?;
 
     let fields = std::mem::take(response.headers_mut());
-    let (status, upgrades) = (response.status(), response.status() == StatusCode::SWITCHING_PROTOCOLS);
+    let status = response.status();
+    let upgrades = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let headers = proxy::headers::for_client(fields, upgrades, str::to_owned);
     let body = match (upgrades, upgrade.filter(|_| wants_upgrade)) {
         (true, Some(client)) => relay::join(lifetime, client, response),

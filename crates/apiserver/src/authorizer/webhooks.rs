@@ -92,7 +92,8 @@ impl Authorizer for Hook<'_> {
 }
 
 async fn decide(shared: &ServerState, settings: &Authorization, call: Call) -> (Call, AuthzResult) {
-    let (hook, key) = (&settings.config.webhooks[call.0], format!("{} {}", call.0, call.1));
+    let hook = &settings.config.webhooks[call.0];
+    let key = format!("{} {}", call.0, call.1);
     if let Some(cached) = settings.decisions.get(&key) {
         return (call, cached);
     }

@@ -62,7 +62,8 @@ async fn update_dangling_conditions(shared: &Arc<ServerState>, view: &View) {
 fn refresh(flow: &FlowControl, view: &View) {
     let all =
         |kind| view.range(&object::prefix(kind, ""), None).map(|record| object::decode(record)).collect::<Vec<_>>();
-    let (schemas, levels) = (all(&FLOW_SCHEMA), all(&PRIORITY_LEVEL_CONFIGURATION));
+    let schemas = all(&FLOW_SCHEMA);
+    let levels = all(&PRIORITY_LEVEL_CONFIGURATION);
     // Keep the defaults until the cluster's own configuration has been created.
     if !schemas.is_empty() && !levels.is_empty() {
         flow.set(schemas.into_iter(), &levels);

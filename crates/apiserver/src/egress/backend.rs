@@ -113,7 +113,8 @@ fn external_endpoints(slices: &[Value], port: &str) -> Vec<(IpAddr, u16)> {
 }
 
 fn slices(view: &View, namespace: &str, name: &str) -> Vec<Value> {
-    let (index, under) = (format!("{namespace}/{name}"), object::prefix(&ENDPOINT_SLICE, namespace));
+    let index = format!("{namespace}/{name}");
+    let under = object::prefix(&ENDPOINT_SLICE, namespace);
     view.by_index_under(SERVICE_INDEX, &index, &under, None).map(|record| object::decode(record)).collect()
 }
 

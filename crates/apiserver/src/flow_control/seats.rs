@@ -77,7 +77,8 @@ impl SeatPool {
         };
         let all: i64 = levels.iter().map(|level| shares(level).0).sum();
         let part = |of: usize, number: i64, whole: i64| {
-            let (of, whole) = (i64::try_from(of).unwrap_or(i64::MAX), whole.max(1));
+            let of = i64::try_from(of).unwrap_or(i64::MAX);
+            let whole = whole.max(1);
             usize::try_from((of.saturating_mul(number) + whole - 1) / whole).unwrap_or_default()
         };
         let mut known = self.levels.lock();
@@ -208,7 +209,8 @@ fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
 
 /// Deals the flow a hand of distinct queues and returns the shortest.
 fn shortest<T>(queues: &[VecDeque<T>], hand: usize, flow: u64) -> Option<usize> {
-    let (mut left, mut dealt) = (flow, Vec::with_capacity(hand));
+    let mut left = flow;
+    let mut dealt = Vec::with_capacity(hand);
     for turn in 0..hand.min(queues.len()) {
         let rest = (queues.len() - turn) as u64;
         let mut card = usize::try_from(left % rest).unwrap_or_default();

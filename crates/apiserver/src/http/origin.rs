@@ -63,8 +63,9 @@ mod tests {
             let request = request.body(()).unwrap();
             assert_eq!(is_cross_site(request.method(), request.uri(), request.headers()), expect, "{method} {lines:?}");
         };
-        let (socket, browser, foreign) =
-            ("upgrade: websocket", "user-agent: Mozilla/5.0", "origin: https://other.example");
+        let socket = "upgrade: websocket";
+        let browser = "user-agent: Mozilla/5.0";
+        let foreign = "origin: https://other.example";
         check("POST", &[], false);
         check("GET", &[foreign, "sec-fetch-site: cross-site"], false);
         check("POST", &[foreign], true);

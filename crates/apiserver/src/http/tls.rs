@@ -71,7 +71,8 @@ fn config_with_resolver(
 /// # Errors
 /// See [`TlsError`].
 pub fn signed_by(client_roots: &[CertificateDer<'static>]) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let (roots, provider) = (roots(client_roots)?, rustls::crypto::ring::default_provider());
+    let roots = roots(client_roots)?;
+    let provider = rustls::crypto::ring::default_provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into()).allow_unauthenticated();
     Ok(verifier.build()?)
 }

@@ -48,7 +48,8 @@ pub(super) async fn authenticate(
         result => result.map_err(|error| error.to_string())?,
     }
     if known.is_some_and(|known| known.fetched.elapsed() > MAX_KEY_AGE) && provider.last_fetch.try_lock().is_ok() {
-        let (shared, provider) = (shared.clone(), provider.clone());
+        let shared = shared.clone();
+        let provider = provider.clone();
         tokio::spawn(async move { refresh(&shared, &provider).await });
     }
     let user = provider.issuer.user(jwt, now)?;
@@ -128,7 +129,9 @@ fn reachable(url: &str, issuer: &str, discovery: &str) -> Result<Uri, String> {
         let parsed = url.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));
         parsed.ok_or_else(|| format!("the provider's endpoint {url:?} is not an https URL"))
     };
-    let (mut parts, issuer, discovery) = (parse(url)?.into_parts(), parse(issuer)?, parse(discovery)?);
+    let mut parts = parse(url)?.into_parts();
+    let issuer = parse(issuer)?;
+    let discovery = parse(discovery)?;
     if parts.authority.as_ref() == issuer.authority() && discovery.host().and_then(webhook::service_of).is_some() {
         parts.authority = discovery.authority().cloned();
     }

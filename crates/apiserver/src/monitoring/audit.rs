@@ -21,7 +21,8 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         let value = req.query.get(label).filter(|value| !value.is_empty())?.to_owned();
         Some(Matcher { label: (*label).to_owned(), operator: Operator::Is, value })
     };
-    let (limit, now) = (logs::limit(&req.query)?, clock::now());
+    let limit = logs::limit(&req.query)?;
+    let now = clock::now();
     let query = LogQuery {
         matchers: FIELDS.iter().filter_map(matcher).collect(),
         since: times::time(&req.query, "since", now)?,
@@ -30,7 +31,10 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         newest: true,
         ..LogQuery::default()
     };
-    let (nodes, most, mut results, mut reservations) = (req.shared.monitoring.records()?, query.limit, vec![], vec![]);
+    let nodes = req.shared.monitoring.records()?;
+    let most = query.limit;
+    let mut results = vec![];
+    let mut reservations = vec![];
     let take = |result, reservation| {
         results.push(result);
         reservations.push(reservation);

@@ -48,7 +48,8 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     let deleted = permissions::any_deleted(&req, &log_query.created).await?;
     let event_filter = LogMatcher::new(&log_query).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let updates = updates.map(move |batch| {
-        let (_permits, mut text) = (&permits, Vec::new());
+        let _permits = &permits;
+        let mut text = Vec::new();
         match batch {
             Ok(batch) => {
                 let now = batch.iter().filter_map(|event| event.new.as_deref());
@@ -74,7 +75,8 @@ fn push(line: &str, text: &mut Vec<u8>) {
 
 /// Parses the query from the request's parameters, except for the namespaces.
 fn log_query(req: &MonitoringRequest<'_>, now: Timestamp) -> Result<LogQuery, ApiError> {
-    let (query, limit) = (&req.query, logs::limit(&req.query)?);
+    let query = &req.query;
+    let limit = logs::limit(&req.query)?;
     let matcher = |label: &str| {
         let value = query.get(label).filter(|value| !value.is_empty())?;
         let value = if label == "kind" { kind(req, value) } else { value.to_owned() };
@@ -116,7 +118,8 @@ pub(super) async fn search(
     view: View,
     log_query: &LogQuery,
 ) -> Result<(SearchResult, Vec<String>), ApiError> {
-    let (records, chosen) = (req.shared.monitoring.records()?, log_query.clone());
+    let records = req.shared.monitoring.records()?;
+    let chosen = log_query.clone();
     let choosing = req.evaluate(move |budget| {
         let prefixes = match &chosen.namespaces {
             Some(all) => all.iter().map(|namespace| object::prefix(&CORE_EVENT, namespace)).collect(),
@@ -128,7 +131,8 @@ pub(super) async fn search(
         events::choose(records.map(|record| object::decode(record)), &chosen)
     });
     let live = choosing.await?.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let (mut reservations, mut all) = (vec![req.tenant.reserve(live.text_bytes())?], vec![live]);
+    let mut reservations = vec![req.tenant.reserve(live.text_bytes())?];
+    let mut all = vec![live];
     let take = |partial, reservation| {
         all.push(partial);
         reservations.push(reservation);
@@ -139,7 +143,8 @@ pub(super) async fn search(
         fan_out::all((&*records, &req.tenant), &node_query, (fan_out::read, SearchResult::extend), take).await?;
     // Another node holds a copy of most of these Events.
     warnings.iter_mut().for_each(|warning| *warning = warning.replacen("data from node", "data held only by node", 1));
-    let (limit, newest) = (log_query.limit, log_query.newest);
+    let limit = log_query.limit;
+    let newest = log_query.newest;
     let merging = req.evaluate(move |_| {
         let mut found = SearchResult::merge(all, usize::MAX, newest);
         events::distinct(&mut found);

@@ -109,7 +109,8 @@ async fn one<T: Default>(
     node_query: &NodeQuery,
     (read, extend): Decoder<T>,
 ) -> Result<(T, Reservation), Failure> {
-    let (mut whole, mut reservation) = (T::default(), tenant.reserve(0).map_err(Failure::Memory)?);
+    let mut whole = T::default();
+    let mut reservation = tenant.reserve(0).map_err(Failure::Memory)?;
     let mut parts = records.query(node, node_query).await.map_err(Failure::Node)?;
     while let Some(part) = parts.next().await {
         let part = part.map_err(Failure::Node)?;

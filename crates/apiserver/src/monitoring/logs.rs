@@ -37,7 +37,8 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     let mut log_query = log_query(&req.query, now)?;
     let readable = permissions::namespaces(&req, permissions::LOGS, named).await?;
     (log_query.namespaces, log_query.created) = (readable.namespaces, readable.created);
-    let (records, tenant) = (req.shared.monitoring.records()?, req.tenant.clone());
+    let records = req.shared.monitoring.records()?;
+    let tenant = req.tenant.clone();
     let permits = (tenant.stream()?, req.shared.streams.acquire_permit()?);
     let live = match req.query.flag("follow") {
         true => {
@@ -52,7 +53,8 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     // Read the first page before responding, so that an invalid query gets an error status.
     let first = Page::read((&*records, &tenant), log_query, BTreeSet::new()).await?;
     let pages = stream::unfold(Some(Step::Read(Box::new(first))), move |step| {
-        let (records, tenant) = (records.clone(), tenant.clone());
+        let records = records.clone();
+        let tenant = tenant.clone();
         async move {
             let page = match step? {
                 Step::Read(page) => *page,
@@ -110,7 +112,8 @@ pub(super) async fn search(
     from: (&dyn MonitoringBackend, &Arc<Tenant>),
     log_query: &LogQuery,
 ) -> Result<(SearchResult, Vec<String>), ApiError> {
-    let (limit, newest) = (log_query.limit, log_query.newest);
+    let limit = log_query.limit;
+    let newest = log_query.newest;
     let mut found = SearchResult::default();
     let node_query = monitoring::NodeQuery::Logs(log_query.clone());
     let mut merged = None;

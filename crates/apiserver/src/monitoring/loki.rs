@@ -110,7 +110,8 @@ impl Scope {
             filters: scope.filters.clone(),
             ..options.clone()
         };
-        let (mut all, mut all_warnings) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut all_warnings = Vec::new();
         if let Some(lines) = &self.lines {
             let records = req.shared.monitoring.records()?;
             let (found, warnings) = logs::search((&*records, &req.tenant), &with(lines)).await?;
@@ -225,7 +226,8 @@ async fn sources(req: &MonitoringRequest<'_>, parameter: &str) -> Result<Sources
     if queries.is_empty() {
         queries.push("{}");
     }
-    let ((since, until), mut all) = (span(req)?, Sources::default());
+    let (since, until) = span(req)?;
+    let mut all = Sources::default();
     let options = LogQuery { only_sources: true, since: Some(since), until: Some(until), ..LogQuery::default() };
     let mut memory = req.tenant.reserve(0)?;
     for query in queries {

@@ -108,7 +108,8 @@ pub(super) async fn namespaces(
     permission: Permission,
     named: BTreeSet<String>,
 ) -> Result<Readable, ApiError> {
-    let (shared, user) = (req.shared, &*req.user);
+    let shared = req.shared;
+    let user = &*req.user;
     if !named.is_empty() {
         for namespace in &named {
             authorizer::request(shared, &within(user, permission, namespace)).await?;
@@ -148,7 +149,8 @@ pub(super) async fn any_deleted(
         return Ok(future::ready(()).boxed());
     }
     let scope = Scope { prefix: object::prefix(&NAMESPACE, ""), index: None };
-    let (mut changes, created) = (req.shared.storage.watch(scope, view.revision())?, created.clone());
+    let mut changes = req.shared.storage.watch(scope, view.revision())?;
+    let created = created.clone();
     Ok(Box::pin(async move {
         let deletes =
             |event: &Event| event.new.is_none() && created.contains_key(object::name_of(&event.subject().key));

@@ -111,7 +111,9 @@ fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, Failure> {
         let time = times::time(&req.query, name, clock::now())?;
         Ok(time.ok_or_else(|| bad_data(format!("invalid parameter {name:?}: it is missing")))?.as_millisecond())
     };
-    let (start, end, step) = (time("start")?, time("end")?, req.query.get("step").unwrap_or_default());
+    let start = time("start")?;
+    let end = time("end")?;
+    let step = req.query.get("step").unwrap_or_default();
     let seconds = step.parse().ok().or_else(|| Some(step.parse::<SignedDuration>().ok()?.as_secs_f64()));
     let step = seconds.map_or(0, |seconds: f64| (seconds * 1000.0) as i64);
     if step <= 0 {
@@ -138,7 +140,8 @@ async fn run(req: &MonitoringRequest<'_>, kind: QueryKind) -> Result<Vec<u8>, Fa
             Grid { start: times::time(&req.query, "time", now)?.unwrap_or(now).as_millisecond(), step: 1, count: 1 }
         }
     };
-    let (text, permitted) = (req.query.get("query").unwrap_or_default().to_owned(), permitted(req).await?);
+    let text = req.query.get("query").unwrap_or_default().to_owned();
+    let permitted = permitted(req).await?;
     let store = rules::Store::of(req, permitted.namespaces.clone()).await?;
     let planning = req.evaluate(move |budget| {
         let mut query = Query::parse(&text)?;
@@ -216,11 +219,13 @@ async fn labels(
     let now = clock::now();
     let time =
         |name: &str, or: Timestamp| times::time(&req.query, name, now).map(|time| time.unwrap_or(or).as_millisecond());
-    let (from, to) = (time("start", now.saturating_sub(LABELS_RANGE).unwrap_or(now))?, time("end", now)?);
+    let from = time("start", now.saturating_sub(LABELS_RANGE).unwrap_or(now))?;
+    let to = time("end", now)?;
     let selectors: Vec<String> = req.query.all("match[]").map(str::to_owned).collect();
     let permitted = permitted(req).await?;
     let planning = req.evaluate(move |_| {
-        let (grid, mut needs) = (Grid { start: to, step: 1, count: 1 }, Vec::new());
+        let grid = Grid { start: to, step: 1, count: 1 };
+        let mut needs = Vec::new();
         for selector in selectors {
             needs.extend(Query::parse(&selector)?.needs(grid));
         }

@@ -118,7 +118,8 @@ impl monitoring_promql::Rules for Lookup<'_> {
     }
 
     fn namespaced(&self, name: &str, is_selected: &dyn Fn(&str) -> bool) -> Result<Vec<(String, Rule)>, QueryError> {
-        let (mut read, mut found) = (self.read.borrow_mut(), Vec::new());
+        let mut read = self.read.borrow_mut();
+        let mut found = Vec::new();
         for (&namespace, objects) in self.namespaced.iter().filter(|(namespace, _)| is_selected(namespace)) {
             self.budget.spend(objects.len())?;
             if !read.contains_key(namespace) {

@@ -36,7 +36,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Serves a scrape. The whole response is rendered and compressed first, so a client that reads slowly holds nothing
 /// but that memory, which is charged to its tenant.
 pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    let (visibility, mut reservation) = (Visibility::of(&req).await?, req.tenant.reserve(0)?);
+    let visibility = Visibility::of(&req).await?;
+    let mut reservation = req.tenant.reserve(0)?;
     let rendering = req.tenant.evaluate(req.shared.config.request_timeout(), move |budget| {
         let mut texts = Vec::new();
         for objects in KINDS {
@@ -70,7 +71,8 @@ fn render(
         budget.poll().map_err(|_| ApiError::timeout())?;
         let mut compressed = 0;
         objects.collect(&object::served(objects.kind, record), |index, labels, value| {
-            let (family, text) = (families[index], &mut texts[index]);
+            let family = families[index];
+            let text = &mut texts[index];
             if text.is_empty() {
                 let kind = if family.is_counter() { "counter" } else { "gauge" };
                 text.open = format!("# TYPE {} {kind}\n", family.name);
@@ -150,7 +152,8 @@ pub(super) struct Visibility {
 impl Visibility {
     pub(super) async fn of(req: &MonitoringRequest<'_>) -> Result<Self, ApiError> {
         let view = req.shared.storage.read(Freshness::Any).await?;
-        let (shared, user) = (req.shared.clone(), req.user.clone());
+        let shared = req.shared.clone();
+        let user = req.user.clone();
         let check = |all: &dyn Authorizer| KINDS.iter().for_each(|one| drop(namespaces(all, &view, &user, one.kind)));
         let decisions = Decisions::prepare(&shared, check).await;
         Ok(Self { shared, user, view, decisions, kinds: HashMap::new(), readable: BTreeMap::new() })
@@ -218,7 +221,8 @@ mod tests {
             String::from_utf8(rendered(text)).expect("text"),
             "a{b=\"x\\\"y\\\\z\\n\",c=\"\"} 1.5\na 1000000000\n"
         );
-        let (mut long, lines) = (Text::default(), 20_000);
+        let mut long = Text::default();
+        let lines = 20_000;
         (0..lines).for_each(|number| _ = long.push("a", &[("pod", &number.to_string())], 0.0));
         assert!(long.packed.len() > 2 && long.packed.iter().map(Vec::len).sum::<usize>() < 100_000);
         let rendered = String::from_utf8(rendered(long)).expect("text");

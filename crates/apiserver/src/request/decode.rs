@@ -66,7 +66,8 @@ fn malformed(what: &str, error: &dyn std::fmt::Display) -> ApiError {
 /// # Errors
 /// 400 if it is malformed, or if its kind does not match the path.
 pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
-    let (kind, sub) = (request.target.kind, request.target.sub);
+    let kind = request.target.kind;
+    let sub = request.target.sub;
     let ty = type_of(kind, sub);
     let (mut object, duplicate) = read(request, ty)?;
     request.audit.identify(&object);
@@ -139,7 +140,8 @@ fn check_apply_fields(
     let errors: Vec<String> =
         unknown.iter().map(|field_error| format!(".{}: field not declared in schema", path(field_error))).collect();
     let errors = if errors.len() == 1 { errors.concat() } else { format!("errors:\n  {}", errors.join("\n  ")) };
-    let (namespace, name) = (meta::namespace(config), meta::name(config));
+    let namespace = meta::namespace(config);
+    let name = meta::name(config);
     let what = format!("{namespace}/{name}; {group}/{version}, Kind={kind}");
     let message = format!("failed to create typed patch object ({what}): {errors}");
     Err(Status::failure(500, "", message, None).into())
@@ -175,7 +177,8 @@ fn apply_field_validation(
 
 /// Checks that an apply configuration has `apiVersion` and `kind`.
 fn require_type_meta(config: &Value) -> Result<(), ApiError> {
-    let (api_version, kind) = (meta::api_version(config), meta::kind(config));
+    let api_version = meta::api_version(config);
+    let kind = meta::kind(config);
     if !api_version.is_empty() && !kind.is_empty() {
         return Ok(());
     }
@@ -194,7 +197,8 @@ fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Res
             "the object provided is unrecognized (must be of type {kind}): {why}"
         )));
     }
-    let (sent, sent_kind) = (meta::api_version(object), meta::kind(object));
+    let sent = meta::api_version(object);
+    let sent_kind = meta::kind(object);
     if !sent.is_empty() && sent != expected {
         let message =
             format!("the API version in the data ({sent}) does not match the expected API version ({expected})");

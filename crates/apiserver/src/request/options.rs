@@ -53,7 +53,9 @@ impl WriteOptions {
         if !errors.is_empty() {
             return Err(ApiError::invalid("meta.k8s.io", options_kind, "", &errors));
         }
-        let (force, now, term) = (query.flag("force"), request.now, request.term);
+        let force = query.flag("force");
+        let now = request.now;
+        let term = request.term;
         Ok(Self { dry_run, manager, validation, force, now, term })
     }
 

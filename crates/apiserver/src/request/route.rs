@@ -188,7 +188,8 @@ mod tests {
     }
 
     fn check_watch(path: &str, expect: (&str, &str, Option<&str>)) {
-        let (mut segments, mut query) = (segments(path), Query::default());
+        let mut segments = segments(path);
+        let mut query = Query::default();
         assert!(strip_watch_segment(&mut segments), "{path}");
         let target = target(&Catalog::built_in(), &segments).expect("there").into_watch(&mut query);
         assert_eq!(target.verb(&Method::GET, &query), Some(Verb::Watch));

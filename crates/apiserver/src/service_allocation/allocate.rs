@@ -63,13 +63,15 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
     if !fields::needs_node_ports(new) {
         return Ok(());
     }
-    let (had, owner, allocates) =
-        (old.map(port_claims).unwrap_or_default(), owner(new), fields::allocates_node_ports(new));
+    let had = old.map(port_claims).unwrap_or_default();
+    let owner = owner(new);
+    let allocates = fields::allocates_node_ports(new);
     let mut ports = fields::ports(new).to_vec();
     let mut given = explicit_node_ports(&ports);
     let mut taken: Vec<i64> = given.values().copied().collect();
     for index in 0..ports.len() {
-        let (own, protocol) = (number(&ports[index], "port"), text(&ports[index], "/protocol").to_owned());
+        let own = number(&ports[index], "port");
+        let protocol = text(&ports[index], "/protocol").to_owned();
         let requested = number(&ports[index], "nodePort");
         if requested != 0 {
             if !had.contains(&port_claim(&protocol, requested)) {
@@ -142,7 +144,8 @@ pub(super) fn health_check_port(
     if !fields::needs_health_check(new) {
         return Ok(());
     }
-    let (requested, owner) = (fields::health_check_port(new), owner(new));
+    let requested = fields::health_check_port(new);
+    let owner = owner(new);
     if requested == 0 {
         let held = port_claims(new);
         let usable = |port: i64| {

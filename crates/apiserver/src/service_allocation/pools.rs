@@ -137,7 +137,8 @@ impl Range {
     fn of_addresses(text: &str) -> Result<Self, PoolError> {
         let error = |why| PoolError { value: text.to_owned(), why };
         let (address, bits) = api::address::range(text).map_err(error)?;
-        let (is_ipv4, width) = (address.is_ipv4(), if address.is_ipv4() { 32 } else { 128 });
+        let is_ipv4 = address.is_ipv4();
+        let width = if address.is_ipv4() { 32 } else { 128 };
         let host_bits = width - u32::from(bits);
         if !(2..=64).contains(&host_bits) {
             return Err(error("its prefix leaves too few or too many addresses"));

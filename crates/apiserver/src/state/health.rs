@@ -76,7 +76,8 @@ impl Health {
         let checks: Vec<_> =
             self.checks.read().iter().filter(|(_, probe, _)| ready || *probe == Probe::Live).cloned().collect();
         let mut text = if only.is_none() { "[+]ping ok\n".to_owned() } else { String::new() };
-        let (mut ok, mut found) = (true, only.is_none());
+        let mut ok = true;
+        let mut found = only.is_none();
         for (name, _, check) in checks.iter().filter(|(name, ..)| only.is_none_or(|o| o == *name)) {
             found = true;
             let mut result = Ok(());
@@ -96,7 +97,8 @@ impl Health {
 
     /// Records the result of a check for [`Health::slis`]. `document` is the endpoint, such as `healthz`.
     pub fn observe(&self, name: &str, document: &str, ok: bool) {
-        let (name, endpoint) = (("name", name.to_owned()), ("type", document.to_owned()));
+        let name = ("name", name.to_owned());
+        let endpoint = ("type", document.to_owned());
         let status = ("status", if ok { "success" } else { "error" }.to_owned());
         self.last.get_or_create(&[name.clone(), endpoint.clone()]).set(i64::from(ok));
         self.totals.get_or_create(&[name, status, endpoint]).inc();

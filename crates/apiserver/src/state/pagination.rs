@@ -54,7 +54,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn retains_snapshot_while_pages_are_requested() {
-        let (snapshots, view) = (PaginationSnapshots::default(), State::default().view());
+        let snapshots = PaginationSnapshots::default();
+        let view = State::default().view();
         snapshots.keep(&view);
         for (pause, is_retained) in [(IDLE_TTL, true), (IDLE_TTL, true), (IDLE_TTL, true), (IDLE_TTL * 3, false)] {
             timeout(pause, snapshots.expire()).await.expect_err("it never returns");

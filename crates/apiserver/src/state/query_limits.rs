@@ -165,7 +165,8 @@ impl Tenant {
     ) -> Result<T, ApiError> {
         let own = acquire(&self.evaluation).await?;
         let shared = acquire(&self.pool.evaluations).await?;
-        let (permit, cancelled) = (self.permit(vec![own, shared]), Arc::new(AtomicBool::new(false)));
+        let permit = self.permit(vec![own, shared]);
+        let cancelled = Arc::new(AtomicBool::new(false));
         let _cancel = CancelOnDrop(cancelled.clone());
         let running = tokio::task::spawn_blocking(move || {
             // Held until the work has really stopped, which can be after its request has ended.

@@ -81,7 +81,8 @@ impl Authorizers {
 
     /// Calls `run` with the RBAC index and the authorizer chain.
     pub fn with<T>(&self, run: impl FnOnce(&RbacIndex, &dyn Authorizer) -> T) -> T {
-        let (index, nodes) = (self.index.read(), self.nodes.read());
+        let index = self.index.read();
+        let nodes = self.nodes.read();
         let node = NodeAuthorizer { index: &nodes, rules: &self.node_rules };
         run(&index, &Chain(&[&Masters, &AlwaysAllowed, &node, &MetricsAuthorizer(&*index), &*index]))
     }
@@ -103,8 +104,10 @@ impl Authorizers {
 
     fn apply(&self, event: &Event) {
         let object = object::decode(event.subject());
-        let (namespace, name) = (meta::namespace(&object), meta::name(&object));
-        let (key, exists) = (&event.subject().key, event.new.is_some());
+        let namespace = meta::namespace(&object);
+        let name = meta::name(&object);
+        let key = &event.subject().key;
+        let exists = event.new.is_some();
         match (key.starts_with(PODS), key.starts_with(VOLUMES)) {
             (true, _) if exists => self.nodes.write().put(&object),
             (true, _) => self.nodes.write().remove(namespace, name),
@@ -170,7 +173,8 @@ async fn sync_until_error(shared: &ServerState) -> Result<(), ApiError> {
 
 /// Builds both indexes. Takes seconds in a large cluster.
 fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
-    let (mut index, mut nodes) = (RbacIndex::new(), NodeIndex::new());
+    let mut index = RbacIndex::new();
+    let mut nodes = NodeIndex::new();
     view.range(PREFIX, None).for_each(|record| _ = index.put(&object::decode(record)));
     view.range(PODS, None).for_each(|record| nodes.put(&object::decode(record)));
     view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));

@@ -72,7 +72,8 @@ pub(super) fn spawn_session(
                     false => kubelets.attach(&destination, &started).await,
                 }
             };
-            let ((input, from), (to, output)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+            let (input, from) = mpsc::channel(QUEUE);
+            let (to, output) = mpsc::channel(QUEUE);
             let running = session::run(command.clone(), start, from, to);
             let client_io = async {
                 match transport {

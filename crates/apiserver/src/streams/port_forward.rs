@@ -140,7 +140,8 @@ async fn forward<S: AsyncRead + AsyncWrite>(
     destination: &PodTarget,
 ) -> io::Result<()> {
     let (mut streams, connection) = spdy::serve(io);
-    let (idle, slots) = (Idle::new(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+    let idle = Idle::new();
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let pairing = async {
         let mut halves: HashMap<String, Stream> = HashMap::new();
         let mut connections = JoinSet::new();
@@ -156,7 +157,9 @@ async fn forward<S: AsyncRead + AsyncWrite>(
             };
             let is_error = |stream: &Stream| stream.header("streamtype") == "error";
             let (error, data) = if is_error(&stream) { (stream, other) } else { (other, stream) };
-            let (kubelets, destination, idle) = (kubelets.clone(), destination.clone(), idle.clone());
+            let kubelets = kubelets.clone();
+            let destination = destination.clone();
+            let idle = idle.clone();
             connections.spawn(async move {
                 let _slot = slot;
                 let port = data.header("port").to_owned();

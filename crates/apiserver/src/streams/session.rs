@@ -253,7 +253,8 @@ mod tests {
             resize,
             exit: Box::pin(async { Exit::Code(0) }),
         };
-        let ((input, from), (to, mut output)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+        let (input, from) = mpsc::channel(QUEUE);
+        let (to, mut output) = mpsc::channel(QUEUE);
         let running = run(Command::default(), async { Ok(process) }, from, to);
         let client = async {
             input.send(Incoming::Stdin(Bytes::from_static(b"hello"))).await.expect("taken");

@@ -145,7 +145,8 @@ mod tests {
         let (mut streams, connection) = serve(ours);
         let (mut reader, mut writer) = tokio::io::split(theirs);
         let client = async {
-            let (mut packer, mut unpacker) = (HeaderCompressor::new().expect("packs"), HeaderDecompressor::default());
+            let mut packer = HeaderCompressor::new().expect("packs");
+            let mut unpacker = HeaderDecompressor::default();
             let headers = vec![("streamtype".to_owned(), "stdin".to_owned())];
             let sent = [
                 Frame::Open { stream: 1, end: false, headers },

@@ -110,7 +110,8 @@ pub async fn run_with_admission(
     mut admission: Option<DynamicAdmission<'_>>,
     mut decide: impl FnMut(&View, Mutation<'_>) -> Result<Step, ApiError> + Send,
 ) -> Result<Reply, ApiError> {
-    let (mut freshness, mut mutated) = (Freshness::Any, None::<(Value, String)>);
+    let mut freshness = Freshness::Any;
+    let mut mutated = None::<(Value, String)>;
     for _ in 0..MAX_TRIES {
         let view = shared.storage.read(freshness).await?;
         let applies = admission.as_ref().is_some_and(|admission| admission.may_apply(shared, &view));

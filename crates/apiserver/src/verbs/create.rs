@@ -101,7 +101,8 @@ pub(super) fn complete_and_decide(
     mutation: Mutation<'_>,
     record_ownership: RecordOwnership,
 ) -> Result<Step, ApiError> {
-    let (kind, mutation) = (request.target.kind, mutation.based_on(""));
+    let kind = request.target.kind;
+    let mutation = mutation.based_on("");
     if matches!(mutation, Mutation::NotNeeded) && !admission::mutates(kind) {
         return decide(
             shared,
@@ -199,7 +200,8 @@ fn decide(
     mut guards: Vec<Guard>,
 ) -> Result<Step, ApiError> {
     let kind = request.target.kind;
-    let (namespace, name) = (meta::namespace(object), meta::name(object));
+    let namespace = meta::namespace(object);
+    let name = meta::name(object);
     let key = object::key(kind, namespace, name);
     guards.extend(namespace_lifecycle::check_namespace_active(view, kind, namespace, name)?);
     // As upstream, a denial by validating admission is reported first.

@@ -174,7 +174,8 @@ fn returned(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Repl
 
 /// Replies with a success Status.
 fn removed(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
-    let (name, uid) = (meta::name(old).to_owned(), meta::uid(old).to_owned());
+    let name = meta::name(old).to_owned();
+    let uid = meta::uid(old).to_owned();
     Box::new(move |_, _| {
         let of = resource(kind);
         let mut status = Status::success(None);

@@ -77,7 +77,8 @@ fn record<T>(
 ) -> Result<T, ApiError> {
     let kind = request.target.kind;
     let ty = kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
-    let (time, api_version) = (meta::time(options.now), kind.api_version());
+    let time = meta::time(options.now);
+    let api_version = kind.api_version();
     let subresource = request.target.sub.map_or("", |sub| sub.name);
     let writer = Writer {
         manager: &options.manager,

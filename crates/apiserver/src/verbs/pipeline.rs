@@ -28,7 +28,8 @@ pub fn run(shared: &Arc<ServerState>, mut request: Request) -> BoxFuture<'_, Res
         }
 
         audit::begin_internal(shared, &mut request, "").await;
-        let (trail, is_watch) = (request.audit.clone(), request.verb == Verb::Watch);
+        let trail = request.audit.clone();
+        let is_watch = request.verb == Verb::Watch;
         let result = match authorizer::internal(shared, &request).await {
             Ok(()) => handle(shared, request).await,
             Err(denied) => Err(denied),
@@ -50,7 +51,8 @@ pub fn run(shared: &Arc<ServerState>, mut request: Request) -> BoxFuture<'_, Res
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     request.warnings.add(deprecated(&request));
     let admission_warnings = request.admission_warnings.clone();
-    let (kind, trail) = (request.target.kind, request.audit.clone());
+    let kind = request.target.kind;
+    let trail = request.audit.clone();
     audit::record_request(&request);
 
     let reply = match verbs::k3s_compat::is_relevant(&request) {

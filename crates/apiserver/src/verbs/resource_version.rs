@@ -50,7 +50,8 @@ pub fn freshness(version: Option<&str>) -> Result<Freshness, ApiError> {
 /// # Errors
 /// 400 or 422 if the parameters are inconsistent.
 pub fn of_list(query: &Query) -> Result<ListRevision, ApiError> {
-    let (version, rule) = (query.get("resourceVersion"), query.get("resourceVersionMatch"));
+    let version = query.get("resourceVersion");
+    let rule = query.get("resourceVersionMatch");
     let continued = query.get("continue").is_some();
     if query.has("sendInitialEvents") {
         return Err(forbidden_parameter("sendInitialEvents", "sendInitialEvents is forbidden for list"));

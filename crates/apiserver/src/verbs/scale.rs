@@ -46,7 +46,8 @@ async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, 
 
 async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(request, "PatchOptions")?;
-    let (kind, is_apply) = (request.target.kind, request.body_type == BodyType::Apply);
+    let kind = request.target.kind;
+    let is_apply = request.body_type == BodyType::Apply;
     let takes_ownership = is_apply && decode::parse(request)?["spec"]["replicas"].is_number();
     let change = |old: &Value| {
         let desired = patched(request, &options, old)?;

@@ -68,7 +68,8 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 
 /// Validates a TokenRequest, and fills in its ServiceAccount and default audiences so that policies can check them.
 fn prepare(shared: &ServerState, request: &Request, account: &Value, mut object: Value) -> Result<Value, ApiError> {
-    let (name, uid) = (meta::name(account), meta::uid(account));
+    let name = meta::name(account);
+    let uid = meta::uid(account);
     let mut errors = Errors::new();
     if !["", name].contains(&meta::name(&object)) {
         let why = "must match the service account name if specified";
@@ -139,7 +140,8 @@ fn check_uid(kind: &kinds::Kind, name: &str, reference: &Reference, actual: &str
     if reference.uid.is_empty() || reference.uid == actual {
         return Ok(());
     }
-    let (expected, found) = (&reference.uid, actual);
+    let expected = &reference.uid;
+    let found = actual;
     let why = format!(
         "the UID in the bound object reference ({expected}) does not match the UID in record. The object might have been deleted and then recreated ({found})"
     );

@@ -122,7 +122,8 @@ pub(super) fn decide(
     make: impl Fn(&Value) -> Result<Value, ApiError>,
     record_ownership: RecordOwnership,
 ) -> Result<Step, ApiError> {
-    let (kind, old) = (request.target.kind, request.served(record)?);
+    let kind = request.target.kind;
+    let old = request.served(record)?;
     let mut new = match mutation.based_on(meta::resource_version(&old)) {
         Mutation::NotNeeded => {
             let mut new = prepare(request, &old, make(&old)?)?;
@@ -158,7 +159,8 @@ pub(super) fn decide(
 
 /// Checks the preconditions, applies defaults, and resets the fields that the request may not change.
 fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiError> {
-    let (kind, name) = (request.target.kind, request.target.name.as_str());
+    let kind = request.target.kind;
+    let name = request.target.name.as_str();
     check_uid(request, &new, meta::uid(old))?;
     check_version(kind, name, &new, meta::resource_version(old))?;
     decode::check_lists(kind, &new, Some(old))?;

@@ -179,7 +179,8 @@ impl WatchStream {
         if self.initial.is_empty() && self.initial_end.is_none() {
             return None;
         }
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         while bytes < CHUNK_BYTES
             && let Some(change) = self.initial.pop_front().map(Change::Added)
         {
@@ -225,7 +226,8 @@ impl WatchStream {
         };
         let mut next = |record: &Option<Arc<Record>>| record.as_ref().and_then(|_| restored.next());
         let events = events.iter().map(|event| {
-            let (old, new) = (next(&event.old), next(&event.new));
+            let old = next(&event.old);
+            let new = next(&event.new);
             Event { revision: event.revision, old, new }
         });
         events.filter_map(|event| change(&self.selection, &event)).collect()

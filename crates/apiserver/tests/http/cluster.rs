@@ -115,9 +115,11 @@ impl Cluster {
         server.set_dashboard(dashboard::handle);
         server.bootstrap(&authority.certificate.pem()).await.unwrap();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
+        let address = listener.local_addr().unwrap();
+        let stop = CancellationToken::new();
         let running = tokio::spawn({
-            let (server, stop) = (server.clone(), stop.clone());
+            let server = server.clone();
+            let stop = stop.clone();
             async move { server.run(listener, mpsc::channel(1).1, stop).await }
         });
         let cluster = Self { server, storage, authority, address, stop, running };

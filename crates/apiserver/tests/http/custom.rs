@@ -60,7 +60,8 @@ async fn each_version_uses_its_own_schema() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let text = json!({ "type": "string" });
-    let (one, two) = (json!({ "a": text, "b": text }), json!({ "b": text, "c": text }));
+    let one = json!({ "a": text, "b": text });
+    let two = json!({ "b": text, "c": text });
     define(&mut admin, json!([version("v1", true, one.clone()), version("v2", false, two.clone())])).await;
     let at = |version: &str, rest: &str| format!("/apis/example.com/{version}/notes{rest}");
     let first = note("first", "v1", &json!({ "a": "A", "b": "B" }));

@@ -21,7 +21,8 @@ struct SigningKey(&'static str, EcdsaKeyPair);
 
 impl SigningKey {
     fn new(id: &'static str) -> Self {
-        let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
+        let random = SystemRandom::new();
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         Self(id, EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref(), &random).unwrap())
     }
@@ -85,7 +86,8 @@ async fn connections(cluster: &Cluster) -> (Connection, Connection) {
 
 #[tokio::test]
 async fn tokens_of_several_issuers_follow_key_rotation_and_survive_an_outage() {
-    let (cluster, authority) = (Cluster::new().await, TestCa::new());
+    let cluster = Cluster::new().await;
+    let authority = TestCa::new();
     let (mut admin, mut client) = connections(&cluster).await;
     let [old, new, other] = ["old", "new", "other"].map(SigningKey::new);
     let keys = Arc::new(Mutex::new(old.published()));

@@ -48,7 +48,8 @@ pub(crate) async fn serve(
     });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (acceptor, service) = (acceptor.clone(), service.clone());
+            let acceptor = acceptor.clone();
+            let service = service.clone();
             tokio::spawn(async move {
                 let stream = TokioIo::new(acceptor.accept(stream).await.ok()?);
                 hyper::server::conn::http1::Builder::new().serve_connection(stream, service).await.ok()

@@ -74,8 +74,8 @@ async fn merge(admin: &mut Connection, path: &str, patch: Value) {
 async fn tenant(cluster: &Cluster, name: &str) -> (Value, Connection) {
     let mut admin = cluster.admin(Protocol::H2).await;
     let namespace = create(&mut admin, "/api/v1/namespaces", json!({ "metadata": { "name": name } })).await;
-    let (metadata, rules) =
-        (json!({ "name": "r" }), json!([{ "apiGroups": ["*"], "resources": ["*"], "verbs": ["get", "list"] }]));
+    let metadata = json!({ "name": "r" });
+    let rules = json!([{ "apiGroups": ["*"], "resources": ["*"], "verbs": ["get", "list"] }]);
     create(&mut admin, &format!("{RBAC}/namespaces/{name}/roles"), json!({ "metadata": metadata, "rules": rules }))
         .await;
     let binding = json!({
@@ -88,7 +88,8 @@ async fn tenant(cluster: &Cluster, name: &str) -> (Value, Connection) {
 
 #[tokio::test]
 async fn role_binding_grants_access_only_since_namespace_creation() {
-    let (cluster, node) = (Cluster::new().await, Arc::new(FakeNode::default()));
+    let cluster = Cluster::new().await;
+    let node = Arc::new(FakeNode::default());
     cluster.server.set_monitoring_backend(node.clone());
     let (namespace, mut user) = tenant(&cluster, "a").await;
     let text = |field: &str| namespace["metadata"][field].as_str().unwrap();
@@ -135,7 +136,8 @@ async fn role_binding_grants_access_only_since_namespace_creation() {
 async fn network_map_and_problems_need_a_cluster_wide_permission() {
     let cluster = Cluster::new().await;
     cluster.server.set_monitoring_backend(Arc::new(FakeNode::default()));
-    let ((_, mut user), mut admin) = (tenant(&cluster, "a").await, cluster.admin(Protocol::H2).await);
+    let (_, mut user) = tenant(&cluster, "a").await;
+    let mut admin = cluster.admin(Protocol::H2).await;
     check(&mut user, http_request("GET /mesh/v1/network"), 403, "cannot list resource").await;
     check(&mut admin, http_request("GET /mesh/v1/network"), 200, r#"{"members":[]}"#).await;
     check(&mut user, http_request("GET /mesh/v1/problems"), 403, "cannot list resource").await;
@@ -167,7 +169,8 @@ async fn applications_need_the_permission_to_list_pods_in_their_scope() {
 async fn prometheus_rule_is_confined_unless_namespace_is_labeled() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
-    let ((_, mut a), (_, mut b)) = (tenant(&cluster, "a").await, tenant(&cluster, "b").await);
+    let (_, mut a) = tenant(&cluster, "a").await;
+    let (_, mut b) = tenant(&cluster, "b").await;
     let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
     let names = json!({ "plural": "prometheusrules", "singular": "prometheusrule", "kind": "PrometheusRule", "listKind": "PrometheusRuleList" });
     let definition = json!({
@@ -235,7 +238,8 @@ async fn samples_are_merged_across_hours_and_charged_to_the_query() {
         Bytes::from(monitoring_tsdb::Block { ticks, runs: runs.collect() }.encode())
     };
     let query = "GET /mesh/prometheus/api/v1/query?query=sum(count_over_time(m%5B1d%5D))&time=86400";
-    let (small, large) = (vec![hour(0, 3), hour(1, 2)], vec![hour(0, 1000); 60]);
+    let small = vec![hour(0, 3), hour(1, 2)];
+    let large = vec![hour(0, 1000); 60];
     for (parts, code, expect) in [(small, 200, r#"[86400,"600"]"#), (large, 422, "192 MiB of memory")] {
         let cluster = Cluster::new().await;
         cluster.server.set_monitoring_backend(Arc::new(FakeNode { parts, ..FakeNode::default() }));

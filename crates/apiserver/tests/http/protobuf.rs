@@ -200,7 +200,8 @@ async fn each_watch_event_is_a_frame() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(Protocol::H2).await;
-        let (mut watcher, mut other) = (cluster.admin(protocol).await, cluster.admin(protocol).await);
+        let mut watcher = cluster.admin(protocol).await;
+        let mut other = cluster.admin(protocol).await;
         let name = format!("a{}", protocol.alpn().len());
         let start = json(&mut admin, &format!("GET {MAPS}")).await.json();
         let from = format!("resourceVersion={}", start["metadata"]["resourceVersion"].as_str().unwrap());

@@ -38,7 +38,9 @@ async fn list(client: &Client) -> (Revision, State) {
 
 /// Creates, updates, relabels or deletes one of a few objects. Some writes fail and some are no-ops.
 async fn write(client: &Client, draw: u64) {
-    let (name, label, content) = (format!("m{}", draw % 5), ((draw >> 8) % 2).to_string(), (draw >> 16) % 3);
+    let name = format!("m{}", draw % 5);
+    let label = ((draw >> 8) % 2).to_string();
+    let content = (draw >> 16) % 3;
     let object =
         json!({ "metadata": { "name": name, "labels": { "x": label } }, "data": { "k": content.to_string() } });
     // Failures are expected, because the object may or may not exist.

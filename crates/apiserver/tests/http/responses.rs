@@ -112,7 +112,8 @@ async fn put_checks_preconditions_or_creates() {
         json!({ "metadata": metadata })
     };
     let version = "leases.coordination.k8s.io \\\"a\\\" is invalid: metadata.resourceVersion: Invalid value: 0: must be specified for an update";
-    let (other, old) = (json!({ "uid": "x" }), json!({ "creationTimestamp": "2001-01-01T00:00:00Z" }));
+    let other = json!({ "uid": "x" });
+    let old = json!({ "creationTimestamp": "2001-01-01T00:00:00Z" });
     for (what, metadata, code, expect) in [
         ("configmaps", json!({}), 404, "not found"),
         ("leases", other.clone(), 409, "UID in precondition: x, UID in object meta: \""),

@@ -37,7 +37,8 @@ async fn serves_handed_over_stream() {
 async fn shutdown_finishes_in_flight_requests() {
     for protocol in BOTH {
         let cluster = Cluster::new().await;
-        let (mut writer, mut watcher) = (cluster.admin(protocol).await, cluster.admin(protocol).await);
+        let mut writer = cluster.admin(protocol).await;
+        let mut watcher = cluster.admin(protocol).await;
         let mut lines = Lines::open(&mut watcher, "").await;
         let map = json!({ "metadata": { "name": WAITS } });
         let write = tokio::spawn(async move { writer.send(http_request(&format!("POST {MAPS}")).json(&map)).await });
@@ -58,8 +59,8 @@ async fn shutdown_finishes_in_flight_requests() {
 async fn shutdown_serves_accepted_client_with_connection_close() {
     for protocol in BOTH {
         let cluster = Cluster::new().await;
-        let (unused_tls, mut keep_alive) =
-            (cluster.tls(&ClientIdentity::Admin, protocol).await, cluster.admin(Protocol::H1).await);
+        let unused_tls = cluster.tls(&ClientIdentity::Admin, protocol).await;
+        let mut keep_alive = cluster.admin(Protocol::H1).await;
         check(&mut keep_alive, http_request("GET /version"), 200, "major").await;
         cluster.stop.cancel();
         let last = keep_alive.send(http_request("GET /version")).await;

@@ -220,7 +220,8 @@ async fn rejected_creates() {
         (&class, "", "preemptionPolicy", json!("")),
     ];
     for ((path, valid), parent, field, value) in cases {
-        let (path, mut object) = (format!("{path}?dryRun=All"), valid.clone());
+        let path = format!("{path}?dryRun=All");
+        let mut object = valid.clone();
         create(&mut admin, &path, valid.clone(), 201).await;
         object.pointer_mut(parent).unwrap()[field] = value;
         let (status, _) = create(&mut admin, &path, object, 422).await;

@@ -84,7 +84,8 @@ async fn sends_each_event_immediately_as_a_line() {
 #[tokio::test]
 async fn table_rows_show_age_at_event_time() {
     let cluster = Cluster::new().await;
-    let (mut admin, mut watcher) = (cluster.admin(Protocol::H2).await, cluster.admin(Protocol::H2).await);
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let mut watcher = cluster.admin(Protocol::H2).await;
     check(&mut admin, http_request(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "")
         .await;
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io";

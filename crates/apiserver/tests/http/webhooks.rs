@@ -275,7 +275,8 @@ async fn conversion_webhook_converts_versions() {
     .await;
     let at = |version: &str, name: &str| format!("/apis/example.com/{version}/namespaces/default/tabs{name}");
     let tab = |size: u32| json!({ "apiVersion": "example.com/v2", "kind": "Tab", "metadata": { "name": "a" }, "spec": { "replicas": size } });
-    let (two, one) = (r#""spec":{"replicas":3}"#, r#""spec":{"size":3}"#);
+    let two = r#""spec":{"replicas":3}"#;
+    let one = r#""spec":{"size":3}"#;
     check(&mut admin, http_request(&format!("POST {}", at("v2", ""))).json(&tab(3)), 201, two).await;
     check(&mut admin, http_request(&format!("GET {}", at("v1", "/a"))), 200, one).await;
     check(&mut admin, http_request(&format!("GET {}", at("v2", "/a"))), 200, two).await;
@@ -312,8 +313,8 @@ async fn prunes_unknown_fields_added_by_webhook() {
 #[tokio::test]
 async fn self_signed_webhook_sees_last_finalizer_removed() {
     let cluster = Cluster::new().await;
-    let (mut params, key) =
-        (rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap(), rcgen::KeyPair::generate().unwrap());
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).unwrap();
     let mut hook = webhook(&cluster, serve_as(&certificate, &key).await, "/judge", &json!({}));

@@ -117,7 +117,8 @@ async fn unready_pods_are_evicted_without_counting() {
         let after = admin.get(&BUDGET, "default", "b").await.unwrap();
         assert_eq!(after["status"]["disruptedPods"], Value::Null);
     };
-    let (none, always) = (|| budget_status(0, 0, 1), json!({ "unhealthyPodEvictionPolicy": "AlwaysAllow" }));
+    let none = || budget_status(0, 0, 1);
+    let always = json!({ "unhealthyPodEvictionPolicy": "AlwaysAllow" });
     for phase in ["Pending", "Succeeded", "Failed"] {
         check(phase, "False", json!({}), none(), true).await;
     }
@@ -142,7 +143,8 @@ async fn concurrent_evictions_never_exceed_budget() {
     let sent: Vec<_> = names
         .iter()
         .map(|name| {
-            let (admin, name) = (admin.clone(), name.clone());
+            let admin = admin.clone();
+            let name = name.clone();
             tokio::spawn(async move { evict(&admin, &name, json!({})).await.is_ok() })
         })
         .collect();

@@ -126,8 +126,8 @@ async fn finalizers_delay_deletion() {
 #[tokio::test]
 async fn any_server_serves_pages_within_history_then_only_the_first() {
     let storage = MemoryStorage::new(State::default());
-    let ((_one, admin), (_two, other)) =
-        (cluster_on(&storage, Config::default()).await, cluster_on(&storage, Config::default()).await);
+    let (_one, admin) = cluster_on(&storage, Config::default()).await;
+    let (_two, other) = cluster_on(&storage, Config::default()).await;
     for i in 0..5 {
         admin.create(&SECRET, "default", &json!({ "metadata": { "name": format!("s{i}") } })).await.unwrap();
     }
@@ -246,7 +246,8 @@ async fn new_permission_applies_immediately_on_every_server() {
     let (two, _) = cluster_on(&storage, Config::default()).await;
     let followers = [one, two.clone()].map(|server| tokio::spawn(async move { server.run_sync().await }));
     for number in 0..50 {
-        let (name, user) = (format!("r{number}"), format!("u{number}"));
+        let name = format!("r{number}");
+        let user = format!("u{number}");
         let user_client = two.client().as_user(User::new(&user, &["system:authenticated"]), "test");
         assert_eq!(user_client.get(&CONFIG_MAP, "default", "none").await.unwrap_err().code(), 403);
         let rule = json!({ "apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"] });

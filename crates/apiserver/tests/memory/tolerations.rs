@@ -34,7 +34,8 @@ async fn only_replaceable_pods_are_evicted_early() {
     let on_node = json!({ "nodeSelectorTerms": [{ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": ["n"] }] }] });
     let local = json!({ "local": { "path": "/v" }, "nodeAffinity": { "required": on_node } });
     for (name, mut spec) in [("local", local), ("nfs", json!({ "nfs": { "server": "s", "path": "/v" } }))] {
-        let (modes, size) = (json!(["ReadWriteOnce"]), json!({ "storage": "1Gi" }));
+        let modes = json!(["ReadWriteOnce"]);
+        let size = json!({ "storage": "1Gi" });
         let claim = json!({ "accessModes": modes, "resources": { "requests": size }, "volumeName": name });
         (spec["accessModes"], spec["capacity"]) = (modes, size);
         admin.create(&PERSISTENT_VOLUME, "", &json!({ "metadata": { "name": name }, "spec": spec })).await.unwrap();

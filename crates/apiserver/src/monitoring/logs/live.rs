@@ -58,7 +58,8 @@ impl LogFollower {
         since: Timestamp,
     ) -> Result<Self, ApiError> {
         let log_query = LogQuery { follow: true, since: Some(since), until: None, ..log_query.clone() };
-        let (parts, nodes) = (SelectAll::new(), BTreeMap::new());
+        let parts = SelectAll::new();
+        let nodes = BTreeMap::new();
         let mut live = Self { records: records.clone(), log_query, parts, nodes, warnings: Vec::new() };
         live.connect_missing().await?;
         // The caller's search for earlier lines reports the same warnings.
@@ -82,8 +83,8 @@ impl LogFollower {
             }
         }
         let opening = to_open.into_iter().map(|(node, since)| {
-            let (records, log_query) =
-                (self.records.clone(), LogQuery { since: Some(since), ..self.log_query.clone() });
+            let records = self.records.clone();
+            let log_query = LogQuery { since: Some(since), ..self.log_query.clone() };
             async move {
                 let late = || NodeQueryError::Unreachable("it did not respond in time".to_owned());
                 let opened = timeout(fan_out::NODE_TIMEOUT, open(&*records, &node, log_query)).await;
@@ -93,7 +94,8 @@ impl LogFollower {
         for (node, opened) in join_all(opening).await {
             match opened {
                 Ok(parts) => {
-                    let (name, end) = (node.clone(), node.clone());
+                    let name = node.clone();
+                    let end = node.clone();
                     let parts = parts.map(move |part| (name.clone(), Some(part)));
                     self.parts.push(parts.chain(stream::iter([(end, None)])).boxed());
                     self.nodes.entry(node).and_modify(|state| (state.is_open, state.is_reported) = (true, false));

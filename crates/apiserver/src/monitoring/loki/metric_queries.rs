@@ -41,7 +41,8 @@ pub(super) async fn range(req: &MonitoringRequest<'_>, query: &str) -> Result<Ve
 
 fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, ApiError> {
     let (since, until) = span(req)?;
-    let (start, end) = (since.as_millisecond(), until.as_millisecond());
+    let start = since.as_millisecond();
+    let end = until.as_millisecond();
     let step = match req.query.get("step") {
         None => ((end - start) / STEPS_DEFAULT).max(1000),
         Some(text) => {
@@ -94,7 +95,8 @@ async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind,
         fetched.push(fetch(req, counted, (level, labels), grid).await?);
     }
     let evaluating = req.evaluate(move |budget| {
-        let (mut series, mut warnings) = (Vec::new(), BTreeSet::new());
+        let mut series = Vec::new();
+        let mut warnings = BTreeSet::new();
         for (index, one) in fetched.into_iter().enumerate() {
             series.extend(one.series(&logql::placeholder(index), grid, budget, &mut warnings)?);
         }
@@ -144,7 +146,8 @@ async fn fetch(
         labels,
         lines: LogQuery { filters, ..LogQuery::default() },
     };
-    let (mut lines, mut events) = (Encoded::default(), None);
+    let mut lines = Encoded::default();
+    let mut events = None;
     if let Some(selected) = scope.lines {
         let node_query = monitoring::NodeQuery::Counts(CountQuery { lines: selected, ..count.clone() });
         let records = req.shared.monitoring.records()?;

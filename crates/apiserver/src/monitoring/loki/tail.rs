@@ -26,11 +26,13 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 
 /// Returns the message stream, which ends when the caller's credentials are no longer valid.
 pub(in crate::monitoring) async fn messages(req: MonitoringRequest<'_>) -> Result<BoxStream<'static, Bytes>, ApiError> {
-    let ((since, _), now) = (span(&req)?, clock::now());
+    let (since, _) = span(&req)?;
+    let now = clock::now();
     let lines = tail_query(&req).await?;
     let pipeline = compile(&req, lines.filters.clone()).await?.map(Arc::new);
     let before = LogQuery { limit: limit(&req)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
-    let (records, permit) = (req.shared.monitoring.records()?, req.tenant.stream()?);
+    let records = req.shared.monitoring.records()?;
+    let permit = req.tenant.stream()?;
     let deleted = permissions::any_deleted(&req, &lines.created).await?;
     // Start following first, so that no line is lost between the search and the live stream.
     let live = LogFollower::open(&records, &lines, now).await?.updates().filter_map(|update| {

@@ -72,7 +72,8 @@ impl<'a> SecretFiles<'a> {
 
     /// Returns all errors. A key that nothing reads is one, because it is probably a misnamed file.
     pub(super) fn finish(self) -> Result<(), Errors> {
-        let (known, mut errors) = (self.known.into_inner(), self.errors.into_inner());
+        let known = self.known.into_inner();
+        let mut errors = self.errors.into_inner();
         let expected = known.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         for (name, _) in entries(self.secret, "/data").filter(|(name, _)| !known.contains(*name)) {
             errors.forbidden(&Path::new("data").key(name), format!("unknown key (expected {expected})"));
@@ -144,7 +145,8 @@ impl Settings for Authentication {
             Provider { issuer, keys: Mutex::default(), last_fetch: None.into(), users: Expiring::default() }.into()
         };
         let providers: Vec<Arc<Provider>> = issuers.into_iter().map(provider).collect();
-        let (secret, scopes) = (files.text("dashboard-client-secret"), files.text("dashboard-scopes"));
+        let secret = files.text("dashboard-client-secret");
+        let scopes = files.text("dashboard-scopes");
         let dashboard = files.text(CLIENT_ID).and_then(|id| {
             let Some(provider) = providers.iter().find(|provider| provider.issuer.audiences.contains(&id)) else {
                 files.error(CLIENT_ID, format!("must be one of the audiences of an issuer in {CONFIG}"));

@@ -146,7 +146,9 @@ mod tests {
     #[tokio::test]
     async fn encodes_output_for_each_subprotocol() {
         let failed = || Status::failure(500, "InternalError", "no", None);
-        let (binary, text, end) = ([0x82, 1, 1, 0x82, 3, 1, b'h', b'i'], b"\x81\x011\x81\x051aGk=", [0x88, 2, 3, 0xe8]);
+        let binary = [0x82, 1, 1, 0x82, 3, 1, b'h', b'i'];
+        let text = b"\x81\x011\x81\x051aGk=";
+        let end = [0x88, 2, 3, 0xe8];
         for old in ["", "channel.k8s.io"] {
             assert_eq!(received(old, Status::success(None)).await, [&binary[..], &end].concat(), "{old}");
             assert_eq!(received(old, failed()).await, [&binary[..], &[0x82, 3, 3, b'n', b'o'], &end].concat(), "{old}");
@@ -188,7 +190,8 @@ mod tests {
     async fn version_5_gets_no_message_before_the_command_starts() {
         for (protocol, gets_message) in [(V4, true), (V5, false)] {
             let (server, mut client) = duplex(1 << 16);
-            let ((input, _from), (_to, output)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+            let (input, _from) = mpsc::channel(QUEUE);
+            let (_to, output) = mpsc::channel(QUEUE);
             tokio::spawn(serve(server, protocol, &COMMAND, input, output));
             assert_eq!(timeout(CLOSE_TIMEOUT, client.read_u8()).await.is_ok(), gets_message, "{protocol}");
         }

@@ -39,12 +39,14 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     let (mut streams, connection) = spdy::serve(io);
     let ending = if protocol == V4 { ExitFormat::Status } else { ExitFormat::PlainText };
     let session = async {
-        let (mut expected, mut opened) = (expected(protocol, command), Vec::new());
+        let mut expected = expected(protocol, command);
+        let mut opened = Vec::new();
         let _ = timeout(HANDSHAKE_TIMEOUT, accept(&mut streams, &mut expected, &mut opened)).await;
         if !expected.is_empty() {
             return report_missing(&opened, &expected, ending).await;
         }
-        let (mut outputs, mut inputs) = (Vec::new(), Vec::new());
+        let mut outputs = Vec::new();
+        let mut inputs = Vec::new();
         for (name, stream) in opened {
             match name.as_str() {
                 "stdin" | "resize" => inputs.push((name == "stdin", stream)),

@@ -149,7 +149,8 @@ fn rewrite(tag: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) -> Opt
     let end = 1 + tag[1..].iter().position(ends).unwrap_or_default();
     let name = String::from_utf8_lossy(&tag[1..end]).to_ascii_lowercase();
     let links = LINKS.iter().find(|(element, _)| *element == name).map_or(&[][..], |(_, links)| links);
-    let (mut at, mut passed) = (end, 0);
+    let mut at = end;
+    let mut passed = 0;
     while let Some((attribute, value)) = attribute(tag, &mut at).filter(|_| !links.is_empty()) {
         let known = links.iter().any(|link| link.as_bytes().eq_ignore_ascii_case(&tag[attribute.clone()]));
         if let Some(text) = std::str::from_utf8(&tag[value.clone()]).ok().filter(|text| known && !text.is_empty()) {
@@ -195,7 +196,8 @@ mod tests {
 
     fn check(page: &str, expect: &str) {
         for size in [1, 5, page.len()] {
-            let (mut links, mut out) = (LinkRewriter::default(), Vec::new());
+            let mut links = LinkRewriter::default();
+            let mut out = Vec::new();
             page.as_bytes().chunks(size).for_each(|part| links.read(part, &|to| format!("^{to}"), &mut out));
             links.end(&mut out);
             assert_eq!(String::from_utf8(out).unwrap(), expect, "{page} in parts of {size}");
@@ -221,7 +223,8 @@ mod tests {
 
     #[test]
     fn unterminated_tag_is_not_buffered_indefinitely() {
-        let (mut links, mut out) = (LinkRewriter::default(), Vec::new());
+        let mut links = LinkRewriter::default();
+        let mut out = Vec::new();
         links.read(&[b"<a ".as_slice(), &vec![b'x'; 2 * TAG_BYTES_MAX]].concat(), &|to| to.to_owned(), &mut out);
         assert_eq!((links.buffer.len(), out.len()), (0, 3 + 2 * TAG_BYTES_MAX));
     }

@@ -159,7 +159,8 @@ mod tests {
         const PAGE: &[u8] = b"<p>hi <a href=\"/x\">there</a>";
         const EXPECT: &[u8] = b"<p>hi <a href=\"/p/x\">there</a>";
         assert_eq!(check("", PAGE.to_vec()).await, EXPECT);
-        let (mut gzip, mut deflate) = (GzEncoder::new(vec![], LEVEL), DeflateEncoder::new(vec![], LEVEL));
+        let mut gzip = GzEncoder::new(vec![], LEVEL);
+        let mut deflate = DeflateEncoder::new(vec![], LEVEL);
         gzip.write_all(PAGE).unwrap();
         deflate.write_all(PAGE).unwrap();
         let mut read = Vec::new();

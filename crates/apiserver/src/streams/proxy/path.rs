@@ -20,7 +20,8 @@ pub(super) struct ProxyPath {
 impl ProxyPath {
     /// Splits a raw request path.
     pub(super) fn of(path: &str) -> Self {
-        let (mut prefix, mut rest) = (String::new(), path);
+        let mut prefix = String::new();
+        let mut rest = path;
         let is_in_namespace = path.split('/').filter(|segment| !segment.is_empty()).nth(2) == Some(IN_NAMESPACE);
         for _ in 0..PREFIX_SEGMENTS + if is_in_namespace { 2 } else { 0 } {
             let segment = rest.trim_start_matches('/');

@@ -80,7 +80,8 @@ pub(crate) fn join(lifetime: RequestLifetime, client: OnUpgrade, mut response: R
 
 /// Copies in both directions until both sides have closed or the connection is idle for too long.
 async fn copy_both_ways(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead + AsyncWrite) -> io::Result<()> {
-    let ((from_one, to_one), (from_other, to_other)) = (tokio::io::split(one), tokio::io::split(other));
+    let (from_one, to_one) = tokio::io::split(one);
+    let (from_other, to_other) = tokio::io::split(other);
     let idle = Idle::new();
     let copying =
         async { tokio::try_join!(copy_one_way(from_one, to_other, &idle), copy_one_way(from_other, to_one, &idle)) };

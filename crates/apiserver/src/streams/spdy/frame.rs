@@ -91,7 +91,8 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
     }
     let mut body = BytesMut::zeroed(length);
     from.read_exact(&mut body).await?;
-    let (body, end) = (body.freeze(), flags & END != 0);
+    let body = body.freeze();
+    let end = flags & END != 0;
     if a & 0x80 == 0 {
         return Ok(Some(Frame::Data { stream: u32::from_be_bytes([a, b, c, d]), end, data: body }));
     }
@@ -189,7 +190,8 @@ impl Default for HeaderDecompressor {
 
 impl HeaderDecompressor {
     fn unpack(&mut self, packed: &[u8]) -> io::Result<Vec<u8>> {
-        let (mut plain, mut rest) = (Vec::new(), packed);
+        let mut plain = Vec::new();
+        let mut rest = packed;
         loop {
             if plain.len() > HEADER_BYTES_MAX {
                 return Err(invalid("headers are too long"));
@@ -257,7 +259,8 @@ mod tests {
     #[test]
     fn dictionary_matches_specification() {
         let dictionary = dictionary();
-        let (mut a, mut b) = (1_u32, 0_u32);
+        let mut a = 1_u32;
+        let mut b = 0_u32;
         for byte in &dictionary {
             a = (a + u32::from(*byte)) % 65_521;
             b = (b + a) % 65_521;
@@ -268,7 +271,8 @@ mod tests {
 
     #[test]
     fn compresses_consecutive_header_blocks() {
-        let (mut packer, mut unpacker) = (HeaderCompressor::new().expect("packs"), HeaderDecompressor::default());
+        let mut packer = HeaderCompressor::new().expect("packs");
+        let mut unpacker = HeaderDecompressor::default();
         for count in [0, 1, 3, 40] {
             let headers: Headers = (0..count).map(|n| (format!("name-{n}"), "value".repeat(n))).collect();
             let packed = packer.pack(&headers).expect("packs");

@@ -85,7 +85,8 @@ impl Budget {
 
     /// Returns whether an unready pod can be evicted without being counted.
     fn spares_unready(&self) -> bool {
-        let (current, desired) = (self.count("currentHealthy"), self.count("desiredHealthy"));
+        let current = self.count("currentHealthy");
+        let desired = self.count("desiredHealthy");
         let always = text(&self.value, "/spec/unhealthyPodEvictionPolicy") == "AlwaysAllow";
         always || (current >= desired && desired > 0)
     }
@@ -106,7 +107,9 @@ impl Budget {
     }
 
     fn denial_message(&self) -> String {
-        let (name, current, desired) = (self.name(), self.count("currentHealthy"), self.count("desiredHealthy"));
+        let name = self.name();
+        let current = self.count("currentHealthy");
+        let desired = self.count("desiredHealthy");
         let has_message = |one: &&Value| text(one, "/status") == "False" && !text(one, "/message").is_empty();
         let cause = condition(&self.value).filter(has_message).map(|one| (text(one, "/reason"), text(one, "/message")));
         match cause {

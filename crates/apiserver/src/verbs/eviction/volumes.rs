@@ -30,7 +30,8 @@ pub(super) async fn check(
     dry_run: bool,
 ) -> Result<(), ApiError> {
     let Some(pod) = get(&view, &POD, namespace, name).filter(|pod| !super::is_exempt(pod)) else { return Ok(()) };
-    let (node, volumes) = (text(&pod, "/spec/nodeName"), to_move(&view, &pod));
+    let node = text(&pod, "/spec/nodeName");
+    let volumes = to_move(&view, &pod);
     let Some(first) = volumes.first() else { return Ok(()) };
     let requested = volumes.iter().filter(|volume| !dry_run && meta::annotation(volume, LOCAL_DRAINING) != Some(node));
     let (guards, ops): (Vec<Guard>, Vec<Op>) = requested.filter_map(|volume| mark(&view, volume, node)).unzip();
@@ -47,7 +48,8 @@ pub(super) async fn check(
 
 /// Returns the write that asks the leader to move a volume away from a node.
 fn mark(view: &View, volume: &Value, node: &str) -> Option<(Guard, Op)> {
-    let (record, mut marked) = (view.get(&object::key(&PERSISTENT_VOLUME, "", meta::name(volume)))?, volume.clone());
+    let record = view.get(&object::key(&PERSISTENT_VOLUME, "", meta::name(volume)))?;
+    let mut marked = volume.clone();
     marked["metadata"]["annotations"][LOCAL_DRAINING] = node.into();
     Some((
         Guard::Unchanged(record.key.clone(), record.modified),
