@@ -78,14 +78,16 @@ impl ExtensionServer {
             .body(Full::new(Bytes::new()))
             .map_err(|error| ApiError::bad_request(error.to_string()))?;
         *request.headers_mut() = proxy::with_identity(std::mem::take(request.headers_mut()), user);
+
         let response = timeout(REQUEST_TIMEOUT, async { send(self.connect(shared).await?, request).await }).await;
         let (code, body) = response.map_err(|_| unreachable("context deadline exceeded"))?.map_err(unreachable)?;
         if code.is_success() {
             return serde_json::from_slice(&body).map_err(ApiError::internal);
         }
+
         let status: Result<Status, _> = serde_json::from_slice(&body);
-        let unclear = |_| Status::failure(code.as_u16(), "", String::from_utf8_lossy(&body), None);
-        Err(status.unwrap_or_else(unclear).into())
+        let from_text = |_| Status::failure(code.as_u16(), "", String::from_utf8_lossy(&body), None);
+        Err(status.unwrap_or_else(from_text).into())
     }
 
     async fn get(&self, shared: &ServerState, path: &str) -> Result<Value, String> {

@@ -64,19 +64,24 @@ impl ApiServer {
     pub async fn bootstrap(&self, client_ca_pem: &str) -> Result<(), ApiError> {
         let client = self.bootstrap_client();
         let changes = missing_roles(&client).await?;
+
         // Controllers act on namespaces and aggregated roles, so create the controllers' permissions first.
         for rank in 0..NAMESPACED {
             apply_rank(&client, &changes, rank).await?;
         }
+
         namespaces(&client).await?;
         apply_rank(&client, &changes, NAMESPACED).await?;
+
         for (name, value, description) in priority_class::SYSTEM {
             let class = json!({ "metadata": { "name": name }, "value": value, "description": description });
             ensure(&client, &PRIORITY_CLASS, "", name, class).await?;
         }
+
         ensure(&client, &STORAGE_CLASS, "", storage_class::LOCAL_CLASS, local_class()).await?;
         ensure(&client, &STORAGE_CLASS, "", storage_class::FAILOVER_CLASS, failover_class()).await?;
         ingress_class(&client).await?;
+
         for namespace in NAMESPACES {
             ensure(&client, &SERVICE_ACCOUNT, namespace, "default", json!({ "metadata": { "name": "default" } }))
                 .await?;
@@ -163,8 +168,8 @@ async fn runtime_classes(client: &Client) -> Result<(), ApiError> {
 /// Publishes the client CA and the front proxy CA, which extension servers use to authenticate requests.
 async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy>) -> Result<(), ApiError> {
     let mut data = json!({ "client-ca-file": pem });
-    if let Some(own) = front_proxy {
-        data["requestheader-client-ca-file"] = own.authority_pem.as_str().into();
+    if let Some(front_proxy) = front_proxy {
+        data["requestheader-client-ca-file"] = front_proxy.authority_pem.as_str().into();
         data["requestheader-allowed-names"] = json!([FRONT_PROXY_USER]).to_string().into();
         for (field, header) in [
             ("requestheader-username-headers", "X-Remote-User"),
@@ -175,8 +180,10 @@ async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy
             data[field] = json!([header]).to_string().into();
         }
     }
+
     let object = json!({ "metadata": { "name": AUTHENTICATION }, "data": data });
     ensure(client, &CONFIG_MAP, "kube-system", AUTHENTICATION, object).await?;
+
     let mut object = client.get(&CONFIG_MAP, "kube-system", AUTHENTICATION).await?;
     let before = object.clone();
     // Keep keys that others have added.
@@ -184,6 +191,7 @@ async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy
     if object == before {
         return Ok(());
     }
+
     client.update(&CONFIG_MAP, "", &object).await.map(drop)
 }
 
@@ -195,6 +203,7 @@ async fn api_services(client: &Client) -> Result<(), ApiError> {
         let versions = group.versions.iter().rev().zip(1..);
         versions.map(move |(version, version_rank)| (group.name, *version, group.priority, 15 * version_rank))
     });
+
     try_join_all(entries.map(|(group, version, priority, version_rank): (_, _, _, i64)| async move {
         let name = api_service::name_of(group, version);
         let object = json!({
@@ -251,6 +260,7 @@ async fn ingress_class(client: &Client) -> Result<(), ApiError> {
     if meta::annotation(&system, CREATED_ANNOTATION).is_some() {
         return Ok(());
     }
+
     let is_first = client.list(&INGRESS_CLASS, "", &[]).await?.records.is_empty()
         && client.list(&INGRESS, "", &[]).await?.records.is_empty();
     let class = json!({
@@ -260,8 +270,9 @@ async fn ingress_class(client: &Client) -> Result<(), ApiError> {
         "spec": { "controller": ingress_class::BUILT_IN_CONTROLLER },
     });
     ensure(client, &INGRESS_CLASS, "", ingress_class::BUILT_IN_CLASS, class).await?;
-    let made = json!({ "metadata": { "annotations": { CREATED_ANNOTATION: "made" } } });
-    client.patch(&NAMESPACE, "", "kube-system", "", &made, PatchType::MergePatch).await.map(drop)
+
+    let marker = json!({ "metadata": { "annotations": { CREATED_ANNOTATION: "made" } } });
+    client.patch(&NAMESPACE, "", "kube-system", "", &marker, PatchType::MergePatch).await.map(drop)
 }
 
 /// Creates the default ServiceCIDR.
@@ -269,15 +280,18 @@ async fn service_ranges(client: &Client, ranges: &[String]) -> Result<(), ApiErr
     const NAME: &str = "kubernetes";
     let object = json!({ "metadata": { "name": NAME }, "spec": { "cidrs": ranges } });
     ensure(client, &SERVICE_CIDR, "", NAME, object).await?;
+
     let mut object = client.get(&SERVICE_CIDR, "", NAME).await?;
     if object.pointer("/status/conditions/0").is_some() {
         return Ok(());
     }
+
     object["status"] = json!({ "conditions": [{
         "type": "Ready", "status": "True", "reason": "", "message": "Kubernetes Service CIDR is ready",
         "lastTransitionTime": object["metadata"]["creationTimestamp"],
     }] });
     match client.update(&SERVICE_CIDR, "status", &object).await {
+        // A conflict means that another writer changed the object first.
         Err(error) if error.code() != 409 => Err(error),
         _ => Ok(()),
     }
@@ -293,6 +307,7 @@ async fn missing_roles(client: &Client) -> Result<Vec<Change>, ApiError> {
             present.insert(id, object);
         }
     }
+
     let find = |kind: &str, namespace: &str, name: &str| present.get(&(kind.into(), namespace.into(), name.into()));
     Ok(auth::bootstrap::missing(find))
 }
@@ -322,7 +337,7 @@ async fn apply_rank(client: &Client, changes: &[Change], target_rank: usize) -> 
 async fn apply_change(client: &Client, change: &Change) -> Result<(), ApiError> {
     let object = object_of(change);
     let (kind, namespace, name) = identify(object)?;
-    let done = match change {
+    let result = match change {
         Change::Create(object) => client.create(kind, &namespace, object).await,
         Change::Update(object) => client.update(kind, "", object).await,
         Change::Replace(object) => {
@@ -330,7 +345,9 @@ async fn apply_change(client: &Client, change: &Change) -> Result<(), ApiError> 
             client.create(kind, &namespace, object).await
         }
     };
-    match done {
+
+    // A conflict means that another writer created or changed the object first.
+    match result {
         Err(error) if error.code() != 409 => Err(error),
         _ => Ok(()),
     }

@@ -85,12 +85,14 @@ impl Client {
     /// # Errors
     /// The API error.
     pub async fn read(&self, path: &str) -> Result<Value, ApiError> {
-        let (plain, query) = path.split_once('?').unwrap_or((path, ""));
+        let (bare_path, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query);
-        let info = RequestInfo::parse("GET", &decode(plain, false), &query.pairs().collect::<Vec<_>>());
+        let info = RequestInfo::parse("GET", &decode(bare_path, false), &query.pairs().collect::<Vec<_>>());
+
         let attributes = info.attributes(&self.user);
         authorizer::enforce(&attributes, &authorizer::authorize_internal(&self.shared, &attributes).await)?;
-        let segments = route::segments(plain);
+
+        let segments = route::segments(bare_path);
         match self.shared.aggregation.server_for(&segments) {
             Some(remote) => remote.get_as(&self.shared, &self.user, path).await,
             None if resource_metrics::is_metrics_path(&segments) => {
@@ -220,11 +222,16 @@ impl Client {
         object: &Value,
         dry_run: bool,
     ) -> Result<Vec<String>, ApiError> {
-        let parameters = [("force", "true"), ("fieldManager", &self.agent), ("dryRun", "All")];
-        let query = owned(&parameters[..2 + usize::from(dry_run)]);
+        let mut parameters = vec![("force", "true"), ("fieldManager", &*self.agent)];
+        if dry_run {
+            parameters.push(("dryRun", "All"));
+        }
+        let query = owned(&parameters);
+
         let target = Target::new(kind, namespace, api::meta::name(object));
         let body = Body::Encoded(object.to_string().into());
         let request = self.request(Verb::Patch, target, query, body, BodyType::Apply);
+
         let warnings = request.warnings.clone();
         pipeline::run(&self.shared, request).await.map(|_| warnings.take())
     }

@@ -145,9 +145,10 @@ impl Config {
             ("maxReadsInFlight", self.max_reads_in_flight),
             ("maxWritesInFlight", self.max_writes_in_flight),
         ];
-        if let Some((field, _)) = counts.into_iter().find(|(_, n)| *n == 0) {
+        if let Some((field, _)) = counts.into_iter().find(|(_, count)| *count == 0) {
             return Err(ConfigError { field, value: "0".into(), remedy: "must be at least 1" });
         }
+
         let seconds = [
             ("handshakeTimeout", self.handshake_timeout_seconds),
             ("headerTimeout", self.header_timeout_seconds),
@@ -156,13 +157,14 @@ impl Config {
             ("watchTimeout", self.watch_timeout_seconds),
             ("bookmarkInterval", self.bookmark_period_seconds),
         ];
-        if let Some((field, value)) = seconds.into_iter().find(|(_, s)| !(1..=86_400).contains(s)) {
+        if let Some((field, value)) = seconds.into_iter().find(|(_, seconds)| !(1..=86_400).contains(seconds)) {
             return Err(ConfigError {
                 field,
                 value: format!("{value}s"),
                 remedy: "must be between 1 and 86400 seconds",
             });
         }
+
         if !(1..=10_000).contains(&self.audit_log.max_size_megabytes) {
             let value = self.audit_log.max_size_megabytes.to_string();
             return Err(ConfigError {
@@ -171,12 +173,14 @@ impl Config {
                 remedy: "must be between 1 and 10000",
             });
         }
+
         if let Err(error) = Pools::new(&self.service_ranges, &self.service_node_ports) {
             return Err(ConfigError { field: "serviceRanges", value: error.value, remedy: error.why });
         }
         if let Some((value, remedy)) = self.pod_security.first_invalid() {
             return Err(ConfigError { field: "podSecurity.exemptions", value, remedy });
         }
+
         if !self.service_account_issuer.starts_with("https://") {
             let value = self.service_account_issuer.clone();
             return Err(ConfigError { field: "serviceAccountIssuer", value, remedy: "must be an https:// URL" });
@@ -186,6 +190,7 @@ impl Config {
             let remedy = "must be an https:// URL or empty";
             return Err(ConfigError { field: "serviceAccountJwksUri", value: uri.clone(), remedy });
         }
+
         Ok(())
     }
 

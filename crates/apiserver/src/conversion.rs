@@ -37,16 +37,18 @@ impl Conversions {
         let Some(cache) = &self.0 else { return Ok(()) };
         let pending = std::mem::take(&mut cache.lock().pending);
         for (kind, object) in &pending {
-            let done = convert(shared, kind, vec![object.clone()]).await?.pop().unwrap_or_default();
+            let converted = convert(shared, kind, vec![object.clone()]).await?.pop().unwrap_or_default();
             let mut cache = cache.lock();
+
             // Also cache the reverse conversion, which yields the original object.
-            let back =
+            let source_version =
                 object.pointer("/apiVersion").and_then(Value::as_str).and_then(|version| version.rsplit('/').next());
             let siblings = [Some(*kind), Some(kind.stored())].into_iter().flatten();
-            if let Some(source) = siblings.map(|kind| kind.version).find(|version| Some(*version) == back) {
-                cache.done.insert((source, done.to_string()), object.clone());
+            if let Some(source) = siblings.map(|kind| kind.version).find(|version| Some(*version) == source_version) {
+                cache.done.insert((source, converted.to_string()), object.clone());
             }
-            cache.done.insert((kind.version, object.to_string()), done);
+
+            cache.done.insert((kind.version, object.to_string()), converted);
         }
         Ok(())
     }
@@ -97,6 +99,7 @@ async fn records(shared: &ServerState, kind: &'static Kind, all: Vec<&mut Arc<Re
     if kind.hooks.custom.is_none_or(|custom| !custom.converts) {
         return Ok(());
     }
+
     let (slots, objects): (Vec<&mut Arc<Record>>, Vec<Value>) = all
         .into_iter()
         .map(|record| (object::decode(record), record))
@@ -106,6 +109,7 @@ async fn records(shared: &ServerState, kind: &'static Kind, all: Vec<&mut Arc<Re
     if objects.is_empty() {
         return Ok(());
     }
+
     for (slot, object) in slots.into_iter().zip(convert(shared, kind, objects).await?) {
         *slot = Arc::new(Record { body: object::encode(&object), ..Record::clone(slot) });
     }
@@ -114,22 +118,26 @@ async fn records(shared: &ServerState, kind: &'static Kind, all: Vec<&mut Arc<Re
 
 /// Calls the conversion webhook of the kind's CustomResourceDefinition.
 async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, ApiError> {
-    let of = format!("{}, Kind={}", text(&objects[0], "/apiVersion"), kind.kind);
-    let failed = |why: String| ApiError::internal(format!("conversion webhook for {of} failed: {why}"));
+    let source = format!("{}, Kind={}", text(&objects[0], "/apiVersion"), kind.kind);
+    let failed = |why: String| ApiError::internal(format!("conversion webhook for {source} failed: {why}"));
+
     let view = shared.storage.read(Freshness::Any).await?;
     let definition = view.get(&object::key(&CUSTOM_RESOURCE_DEFINITION, "", &kind.group_resource()));
     let definition = definition.map(|record| object::decode(record)).unwrap_or_default();
     let webhook = &definition["spec"]["conversion"]["webhook"];
+
     let supported = items(webhook, "/conversionReviewVersions")
         .iter()
-        .find_map(|one| REVIEW_VERSIONS.iter().find(|cache| one == **cache));
+        .find_map(|version| REVIEW_VERSIONS.iter().find(|known| version == **known));
     let review =
         supported.ok_or_else(|| failed("the webhook supports no known ConversionReview version".to_owned()))?;
+
     let uid = uuid::Uuid::new_v4().to_string();
     let review_request = json!({
         "apiVersion": format!("apiextensions.k8s.io/{review}"), "kind": "ConversionReview",
         "request": { "uid": uid, "desiredAPIVersion": kind.api_version(), "objects": objects },
     });
+
     let ca_bundle = STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default();
     let trust = TlsOptions { ca_bundle: &ca_bundle, ..TlsOptions::default() };
     let server = ExternalServer::of(&webhook["clientConfig"]);
@@ -142,12 +150,14 @@ fn read(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<
     let mut review: Value =
         serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
     let mut response = review["response"].take();
+
     if response["uid"] != uid {
         return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
     }
     if response["result"]["status"] != "Success" {
         return Err(response["result"]["message"].as_str().unwrap_or_default().to_owned());
     }
+
     let converted = match response.get_mut("convertedObjects").map(Value::take) {
         Some(Value::Array(all)) if all.len() == objects.len() => all,
         other => {
@@ -155,12 +165,13 @@ fn read(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<
             return Err(format!("it returned {count} objects, expected {}", objects.len()));
         }
     };
+
     converted
         .into_iter()
         .zip(objects)
         .enumerate()
-        .map(|(at, (new, old))| {
-            validate_converted(kind, new, old).map_err(|why| format!("invalid object at index {at}: {why}"))
+        .map(|(index, (new, old))| {
+            validate_converted(kind, new, old).map_err(|why| format!("invalid object at index {index}: {why}"))
         })
         .collect()
 }
@@ -169,12 +180,14 @@ fn validate_converted(kind: &Kind, mut new: Value, mut old: Value) -> Result<Val
     if text(&new, "/apiVersion") != kind.api_version() || text(&new, "/kind") != kind.kind {
         return Err(format!("it is {} of {}", text(&new, "/kind"), text(&new, "/apiVersion")));
     }
+
     for field in ["name", "namespace", "uid"] {
-        let of = |object| meta::get(object).and_then(|meta| meta.get(field)).cloned();
-        if of(&new) != of(&old) {
+        let value_in = |object| meta::get(object).and_then(|meta| meta.get(field)).cloned();
+        if value_in(&new) != value_in(&old) {
             return Err(format!("it changed metadata.{field}"));
         }
     }
+
     for field in ["labels", "annotations"] {
         meta::set(&mut old, field, meta::get(&new).and_then(|meta| meta.get(field)).cloned());
     }

@@ -94,6 +94,7 @@ async fn redeem(shared: &ServerState, client: &DashboardClient, body: Incoming) 
     let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
     let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
     let sent: Value = serde_json::from_slice(&body).unwrap_or_default();
+
     let mut form = format!("grant_type=authorization_code&client_id={}", escape(&client.id));
     // Requiring the verifier keeps a stolen code of another application from being redeemed with the client secret.
     for name in ["code", "code_verifier", "redirect_uri"] {
@@ -101,15 +102,18 @@ async fn redeem(shared: &ServerState, client: &DashboardClient, body: Incoming) 
         let value = value.ok_or_else(|| ApiError::bad_request(format!("{name} is required")))?;
         form.push_str(&format!("&{name}={}", escape(value)));
     }
+
     let mut request = Request::post("/").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
     if let Some(secret) = &client.secret {
         let credentials = STANDARD.encode(format!("{}:{}", escape(&client.id), escape(secret)));
         request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
     }
     let request = request.body(form.into()).map_err(ApiError::internal)?;
+
     let _permit = CALLS.try_acquire().map_err(|_| ApiError::too_many_requests())?;
     let url = endpoint(shared, client, "token_endpoint").await?;
     let (status, response) = provider::call(shared, &client.provider, &url, request).await.map_err(unreachable)?;
+
     let response: Value = serde_json::from_slice(&response).unwrap_or_default();
     let token = response["id_token"].as_str().ok_or_else(|| {
         let why = response["error_description"].as_str().or(response["error"].as_str()).unwrap_or(status.as_str());

@@ -45,6 +45,7 @@ pub(crate) async fn handle(
     if !matches!(head.method, Method::GET | Method::HEAD) {
         return Err(ApiError::no_such_path());
     }
+
     let segments: Vec<&str> = head.segments.iter().map(String::as_str).collect();
     let served = shared.catalogs.current();
     match segments.as_slice() {
@@ -105,8 +106,10 @@ async fn health(shared: &Arc<ServerState>, head: &Head, segments: &[&str]) -> Re
         [_, check] => Some(*check),
         _ => return Err(ApiError::no_such_path()),
     };
+
     let excluded: Vec<&str> = head.query.all("exclude").collect();
     let report = shared.health.report(segments[0], only, &excluded).await.ok_or_else(ApiError::no_such_path)?;
+
     let text = match (report.ok, head.query.has("verbose") && only.is_none()) {
         (true, false) => "ok".to_owned(),
         _ => report.text + "\n",

@@ -67,6 +67,7 @@ pub(crate) async fn run(
             return Err(Rejection::Denied(error));
         }
     };
+
     tracing::Span::current().record("user", caller.name.as_str());
     if caller.name != ANONYMOUS {
         session.mark_authenticated();
@@ -75,16 +76,20 @@ pub(crate) async fn run(
     if route.may_be_stale(head) {
         Box::pin(refresh_route(shared, &caller, head, route)).await;
     }
+
     let destination = &route.destination;
+    // The record names the caller, and starts before impersonation and authorization so that their denials are audited.
     *trail = audit::begin(shared, session, head, &destination.attributes(&caller, head)).await;
     if let Some(stale) = stale_token.get() {
         stale.annotate(trail);
     }
     trail.record(Stage::RequestReceived);
+
     let user = impersonation::apply(shared, caller.clone(), head, destination).await.map_err(Rejection::Denied)?;
     if !Arc::ptr_eq(&user, &caller) {
         trail.set_impersonated(&user);
     }
+
     authorization::check(shared, &user, (head, destination), trail).await.map_err(Rejection::Denied)?;
     if destination.is_long_running() {
         // An administrator may have allowed anonymous watches.

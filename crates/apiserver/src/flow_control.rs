@@ -81,11 +81,13 @@ impl FlowControl {
         let (level, flow) =
             schema.map_or((flow_control::defaults::CATCH_ALL, 0), |schema| (schema.level.as_str(), schema.flow(attrs)));
         let seats = if reads { &self.reads } else { &self.writes };
-        let turn = seats.request(level, flow).ok_or_else(ApiError::too_many_requests)?;
-        let turn = match turn {
+
+        let request = seats.request(level, flow).ok_or_else(ApiError::too_many_requests)?;
+        let turn = match request {
             SeatRequest::Granted(seat) => return Ok(seat),
             SeatRequest::Queued(turn) => turn,
         };
+
         match timeout(request_timeout / QUEUE_WAIT_DIVISOR, turn).await {
             Ok(Ok(seat)) => Ok(seat),
             _ => Err(ApiError::too_many_requests()),

@@ -88,11 +88,13 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     let (mut parts, body) = request.into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>();
     let mut head = Head::of(parts);
+
     if head.path == dashboard_sign_in::PATH {
         let mut response = Box::pin(dashboard_sign_in::handle(shared, session, &head, body)).await;
         response.headers_mut().insert("audit-id", header_value(&head.audit_id));
         return response;
     }
+
     if let Some(dashboard) = shared.dashboard.get()
         && let Some(response) = dashboard(&head.method, &head.path, &head.headers)
     {
@@ -114,6 +116,7 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     if route.destination.is_long_running() {
         trail.record(Stage::ResponseStarted);
     }
+
     let mut response = outcome.unwrap_or_else(|error| indent::maybe(&head, error_response(head.encoding(), &error)));
     for warning in warnings.take() {
         response.headers_mut().append(header::WARNING, warning_value(&warning));
@@ -122,6 +125,7 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     if let Some(schema) = &route.flow_schema {
         response.headers_mut().extend(schema.response_headers.iter().cloned());
     }
+
     let (target, verb) = match &route.destination {
         Destination::Resource { target, verb, .. } => (Some(target), *verb),
         _ => (None, None),
@@ -189,34 +193,18 @@ async fn dispatch(
         Destination::Resource { target, verb, format } => {
             let target = target.clone();
             let verb = verb.ok_or_else(ApiError::method_not_allowed)?;
-            match streams::is_stream(&target) {
-                // Pod logs, exec, port forwarding and proxying last as long as the client wants.
-                true => {
-                    Box::pin(streams::handle(
-                        shared,
-                        StreamRequest { user, verb, target, head, body, upgrade, lifetime, warnings, audit },
-                    ))
-                    .await
-                }
-                false => {
-                    let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
-                    let response = object(
-                        shared,
-                        (user, lifetime),
-                        head,
-                        (target, verb, *format),
-                        body,
-                        timeout,
-                        (warnings, audit),
-                    )
-                    .await?;
-                    if is_websocket_watch {
-                        streams::events::handle(shared, head, upgrade, response)
-                    } else {
-                        Ok(response)
-                    }
-                }
+
+            // Pod logs, exec, port forwarding and proxying last as long as the client wants.
+            if streams::is_stream(&target) {
+                let request = StreamRequest { user, verb, target, head, body, upgrade, lifetime, warnings, audit };
+                return Box::pin(streams::handle(shared, request)).await;
             }
+
+            let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
+            let response =
+                object(shared, (user, lifetime), head, (target, verb, *format), body, timeout, (warnings, audit))
+                    .await?;
+            if is_websocket_watch { streams::events::handle(shared, head, upgrade, response) } else { Ok(response) }
         }
     }
 }
@@ -240,11 +228,13 @@ async fn object(
     if verb == Verb::Watch && format.encoding.stream_media_type().is_none() {
         return Err(ApiError::no_such_stream());
     }
+
     let body_type = content_type::body_type(verb, head.text(header::CONTENT_TYPE))?;
     let body = match verb.reads() {
         true => Bytes::new(),
         false => body::read(body, shared.config.body_timeout()).await?,
     };
+
     // A client can delay its body until after a revocation.
     if !verb.reads() && lifetime.is_withdrawn().await {
         return Err(ApiError::unauthorized());
@@ -254,8 +244,6 @@ async fn object(
     let renderer = Renderer::new(&shared.cache, target.kind, format, &head.query, now)?;
     let user_agent = head.text(header::USER_AGENT).unwrap_or_default().to_owned();
     let query = head.query.clone();
-    let term = None;
-    let admission_warnings = AdmissionWarnings::default();
     let conversions = Conversions::of(target.kind);
     let request = request::Request {
         user,
@@ -265,14 +253,15 @@ async fn object(
         body: request::Body::Encoded(body),
         body_type,
         user_agent,
-        term,
+        term: None,
         now,
         warnings: warnings.clone(),
-        admission_warnings,
+        admission_warnings: AdmissionWarnings::default(),
         lifetime,
         conversions,
         audit: audit.clone(),
     };
+
     let reply = tokio::time::timeout(timeout, large_writes::handle(shared, request));
     let mut reply = reply.await.map_err(|_| ApiError::timeout())??;
     warnings.add(std::mem::take(&mut reply.warnings));
@@ -285,10 +274,11 @@ fn render_reply(shared: &Arc<ServerState>, renderer: Renderer, reply: Reply) -> 
         Payload::Object(object) => (encoding.media_type(), ReplyBody::Full(renderer.object(&object))),
         Payload::List(items) => (encoding.media_type(), renderer.list(items)),
         Payload::Watch(feed) => {
+            // The guard travels with the stream, so the watch is counted until the client has gone.
             let state = (feed, EventWriter::new(renderer), shared.metrics.track_watch());
-            let stream = stream::unfold(state, |(mut feed, mut writer, open)| async move {
+            let stream = stream::unfold(state, |(mut feed, mut writer, guard)| async move {
                 let changes = feed.next().await?;
-                Some((writer.write(&changes), (feed, writer, open)))
+                Some((writer.write(&changes), (feed, writer, guard)))
             });
             let media = encoding.stream_media_type().unwrap_or(encoding.media_type());
             (media, ReplyBody::Stream(stream.boxed()))

@@ -34,10 +34,12 @@ pub(crate) async fn review(shared: &Arc<ServerState>, token: &str, audiences: &[
     let settings = shared.access.authentication.get(shared).await?;
     let jwt = Jwt::parse(token);
     let issuer = jwt.as_ref().map(Jwt::issuer).unwrap_or_default();
+
     // A ServiceAccount token that was rejected here may still be valid for another audience, so it must not leave the cluster.
     if issuer == shared.config.service_account_issuer || issuer == "kubernetes/serviceaccount" {
         return None;
     }
+
     let audiences = if audiences.is_empty() { shared.tokens.audiences() } else { audiences };
     match (settings.providers.iter().find(|provider| provider.issuer.url == issuer), &jwt) {
         (Some(provider), Some(jwt)) => {
@@ -62,9 +64,11 @@ async fn call_webhook(
 ) -> Review {
     let spec = json!({ "token": token, "audiences": audiences });
     let request = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec }).to_string();
-    if let Some(known) = settings.reviews.get(&request) {
-        return known;
+
+    if let Some(cached) = settings.reviews.get(&request) {
+        return cached;
     }
+
     let calling = async {
         let _permit = WEBHOOK_CALLS.acquire().await;
         webhook::post(shared, connection, request.clone().into(), WEBHOOK_TIMEOUT).await.and_then(webhook::successful)
@@ -72,7 +76,9 @@ async fn call_webhook(
     let response = tokio::time::timeout(WEBHOOK_TIMEOUT, calling).await.unwrap_or_else(|_| Err("timed out".to_owned()));
     let response = response.and_then(|body| serde_json::from_slice::<Value>(&body).map_err(|error| error.to_string()));
     let response = response.map_err(|why| format!("failed to call the token webhook: {why}"))?;
+
     let review = read_status(&response["status"], audiences, shared.tokens.audiences());
+    // A failed call has returned above, so only the webhook's own verdicts are cached.
     settings.reviews.insert(&request, review.clone(), if review.is_ok() { ACCEPTED_TTL } else { REJECTED_TTL });
     review
 }
@@ -81,15 +87,18 @@ async fn call_webhook(
 fn read_status(status: &Value, requested: &[String], own: &[String]) -> Review {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let texts = |value: &Value| value.as_array().into_iter().flatten().map(text).collect::<Vec<_>>();
+
     let info = &status["user"];
     if status["authenticated"] != true || text(&info["username"]).is_empty() {
         return Err(format!("the token webhook rejected the token: {:.256}", text(&status["error"])));
     }
+
     let extra = info["extra"].as_object().into_iter().flatten().map(|(key, values)| (key.to_string(), texts(values)));
     let name = text(&info["username"]);
     let uid = text(&info["uid"]);
     let mut user = User { name, uid, groups: texts(&info["groups"]), extra: extra.collect() };
     user.authenticated();
-    let valid = texts(&status["audiences"]);
-    Ok((user, common(requested, if valid.is_empty() { own } else { &valid })?))
+
+    let audiences = texts(&status["audiences"]);
+    Ok((user, common(requested, if audiences.is_empty() { own } else { &audiences })?))
 }

@@ -43,6 +43,7 @@ impl Operation {
         let rest = head.segments.get(3..).filter(|_| head.segments[..3] == ["mesh", "v1", "images"])?;
         let (namespace, rest) = rest.split_first().filter(|(namespace, _)| !namespace.contains('/'))?;
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
+
         let (operation, verb, name) = match (&head.method, &rest[..]) {
             (&Method::GET, []) => (Self::List, "list", ""),
             (&Method::POST, ["missing"]) => (Self::Missing, "create", ""),
@@ -51,6 +52,7 @@ impl Operation {
             (&Method::DELETE, ["names", name]) => (Self::Delete, "delete", *name),
             _ => return None,
         };
+
         let info = RequestInfo {
             verb: verb.to_owned(),
             is_resource: true,
@@ -81,6 +83,7 @@ pub(crate) async fn handle(
 ) -> Result<Response<ReplyBody>, ApiError> {
     let permit = operation.is_transfer().then(|| shared.images.transfers.try_acquire());
     let _permit = permit.transpose().map_err(|_| ApiError::too_many_requests())?;
+
     let response = tokio::select! {
         response = execute(shared, user, head, (operation, info), body) => response?,
         () = lifetime.ended() => {
@@ -102,6 +105,7 @@ async fn execute(
     let namespace = &info.namespace;
     let name = &info.name;
     let timeout = shared.config.body_timeout();
+
     match operation {
         Operation::List => backend.list(namespace).await,
         Operation::Missing => backend.missing(namespace, body::read(body, timeout).await?).await,

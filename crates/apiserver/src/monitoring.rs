@@ -81,6 +81,7 @@ pub(crate) async fn handle(
     let tenant = shared.monitoring.limits.tenant(&user.name);
     let query = parameters(shared, head, body).await?;
     let authorized = MonitoringRequest { shared, user, tenant, query, lifetime };
+
     let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
     match endpoint {
         Endpoint::Logs => logs::handle(authorized).await,
@@ -117,6 +118,7 @@ async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result
         }
         _ => return Err(ApiError::method_not_allowed()),
     };
+
     let pairs = || head.query.pairs().chain(form.pairs());
     if pairs().map(|(name, value)| name.len() + value.len()).sum::<usize>() > PARAMETER_BYTES_MAX {
         return Err(ApiError::bad_request(format!("the parameters are longer than {PARAMETER_BYTES_MAX} bytes")));

@@ -88,7 +88,7 @@ pub(crate) async fn read(shared: &Arc<ServerState>, info: &RequestInfo, query: &
     let now = clock::now();
     match info.verb.as_str() {
         "list" => list(shared, entry, (info, query), now).await,
-        "get" if !entry.of.namespaced || !info.namespace.is_empty() => one(shared, entry, info, now).await,
+        "get" if !entry.of.namespaced || !info.namespace.is_empty() => get(shared, entry, info, now).await,
         "get" => Err(ApiError::no_such_path()),
         _ => Err(ApiError::method_not_allowed()),
     }
@@ -103,15 +103,17 @@ async fn list(
     let selection = Selection::of(entry.of, &info.namespace, query)?;
     let usage = shared.usage.get(shared).await?;
     let view = shared.storage.read(Freshness::Any).await?;
+
     let records = view.range(&selection.scope.prefix, None).filter(|record| selection.matches(record));
     let items: Vec<Value> =
-        records.filter_map(|record| Some(whole((entry.find)(&usage, record)?, record, now))).collect();
+        records.filter_map(|record| Some(with_metadata((entry.find)(&usage, record)?, record, now))).collect();
+
     let kind = format!("{}List", entry.kind);
     let version = format!("{GROUP}/{VERSION}");
     Ok(json!({ "kind": kind, "apiVersion": version, "metadata": {}, "items": items }))
 }
 
-async fn one(
+async fn get(
     shared: &Arc<ServerState>,
     entry: &MetricsResource,
     info: &RequestInfo,
@@ -119,31 +121,36 @@ async fn one(
 ) -> Result<Value, ApiError> {
     let usage = shared.usage.get(shared).await?;
     let view = shared.storage.read(Freshness::Any).await?;
-    let named = match info.namespace.as_str() {
+
+    let display_name = match info.namespace.as_str() {
         "" => info.name.clone(),
         namespace => format!("{namespace}/{}", info.name),
     };
     let record = view.get(&object::key(entry.of, &info.namespace, &info.name));
-    let record = record.ok_or_else(|| ApiError::not_found(entry.of, &named))?;
+    let record = record.ok_or_else(|| ApiError::not_found(entry.of, &display_name))?;
     let found = (entry.find)(&usage, record);
-    let found =
-        found.ok_or_else(|| ApiError::from(Status::not_found(GroupResource::new(GROUP, entry.resource), &named)))?;
-    let mut whole = whole(found, record, now);
-    (whole["kind"], whole["apiVersion"]) = (entry.kind.into(), format!("{GROUP}/{VERSION}").into());
-    Ok(whole)
+    let found = found
+        .ok_or_else(|| ApiError::from(Status::not_found(GroupResource::new(GROUP, entry.resource), &display_name)))?;
+
+    let mut object = with_metadata(found, record, now);
+    object["kind"] = entry.kind.into();
+    object["apiVersion"] = format!("{GROUP}/{VERSION}").into();
+    Ok(object)
 }
 
 /// Adds the measured object's name, namespace and labels to its usage.
-fn whole(mut usage: Value, record: &Record, now: Timestamp) -> Value {
-    let Some(at) = api::key::parse(&record.key) else { return usage };
-    let mut metadata = json!({ "name": at.name, "creationTimestamp": api::meta::time(now) });
-    if !at.namespace.is_empty() {
-        metadata["namespace"] = at.namespace.into();
+fn with_metadata(mut usage: Value, record: &Record, now: Timestamp) -> Value {
+    let Some(key) = api::key::parse(&record.key) else { return usage };
+
+    let mut metadata = json!({ "name": key.name, "creationTimestamp": api::meta::time(now) });
+    if !key.namespace.is_empty() {
+        metadata["namespace"] = key.namespace.into();
     }
     if !record.labels.is_empty() {
         let labels = record.labels.iter().map(|(key, value)| (key.to_string(), Value::from(&**value)));
         metadata["labels"] = Value::Object(labels.collect());
     }
+
     usage["metadata"] = metadata;
     usage
 }

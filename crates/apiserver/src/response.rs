@@ -41,14 +41,13 @@ pub(crate) fn header_value(text: &str) -> HeaderValue {
 /// Responds with a document and its `ETag`, or with 304 if the client's copy is current.
 pub(crate) fn tagged(head: &Head, media: &'static str, body: Bytes, etag: &str) -> Response<ReplyBody> {
     let quoted = format!("\"{etag}\"");
-    let known = head.text(header::IF_NONE_MATCH).is_some_and(|tags| tags.split(',').any(|t| t.trim() == quoted));
-    let mut response = match known {
+    let is_cached =
+        head.text(header::IF_NONE_MATCH).is_some_and(|tags| tags.split(',').any(|tag| tag.trim() == quoted));
+    let mut response = match is_cached {
         true => plain(304, media, ReplyBody::Full(Bytes::new())),
         false => plain(200, media, ReplyBody::Full(body)),
     };
-    if known {
-        *response.status_mut() = StatusCode::NOT_MODIFIED;
-    }
+
     response.headers_mut().insert(header::ETAG, header_value(&quoted));
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
     response

@@ -82,6 +82,7 @@ impl Route {
             let destination = Destination::Aggregated { remote, info: info(head) };
             return Self { destination, flow_schema: None, legacy_watch: false };
         }
+
         let legacy_watch = route::strip_watch_segment(&mut head.segments);
         let destination = if resource_metrics::is_metrics_path(&head.segments) {
             let format = accept::negotiate(head.text(header::ACCEPT), false, false);

@@ -75,22 +75,27 @@ impl ApiServer {
         config.check()?;
         let tls = server_config(secrets)?;
         let tokens = Tokens::new(&config, &secrets.token_key_pem, &secrets.more_token_keys_pem)?;
+
         let timeouts = Timeouts {
             handshake: Duration::from_secs(config.handshake_timeout_seconds),
             header: Duration::from_secs(config.header_timeout_seconds),
         };
         let share = Share { files_max: config.max_connections, ..SHARE };
+
         let pools = Pools::new(&config.service_ranges, &config.service_node_ports)?;
         let catalogs = Catalogs::new(resource_metrics::discovery());
         let shared =
             Arc::new(ServerState::new(storage, config, pools, tokens, catalogs, secrets.serving_ca_pem.clone()));
+
         shared.trust.set(secrets);
         shared.trust.set_token_authority(secrets);
         shared.front_proxy.store(secrets.front_proxy.clone().map(Arc::new));
+
         add_checks(&shared);
         shared.metrics.register(|registry| shared.audit.register(registry));
-        let front = Arc::new(HttpHandler(Arc::clone(&shared)));
-        Ok(Self { acceptor: Arc::new(Acceptor::new(front, tls, timeouts, share)), shared })
+
+        let handler = Arc::new(HttpHandler(Arc::clone(&shared)));
+        Ok(Self { acceptor: Arc::new(Acceptor::new(handler, tls, timeouts, share)), shared })
     }
 
     /// Returns the configuration.
@@ -109,14 +114,18 @@ impl ApiServer {
     pub async fn run_background(&self, stop: CancellationToken) {
         let follower = tokio::spawn(run_sync(Arc::clone(&self.shared)));
         stop.cancelled().await;
+
         let began = Instant::now();
         // Do this before watches end, so that a client that reconnects immediately uses a new connection to a live
         // server.
         self.acceptor.announce_shutdown().await;
+
         self.shared.closing.cancel();
         let grace = Duration::from_secs(self.shared.config.drain_timeout_seconds);
         self.acceptor.stop(grace.saturating_sub(began.elapsed())).await;
+
         follower.abort();
+        // This comes last, so that the events of the drained requests are written too.
         audit::backends::flush(&self.shared).await;
     }
 
@@ -259,17 +268,19 @@ async fn run_sync(shared: Arc<ServerState>) {
 }
 
 fn add_checks(shared: &Arc<ServerState>) {
+    // The checks are stored in the state, so they must not keep it alive.
     let weak = Arc::downgrade(shared);
     let storage = move || {
         let shared = weak.upgrade();
         let check: futures::future::BoxFuture<'static, Result<(), String>> = Box::pin(async move {
             let Some(shared) = shared else { return Err("stopped".to_owned()) };
             let read = shared.storage.read(Freshness::Linearizable).await;
-            read.map(|_| ()).map_err(|e| e.to_string())
+            read.map(|_| ()).map_err(|error| error.to_string())
         });
         check
     };
     shared.health.add("storage", Probe::Ready, Arc::new(storage));
+
     let weak = Arc::downgrade(shared);
     let rbac = move || {
         let built = weak.upgrade().is_some_and(|shared| shared.authorizers.is_built());
@@ -278,6 +289,7 @@ fn add_checks(shared: &Arc<ServerState>) {
         check
     };
     shared.health.add("poststarthook/rbac/bootstrap-roles", Probe::Ready, Arc::new(rbac));
+
     let weak = Arc::downgrade(shared);
     let shutdown = move || {
         let closing = weak.upgrade().is_none_or(|shared| shared.closing.is_cancelled());

@@ -49,17 +49,21 @@ pub(crate) fn on_write(
     if !std::ptr::eq(kind, &SERVICE) {
         return Ok(Default::default());
     }
+
     let new = new.to_mut();
     let ranges = ranges::Ranges::of(pools, view);
     let pools = &*ranges.pools;
+
     let mut errors = Errors::new();
     families::choose(new, old, &pools.families(), &mut errors);
     reject_if_invalid(new, errors)?;
+
     allocate::addresses(pools, view, old, new)?;
     allocate::node_ports(pools, view, old, new)?;
     allocate::health_check_port(pools, view, old, new)?;
-    let had = old.map(addresses).unwrap_or_default();
-    let guards = ranges.guards(addresses(new).difference(&had).copied());
+
+    let before = old.map(addresses).unwrap_or_default();
+    let guards = ranges.guards(addresses(new).difference(&before).copied());
     Ok((guards, changes(now, old, Some(new))))
 }
 
@@ -85,6 +89,7 @@ fn claim_manual_address(view: &View, old: Option<&Value>, new: &Value) -> Result
     if old.is_some() {
         return Ok(Vec::new());
     }
+
     if view.claim(&name).is_some() {
         return Err(ApiError::already_exists(&IP_ADDRESS, meta::name(new)));
     }
@@ -122,21 +127,23 @@ fn port_claims(service: &Value) -> BTreeSet<store::Key> {
 fn changes(now: Timestamp, old: Option<&Value>, new: Option<&Value>) -> Vec<Op> {
     let Some(service) = new.or(old) else { return Vec::new() };
     let owner: std::sync::Arc<str> = owner(service).into();
-    let had = old.map(addresses).unwrap_or_default();
-    let has = new.map(addresses).unwrap_or_default();
+
+    let before = old.map(addresses).unwrap_or_default();
+    let after = new.map(addresses).unwrap_or_default();
     let mut ops = Vec::new();
-    for ip in had.difference(&has) {
+    for ip in before.difference(&after) {
         ops.push(Op::Release { name: ip_claim(ip), owner: owner.clone() });
         ops.push(Op::Delete(object::key(&IP_ADDRESS, "", ip)));
     }
-    for ip in has.difference(&had) {
+    for ip in after.difference(&before) {
         ops.push(Op::Claim { name: ip_claim(ip), owner: owner.clone() });
         ops.push(object::put(&IP_ADDRESS, object::key(&IP_ADDRESS, "", ip), &ip_object(ip, service, now)));
     }
-    let had = old.map(port_claims).unwrap_or_default();
-    let has = new.map(port_claims).unwrap_or_default();
-    ops.extend(had.difference(&has).map(|name| Op::Release { name: name.clone(), owner: owner.clone() }));
-    ops.extend(has.difference(&had).map(|name| Op::Claim { name: name.clone(), owner: owner.clone() }));
+
+    let before = old.map(port_claims).unwrap_or_default();
+    let after = new.map(port_claims).unwrap_or_default();
+    ops.extend(before.difference(&after).map(|name| Op::Release { name: name.clone(), owner: owner.clone() }));
+    ops.extend(after.difference(&before).map(|name| Op::Claim { name: name.clone(), owner: owner.clone() }));
     ops
 }
 

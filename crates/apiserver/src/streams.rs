@@ -81,6 +81,7 @@ fn push(list: &mut Value, item: Value) {
 /// Runs admission webhooks and policies for a CONNECT operation. Logs are exempt because they are read-only.
 async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
     let Some(sub) = req.target.sub.filter(|sub| sub.name != "log") else { return Ok(()) };
+
     let mut options = json!({ "apiVersion": "v1", "kind": sub.kind });
     for (name, value) in req.head.query.pairs() {
         match (name, value) {
@@ -94,6 +95,7 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
             _ => {}
         }
     }
+
     if req.target.is_proxy() {
         // The path is /api/v1/[namespaces/NAMESPACE/]RESOURCE/NAME/proxy/REST.
         let before = if req.target.kind.namespaced { 8 } else { 6 };
@@ -101,6 +103,7 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
             options["path"] = format!("/{rest}").into();
         }
     }
+
     let request = Request {
         user: req.user.clone(),
         verb: req.verb,

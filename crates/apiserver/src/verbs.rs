@@ -47,6 +47,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     if request.target.kind.storage.is_none() {
         return Box::pin(reviews::handle(shared, request)).await;
     }
+
     match (request.verb, request.target.sub.map(|sub| sub.name)) {
         (Verb::Create, Some("token")) => Box::pin(token_request::handle(shared, request)).await,
         (Verb::Create, Some("binding")) => Box::pin(binding::handle(shared, request)).await,

@@ -39,25 +39,29 @@ pub(crate) async fn handle(
     let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let forwarded = ForwardedHeaders::of(&head.headers, upgrade.is_some());
     let wants_upgrade = forwarded.upgrade.is_some();
+
     let mut request = http::Request::new(body);
     *request.method_mut() = head.method.clone();
     *request.version_mut() = Version::HTTP_11;
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = path.parse().map_err(|_| ApiError::bad_request("the request path is invalid"))?;
     *request.headers_mut() = with_identity(forwarded.for_server(&remote.host()), user);
+
     let connection = remote.connect(shared).await.map_err(dial::unreachable)?;
     let mut response = proxy::send(shared, connection, request, permit).await?;
     reject_redirect(&response)?;
 
-    let fields = std::mem::take(response.headers_mut());
+    let backend_headers = std::mem::take(response.headers_mut());
     let status = response.status();
     let upgrades = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let headers = proxy::headers::for_client(fields, upgrades, str::to_owned);
+    let headers = proxy::headers::for_client(backend_headers, upgrades, str::to_owned);
+
     let body = match (upgrades, upgrade.filter(|_| wants_upgrade)) {
         (true, Some(client)) => relay::join(lifetime, client, response),
         (true, None) => return Err(dial::unreachable("the backend switched protocols without an upgrade request")),
         (false, _) => relay::body(lifetime, response),
     };
+
     let mut client_response = Response::new(body);
     *client_response.status_mut() = status;
     *client_response.headers_mut() = headers;
@@ -76,14 +80,17 @@ fn reject_redirect<B>(response: &Response<B>) -> Result<(), ApiError> {
 
 /// Replaces any identity headers from the client with those of `user`.
 pub(crate) fn with_identity(mut headers: HeaderMap, user: &User) -> HeaderMap {
+    // The extension server trusts these headers, so none of the client's may survive.
     let forged: Vec<HeaderName> =
         headers.keys().filter(|name| name.as_str().starts_with(IDENTITY_PREFIX)).cloned().collect();
     forged.iter().for_each(|name| _ = headers.remove(name));
+
     let mut add = |name: &str, value: &str| {
         if let Ok(name) = HeaderName::try_from(format!("{IDENTITY_PREFIX}{name}")) {
             headers.append(name, header_value(value));
         }
     };
+
     add("user", if user.name.is_empty() { ANONYMOUS } else { &user.name });
     if !user.uid.is_empty() {
         add("uid", &user.uid);
@@ -92,6 +99,7 @@ pub(crate) fn with_identity(mut headers: HeaderMap, user: &User) -> HeaderMap {
     for (key, values) in &user.extra {
         values.iter().for_each(|value| add(&format!("extra-{}", escaped(key)), value));
     }
+
     headers.remove(header::EXPECT);
     headers
 }

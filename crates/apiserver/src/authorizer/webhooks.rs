@@ -39,11 +39,14 @@ impl Decisions {
     pub(crate) async fn prepare(shared: &ServerState, check: impl Fn(&dyn Authorizer)) -> Self {
         let mut decisions = Self { settings: shared.access.authorization.get(shared).await, ..Self::default() };
         let Some(settings) = decisions.settings.clone() else { return decisions };
+
+        // A webhook's decision can lead `check` to further requests, so it runs until it needs no unknown decision.
         for _ in 0..MAX_ROUNDS {
             let missing = decisions.run(shared, &check).1;
             if missing.is_empty() || decisions.known.len() + missing.len() > MAX_CALLS {
                 break;
             }
+
             let calls = stream::iter(missing).map(|call| decide(shared, &settings, call));
             decisions.known.extend(Box::pin(calls.buffer_unordered(CONCURRENT_CALLS).collect::<Vec<_>>()).await);
         }
@@ -63,6 +66,7 @@ impl Decisions {
             let hooks: Vec<Hook<'_>> = (0..settings.config.webhooks.len()).map(hook).collect();
             let mut chain: Vec<&dyn Authorizer> = hooks.iter().map(|hook| hook as _).collect();
             chain.insert(settings.config.before_rbac, built_in);
+
             // These come first, so that no webhook can lock out the administrator or fail a health check.
             check(&Chain(&[&Masters, &AlwaysAllowed, &Chain(&chain)]))
         });
@@ -97,6 +101,7 @@ async fn decide(shared: &ServerState, settings: &Authorization, call: Call) -> (
     if let Some(cached) = settings.decisions.get(&key) {
         return (call, cached);
     }
+
     let response = webhook::post(shared, &hook.connection, call.1.clone().into(), hook.timeout).await;
     let result = match response.and_then(webhook::successful).and_then(|body| hook.decision(&body)) {
         Ok((result, ttl)) => {

@@ -32,11 +32,14 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
             continue;
         };
         shared.aggregation.refresh(&view);
+
+        // The watch starts at the revision that was read, so a change during the probes is not missed.
         let changes = shared.storage.watch(scope.clone(), view.revision());
         let wait = tokio::select! {
             wait = probe_all(&shared, &view) => wait,
             () = shared.closing.cancelled() => return,
         };
+
         let changed = async {
             match changes {
                 Ok(mut changes) => _ = changes.next().await,
@@ -49,6 +52,7 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             () = changed => {}
             () = due => {}
@@ -59,37 +63,43 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
 
 /// Probes all extension servers. Returns the delay until the next probe.
 async fn probe_all(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
-    let all = shared.aggregation.0.load_full();
-    let results = join_all(all.iter().map(|remote| remote.discover(shared))).await;
+    let remotes = shared.aggregation.0.load_full();
+    let results = join_all(remotes.iter().map(|remote| remote.discover(shared))).await;
+
     let mut discovered: Vec<GroupDiscovery> = Vec::new();
-    discovered.extend(all.iter().zip(&results).map(|(remote, results)| GroupDiscovery {
+    discovered.extend(remotes.iter().zip(&results).map(|(remote, result)| GroupDiscovery {
         group: remote.group.clone(),
         version: remote.version.clone(),
-        resources: results.as_ref().ok().map(|(resources, _)| resources.clone()),
-        document: results.as_ref().ok().and_then(|(_, document)| document.clone()),
+        resources: result.as_ref().ok().map(|(resources, _)| resources.clone()),
+        document: result.as_ref().ok().and_then(|(_, document)| document.clone()),
     }));
-    let own = resource_metrics::discovery();
-    if !discovered.iter().any(|offer| (&offer.group, &offer.version) == (&own.group, &own.version)) {
-        discovered.push(own);
+
+    // An APIService for `metrics.k8s.io` takes precedence over the built-in API.
+    let built_in = resource_metrics::discovery();
+    if !discovered.iter().any(|offer| (&offer.group, &offer.version) == (&built_in.group, &built_in.version)) {
+        discovered.push(built_in);
     }
     shared.catalogs.set_extensions(discovered);
-    for (remote, results) in all.iter().zip(&results) {
-        update_availability(shared, view, &remote.name, results.as_ref().err()).await;
+
+    for (remote, result) in remotes.iter().zip(&results) {
+        update_availability(shared, view, &remote.name, result.as_ref().err()).await;
     }
+
     let wait = if results.iter().all(Result::is_ok) { PROBE_INTERVAL } else { RETRY_INTERVAL };
-    (!all.is_empty()).then_some(wait)
+    (!remotes.is_empty()).then_some(wait)
 }
 
 /// Updates the `Available` condition of an APIService if it changed.
 async fn update_availability(shared: &Arc<ServerState>, view: &View, name: &str, why: Option<&String>) {
     let Some(record) = view.get(&object::key(&API_SERVICE, "", name)) else { return };
-    let mut one = object::decode(record);
+    let mut service = object::decode(record);
     let (status, reason, message) = match why {
         None => ("True", "Passed", "all checks passed"),
         Some(why) if why.contains("not found") => ("False", "ServiceNotFound", why.as_str()),
         Some(why) if why.contains("no endpoints") => ("False", "MissingEndpoints", why.as_str()),
         Some(why) => ("False", "FailedDiscoveryCheck", why.as_str()),
     };
+
     let desired = json!({ "type": AVAILABLE, "status": status, "reason": reason, "message": message });
-    set_condition(shared, &API_SERVICE, &mut one, desired).await;
+    set_condition(shared, &API_SERVICE, &mut service, desired).await;
 }

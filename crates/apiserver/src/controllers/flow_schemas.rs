@@ -25,6 +25,7 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
         if let Ok(view) = shared.storage.read(Freshness::Any).await {
             refresh(&shared.flow, &view);
             update_dangling_conditions(&shared, &view).await;
+
             let changes: Result<Vec<_>, _> =
                 scopes.iter().map(|scope| shared.storage.watch(scope.clone(), view.revision())).collect();
             if let Ok(changes) = changes {
@@ -37,6 +38,7 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
                 }
             }
         }
+
         tokio::select! {
             () = shared.closing.cancelled() => return,
             () = sleep(REBUILD_DELAY) => {}
@@ -49,21 +51,24 @@ async fn update_dangling_conditions(shared: &Arc<ServerState>, view: &View) {
     for mut schema in view.range(&object::prefix(&FLOW_SCHEMA, ""), None).map(|record| object::decode(record)) {
         let level = flow_control::level(&schema).to_owned();
         let exists = view.get(&object::key(&PRIORITY_LEVEL_CONFIGURATION, "", &level)).is_some();
-        let (status, reason, how) = match exists {
+        let (status, reason, detail) = match exists {
             true => ("False", "Found", "and it exists"),
             false => ("True", "NotFound", "but there is no such object"),
         };
-        let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {how}");
+
+        let message =
+            format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {detail}");
         let condition = json!({ "type": DANGLING, "status": status, "reason": reason, "message": message });
         conditions::set_condition(shared, &FLOW_SCHEMA, &mut schema, condition).await;
     }
 }
 
 fn refresh(flow: &FlowControl, view: &View) {
-    let all =
+    let list =
         |kind| view.range(&object::prefix(kind, ""), None).map(|record| object::decode(record)).collect::<Vec<_>>();
-    let schemas = all(&FLOW_SCHEMA);
-    let levels = all(&PRIORITY_LEVEL_CONFIGURATION);
+    let schemas = list(&FLOW_SCHEMA);
+    let levels = list(&PRIORITY_LEVEL_CONFIGURATION);
+
     // Keep the defaults until the cluster's own configuration has been created.
     if !schemas.is_empty() && !levels.is_empty() {
         flow.set(schemas.into_iter(), &levels);

@@ -98,6 +98,7 @@ impl RequestLifetime {
                 (None, None) => std::future::pending().await,
             }
         };
+
         tokio::select! {
             () = self.closing.cancelled() => {}
             () = withdrawn => {}
@@ -185,10 +186,12 @@ impl ClientTrust {
         if self.state.borrow().retiring.is_none() {
             return;
         }
+
         let mut usage = self.usage.lock();
         if usage.len() >= MAX_TRACKED_USERS && !usage.contains_key(user) {
             return;
         }
+
         let usage = usage.entry(user.to_owned()).or_default();
         *(if old { &mut usage.old } else { &mut usage.new }) = now;
     }

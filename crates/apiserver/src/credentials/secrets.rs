@@ -58,11 +58,14 @@ impl FrontProxy {
     /// Parses a client certificate and its key. Returns `None` if there is no certificate.
     pub(crate) fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Option<Self>, String> {
         use rustls::pki_types::pem::PemObject;
+
         if certificate.is_empty() {
             return Ok(None);
         }
+
         let chain = certificates(&String::from_utf8_lossy(certificate));
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("client-key: {error}"))?;
+        // Check now that the key belongs to the certificate.
         tls_compat::certified_key(chain.clone(), key.clone_key())
             .map_err(|error| format!("client-certificate: {error}"))?;
         Ok(Some(Self { chain, key, authority_pem: String::new() }))

@@ -155,6 +155,7 @@ impl Keys {
         let read = |pem: &str| Signer::from_pem(pem, &config.service_account_issuer);
         let signer = read(key_pem)?;
         let more = more.iter().map(|pem| read(pem)).collect::<Result<Vec<_>, _>>()?;
+
         let audiences = config.audiences();
         let audiences: Vec<&str> = audiences.iter().map(String::as_str).collect();
         let verifier = signer.verifier(&more.iter().collect::<Vec<_>>(), &audiences)?;

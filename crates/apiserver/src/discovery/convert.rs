@@ -9,23 +9,25 @@ pub(super) fn resources(group: &str, version: &str, all: &[Value]) -> Vec<Value>
     whole.into_iter().map(|one| resource((group, version), one, &parts)).collect()
 }
 
-fn resource(of: (&str, &str), one: &Value, parts: &[&Value]) -> Value {
-    let name = text(one, "/name");
+fn resource(of: (&str, &str), main: &Value, parts: &[&Value]) -> Value {
+    let name = text(main, "/name");
     let mut entry = json!({
-        "resource": name, "responseKind": kind(of, one), "singularResource": text(one, "/singularName"),
-        "scope": if is_true(one, "/namespaced") { "Namespaced" } else { "Cluster" }, "verbs": one["verbs"],
+        "resource": name, "responseKind": kind(of, main), "singularResource": text(main, "/singularName"),
+        "scope": if is_true(main, "/namespaced") { "Namespaced" } else { "Cluster" }, "verbs": main["verbs"],
     });
     for list in ["shortNames", "categories"] {
-        if let Some(names) = one.get(list) {
+        if let Some(names) = main.get(list) {
             entry[list] = names.clone();
         }
     }
-    let own = parts.iter().filter_map(|part| Some((text(part, "/name").strip_prefix(name)?.strip_prefix('/')?, part)));
-    let own: Vec<Value> = own
+
+    let subresources =
+        parts.iter().filter_map(|part| Some((text(part, "/name").strip_prefix(name)?.strip_prefix('/')?, part)));
+    let subresources: Vec<Value> = subresources
         .map(|(name, part)| json!({ "subresource": name, "responseKind": kind(of, part), "verbs": part["verbs"] }))
         .collect();
-    if !own.is_empty() {
-        entry["subresources"] = own.into();
+    if !subresources.is_empty() {
+        entry["subresources"] = subresources.into();
     }
     entry
 }

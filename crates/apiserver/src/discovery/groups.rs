@@ -81,8 +81,8 @@ fn kinds_in<'a>(catalog: &'a Catalog, group: &'a str, version: &'a str) -> impl 
 /// `/api/<version>` and `/apis/<group>/<version>`.
 pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<Value> {
     let catalog = &served.catalog;
-    let is_kind = catalog.group(group).is_some_and(|group| group.versions.contains(&version));
-    let mut resources: Vec<Value> = match is_kind {
+    let is_in_catalog = catalog.group(group).is_some_and(|group| group.versions.contains(&version));
+    let mut resources: Vec<Value> = match is_in_catalog {
         true => kinds_in(catalog, group, version).flat_map(entries).collect(),
         false => served
             .extensions
@@ -91,6 +91,7 @@ pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<V
             .resources
             .clone()?,
     };
+
     resources.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     let group_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     Some(json!({
@@ -110,6 +111,7 @@ fn entries(kind: &'static Kind) -> Vec<Value> {
         let stored = storage.other.as_ref().map_or(kind, |other| other.kind);
         entry.insert("storageVersionHash", storage_hash(stored).into());
     }
+
     let mut all = vec![Value::Object(entry)];
     all.extend(kind.subresources.iter().map(|sub| part(kind, sub)));
     all
@@ -146,10 +148,10 @@ fn part(kind: &Kind, sub: &Subresource) -> Value {
 pub(super) fn aggregated_version(head: &Head) -> Option<&'static str> {
     let header = head.text(header::ACCEPT)?;
     for range in accept::ranges(header) {
-        let json = range.encoding() == Some(Encoding::Json);
+        let is_json = range.encoding() == Some(Encoding::Json);
         match (range.parameter("as"), range.parameter("g"), range.parameter("v")) {
-            (Some("APIGroupDiscoveryList"), Some("apidiscovery.k8s.io"), Some("v2")) if json => return Some("v2"),
-            (Some("APIGroupDiscoveryList"), Some("apidiscovery.k8s.io"), Some("v2beta1")) if json => {
+            (Some("APIGroupDiscoveryList"), Some("apidiscovery.k8s.io"), Some("v2")) if is_json => return Some("v2"),
+            (Some("APIGroupDiscoveryList"), Some("apidiscovery.k8s.io"), Some("v2beta1")) if is_json => {
                 return Some("v2beta1");
             }
             (None, ..) if range.encoding().is_some() => return None,
@@ -200,6 +202,7 @@ fn discovered(served: &Served, group: &str, versions: &[&str]) -> Value {
         };
         json!({ "version": v, "freshness": freshness, "resources": resources })
     };
+
     let mut metadata = json!({ "creationTimestamp": null });
     if !group.is_empty() {
         metadata["name"] = group.into();
@@ -208,23 +211,25 @@ fn discovered(served: &Served, group: &str, versions: &[&str]) -> Value {
 }
 
 fn resource(kind: &'static Kind) -> Value {
-    let own = json!({ "group": kind.group, "version": kind.version, "kind": kind.kind });
+    let response_kind = json!({ "group": kind.group, "version": kind.version, "kind": kind.kind });
     let mut entry = Map::new();
     entry.insert("resource", kind.plural.into());
-    entry.insert("responseKind", own.clone());
+    entry.insert("responseKind", response_kind.clone());
     entry.insert("scope", if kind.namespaced { "Namespaced" } else { "Cluster" }.into());
     entry.insert("singularResource", kind.singular.into());
     entry.insert("verbs", json!(kind.verbs));
     lists(&mut entry, kind);
-    let part = |sub: &Subresource| {
-        let of = match sub.version {
+
+    let subresource = |sub: &Subresource| {
+        let response_kind = match sub.version {
             "" => json!({ "group": kind.group, "version": kind.version, "kind": sub.kind }),
             version => json!({ "group": sub.group, "version": version, "kind": sub.kind }),
         };
-        json!({ "subresource": sub.name, "responseKind": of, "verbs": sub.verbs })
+        json!({ "subresource": sub.name, "responseKind": response_kind, "verbs": sub.verbs })
     };
+
     if !kind.subresources.is_empty() {
-        entry.insert("subresources", kind.subresources.iter().map(part).collect());
+        entry.insert("subresources", kind.subresources.iter().map(subresource).collect());
     }
     Value::Object(entry)
 }

@@ -37,8 +37,9 @@ pub(super) fn index(shared: &ServerState) -> Value {
 /// current one.
 pub(super) fn v3(shared: &ServerState, head: &Head, path: &str) -> Result<Response<ReplyBody>, ApiError> {
     let documents = documents(shared);
-    let document = documents.iter().find(|d| d.path == path).ok_or_else(ApiError::no_such_path)?;
+    let document = documents.iter().find(|document| document.path == path).ok_or_else(ApiError::no_such_path)?;
     let (media, bytes) = document.negotiate(head, V3_PROTOBUF)?;
+
     let requested_hash = head.query.get("hash");
     if requested_hash.is_some_and(|hash| hash != document.hash) {
         let mut response = plain(301, media, ReplyBody::Full(Bytes::new()));
@@ -46,6 +47,7 @@ pub(super) fn v3(shared: &ServerState, head: &Head, path: &str) -> Result<Respon
         response.headers_mut().insert(header::LOCATION, header_value(&location));
         return Ok(response);
     }
+
     let mut response = tagged(head, media, bytes.clone(), &document.hash);
     if requested_hash.is_some() {
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
@@ -69,10 +71,12 @@ pub(super) fn v2(served: &Served, head: &Head) -> Result<Response<ReplyBody>, Ap
         let document = openapi::v2(&kinds, GIT_VERSION);
         Document::new(String::new(), &document)
     });
+
     let (media, bytes) = document.negotiate(head, V2_PROTOBUF)?;
     if !compress::accepts_gzip(head) {
         return Ok(tagged(head, media, bytes.clone(), &document.hash));
     }
+
     let zipped = served.v2.zipped[usize::from(media == V2_PROTOBUF.media)].get_or_init(|| compress::gzip_bytes(bytes));
     Ok(compress::with_gzip_headers(tagged(head, media, zipped.clone(), &document.hash)))
 }

@@ -69,6 +69,7 @@ pub(crate) async fn find(shared: &Arc<ServerState>, target: &Target) -> Result<B
     let id = target.name.as_str();
     let what = target.kind.singular;
     let named = ProxyId::of(id).ok_or_else(|| ApiError::bad_request(format!("invalid {what} request {id:?}")))?;
+
     match target.kind.plural {
         "services" => of_service(&view, &target.namespace, id, named),
         "nodes" => of_node(&view, named),
@@ -92,10 +93,11 @@ pub(crate) async fn of_port(shared: &ServerState, namespace: &str, name: &str, p
     if text(&service, "/spec/type") == "ExternalName" {
         return Ok(Server::External(text(&service, "/spec/externalName").to_owned(), port));
     }
+
     let named = ProxyId { tls: false, name, port: &port.to_string() };
     let slices = slices(&view, namespace, name);
-    let others = external_endpoints(&slices, &service_port(&service, named)?);
-    match others.get(rand::rng().random_range(0..others.len().max(1))) {
+    let external = external_endpoints(&slices, &service_port(&service, named)?);
+    match external.get(rand::rng().random_range(0..external.len().max(1))) {
         Some((ip, port)) => Ok(Server::External(ip.to_string(), *port)),
         None => of_service(&view, namespace, name, named).map(|pod| Server::Pod(Box::new(pod))),
     }
@@ -133,14 +135,16 @@ fn of_node(view: &View, named: ProxyId<'_>) -> Result<Backend, ApiError> {
 }
 
 fn port_of_node(node: &Value, named: ProxyId<'_>) -> Result<Backend, ApiError> {
-    let own = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
-    let internal = items(node, "/status/addresses").iter().find(|one| text(one, "/type") == "InternalIP");
-    let ip = internal.and_then(|one| text(one, "/address").parse().ok());
+    let kubelet_port = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
+    let internal = items(node, "/status/addresses").iter().find(|address| text(address, "/type") == "InternalIP");
+    let ip = internal.and_then(|address| text(address, "/address").parse().ok());
     let ip = ip.ok_or_else(|| dial::unreachable("no preferred addresses found; known addresses: []"))?;
+
     let port = if named.port.is_empty() { 0 } else { number(named.port)? };
-    let is_own = port == 0 || own == Some(port.into());
+    let is_kubelet = port == 0 || kubelet_port == Some(port.into());
+
     let destination = PodTarget { node: named.name.to_owned(), ..PodTarget::default() };
-    Ok(Backend { destination, ip, port: if is_own { 0 } else { port }, tls: named.tls && !is_own })
+    Ok(Backend { destination, ip, port: if is_kubelet { 0 } else { port }, tls: named.tls && !is_kubelet })
 }
 
 /// Returns the given port number, or else the first container port, or else the scheme's default.
@@ -163,21 +167,26 @@ fn of_service(view: &View, namespace: &str, id: &str, named: ProxyId<'_>) -> Res
     let service =
         get(view, &SERVICE, namespace, named.name).ok_or_else(|| ApiError::not_found(&SERVICE, named.name))?;
     let port = service_port(&service, named)?;
-    let none = |name: &str| unavailable(format!("no endpoints available for service {name:?}"));
+
+    let no_endpoints = |name: &str| unavailable(format!("no endpoints available for service {name:?}"));
     let slices = slices(view, namespace, named.name);
     if slices.iter().all(|slice| items(slice, "/endpoints").is_empty()) {
-        return Err(none(named.name));
+        return Err(no_endpoints(named.name));
     }
+
     let candidates = candidates(&slices, namespace, &port);
+    // Start at a random endpoint, and try the others in turn.
     let first = if candidates.is_empty() { 0 } else { rand::rng().random_range(0..candidates.len()) };
     let tried = candidates[first..].iter().chain(&candidates[..first]);
+
     let found = tried.filter_map(|candidate| {
         let pod = get(view, &POD, namespace, candidate.pod)?;
-        let own = items(&pod, "/status/podIPs").iter().any(|one| text(one, "/ip") == candidate.address);
-        let ip = candidate.address.parse().ok().filter(|ip| own && is_dialable(ip))?;
+        // An EndpointSlice can name any address, so use it only if the pod really has it.
+        let has_address = items(&pod, "/status/podIPs").iter().any(|ip| text(ip, "/ip") == candidate.address);
+        let ip = candidate.address.parse().ok().filter(|ip| has_address && is_dialable(ip))?;
         Some(backend(&pod, ip, candidate.port, named.tls))
     });
-    found.into_iter().next().ok_or_else(|| none(id))
+    found.into_iter().next().ok_or_else(|| no_endpoints(id))
 }
 
 /// Returns the name of the requested Service port.

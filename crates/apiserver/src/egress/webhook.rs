@@ -47,6 +47,7 @@ pub(crate) async fn post(
     let identity = FrontProxy::from_pem(&webhook.certificate, &webhook.key)?;
     let trust =
         TlsOptions { ca_bundle: &webhook.ca_bundle, skip_verify: webhook.skip_verify, identity: identity.as_ref() };
+
     let mut request = Request::post(&webhook.url).header(header::CONTENT_TYPE, "application/json");
     if !webhook.authorization.is_empty() {
         request = request.header(header::AUTHORIZATION, &webhook.authorization);

@@ -64,12 +64,15 @@ pub(super) async fn user(
     stale_token: &OnceLock<StaleToken>,
 ) -> Result<Arc<User>, ApiError> {
     let token = bearer(head)?;
+    // A browser presents its certificate to this server whichever page makes the request.
     let is_cross_site = session.certificate.is_some() && origin::is_cross_site(&head.method, &head.uri, &head.headers);
     if is_cross_site && token.is_none() {
         return Err(api::status::Status::failure(403, "Forbidden", origin::DENIED, None).into());
     }
+
     let certificate = session.certificate.as_ref().filter(|_| !is_cross_site);
     let credentials = Credentials { certificate, token: token.as_deref(), head, stale_token };
+
     for authenticate in AUTHENTICATORS {
         if let Some(user) = authenticate(shared, &credentials).await? {
             return Ok(user);
@@ -125,9 +128,11 @@ fn in_protocols(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let all = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let named = all.flat_map(|value| value.split(',')).map(str::trim);
     let (tokens, others): (Vec<_>, Vec<_>) = named.partition(|name| name.starts_with(TOKEN_PROTOCOL));
+
     let [token] = tokens.as_slice() else {
         return if tokens.is_empty() { Ok(None) } else { Err(ApiError::unauthorized()) };
     };
+
     let decoded = URL_SAFE_NO_PAD.decode(&token[TOKEN_PROTOCOL.len()..]).ok();
     let text = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.is_empty());
     text.filter(|_| !others.is_empty()).map(Some).ok_or_else(ApiError::unauthorized)

@@ -31,6 +31,7 @@ pub(super) async fn check(
         }
         _ => true,
     };
+
     // A 405 would tell an anonymous caller which resources exist.
     if is_served || user.name == ANONYMOUS {
         let attributes = destination.attributes(user, head);
@@ -43,6 +44,7 @@ pub(super) async fn check(
             trail.lift_limits();
         }
     }
+
     if is_served { Ok(()) } else { Err(ApiError::method_not_allowed()) }
 }
 

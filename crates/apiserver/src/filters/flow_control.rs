@@ -42,12 +42,14 @@ pub(super) async fn acquire(
         // The handler responds with 405 or 406 and does no work.
         _ => return Ok(seats),
     };
+
     route.flow_schema = shared.flow.classify(&attributes);
     let seat = shared.flow.acquire_seat(route.flow_schema.as_deref(), &attributes, reads, timeout);
     if !matches!(route.destination, Destination::Monitoring(_)) {
         seats._priority_level = Some(seat.await?);
         return Ok(seats);
     }
+
     let tenant = shared.monitoring.limits.tenant(&user.name);
     // Acquire the tenant's permit first, so that a request that waits for it holds no seat of a priority level.
     let both = async { Ok::<_, ApiError>((Some(tenant.admit().await?), Some(seat.await?))) };

@@ -30,12 +30,16 @@ pub(super) async fn impersonated(
     attributes: &Attributes<'_>,
 ) -> Result<Arc<User>, ApiError> {
     let headers = head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-    let Some(other) = Impersonation::from_headers(headers).map_err(|e| impersonation_error(&e))? else {
+    let Some(impersonation) = Impersonation::from_headers(headers).map_err(|error| impersonation_error(&error))? else {
         return Ok(user);
     };
+
     let attributes = Attributes { user: &user, ..*attributes };
-    let decided = Box::pin(authorizer::decide_with_retry(shared, &user, |all| other.decide(&attributes, all))).await;
-    decided.map(Arc::new).map_err(|e| impersonation_error(&e))
+    let decided = Box::pin(authorizer::decide_with_retry(shared, &user, |authorizer| {
+        impersonation.decide(&attributes, authorizer)
+    }))
+    .await;
+    decided.map(Arc::new).map_err(|error| impersonation_error(&error))
 }
 
 fn impersonation_error(error: &ImpersonationError) -> ApiError {

@@ -71,36 +71,41 @@ impl SeatPool {
     /// Applies new priority levels. Running and queued requests carry over to the level with the same name.
     pub(super) fn set(self: &Arc<Self>, levels: &[Value]) {
         let shares = |level: &Value| {
-            let of = if text(level, "/spec/type") == "Exempt" { "exempt" } else { "limited" };
-            let number = |field: &str| count(level, &format!("/spec/{of}/{field}"));
+            let section = if text(level, "/spec/type") == "Exempt" { "exempt" } else { "limited" };
+            let number = |field: &str| count(level, &format!("/spec/{section}/{field}"));
             (number("nominalConcurrencyShares"), number("lendablePercent"))
         };
-        let all: i64 = levels.iter().map(|level| shares(level).0).sum();
-        let part = |of: usize, number: i64, whole: i64| {
-            let of = i64::try_from(of).unwrap_or(i64::MAX);
+        let total_shares: i64 = levels.iter().map(|level| shares(level).0).sum();
+
+        let fraction_rounded_up = |seats: usize, number: i64, whole: i64| {
+            let seats = i64::try_from(seats).unwrap_or(i64::MAX);
             let whole = whole.max(1);
-            usize::try_from((of.saturating_mul(number) + whole - 1) / whole).unwrap_or_default()
+            usize::try_from((seats.saturating_mul(number) + whole - 1) / whole).unwrap_or_default()
         };
+
         let mut known = self.levels.lock();
         let mut before = std::mem::take(&mut *known);
         for level in levels {
-            let (own, lends) = shares(level);
-            let nominal = part(self.total, own, all);
+            let (own_shares, lendable_percent) = shares(level);
+            let nominal = fraction_rounded_up(self.total, own_shares, total_shares);
             let queuing = |field: &str| {
                 usize::try_from(count(level, &format!("/spec/limited/limitResponse/queuing/{field}")))
                     .unwrap_or_default()
             };
-            let borrows = level.pointer("/spec/limited/borrowingLimitPercent").and_then(Value::as_i64);
+            let borrowing_percent = level.pointer("/spec/limited/borrowingLimitPercent").and_then(Value::as_i64);
+
             let old = before.remove(meta::name(level)).unwrap_or_default();
             let mut new = Level {
                 exempt: text(level, "/spec/type") == "Exempt",
                 nominal,
-                lendable: nominal * usize::try_from(lends).unwrap_or_default() / 100,
-                borrow_limit: borrows.map_or(usize::MAX, |percent| part(nominal, percent, 100)),
+                lendable: nominal * usize::try_from(lendable_percent).unwrap_or_default() / 100,
+                borrow_limit: borrowing_percent
+                    .map_or(usize::MAX, |percent| fraction_rounded_up(nominal, percent, 100)),
                 hand_size: queuing("handSize"),
                 queue_limit: queuing("queueLengthLimit"),
                 ..old
             };
+
             // Move waiters from removed queues to a remaining one.
             let queues = queuing("queues");
             let moved: Vec<_> = new.queues.drain(queues.min(new.queues.len())..).flatten().collect();
@@ -109,8 +114,11 @@ impl SeatPool {
                 Some(first) => first.extend(moved),
                 None => new.waiting = 0,
             }
+
             known.insert(meta::name(level).into(), new);
         }
+
+        // `dispatch` takes the lock itself.
         drop(known);
         self.dispatch();
     }
@@ -135,26 +143,31 @@ impl SeatPool {
         let mut levels = self.levels.lock();
         let known = levels.get_key_value(level).or_else(|| levels.get_key_value(CATCH_ALL));
         let name = known.map_or_else(|| CATCH_ALL.into(), |(name, _)| name.clone());
-        let free = is_free(&levels, &name);
+        let has_free_seat = is_free(&levels, &name);
         let level = levels.entry(name.clone()).or_default();
-        if level.exempt || (free && level.waiting == 0) {
+
+        // A request must not overtake those that already wait.
+        if level.exempt || (has_free_seat && level.waiting == 0) {
             level.running += 1;
             return Some(SeatRequest::Granted(Seat { owner: Some((self.clone(), name)) }));
         }
-        let (give, take) = oneshot::channel();
+
+        let (sender, receiver) = oneshot::channel();
         let queue = shortest(&level.queues, level.hand_size, flow)?;
+
         // Drop waiters that have given up.
         if level.queues[queue].len() >= level.queue_limit {
             let before = level.queues[queue].len();
-            level.queues[queue].retain(|one| !one.is_closed());
+            level.queues[queue].retain(|waiter| !waiter.is_closed());
             level.waiting -= before - level.queues[queue].len();
         }
         if level.queues[queue].len() >= level.queue_limit {
             return None;
         }
-        level.queues[queue].push_back(give);
+
+        level.queues[queue].push_back(sender);
         level.waiting += 1;
-        Some(SeatRequest::Queued(take))
+        Some(SeatRequest::Queued(receiver))
     }
 
     /// Assigns free seats to queued requests.
@@ -169,6 +182,7 @@ impl SeatPool {
                 let Some(waiter) = level.take() else { break };
                 level.running += 1;
                 if let Err(mut seat) = waiter.send(Seat { owner: Some((self.clone(), name.clone())) }) {
+                    // The waiter has given up. Dropping a seat that still has its owner would take the lock again.
                     level.running -= 1;
                     seat.owner = None;
                     unwanted.push(seat);
@@ -200,6 +214,7 @@ fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
     if own.running < own.nominal {
         return true;
     }
+
     let lent: usize = levels.values().map(|level| level.running.saturating_sub(level.nominal)).sum();
     let others = levels.iter().filter(|(other, level)| ***other != *name && !level.exempt);
     let lendable: usize =
@@ -209,12 +224,12 @@ fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
 
 /// Deals the flow a hand of distinct queues and returns the shortest.
 fn shortest<T>(queues: &[VecDeque<T>], hand: usize, flow: u64) -> Option<usize> {
-    let mut left = flow;
+    let mut entropy = flow;
     let mut dealt = Vec::with_capacity(hand);
     for turn in 0..hand.min(queues.len()) {
-        let rest = (queues.len() - turn) as u64;
-        let mut card = usize::try_from(left % rest).unwrap_or_default();
-        left /= rest;
+        let undealt = (queues.len() - turn) as u64;
+        let mut card = usize::try_from(entropy % undealt).unwrap_or_default();
+        entropy /= undealt;
         // Skip the cards that have already been dealt.
         dealt.iter().for_each(|other| card += usize::from(card >= *other));
         let at = dealt.partition_point(|other| *other < card);
@@ -230,7 +245,9 @@ impl Drop for Seat {
         if let Some(level) = levels.get_mut(&name) {
             level.running = level.running.saturating_sub(1);
         }
+
         let has_waiters = levels.values().any(|level| level.waiting > 0);
+        // `dispatch` takes the lock itself.
         drop(levels);
         if has_waiters {
             seat_pool.dispatch();

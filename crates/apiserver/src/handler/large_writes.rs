@@ -40,6 +40,7 @@ async fn is_large(shared: &ServerState, Request { verb, target, body, .. }: &Req
     if verb.reads() || target.name.is_empty() || has_large_body {
         return has_large_body;
     }
+
     let Ok(view) = shared.storage.read(Freshness::Any).await else { return false };
     let stored = view.get(&object::key(target.kind, &target.namespace, &target.name));
     stored.is_some_and(|record| record.body.rendered_bound() > LARGE_BYTES)
@@ -51,11 +52,13 @@ async fn off_thread<T>(future: impl Future<Output = T>) -> T {
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return future.await;
     }
+
     let mut future = pin!(future);
     loop {
         let permit = COMPUTING.acquire().await;
         let polled = poll_fn(|context| Poll::Ready(block_in_place(|| future.as_mut().poll(context)))).await;
         drop(permit);
+
         if let Poll::Ready(output) = polled {
             return output;
         }

@@ -148,15 +148,17 @@ pub fn ranges(header: &str) -> Vec<Range<'_>> {
 
 fn range(entry: &str) -> Option<Range<'_>> {
     let mut parts = entry.split(';').map(str::trim);
-    let media = parts.next().filter(|m| !m.is_empty())?.to_ascii_lowercase();
+    let media = parts.next().filter(|media| !media.is_empty())?.to_ascii_lowercase();
+
     let mut quality = 1.0;
     let mut parameters = Vec::new();
-    for (name, value) in parts.filter_map(|p| p.split_once('=')) {
+    for (name, value) in parts.filter_map(|part| part.split_once('=')) {
         match name {
             "q" => quality = value.parse().unwrap_or(0.0),
             _ => parameters.push((name, value.trim_matches('"'))),
         }
     }
+
     (quality > 0.0).then_some(Range { media, parameters, quality })
 }
 

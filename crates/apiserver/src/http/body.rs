@@ -98,6 +98,7 @@ where
     if body.is_end_stream() {
         return Ok(Bytes::new());
     }
+
     let read = match body.size_hint().lower() > MAX_BODY_BYTES as u64 {
         true => Err(BodyError::TooLarge),
         false => tokio::time::timeout(timeout, collect(&mut body)).await.unwrap_or(Err(BodyError::Slow(timeout))),
@@ -129,10 +130,11 @@ where
     let mut first = Bytes::new();
     let mut joined = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(|e| BodyError::Broken(e.to_string()))?.into_data() else { continue };
+        let Ok(data) = frame.map_err(|error| BodyError::Broken(error.to_string()))?.into_data() else { continue };
         if first.len() + joined.len() + data.len() > MAX_BODY_BYTES {
             return Err(BodyError::TooLarge);
         }
+
         if first.is_empty() && joined.is_empty() {
             first = data;
         } else {
@@ -140,6 +142,7 @@ where
             joined.extend_from_slice(&data);
         }
     }
+
     Ok(if joined.is_empty() { first } else { joined.freeze() })
 }
 

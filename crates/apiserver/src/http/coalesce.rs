@@ -55,6 +55,7 @@ where
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         let ended = connection.as_mut().poll(context);
         let mut inner = gather.0.lock();
         inner.direct = ended.is_ready();
@@ -88,6 +89,7 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
         if self.buffer.len() >= MAX_BUFFERED {
             ready!(self.poll_drained(context))?;
         }
+
         let before = self.buffer.len();
         for part in parts {
             let space = MAX_BUFFERED - self.buffer.len();

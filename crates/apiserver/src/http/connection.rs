@@ -134,7 +134,7 @@ pub(super) async fn serve<H: Handler>(
     shutdown: ShutdownSignal,
 ) {
     let address = accepted.remote.address();
-    let late = async {
+    let shutdown_deadline = async {
         shutdown.stop.cancelled().await;
         sleep(FIRST_REQUEST_GRACE).await;
     };
@@ -144,7 +144,7 @@ pub(super) async fn serve<H: Handler>(
             Ok(Err(error)) => return debug!(%error, ?address, "TLS handshake failed"),
             Err(_) => return debug!(?address, "TLS handshake timed out"),
         },
-        () = late => return,
+        () = shutdown_deadline => return,
     };
 
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
@@ -227,6 +227,7 @@ async fn drive_and_notify<F: Future>(driven: F, pending_notice: Option<TaskTrack
             return outcome;
         }
     }
+
     drop(pending_notice);
     driven.await
 }

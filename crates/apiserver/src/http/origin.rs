@@ -21,10 +21,12 @@ pub fn is_cross_site(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     if matches!(*method, Method::GET | Method::HEAD) && !headers.contains_key(header::UPGRADE) {
         return false;
     }
+
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     if let Some(site) = text("sec-fetch-site") {
         return !matches!(site, "same-origin" | "none");
     }
+
     // Some browsers send only `Origin`, in particular for WebSockets. Most other clients send neither header.
     let Some(origin) = text("origin") else { return false };
     let host = uri.authority().map(|authority| authority.as_str()).or_else(|| text("host"));
@@ -34,12 +36,14 @@ pub fn is_cross_site(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     if is_own("https://") {
         return false;
     }
+
     // A page cannot add this header to a cross-origin request, so the certificate is that of a proxy such as `kubectl proxy`.
     // The proxy hides its own origin. It is known only if the browser reached the proxy over loopback.
     if let Some(client) = text("x-forwarded-for") {
         return is_loopback(client)
             && !origin.parse::<Uri>().is_ok_and(|origin| origin.host().is_some_and(is_loopback));
     }
+
     // WebSocket libraries make up an origin. A page cannot change the browser's `User-Agent` to pass for one.
     let is_browser = text("user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
     is_browser || !(origin == GO_CLIENT_ORIGIN || is_own("http://"))

@@ -21,12 +21,13 @@ pub(super) struct SniResolver {
 impl SniResolver {
     pub(super) fn of(secrets: &Secrets) -> Result<Self, rustls::Error> {
         let certified = |chain, key| tls_compat::certified_key(chain, key).map(Arc::new);
-        let mut more = HashMap::new();
+        let mut by_name = HashMap::new();
         for named in &secrets.more_serving {
-            let shown = certified(named.chain.clone(), named.key.clone_key())?;
-            more.extend(named.names.iter().map(|name| (name.to_ascii_lowercase(), shown.clone())));
+            let certificate = certified(named.chain.clone(), named.key.clone_key())?;
+            by_name.extend(named.names.iter().map(|name| (name.to_ascii_lowercase(), certificate.clone())));
         }
-        Ok(Self { fallback: certified(secrets.serving_chain.clone(), secrets.serving_key.clone_key())?, by_name: more })
+
+        Ok(Self { fallback: certified(secrets.serving_chain.clone(), secrets.serving_key.clone_key())?, by_name })
     }
 }
 

@@ -39,20 +39,29 @@ pub(super) async fn authenticate(
     if let Some(user) = provider.users.get(token) {
         return Ok(user);
     }
+
     // Checked first, so that an expired token causes no fetch.
     let now = clock::unix_seconds();
     provider.issuer.check_validity(jwt, now)?;
+
     let known = provider.keys.lock().clone();
     match known.as_ref().map_or(Err(SignatureError::NoKey), |known| known.keys.verify(jwt)) {
-        Err(SignatureError::NoKey) => refresh(shared, provider).await?.keys.verify(jwt).map_err(|e| e.to_string())?,
+        // The provider may have rotated its keys.
+        Err(SignatureError::NoKey) => {
+            refresh(shared, provider).await?.keys.verify(jwt).map_err(|error| error.to_string())?
+        }
         result => result.map_err(|error| error.to_string())?,
     }
+
+    // Old keys are refreshed in the background, so that a key that the provider has removed stops working.
     if known.is_some_and(|known| known.fetched.elapsed() > MAX_KEY_AGE) && provider.last_fetch.try_lock().is_ok() {
         let shared = shared.clone();
         let provider = provider.clone();
         tokio::spawn(async move { refresh(&shared, &provider).await });
     }
+
     let user = provider.issuer.user(jwt, now)?;
+    // Cache the user only if the token outlasts the cache entry.
     if provider.issuer.check_validity(jwt, now + USER_TTL.as_secs().cast_signed()).is_ok() {
         provider.users.insert(token, user.clone(), USER_TTL);
     }
@@ -76,8 +85,10 @@ async fn refresh(shared: &ServerState, provider: &Provider) -> Result<Arc<Issuer
         if let Some((ended, _)) = &*last {
             tokio::time::sleep_until(*ended + FETCH_INTERVAL).await;
         }
+
         let error = fetch(shared, provider).await.map(|keys| *provider.keys.lock() = Some(Arc::new(keys))).err();
         let issuer = &provider.issuer.url;
+        // Log only when the outcome changes.
         match (&error, last.as_ref().map(|(_, before)| before.is_some())) {
             (Some(error), None | Some(false)) => warn!(issuer, error, "failed to fetch an identity provider's keys"),
             (None, None | Some(true)) => info!(issuer, "fetched an identity provider's keys"),
@@ -85,6 +96,7 @@ async fn refresh(shared: &ServerState, provider: &Provider) -> Result<Arc<Issuer
         }
         *last = Some((Instant::now(), error));
     }
+
     let error = last.as_ref().and_then(|(_, error)| error.clone());
     let keys = provider.keys.lock().clone().filter(|_| error.is_none());
     keys.ok_or_else(|| format!("cannot fetch the issuer's keys: {}", error.unwrap_or_default()))
@@ -95,6 +107,7 @@ async fn fetch(shared: &ServerState, provider: &Provider) -> Result<IssuerKeys, 
         let response = call(shared, provider, url, Request::default()).await?;
         webhook::successful(response).map_err(|why| format!("{url}: {why}"))
     };
+
     let url = &provider.issuer.discovery_url;
     let metadata: Value =
         serde_json::from_slice(&get(url).await?).map_err(|error| format!("{url} is not JSON: {error}"))?;
@@ -104,6 +117,7 @@ async fn fetch(shared: &ServerState, provider: &Provider) -> Result<IssuerKeys, 
             metadata["issuer"], provider.issuer.url
         ));
     }
+
     let url = metadata["jwks_uri"].as_str().unwrap_or_default();
     let keys = KeySet::parse(&get(url).await?).map_err(|why| format!("{url}: {why}"))?;
     Ok(IssuerKeys { metadata, keys, fetched: Instant::now() })
@@ -129,6 +143,7 @@ fn reachable(url: &str, issuer: &str, discovery: &str) -> Result<Uri, String> {
         let parsed = url.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));
         parsed.ok_or_else(|| format!("the provider's endpoint {url:?} is not an https URL"))
     };
+
     let mut parts = parse(url)?.into_parts();
     let issuer = parse(issuer)?;
     let discovery = parse(discovery)?;

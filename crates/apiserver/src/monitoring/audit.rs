@@ -17,12 +17,14 @@ const DEFAULT_LIMIT: usize = 1000;
 pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
     // Events can hold the bodies of any namespace's requests, so a permission in one namespace is not enough.
     authorizer::request(req.shared, &permissions::within(&req.user, permissions::AUDIT, "")).await?;
+
     let matcher = |(label, _): &(&str, _)| {
         let value = req.query.get(label).filter(|value| !value.is_empty())?.to_owned();
         Some(Matcher { label: (*label).to_owned(), operator: Operator::Is, value })
     };
     let limit = logs::limit(&req.query)?;
     let now = clock::now();
+
     let query = LogQuery {
         matchers: FIELDS.iter().filter_map(matcher).collect(),
         since: times::time(&req.query, "since", now)?,
@@ -31,8 +33,9 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         newest: true,
         ..LogQuery::default()
     };
+
     let nodes = req.shared.monitoring.records()?;
-    let most = query.limit;
+    let merged_limit = query.limit;
     let mut results = vec![];
     let mut reservations = vec![];
     let take = |result, reservation| {
@@ -43,7 +46,8 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     let mut warnings =
         fan_out::all((&*nodes, &req.tenant), &NodeQuery::Audit(query), (fan_out::read, SearchResult::extend), take)
             .await?;
-    let found = req.evaluate(move |_| SearchResult::merge(results, most, true)).await?;
+    let found = req.evaluate(move |_| SearchResult::merge(results, merged_limit, true)).await?;
+
     if req.shared.access.audit.get(req.shared).await.is_none() {
         warnings.push("auditing is off: the Secret kube-system/mesh-audit does not exist".to_owned());
     }
@@ -52,6 +56,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     } else if found.more && limit.is_none_or(|limit| found.lines.len() < limit) {
         warnings.push("showing only the newest events; use filters or a shorter time range".to_owned());
     }
+
     let mut text = Vec::new();
     warnings.iter().for_each(|warning| logs::warn(warning, &mut text));
     found.lines.iter().for_each(|line| text.extend([line.text.as_bytes(), b"\n"].concat()));

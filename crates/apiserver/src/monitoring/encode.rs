@@ -38,7 +38,7 @@ pub(super) fn response(
             "vector"
         }
         (Value::Points(all), QueryKind::Instant) => {
-            let all = all.iter().map(|one| (&one.labels, &one.points));
+            let all = all.iter().map(|series| (&series.labels, &series.points));
             out.series(all, "values", |out, points| out.samples(points.iter().copied()))?;
             "matrix"
         }
@@ -49,6 +49,7 @@ pub(super) fn response(
             "matrix"
         }
     };
+
     out.text += &format!(r#","resultType":"{result_type}"}},"status":"success""#);
     if !warnings.is_empty() {
         out.text += &format!(r#","warnings":{}"#, json!(warnings));
@@ -88,6 +89,7 @@ impl Writer<'_> {
             self.text += &format!(r#"{{"metric":{},"{field}":"#, json!(labels));
             write(self, samples);
             self.text.push('}');
+
             // Twice the size, because the buffer doubles when it grows.
             self.budget.reserve(2 * (self.text.len() - self.charged))?;
             self.charged = self.text.len();

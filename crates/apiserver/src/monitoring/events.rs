@@ -28,8 +28,10 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     let permissions::Readable { namespaces, created } =
         permissions::namespaces(&req, permissions::EVENTS, named).await?;
     let log_query = LogQuery { namespaces, created, ..log_query(&req, clock::now())? };
+
     let view = newest(&req).await?;
     let scope = Scope { prefix: object::prefix(&CORE_EVENT, ""), index: None };
+    // The watch starts at the revision that is searched, so no Event falls between the two.
     let live = match req.query.flag("follow") {
         true => {
             let permits = (req.tenant.stream()?, req.shared.streams.acquire_permit()?);
@@ -37,6 +39,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         }
         false => None,
     };
+
     let (found, warnings) = search(&req, view, &log_query).await?;
     let mut text = Vec::new();
     warnings.iter().for_each(|warning| logs::warn(warning, &mut text));
@@ -44,7 +47,9 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         logs::warn(&format!("showing only the newest {LINES_MAX} events; use a shorter time range"), &mut text);
     }
     found.lines.iter().for_each(|line| push(&line.text, &mut text));
+
     let Some((updates, permits)) = live else { return req.respond(200, "application/x-ndjson", text) };
+
     let deleted = permissions::any_deleted(&req, &log_query.created).await?;
     let event_filter = LogMatcher::new(&log_query).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let updates = updates.map(move |batch| {
@@ -52,20 +57,21 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         let mut text = Vec::new();
         match batch {
             Ok(batch) => {
-                let now = batch.iter().filter_map(|event| event.new.as_deref());
-                let lines = now.filter_map(|record| events::line(object::decode(record), &event_filter));
+                let written = batch.iter().filter_map(|event| event.new.as_deref());
+                let lines = written.filter_map(|record| events::line(object::decode(record), &event_filter));
                 lines.for_each(|(_, line)| push(&line.text, &mut text));
             }
             Err(error) => logs::warn(&format!("the remaining events are missing: {error}"), &mut text),
         }
         text.into()
     });
-    let all = stream::iter([req.tenant.buffer(text)?])
+
+    let body = stream::iter([req.tenant.buffer(text)?])
         .chain(updates.take_until(deleted))
         .chain(logs::end_warning())
         .filter(|text: &bytes::Bytes| std::future::ready(!text.is_empty()));
-    let all = all.take_until(req.lifetime.ended().boxed());
-    Ok(plain(200, "application/x-ndjson", ReplyBody::Stream(all.boxed())))
+    let body = body.take_until(req.lifetime.ended().boxed());
+    Ok(plain(200, "application/x-ndjson", ReplyBody::Stream(body.boxed())))
 }
 
 fn push(line: &str, text: &mut Vec<u8>) {
@@ -82,6 +88,7 @@ fn log_query(req: &MonitoringRequest<'_>, now: Timestamp) -> Result<LogQuery, Ap
         let value = if label == "kind" { kind(req, value) } else { value.to_owned() };
         Some(Matcher { label: label.to_owned(), operator: Operator::Is, value })
     };
+
     let since = times::time(query, "since", now)?;
     Ok(LogQuery {
         matchers: ["kind", "name", "type", "reason"].into_iter().filter_map(matcher).collect(),
@@ -119,22 +126,24 @@ pub(super) async fn search(
     log_query: &LogQuery,
 ) -> Result<(SearchResult, Vec<String>), ApiError> {
     let records = req.shared.monitoring.records()?;
-    let chosen = log_query.clone();
+
+    let query = log_query.clone();
     let choosing = req.evaluate(move |budget| {
-        let prefixes = match &chosen.namespaces {
+        let prefixes = match &query.namespaces {
             Some(all) => all.iter().map(|namespace| object::prefix(&CORE_EVENT, namespace)).collect(),
             None => vec![object::prefix(&CORE_EVENT, "")],
         };
         let records = prefixes.iter().flat_map(|prefix| view.range(prefix, None));
         // A cancelled evaluation has no reader, so its partial result is never used.
         let records = records.take_while(|_| budget.poll().is_ok());
-        events::choose(records.map(|record| object::decode(record)), &chosen)
+        events::choose(records.map(|record| object::decode(record)), &query)
     });
     let live = choosing.await?.map_err(|error| ApiError::bad_request(error.to_string()))?;
+
     let mut reservations = vec![req.tenant.reserve(live.text_bytes())?];
-    let mut all = vec![live];
+    let mut results = vec![live];
     let take = |partial, reservation| {
-        all.push(partial);
+        results.push(partial);
         reservations.push(reservation);
         Ok(())
     };
@@ -143,15 +152,17 @@ pub(super) async fn search(
         fan_out::all((&*records, &req.tenant), &node_query, (fan_out::read, SearchResult::extend), take).await?;
     // Another node holds a copy of most of these Events.
     warnings.iter_mut().for_each(|warning| *warning = warning.replacen("data from node", "data held only by node", 1));
+
     let limit = log_query.limit;
     let newest = log_query.newest;
     let merging = req.evaluate(move |_| {
-        let mut found = SearchResult::merge(all, usize::MAX, newest);
+        let mut found = SearchResult::merge(results, usize::MAX, newest);
         events::distinct(&mut found);
         found.limit(limit, newest);
         found
     });
     let found = merging.await?;
+
     if found.late {
         warnings.push("some events were not read in time; use a shorter time range".to_owned());
     }

@@ -50,14 +50,18 @@ pub(super) async fn all<T: Default>(
         NodeQuery::Metrics(_) => None,
         _ => Some(tenant.search().await?),
     };
+
     let (reachable, unreachable): (Vec<_>, Vec<_>) =
         records.nodes().into_iter().partition(|node| unreachable_warning(node).is_none());
     let mut warnings: Vec<String> = unreachable.iter().filter_map(self::unreachable_warning).collect();
+
     let queries = reachable.into_iter().map(|node| async move {
-        let response = timeout(NODE_TIMEOUT, one((records, tenant), &node.name, node_query, (read, extend))).await;
+        let response =
+            timeout(NODE_TIMEOUT, query_node((records, tenant), &node.name, node_query, (read, extend))).await;
         let late = || NodeQueryError::Unreachable(format!("it did not respond within {NODE_TIMEOUT:?}"));
         (node.name, response.unwrap_or_else(|_| Err(Failure::Node(late()))))
     });
+
     let mut responses = stream::iter(queries).buffer_unordered(CONCURRENT_NODES);
     while let Some((node, response)) = responses.next().await {
         match response {
@@ -67,6 +71,8 @@ pub(super) async fn all<T: Default>(
             Err(Failure::Node(error)) => warnings.push(missing(&node, &error.to_string())),
         }
     }
+
+    // Responses arrive in any order.
     warnings.sort();
     Ok(warnings)
 }
@@ -103,7 +109,7 @@ enum Failure {
     Memory(ApiError),
 }
 
-async fn one<T: Default>(
+async fn query_node<T: Default>(
     (records, tenant): (&dyn MonitoringBackend, &Arc<Tenant>),
     node: &str,
     node_query: &NodeQuery,

@@ -36,10 +36,13 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     let named = req.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
     let mut log_query = log_query(&req.query, now)?;
     let readable = permissions::namespaces(&req, permissions::LOGS, named).await?;
-    (log_query.namespaces, log_query.created) = (readable.namespaces, readable.created);
+    log_query.namespaces = readable.namespaces;
+    log_query.created = readable.created;
+
     let records = req.shared.monitoring.records()?;
     let tenant = req.tenant.clone();
     let permits = (tenant.stream()?, req.shared.streams.acquire_permit()?);
+
     let live = match req.query.flag("follow") {
         true => {
             let deleted = permissions::any_deleted(&req, &log_query.created).await?;
@@ -48,10 +51,13 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         false => None,
     };
     if live.is_some() {
+        // The follower delivers the lines from `now` on.
         log_query.until = Some(now);
     }
+
     // Read the first page before responding, so that an invalid query gets an error status.
     let first = Page::read((&*records, &tenant), log_query, BTreeSet::new()).await?;
+
     let pages = stream::unfold(Some(Step::Read(Box::new(first))), move |step| {
         let records = records.clone();
         let tenant = tenant.clone();
@@ -66,11 +72,14 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
             Some((page.text, next))
         }
     });
+
     let live = live.map(|(live, deleted)| {
         live.updates().map(|update| text(&update)).take_until(deleted).chain(end_warning()).boxed()
     });
     let live = live.unwrap_or_else(|| stream::empty().boxed());
+
     let lines = pages.filter(|text| futures::future::ready(!text.is_empty())).chain(live);
+    // The closure owns the permits, so they are held for as long as the client reads.
     let lines = lines.take_until(req.lifetime.ended().boxed()).map(move |part| {
         let _permits = &permits;
         part
@@ -94,6 +103,7 @@ fn log_query(query: &Query, now: Timestamp) -> Result<LogQuery, ApiError> {
         Some(Matcher { label: label.to_owned(), operator: Operator::Is, value })
     };
     let filter = |pattern: &str| Filter { operator: Operator::Matches, pattern: pattern.to_owned() };
+
     let since = times::time(query, "since", now)?;
     Ok(LogQuery {
         selector: query.get("labelSelector").unwrap_or_default().to_owned(),
@@ -114,6 +124,7 @@ pub(super) async fn search(
 ) -> Result<(SearchResult, Vec<String>), ApiError> {
     let limit = log_query.limit;
     let newest = log_query.newest;
+
     let mut found = SearchResult::default();
     let node_query = monitoring::NodeQuery::Logs(log_query.clone());
     let mut merged = None;
@@ -124,11 +135,12 @@ pub(super) async fn search(
         merged = Some(from.1.reserve(found.text_bytes())?);
         Ok(())
     };
-    let mut reported = fan_out::all(from, &node_query, (fan_out::read, SearchResult::extend), take).await?;
+    let mut warnings = fan_out::all(from, &node_query, (fan_out::read, SearchResult::extend), take).await?;
+
     if found.late {
-        reported.push("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
+        warnings.push("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
     }
-    Ok((found, reported))
+    Ok((found, warnings))
 }
 
 /// The next step of a paged response.
@@ -151,10 +163,15 @@ impl Page {
         mut reported: BTreeSet<String>,
     ) -> Result<Self, ApiError> {
         let (found, warnings) = search(from, &log_query).await?;
+
         let mut text = Vec::new();
         // Report each warning once.
-        warnings.into_iter().filter(|warning| reported.insert(warning.clone())).for_each(|one| warn(&one, &mut text));
+        warnings
+            .into_iter()
+            .filter(|warning| reported.insert(warning.clone()))
+            .for_each(|warning| warn(&warning, &mut text));
         write(&found, &mut text);
+
         // A page never splits lines that have the same timestamp.
         let last = found.lines.last().filter(|_| found.more && !log_query.newest);
         let after =

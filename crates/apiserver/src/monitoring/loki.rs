@@ -79,18 +79,24 @@ impl Scope {
         filters: Vec<Filter>,
         lists_labels: bool,
     ) -> Result<Self, ApiError> {
-        let named = matchers.iter().filter(|one| one.label == "namespace" && one.operator == Operator::Is);
-        let named: BTreeSet<String> = named.map(|one| one.value.clone()).filter(|name| !name.is_empty()).collect();
+        let named = matchers.iter().filter(|matcher| matcher.label == "namespace" && matcher.operator == Operator::Is);
+        let named: BTreeSet<String> =
+            named.map(|matcher| matcher.value.clone()).filter(|name| !name.is_empty()).collect();
+
         let lines = permissions::namespaces(req, permissions::LOGS, named.clone()).await;
-        let with_events = selects_events(req, &matchers).await? || lists_labels && matchers.is_empty();
+        let with_events = selects_events(req, &matchers).await? || (lists_labels && matchers.is_empty());
+
         let scoped_query = |readable: permissions::Readable| LogQuery {
             matchers: matchers.clone(),
             filters: filters.clone(),
             ..readable.into_query()
         };
+
         if !with_events {
             return Ok(Self { lines: Some(scoped_query(lines?)), events: None });
         }
+
+        // One of the two permissions is enough. The results then leave out the other kind.
         match (lines, permissions::namespaces(req, permissions::EVENTS, named).await) {
             (Err(denied), Err(_)) => Err(denied),
             (lines, events) => Ok(Self { lines: lines.ok().map(scoped_query), events: events.ok().map(scoped_query) }),
@@ -103,28 +109,32 @@ impl Scope {
         req: &MonitoringRequest<'_>,
         options: &LogQuery,
     ) -> Result<(SearchResult, Vec<String>), ApiError> {
-        let with = |scope: &LogQuery| LogQuery {
+        let with_options = |scope: &LogQuery| LogQuery {
             namespaces: scope.namespaces.clone(),
             created: scope.created.clone(),
             matchers: scope.matchers.clone(),
             filters: scope.filters.clone(),
             ..options.clone()
         };
-        let mut all = Vec::new();
+
+        let mut results = Vec::new();
         let mut all_warnings = Vec::new();
         if let Some(lines) = &self.lines {
             let records = req.shared.monitoring.records()?;
-            let (found, warnings) = logs::search((&*records, &req.tenant), &with(lines)).await?;
-            (all, all_warnings) = (vec![found], warnings);
+            let (found, warnings) = logs::search((&*records, &req.tenant), &with_options(lines)).await?;
+            results.push(found);
+            all_warnings = warnings;
         }
+
         if let Some(events) = &self.events {
-            let (found, warnings) = events::search(req, events::newest(req).await?, &with(events)).await?;
-            all.push(found);
+            let (found, warnings) = events::search(req, events::newest(req).await?, &with_options(events)).await?;
+            results.push(found);
             all_warnings.extend(warnings);
         }
+
         all_warnings.sort();
         all_warnings.dedup();
-        Ok((SearchResult::merge(all, options.limit, options.newest), all_warnings))
+        Ok((SearchResult::merge(results, options.limit, options.newest), all_warnings))
     }
 }
 
@@ -160,9 +170,11 @@ async fn lines(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiE
     let newest = !req.query.get("direction").is_some_and(|direction| direction.eq_ignore_ascii_case("forward"));
     let (since, until) = span(req)?;
     let options = LogQuery { limit, newest, since: Some(since), until: Some(until), ..LogQuery::default() };
+
     let pipeline = compile(req, filters.clone()).await?;
     let (found, all_warnings) = Scope::of(req, matchers, filters, false).await?.search(req, &options).await?;
     let _lines = req.tenant.reserve(found.text_bytes())?;
+
     let encoding = req.evaluate(move |budget| {
         let mut data = json!({ "resultType": "streams", "stats": {} });
         data["result"] =
@@ -188,6 +200,7 @@ fn streams(
     if newest {
         found.lines.reverse();
     }
+
     let mut streams: BTreeMap<(usize, bool, Option<Labels>), Vec<Value>> = BTreeMap::new();
     for line in found.lines.into_iter().take(limit) {
         let nanos = line.time.parse::<Timestamp>().unwrap_or_default().as_nanosecond().to_string();
@@ -199,10 +212,15 @@ fn streams(
         {
             return None;
         }
+
         let (labels, text) = entry.map_or((None, line.text), |entry| (Some(entry.labels), entry.text));
         streams.entry((line.source, line.is_error, labels)).or_default().push(json!([nanos, text]));
     }
-    let stream = |((source, is_error, labels), values): ((usize, bool, Option<Labels>), Vec<Value>)| json!({ "stream": labels.unwrap_or_else(|| found.sources[source].stream_labels(is_error)), "values": values });
+
+    let stream = |((source, is_error, labels), values): ((usize, bool, Option<Labels>), Vec<Value>)| {
+        let labels = labels.unwrap_or_else(|| found.sources[source].stream_labels(is_error));
+        json!({ "stream": labels, "values": values })
+    };
     Some(streams.into_iter().map(stream).collect())
 }
 
@@ -226,10 +244,12 @@ async fn sources(req: &MonitoringRequest<'_>, parameter: &str) -> Result<Sources
     if queries.is_empty() {
         queries.push("{}");
     }
+
     let (since, until) = span(req)?;
     let mut all = Sources::default();
     let options = LogQuery { only_sources: true, since: Some(since), until: Some(until), ..LogQuery::default() };
     let mut memory = req.tenant.reserve(0)?;
+
     for query in queries {
         let (matchers, filters) = logql::parse(query).map_err(|error| parse_error(&error))?;
         let (found, warnings) = Scope::of(req, matchers, filters, true).await?.search(req, &options).await?;
@@ -238,6 +258,7 @@ async fn sources(req: &MonitoringRequest<'_>, parameter: &str) -> Result<Sources
         if found.more {
             all.warnings.insert("the list of event streams is incomplete; use a shorter time range".to_owned());
         }
+
         for labels in found.sources.iter().map(::monitoring_logs::Source::all_labels) {
             if !all.sources.contains(&labels) {
                 memory.grow(monitoring_promql::labels_bytes(&labels))?;
@@ -245,6 +266,7 @@ async fn sources(req: &MonitoringRequest<'_>, parameter: &str) -> Result<Sources
             }
         }
     }
+
     Ok(all)
 }
 

@@ -61,6 +61,7 @@ impl Readable {
             let time: Timestamp = meta::text(&object::decode(record), "creationTimestamp").parse().ok()?;
             Some((name.clone(), Creation { time, revision: record.created.0 }))
         };
+
         let created: BTreeMap<String, Creation> = namespaces.iter().filter_map(creation).collect();
         namespaces.retain(|name| created.contains_key(name));
         Self { namespaces: Some(namespaces), created }
@@ -84,15 +85,17 @@ impl Readable {
 pub(crate) async fn require_any(shared: &ServerState, user: &User, permissions: &[Permission]) -> Result<(), ApiError> {
     let has_any = async || {
         let view = shared.storage.read(Freshness::Any).await?;
-        let check = |all: &dyn Authorizer| {
-            permissions.iter().any(|permission| is_cluster_wide(all, user, *permission))
-                || permissions.iter().any(|permission| allowed(all, &view, user, *permission).next().is_some())
+        let check = |authorizer: &dyn Authorizer| {
+            permissions.iter().any(|permission| is_cluster_wide(authorizer, user, *permission))
+                || permissions.iter().any(|permission| allowed(authorizer, &view, user, *permission).next().is_some())
         };
         Ok::<_, ApiError>(authorizer::decide(shared, check).await)
     };
+
     if has_any().await? {
         return Ok(());
     }
+
     let first = permissions.first().ok_or_else(ApiError::no_such_path)?;
     // Before this denies, it waits for the authorizer to catch up, so a binding that was just created counts below.
     let Err(denied) = authorizer::request(shared, &within(user, *first, "")).await else { return Ok(()) };
@@ -110,21 +113,25 @@ pub(super) async fn namespaces(
 ) -> Result<Readable, ApiError> {
     let shared = req.shared;
     let user = &*req.user;
+
     if !named.is_empty() {
         for namespace in &named {
             authorizer::request(shared, &within(user, permission, namespace)).await?;
         }
-        if authorizer::decide(shared, |all| is_cluster_wide(all, user, permission)).await {
+        // A cluster-wide permission also covers the records of earlier namespaces with these names.
+        if authorizer::decide(shared, |authorizer| is_cluster_wide(authorizer, user, permission)).await {
             return Ok(Readable { namespaces: Some(named), created: BTreeMap::new() });
         }
         return Ok(Readable::only(&shared.storage.read(Freshness::Any).await?, named));
     }
+
     let Err(denied) = authorizer::request(shared, &within(user, permission, "")).await else {
         return Ok(Readable::default());
     };
+
     let view = shared.storage.read(Freshness::Any).await?;
     let names: BTreeSet<String> =
-        authorizer::decide(shared, |all| allowed(all, &view, user, permission).collect()).await;
+        authorizer::decide(shared, |authorizer| allowed(authorizer, &view, user, permission).collect()).await;
     if names.is_empty() { Err(denied) } else { Ok(Readable::only(&view, names)) }
 }
 
@@ -141,6 +148,7 @@ pub(super) async fn any_deleted(
     if created.is_empty() {
         return Ok(future::pending().boxed());
     }
+
     let view = req.shared.storage.read(Freshness::Any).await?;
     let is_current = |(name, creation): (&String, &Creation)| {
         view.get(&object::key(&NAMESPACE, "", name)).is_some_and(|record| record.created.0 == creation.revision)
@@ -148,6 +156,7 @@ pub(super) async fn any_deleted(
     if !created.iter().all(is_current) {
         return Ok(future::ready(()).boxed());
     }
+
     let scope = Scope { prefix: object::prefix(&NAMESPACE, ""), index: None };
     let mut changes = req.shared.storage.watch(scope, view.revision())?;
     let created = created.clone();

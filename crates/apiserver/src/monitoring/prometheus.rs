@@ -84,6 +84,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>, path: &[&str]) -> Result<
         ["status", "buildinfo"] => Ok(success(json!({ "version": "3.0.0", "revision": "mesh", "goVersion": "" }), &[])),
         _ => return Err(ApiError::no_such_path()),
     };
+
     let (code, body) = match result {
         Ok(body) => (200, body),
         Err(Failure::Prometheus(code, kind, why)) => (
@@ -111,17 +112,21 @@ fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, Failure> {
         let time = times::time(&req.query, name, clock::now())?;
         Ok(time.ok_or_else(|| bad_data(format!("invalid parameter {name:?}: it is missing")))?.as_millisecond())
     };
+
     let start = time("start")?;
     let end = time("end")?;
+
     let step = req.query.get("step").unwrap_or_default();
     let seconds = step.parse().ok().or_else(|| Some(step.parse::<SignedDuration>().ok()?.as_secs_f64()));
     let step = seconds.map_or(0, |seconds: f64| (seconds * 1000.0) as i64);
     if step <= 0 {
         return Err(bad_data("invalid parameter \"step\": zero or negative query resolution step widths are not accepted. Try a positive integer".to_owned()));
     }
+
     if end < start {
         return Err(bad_data("invalid parameter \"end\": end timestamp must not be before start time".to_owned()));
     }
+
     let count = (end - start) / step + 1;
     if count > STEPS_MAX {
         return Err(bad_data(format!(
@@ -140,9 +145,11 @@ async fn run(req: &MonitoringRequest<'_>, kind: QueryKind) -> Result<Vec<u8>, Fa
             Grid { start: times::time(&req.query, "time", now)?.unwrap_or(now).as_millisecond(), step: 1, count: 1 }
         }
     };
+
     let text = req.query.get("query").unwrap_or_default().to_owned();
     let permitted = permitted(req).await?;
     let store = rules::Store::of(req, permitted.namespaces.clone()).await?;
+
     let planning = req.evaluate(move |budget| {
         let mut query = Query::parse(&text)?;
         let warnings = store.expand(&mut query, budget)?;
@@ -151,8 +158,10 @@ async fn run(req: &MonitoringRequest<'_>, kind: QueryKind) -> Result<Vec<u8>, Fa
     });
     let (query, sample_query, mut warnings, plan_bytes) = planning.await??;
     let _plan = req.tenant.reserve(plan_bytes)?;
+
     let mut encoded = fetch(req, sample_query).await?;
     let mut visibility = Visibility::of(req).await?;
+
     let evaluating = req.evaluate(move |budget| {
         let series = samples::load(&mut encoded, &mut visibility, budget)?;
         let (value, failed_rules) = query.run(grid, &series, budget)?;
@@ -217,12 +226,15 @@ async fn labels(
     data: impl FnOnce(&BTreeSet<Labels>) -> Value + Send + 'static,
 ) -> Result<Vec<u8>, Failure> {
     let now = clock::now();
-    let time =
-        |name: &str, or: Timestamp| times::time(&req.query, name, now).map(|time| time.unwrap_or(or).as_millisecond());
+    let time = |name: &str, default: Timestamp| {
+        times::time(&req.query, name, now).map(|time| time.unwrap_or(default).as_millisecond())
+    };
     let from = time("start", now.saturating_sub(LABELS_RANGE).unwrap_or(now))?;
     let to = time("end", now)?;
+
     let selectors: Vec<String> = req.query.all("match[]").map(str::to_owned).collect();
     let permitted = permitted(req).await?;
+
     let planning = req.evaluate(move |_| {
         let grid = Grid { start: to, step: 1, count: 1 };
         let mut needs = Vec::new();
@@ -236,6 +248,7 @@ async fn labels(
     });
     let sample_query =
         monitoring_tsdb::SampleQuery { from, to, step: 0, window: 0, only_labels: true, ..planning.await?? };
+
     let mut encoded = fetch(req, sample_query).await?;
     let mut visibility = Visibility::of(req).await?;
     let listing = req.evaluate(move |budget| {

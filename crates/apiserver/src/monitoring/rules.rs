@@ -53,9 +53,11 @@ impl Store {
         if !query.has_recorded_names() {
             return Ok(Vec::new());
         }
+
         let catalog = self.shared.catalogs.current().catalog.clone();
         let defined = catalog.kinds().find(|kind| (kind.group, kind.kind) == OBJECTS);
         let prefix = defined.map(|kind| (kind, object::prefix(kind, "")));
+
         let file = self.view.get(&object::key(&CONFIG_MAP, FILES.0, FILES.1));
         let mut cluster_wide: Objects<'_> = file.map(|record| (&CONFIG_MAP, record)).into_iter().collect();
         let mut namespaced: BTreeMap<&str, Objects<'_>> = BTreeMap::new();
@@ -69,6 +71,7 @@ impl Store {
                 }
             }
         }
+
         let lookup = Lookup { cluster_wide: self.cached(&cluster_wide), namespaced, read: RefCell::default(), budget };
         query.expand_rules(&lookup, budget)
     }
@@ -82,6 +85,7 @@ impl Store {
     fn cached(&self, objects: &Objects<'_>) -> Arc<Rules> {
         let versions: Vec<(Key, Revision)> =
             objects.iter().map(|(_, record)| (record.key.clone(), record.modified)).collect();
+
         let mut cached = self.shared.monitoring.rules.0.lock();
         if cached.0 != versions {
             let mut rules = Rules::new();
@@ -126,6 +130,7 @@ impl monitoring_promql::Rules for Lookup<'_> {
                 let decoded = objects.iter().map(|(kind, record)| self.decode(kind, record));
                 read.insert(namespace, decoded.collect::<Result<_, _>>()?);
             }
+
             let rules = read[namespace].iter().filter_map(|rules| rules.get(name)).flatten();
             found.extend(rules.map(|rule| (namespace.to_owned(), rule.clone())));
         }
@@ -141,6 +146,7 @@ fn read(object: &Value, rules: &mut Rules) {
     let files = files.filter_map(|(_, text)| serde_saphyr::from_str(text.as_str()?).ok());
     let groups: Vec<Value> = files.chain(object.pointer("/spec").cloned()).collect();
     let groups = groups.iter().filter_map(|file| file["groups"].as_array()).flatten();
+
     for rule in groups.filter_map(|group| group["rules"].as_array()).flatten() {
         let (Some(name), Some(text)) = (rule["record"].as_str(), rule["expr"].as_str()) else { continue };
         let labels = rule["labels"].as_object().into_iter().flatten();

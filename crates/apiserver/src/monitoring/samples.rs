@@ -29,6 +29,7 @@ pub(super) fn load(
         }
         add(whole, &mut all);
     }
+
     let visible = |mut series: Series| {
         let since = visibility.visible_since(&series.labels)?;
         series.points.retain(|(at, _)| *at >= since);
@@ -79,12 +80,13 @@ const HANDOVER: i64 = 65_000;
 /// minutes.
 fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
     let Block { ticks, runs } = block;
-    let mut own: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
+    let mut node_series: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
     for run in runs {
-        let merged = own.entry(run.labels.into_iter().collect()).or_default();
+        let merged = node_series.entry(run.labels.into_iter().collect()).or_default();
         if merged.is_empty() {
             merged.reserve_exact(run.values.len() + 1);
         }
+
         let end = ticks.get(run.first + run.values.len()).map(|at| (*at, None));
         let points = ticks[run.first..].iter().copied().zip(run.values.into_iter().map(Some));
         for point in points.chain(end) {
@@ -96,7 +98,8 @@ fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
             }
         }
     }
-    for (labels, points) in own {
+
+    for (labels, points) in node_series {
         let series = all.entry(labels.clone()).or_insert_with(|| Series { labels, points: Vec::new() });
         join(&mut series.points, points);
     }
@@ -105,11 +108,16 @@ fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
 /// Merges the points of one series from several nodes.
 fn join(merged: &mut Vec<Point>, other: Vec<Point>) {
     if merged.is_empty() {
-        return *merged = other;
+        *merged = other;
+        return;
     }
+
     merged.extend(other);
+    // A value sorts before a staleness marker of the same time, and so replaces it.
     merged.sort_by_key(|(at, value)| (*at, value.is_none()));
     merged.dedup_by_key(|(at, _)| *at);
+
+    // Drop a staleness marker if another node continues the series soon after it.
     let next: Vec<Option<i64>> = merged.iter().skip(1).map(|(at, value)| value.map(|_| *at)).chain([None]).collect();
     let mut next = next.into_iter();
     merged.retain(|(at, value)| {

@@ -38,6 +38,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let visibility = Visibility::of(&req).await?;
     let mut reservation = req.tenant.reserve(0)?;
+
     let rendering = req.tenant.evaluate(req.shared.config.request_timeout(), move |budget| {
         let mut texts = Vec::new();
         for objects in KINDS {
@@ -46,6 +47,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         Ok::<_, ApiError>((texts, reservation))
     });
     let (texts, reservation) = rendering.await??;
+
     let parts = stream::iter(texts.into_iter().flat_map(Text::parts)).map(move |part| {
         let _held = &reservation;
         part
@@ -65,6 +67,7 @@ fn render(
         None => vec![object::prefix(objects.kind, "")],
         Some(all) => all.iter().map(|namespace| object::prefix(objects.kind, namespace)).collect(),
     };
+
     let families: Vec<_> = objects.families().collect();
     let mut texts: Vec<Text> = families.iter().map(|_| Text::default()).collect();
     for record in prefixes.iter().flat_map(|prefix| visibility.view.range(prefix, None)) {
@@ -81,6 +84,7 @@ fn render(
         });
         memory.grow(compressed)?;
     }
+
     memory.grow(texts.iter().map(|text| text.open.capacity()).sum())?;
     Ok(texts)
 }
@@ -96,12 +100,12 @@ impl Text {
     /// Appends a sample. Returns the size of the compressed part that this completed, or 0.
     fn push(&mut self, name: &str, labels: &[(&str, &str)], value: f64) -> usize {
         self.open.push_str(name);
-        for (at, (label, value)) in labels.iter().enumerate() {
-            self.open.push_str(if at == 0 { "{" } else { "," });
+        for (index, (label, value)) in labels.iter().enumerate() {
+            self.open.push_str(if index == 0 { "{" } else { "," });
             self.open.push_str(label);
             self.open.push_str("=\"");
-            for one in value.chars() {
-                match one {
+            for character in value.chars() {
+                match character {
                     '\\' => self.open.push_str("\\\\"),
                     '"' => self.open.push_str("\\\""),
                     '\n' => self.open.push_str("\\n"),
@@ -110,11 +114,13 @@ impl Text {
             }
             self.open.push('"');
         }
+
         // Writing to a String cannot fail.
         let _ = writeln!(self.open, "{} {value}", if labels.is_empty() { "" } else { "}" });
         if self.open.len() <= CHUNK_BYTES {
             return 0;
         }
+
         // The repeated names compress to about a twentieth.
         let packed = zstd::stream::encode_all(self.open.as_bytes(), 1).unwrap_or_default();
         let size = packed.capacity();
@@ -169,12 +175,15 @@ impl Visibility {
         let name = labels.get(monitoring_promql::NAME).cloned().unwrap_or_default();
         let kind = *self.kinds.entry(name).or_insert_with_key(|name| described_kind(name));
         let Some(kind) = kind else { return Some(i64::MIN) };
+
         if !self.readable.contains_key(kind.plural) {
             let readable = self.namespaces(kind).map(|names| Readable::only(&self.view, names));
             self.readable.insert(kind.plural, readable.unwrap_or_default());
         }
+
         match &self.readable[kind.plural] {
             Readable { namespaces: None, .. } => Some(i64::MIN),
+            // A series of a cluster-scoped kind has no namespace, so only a cluster-wide permission shows it.
             Readable { created, .. } => Some(created.get(labels.get("namespace")?)?.time.as_millisecond()),
         }
     }

@@ -20,6 +20,7 @@ pub(super) fn time(query: &Query, name: &str, now: Timestamp) -> Result<Option<T
              seconds, or an age such as 1h30m"
         ))
     };
+
     if let Ok(number) = text.parse::<f64>() {
         if !number.is_finite() {
             return Err(invalid());
@@ -31,6 +32,7 @@ pub(super) fn time(query: &Query, name: &str, now: Timestamp) -> Result<Option<T
         };
         return Timestamp::from_nanosecond(nanos).map(Some).map_err(|_| invalid());
     }
+
     let ago = || {
         let span = text.parse::<Span>().ok()?;
         now.checked_sub(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?).ok()

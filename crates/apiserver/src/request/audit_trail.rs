@@ -108,7 +108,9 @@ impl AuditTrail {
     pub(crate) fn annotate_list(&self, key: &str, item: impl FnOnce() -> Value) {
         self.update(|event| {
             let known = event.annotations.get(key).and_then(|text| serde_json::from_str(text).ok());
-            let (mut items, item): (Vec<Value>, _) = (known.unwrap_or_default(), item());
+            let mut items: Vec<Value> = known.unwrap_or_default();
+            let item = item();
+
             // A write that is retried is admitted again.
             if items.len() < MAX_ANNOTATIONS && !items.contains(&item) {
                 items.push(item);

@@ -46,11 +46,13 @@ impl ContinueToken {
         if token.len() > MAX_TOKEN_BYTES {
             return Err(bad("too long"));
         }
-        let bytes = URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|e| bad(&e.to_string()))?;
-        let value: Value = serde_json::from_slice(&bytes).map_err(|e| bad(&e.to_string()))?;
+
+        let bytes = URL_SAFE_NO_PAD.decode(token.trim_end_matches('=')).map_err(|error| bad(&error.to_string()))?;
+        let value: Value = serde_json::from_slice(&bytes).map_err(|error| bad(&error.to_string()))?;
         if value["v"] != "meta.k8s.io/v1" {
             return Err(bad("server does not recognize this encoded version"));
         }
+
         let after =
             value["start"].as_str().filter(|key| key.starts_with(prefix)).ok_or_else(|| bad("wrong start key"))?;
         let revision = match value["rv"].as_i64() {

@@ -42,6 +42,7 @@ impl Conversions {
             done.clone_into(object);
             return Ok(());
         }
+
         cache.pending.push((kind, object.clone()));
         Err(ApiError::internal("an object has yet to be converted"))
     }

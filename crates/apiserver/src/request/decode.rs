@@ -69,11 +69,13 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
     let kind = request.target.kind;
     let sub = request.target.sub;
     let ty = type_of(kind, sub);
+
     let (mut object, duplicate) = read(request, ty)?;
     request.audit.identify(&object);
-    let (group, version, name) = match sub.filter(|s| !s.version.is_empty()) {
+
+    let (group, version, name) = match sub.filter(|sub| !sub.version.is_empty()) {
         Some(sub) => (sub.group, sub.version, sub.kind),
-        None => (kind.group, kind.version, sub.map_or(kind.kind, |s| s.kind)),
+        None => (kind.group, kind.version, sub.map_or(kind.kind, |sub| sub.kind)),
     };
     if object.is_object() {
         if request.body_type == BodyType::Apply {
@@ -81,6 +83,7 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
         }
         check_type(&mut object, group, version, name)?;
     }
+
     let conformed = match is_full_object(kind, sub) {
         true if request.body_type == BodyType::Apply && kind.hooks.custom.is_none() => {
             strict::conform_config(&mut object, ty)
@@ -93,6 +96,7 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
         BodyType::Apply => Status::failure(500, "", format!("failed to create typed patch object: {error}"), None),
         _ => error.status(version, name),
     })?;
+
     let field_errors = match request.body_type {
         BodyType::Apply => check_apply_fields(&object, (group, version, name), duplicate, &unknown, mode)?,
         BodyType::Yaml if mode == Mode::Strict => match duplicate_keys_error(&duplicate) {
@@ -133,13 +137,16 @@ fn check_apply_fields(
     if let Some(field_error) = duplicate_keys_error(&duplicate).filter(|_| mode == Mode::Strict) {
         return Err(ApiError::bad_request(format!("error strict decoding YAML: {field_error}")));
     }
+
     if unknown.is_empty() {
         return Ok(duplicate);
     }
+
     let path = |field_error: &String| field_error.trim_start_matches("unknown field ").trim_matches('"').to_owned();
     let errors: Vec<String> =
         unknown.iter().map(|field_error| format!(".{}: field not declared in schema", path(field_error))).collect();
     let errors = if errors.len() == 1 { errors.concat() } else { format!("errors:\n  {}", errors.join("\n  ")) };
+
     let namespace = meta::namespace(config);
     let name = meta::name(config);
     let what = format!("{namespace}/{name}; {group}/{version}, Kind={kind}");
@@ -182,6 +189,7 @@ fn require_type_meta(config: &Value) -> Result<(), ApiError> {
     if !api_version.is_empty() && !kind.is_empty() {
         return Ok(());
     }
+
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     Err(ApiError::bad_request(format!("invalid object type: {group}/{version}, Kind={kind}")))
 }
@@ -189,6 +197,7 @@ fn require_type_meta(config: &Value) -> Result<(), ApiError> {
 /// Sets `apiVersion` and `kind`. They may be absent, but must match if present.
 fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Result<(), ApiError> {
     let expected = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
+
     if let Some(field) =
         ["apiVersion", "kind"].iter().find(|field| !object[field].is_string() && !object[field].is_null())
     {
@@ -197,6 +206,7 @@ fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Res
             "the object provided is unrecognized (must be of type {kind}): {why}"
         )));
     }
+
     let sent = meta::api_version(object);
     let sent_kind = meta::kind(object);
     if !sent.is_empty() && sent != expected {
@@ -204,10 +214,12 @@ fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Res
             format!("the API version in the data ({sent}) does not match the expected API version ({expected})");
         return Err(ApiError::bad_request(message));
     }
+
     if !sent_kind.is_empty() && sent_kind != kind {
         let message = format!("{sent_kind} in version {version:?} cannot be handled as a {kind}");
         return Err(ApiError::bad_request(message));
     }
+
     object["apiVersion"] = expected.into();
     object["kind"] = kind.into();
     Ok(())
@@ -227,16 +239,19 @@ pub fn check_name_and_namespace(target: &Target, object: &mut Value) -> Result<(
         }
         meta::set_name(object, target.name.as_str());
     }
+
     if !target.kind.namespaced {
         // Helm charts often set a namespace on every object. Ignore it for cluster-scoped kinds.
         meta::set(object, "namespace", None);
         return Ok(());
     }
+
     let namespace = meta::namespace(object);
     if !namespace.is_empty() && namespace != target.namespace {
         const MESSAGE: &str = "the namespace of the provided object does not match the namespace sent on the request";
         return Err(ApiError::bad_request(MESSAGE));
     }
+
     meta::set_namespace(object, target.namespace.as_str());
     Ok(())
 }

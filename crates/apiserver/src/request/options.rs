@@ -38,6 +38,7 @@ impl WriteOptions {
         let query = &request.query;
         let mut errors = Errors::new();
         let dry_run = dry_run(query.all("dryRun"), &mut errors);
+
         let manager = match query.get("fieldManager") {
             Some(manager) => {
                 object_meta::check_field_manager(manager, &Path::new("fieldManager"), &mut errors);
@@ -45,18 +46,19 @@ impl WriteOptions {
             }
             None => managed::manager_of_user_agent(&request.user_agent),
         };
-        let word = query.get("fieldValidation").unwrap_or_default();
-        let validation = Mode::of(word).unwrap_or_else(|| {
-            errors.not_supported(&Path::new("fieldValidation"), word, &["", "Ignore", "Strict", "Warn"]);
+
+        let requested = query.get("fieldValidation").unwrap_or_default();
+        let validation = Mode::of(requested).unwrap_or_else(|| {
+            errors.not_supported(&Path::new("fieldValidation"), requested, &["", "Ignore", "Strict", "Warn"]);
             Mode::default()
         });
+
         if !errors.is_empty() {
             return Err(ApiError::invalid("meta.k8s.io", options_kind, "", &errors));
         }
+
         let force = query.flag("force");
-        let now = request.now;
-        let term = request.term;
-        Ok(Self { dry_run, manager, validation, force, now, term })
+        Ok(Self { dry_run, manager, validation, force, now: request.now, term: request.term })
     }
 
     /// Returns the commit options.
@@ -125,9 +127,11 @@ impl DeleteOptions {
             // A client that sends another kind, such as a replacement object, did not mean to delete.
             return Err(ApiError::bad_request(format!("the body of a deletion is of kind {other}, not DeleteOptions")));
         }
+
         let mut errors = Errors::new();
         let in_body = body["dryRun"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let dry_run = dry_run(query.all("dryRun").chain(in_body), &mut errors);
+
         let policy = body["propagationPolicy"].as_str().or_else(|| query.get("propagationPolicy"));
         let orphan = body["orphanDependents"]
             .as_bool()
@@ -137,9 +141,11 @@ impl DeleteOptions {
             errors.invalid(&Path::new("propagationPolicy"), policy.unwrap_or_default(), why);
         }
         let propagation = propagation(policy, orphan, &mut errors);
+
         if !errors.is_empty() {
             return Err(ApiError::invalid("meta.k8s.io", "DeleteOptions", "", &errors));
         }
+
         let precondition = |name: &str| body["preconditions"][name].as_str().map(str::to_owned);
         Ok(Self {
             dry_run,

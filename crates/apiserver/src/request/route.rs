@@ -101,13 +101,19 @@ impl Target {
     /// Returns whether the target supports `verb`.
     #[must_use]
     pub fn serves(&self, verb: Verb) -> bool {
-        let verbs = self.sub.map_or(self.kind.verbs, |sub| sub.verbs);
-        let across = self.kind.namespaced && self.namespace.is_empty();
-        let virtual_create = self.kind.storage.is_none() && verb == Verb::Create;
         if verb == Verb::Options {
             return self.is_proxy();
         }
-        verbs.contains(&verb.as_str()) && !(across && !verb.reads() && !virtual_create)
+
+        let verbs = self.sub.map_or(self.kind.verbs, |sub| sub.verbs);
+        if !verbs.contains(&verb.as_str()) {
+            return false;
+        }
+
+        // A request for all namespaces can only read, or create an object that is not stored.
+        let spans_namespaces = self.kind.namespaced && self.namespace.is_empty();
+        let is_virtual_create = self.kind.storage.is_none() && verb == Verb::Create;
+        !spans_namespaces || verb.reads() || is_virtual_create
     }
 }
 
@@ -154,13 +160,17 @@ fn in_group(catalog: &Catalog, group: &str, version: &str, rest: &[&str]) -> Opt
         [plural, rest @ ..] => ("", *plural, rest),
         [] => return None,
     };
+
     let kind = catalog.by_resource(group, version, plural)?;
     let scope_matches = kind.namespaced || namespace.is_empty();
     let target = |name: &str| scope_matches.then(|| Target::new(kind, namespace, name));
+
     match rest {
         [] => target(""),
-        [name] => target(name).filter(|t| !kind.namespaced || !t.namespace.is_empty()),
-        [name, sub] => with_subresource(target(name).filter(|t| !kind.namespaced || !t.namespace.is_empty())?, sub),
+        [name] => target(name).filter(|found| !kind.namespaced || !found.namespace.is_empty()),
+        [name, sub] => {
+            with_subresource(target(name).filter(|found| !kind.namespaced || !found.namespace.is_empty())?, sub)
+        }
         // The remaining segments are the proxied path.
         [name, sub @ PROXY, ..] if kind.namespaced != namespace.is_empty() => with_subresource(target(name)?, sub),
         _ => None,

@@ -40,6 +40,7 @@ impl Selection {
     pub fn of(kind: &'static Kind, namespace: &str, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").map(Labels::parse).transpose().map_err(bad)?;
         let fields = query.get("fieldSelector").map(|text| fields(kind, text)).transpose()?;
+
         let count =
             labels.as_ref().map_or(0, |all| all.requirements().len()) + fields.as_ref().map_or(0, |all| all.0.len());
         if count > REQUIREMENTS_MAX {
@@ -47,20 +48,24 @@ impl Selection {
                 "selectors may have at most {REQUIREMENTS_MAX} requirements in total, found {count}"
             )));
         }
-        let namespace = match fields.as_ref().and_then(|f| f.exact("metadata.namespace")) {
+
+        // The selector only narrows a request for all namespaces. It never replaces the namespace that was authorized.
+        let namespace = match fields.as_ref().and_then(|fields| fields.exact("metadata.namespace")) {
             Some(named) if namespace.is_empty() => named,
             _ => namespace,
         };
-        let name = fields.as_ref().and_then(|f| f.exact("metadata.name"));
+        let name = fields.as_ref().and_then(|fields| fields.exact("metadata.name"));
         let prefix = match name {
             Some(name) if !kind.namespaced || !namespace.is_empty() => object::key(kind, namespace, name),
             _ => object::prefix(kind, namespace),
         };
-        let index = fields.as_ref().and_then(|f| indexed(kind, f));
-        let of_metadata = |name: &str| name.starts_with("metadata.");
-        let own = fields.iter().flat_map(|fields| &fields.0).any(|one| !of_metadata(&one.field));
-        let needs_conversion =
-            own && kind.hooks.custom.is_some_and(|custom| custom.has_changed || !std::ptr::eq(kind.stored(), kind));
+        let index = fields.as_ref().and_then(|fields| indexed(kind, fields));
+
+        let is_metadata = |name: &str| name.starts_with("metadata.");
+        let selects_own_field =
+            fields.iter().flat_map(|fields| &fields.0).any(|requirement| !is_metadata(&requirement.field));
+        let needs_conversion = selects_own_field
+            && kind.hooks.custom.is_some_and(|custom| custom.has_changed || !std::ptr::eq(kind.stored(), kind));
         Ok(Self { scope: Scope { prefix, index }, labels, fields, needs_conversion })
     }
 
@@ -99,6 +104,7 @@ fn bad(error: impl std::fmt::Display) -> ApiError {
 fn fields(kind: &'static Kind, text: &str) -> Result<Fields, ApiError> {
     let mut fields = Fields::parse(text).map_err(bad)?;
     fields.check(|label| stored_label(kind, label).is_some()).map_err(bad)?;
+
     for requirement in &mut fields.0 {
         if let Some(stored) = stored_label(kind, &requirement.field) {
             stored.clone_into(&mut requirement.field);

@@ -37,11 +37,13 @@ const PATH: &str = "/stats/usage";
 impl UsageCache {
     /// Returns the cached usage, fetching it if it is stale. Concurrent callers share one fetch.
     pub(super) async fn get(&self, shared: &ServerState) -> Result<Arc<ClusterUsage>, ApiError> {
+        // The lock is held during the fetch, which is how concurrent callers share it.
         let mut cached = self.0.lock().await;
         if let Some((at, usage)) = cached.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
             debug!(age = ?at.elapsed(), "using cached node usage");
             return Ok(usage.clone());
         }
+
         let usage = Arc::new(fetch_all(shared).await?);
         *cached = Some((Instant::now(), usage.clone()));
         Ok(usage)
@@ -53,10 +55,12 @@ async fn fetch_all(shared: &ServerState) -> Result<ClusterUsage, ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     let prefix = object::prefix(&NODE, "");
     let nodes = view.range(&prefix, None).map(|record| object::decode(record));
+
     // Do not wait for nodes that are known to be unreachable.
     let is_reachable =
         |node: &Value| condition::of(node, "Ready").is_none_or(|ready| text(ready, "/status") != "Unknown");
     let names: Vec<String> = nodes.filter(is_reachable).map(|node| meta::name(&node).to_owned()).collect();
+
     let usage = stream::iter(names).map(|node| async {
         let usage =
             timeout(NODE_TIMEOUT, fetch_node(&*kubelets, &node)).await.unwrap_or_else(|_| Err("timed out".into()));
@@ -68,10 +72,12 @@ async fn fetch_all(shared: &ServerState) -> Result<ClusterUsage, ApiError> {
 async fn fetch_node(kubelets: &dyn Kubelets, node: &str) -> Result<NodeUsage, String> {
     let target = PodTarget { node: node.to_owned(), ..PodTarget::default() };
     let connection = kubelets.port_forward(&target, 0).await.map_err(|error| error.to_string())?;
+
     let request = Request::get(PATH).header(header::HOST, node).body(Full::new(Bytes::new()));
     let usage = exchange(connection, request.map_err(|error| error.to_string())?).await;
     let usage = usage.map_err(|error| error.to_string())?;
     let mut usage: Value = serde_json::from_slice(&usage).map_err(|error| error.to_string())?;
+
     let named = |pod: &Value| (format!("{}/{}", meta::namespace(pod), meta::name(pod)), pod.clone());
     Ok(NodeUsage { pods: items(&usage, "/pods").iter().map(named).collect(), node: usage["node"].take() })
 }

@@ -75,6 +75,8 @@ impl Cache {
         if let Some(bytes) = fifo.lock().entries.get(&key) {
             return bytes.clone();
         }
+
+        // The lock is not held while encoding, so two requests may encode the same object.
         let bytes = make();
         if bytes.len() <= MAX_ENTRY_BYTES {
             fifo.lock().put(key, bytes.clone());
@@ -89,8 +91,10 @@ impl Fifo {
         if self.entries.insert(key.clone(), bytes).is_some() {
             return;
         }
+
         self.order.push_back(key);
         self.bytes += cost;
+
         while self.bytes > self.max_bytes {
             let Some(oldest) = self.order.pop_front() else { return };
             self.bytes -= self.entries.remove(&oldest).map_or(0, |bytes| bytes.len() + ENTRY_OVERHEAD);

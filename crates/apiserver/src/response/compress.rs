@@ -35,6 +35,7 @@ pub(crate) fn maybe(head: &Head, response: Response<ReplyBody>) -> Response<Repl
     if !accepts_gzip(head) || head.query.flag("watch") {
         return response;
     }
+
     let (parts, body) = response.into_parts();
     let body = match body {
         ReplyBody::Full(bytes) if bytes.len() < MIN_BYTES => {
@@ -68,6 +69,7 @@ fn gzip_stream(chunks: stream::BoxStream<'static, Bytes>) -> stream::BoxStream<'
                 let last = encoder.finish().expect("writing into memory does not fail");
                 return Some((Bytes::from(last), (chunks, None)));
             };
+
             encoder.write_all(&chunk).expect("writing into memory does not fail");
             let out = std::mem::take(encoder.get_mut());
             if !out.is_empty() {

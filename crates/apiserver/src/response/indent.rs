@@ -33,6 +33,7 @@ pub(crate) fn always(response: Response<ReplyBody>) -> Response<ReplyBody> {
     if media.is_none_or(|media| !media.as_bytes().starts_with(b"application/json")) {
         return response;
     }
+
     response.map(|body| match body {
         ReplyBody::Full(bytes) => ReplyBody::Full(Indent::default().indent_chunk(&bytes)),
         ReplyBody::Stream(chunks) => {
@@ -67,10 +68,13 @@ impl Indent {
             self.escaped = !self.escaped && byte == b'\\';
             return;
         }
+
         let closes = matches!(byte, b'}' | b']');
         if byte.is_ascii_whitespace() {
             return;
         }
+
+        // The line break after an opening bracket waits for the next byte, so that `{}` and `[]` stay on one line.
         match (std::mem::take(&mut self.opened), closes) {
             (true, false) => {
                 self.depth += 1;
@@ -82,6 +86,7 @@ impl Indent {
             }
             _ => {}
         }
+
         out.push(byte);
         match byte {
             b'{' | b'[' => self.opened = true,

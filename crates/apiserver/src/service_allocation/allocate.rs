@@ -29,23 +29,26 @@ pub(super) fn addresses(pools: &Pools, view: &View, old: Option<&Value>, new: &m
         return Ok(());
     }
     check_requested_ips(pools, view, old, new)?;
+
     let owner = owner(new);
-    let mut all: Vec<String> = cluster_ips(new).into_iter().map(str::to_owned).collect();
+    let mut ips: Vec<String> = cluster_ips(new).into_iter().map(str::to_owned).collect();
     let families_are_ipv4: Vec<bool> = fields::families(new).iter().map(|family| *family == "IPv4").collect();
-    for is_ipv4 in families_are_ipv4.into_iter().skip(all.len()) {
+
+    for is_ipv4 in families_are_ipv4.into_iter().skip(ips.len()) {
         let free = |ip: std::net::IpAddr| free(view, &ip_claim(&ip.to_string()), &owner);
         let allocated = pools.allocate_address(is_ipv4, rand::random(), free).ok_or_else(|| full("serviceIP"))?;
-        all.push(allocated.to_string());
+        ips.push(allocated.to_string());
     }
-    new["spec"]["clusterIP"] = json!(all.first());
-    new["spec"]["clusterIPs"] = json!(all);
+
+    new["spec"]["clusterIP"] = json!(ips.first());
+    new["spec"]["clusterIPs"] = json!(ips);
     Ok(())
 }
 
 fn check_requested_ips(pools: &Pools, view: &View, old: Option<&Value>, new: &Value) -> Result<(), ApiError> {
-    let had = old.map(super::addresses).unwrap_or_default();
+    let held = old.map(super::addresses).unwrap_or_default();
     let mut errors = Errors::new();
-    for ip in cluster_ips(new).into_iter().filter(|ip| !had.contains(ip)) {
+    for ip in cluster_ips(new).into_iter().filter(|ip| !held.contains(ip)) {
         let why = match ip.parse() {
             Ok(address) if !pools.has_address(address) => "the provided network does not match the current range",
             _ if !free(view, &ip_claim(ip), &owner(new)) => "provided IP is already allocated",
@@ -63,18 +66,21 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
     if !fields::needs_node_ports(new) {
         return Ok(());
     }
-    let had = old.map(port_claims).unwrap_or_default();
+
+    let held = old.map(port_claims).unwrap_or_default();
     let owner = owner(new);
     let allocates = fields::allocates_node_ports(new);
     let mut ports = fields::ports(new).to_vec();
-    let mut given = explicit_node_ports(&ports);
-    let mut taken: Vec<i64> = given.values().copied().collect();
+    let mut node_port_of = explicit_node_ports(&ports);
+    let mut taken: Vec<i64> = node_port_of.values().copied().collect();
+
     for index in 0..ports.len() {
-        let own = number(&ports[index], "port");
+        let service_port = number(&ports[index], "port");
         let protocol = text(&ports[index], "/protocol").to_owned();
         let requested = number(&ports[index], "nodePort");
+
         if requested != 0 {
-            if !had.contains(&port_claim(&protocol, requested)) {
+            if !held.contains(&port_claim(&protocol, requested)) {
                 check_port(pools, view, new, requested, &protocol, index)?;
             }
             continue;
@@ -82,8 +88,10 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
         if !allocates {
             continue;
         }
+
         let usable = |port: i64| free(view, &port_claim(&protocol, port), &owner);
-        let shared = given.get(&own).copied().filter(|port| !clashes(&ports, *port, &protocol) && usable(*port));
+        let shared =
+            node_port_of.get(&service_port).copied().filter(|port| !clashes(&ports, *port, &protocol) && usable(*port));
         let allocated = match shared {
             Some(port) => port,
             None => {
@@ -91,10 +99,12 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
                 pools.allocate_port(rand::random(), usable).ok_or_else(|| full("nodePort"))?
             }
         };
+
         ports[index]["nodePort"] = allocated.into();
-        given.entry(own).or_insert(allocated);
+        node_port_of.entry(service_port).or_insert(allocated);
         taken.push(allocated);
     }
+
     new["spec"]["ports"] = ports.into();
     Ok(())
 }
@@ -144,6 +154,7 @@ pub(super) fn health_check_port(
     if !fields::needs_health_check(new) {
         return Ok(());
     }
+
     let requested = fields::health_check_port(new);
     let owner = owner(new);
     if requested == 0 {

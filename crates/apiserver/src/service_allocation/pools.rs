@@ -52,6 +52,7 @@ impl Pools {
     /// Fails on the first invalid range.
     pub fn new(ranges: &[String], ports: &str) -> Result<Self, PoolError> {
         let addresses = ranges.iter().map(|range| Range::of_addresses(range)).collect::<Result<Vec<_>, _>>()?;
+
         let error = |why| PoolError { value: ports.to_owned(), why };
         let (first, last) = ports.split_once('-').ok_or_else(|| error("expected two ports separated by a dash"))?;
         let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port != 0).map(u128::from);
@@ -59,13 +60,15 @@ impl Pools {
         if last < first {
             return Err(error("the first port is greater than the last"));
         }
-        let families = addresses.iter().filter(|range| range.is_ipv4).count();
-        if addresses.is_empty() || families > 1 || addresses.len() - families > 1 {
+
+        let ipv4_ranges = addresses.iter().filter(|range| range.is_ipv4).count();
+        if addresses.is_empty() || ipv4_ranges > 1 || addresses.len() - ipv4_ranges > 1 {
             return Err(PoolError {
                 value: ranges.join(","),
                 why: "specify at least one range, and at most one per IP family",
             });
         }
+
         Ok(Self {
             addresses,
             ports: Range::new(true, first, last - first + 1, PORT_BAND),
@@ -137,12 +140,14 @@ impl Range {
     fn of_addresses(text: &str) -> Result<Self, PoolError> {
         let error = |why| PoolError { value: text.to_owned(), why };
         let (address, bits) = api::address::range(text).map_err(error)?;
+
         let is_ipv4 = address.is_ipv4();
         let width = if address.is_ipv4() { 32 } else { 128 };
         let host_bits = width - u32::from(bits);
         if !(2..=64).contains(&host_bits) {
             return Err(error("its prefix leaves too few or too many addresses"));
         }
+
         let size = 1u128 << host_bits;
         let base = number(address) & !(size - 1);
         let band = Self::new(is_ipv4, 0, size, ADDRESS_BAND).band;

@@ -23,7 +23,7 @@ pub(super) struct Ranges<'a> {
 
 impl<'a> Ranges<'a> {
     /// Reads the ready ServiceCIDRs from `view`.
-    pub(super) fn of(own: &'a Pools, view: &View) -> Self {
+    pub(super) fn of(configured: &'a Pools, view: &View) -> Self {
         let prefix = object::prefix(&SERVICE_CIDR, "");
         let added = view.range(&prefix, None).filter_map(|record| {
             let object = object::decode(record);
@@ -31,9 +31,10 @@ impl<'a> Ranges<'a> {
             service_cidr::is_ready(&object).then(|| (Arc::clone(record), ranges))
         });
         let added: Vec<(Arc<Record>, Vec<String>)> = added.collect();
+
         let more: Vec<String> = added.iter().flat_map(|(_, ranges)| ranges).cloned().collect();
-        let pools = if more.is_empty() { Cow::Borrowed(own) } else { Cow::Owned(own.with(&more)) };
-        Self { configured: own, pools, added }
+        let pools = if more.is_empty() { Cow::Borrowed(configured) } else { Cow::Owned(configured.with(&more)) };
+        Self { configured, pools, added }
     }
 
     /// Returns preconditions on the ServiceCIDRs that contain these addresses. A ServiceCIDR is only removed after a

@@ -110,17 +110,20 @@ impl<T: Settings> Stored<T> {
             if record.is_none() && hardening::is_on(&view) {
                 return T::hardened();
             }
+
             let modified = record.map(|record| record.modified);
             // A concurrent request may hold an older view.
             let is_stale = |loaded: &Loaded<T>| loaded.modified != modified && loaded.read_at < view.revision();
             if is_stale(&self.loaded.load()) {
                 let _loading = self.loading.lock();
+                // Check again, because another request may have loaded the settings while this one waited for the lock.
                 if is_stale(&self.loaded.load()) {
                     let settings = record.and_then(|record| self.parse(&object::decode(record), &shared.config));
                     self.loaded.store(Arc::new(Loaded { read_at: view.revision(), modified, settings }));
                 }
             }
         }
+
         self.loaded.load().settings.clone()
     }
 

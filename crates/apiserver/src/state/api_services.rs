@@ -43,17 +43,20 @@ impl Registry {
         let known = self.0.load();
         let prefix = object::prefix(&API_SERVICE, "");
         let objects = view.range(&prefix, None).map(|record| object::decode(record));
-        let mut all: Vec<Arc<ExtensionServer>> = objects
+        let mut servers: Vec<Arc<ExtensionServer>> = objects
             .filter(is_remote)
-            .map(|one| {
-                let same = known.iter().find(|known| known.name == meta::name(&one) && known.spec == one["spec"]);
-                same.cloned().unwrap_or_else(|| Arc::new(ExtensionServer::read(&one)))
+            .map(|service| {
+                let unchanged =
+                    known.iter().find(|known| known.name == meta::name(&service) && known.spec == service["spec"]);
+                unchanged.cloned().unwrap_or_else(|| Arc::new(ExtensionServer::read(&service)))
             })
             .collect();
-        let rank =
-            |one: &ExtensionServer| (count(&one.spec, "/groupPriorityMinimum"), count(&one.spec, "/versionPriority"));
-        all.sort_by_key(|one| (Reverse(rank(one)), one.name.clone()));
-        self.0.store(Arc::new(all));
+
+        let rank = |server: &ExtensionServer| {
+            (count(&server.spec, "/groupPriorityMinimum"), count(&server.spec, "/versionPriority"))
+        };
+        servers.sort_by_key(|server| (Reverse(rank(server)), server.name.clone()));
+        self.0.store(Arc::new(servers));
     }
 }
 

@@ -120,27 +120,34 @@ impl Catalogs {
             return;
         }
         seen.at = view.revision();
+
         let prefix = object::prefix(&CUSTOM_RESOURCE_DEFINITION, "");
         let records = || view.range(&prefix, None);
-        let same = |(known, record): (&Definition, &Arc<store::Record>)| known.is(record);
-        if records().count() == seen.definitions.len() && seen.definitions.iter().zip(records()).all(same) {
+        let is_same = |(known, record): (&Definition, &Arc<store::Record>)| known.is(record);
+        if records().count() == seen.definitions.len() && seen.definitions.iter().zip(records()).all(is_same) {
             return;
         }
+
+        // Both lists are sorted by key. Only the definitions that changed are compiled again.
         let mut known = std::mem::take(&mut seen.definitions).into_iter().peekable();
         for record in records() {
             while known.next_if(|known| known.key < record.key).is_some() {}
             let unchanged = known.next_if(|known| known.is(record));
             seen.definitions.push(unchanged.unwrap_or_else(|| Definition::read(record)));
         }
-        let catalog = Arc::new(Catalog::with(seen.definitions.iter().flat_map(|one| one.kinds.iter().copied())));
-        let terminating: Arc<[String]> = seen.definitions.iter().filter_map(|one| one.terminating.clone()).collect();
-        let now = self.current.load();
-        if !catalog.kinds().map(std::ptr::from_ref).eq(now.catalog.kinds().map(std::ptr::from_ref)) {
-            self.current.store(Arc::new(Served::new(catalog.clone(), now.extensions.clone(), terminating)));
+
+        let catalog =
+            Arc::new(Catalog::with(seen.definitions.iter().flat_map(|definition| definition.kinds.iter().copied())));
+        let terminating: Arc<[String]> =
+            seen.definitions.iter().filter_map(|definition| definition.terminating.clone()).collect();
+
+        let current = self.current.load();
+        if !catalog.kinds().map(std::ptr::from_ref).eq(current.catalog.kinds().map(std::ptr::from_ref)) {
+            self.current.store(Arc::new(Served::new(catalog.clone(), current.extensions.clone(), terminating)));
             self.changed.send_replace(catalog);
-        } else if now.terminating != terminating {
-            let served = Served::new(now.catalog.clone(), now.extensions.clone(), terminating);
-            self.current.store(Arc::new(Served { v2: now.v2.clone(), ..served }));
+        } else if current.terminating != terminating {
+            let served = Served::new(current.catalog.clone(), current.extensions.clone(), terminating);
+            self.current.store(Arc::new(Served { v2: current.v2.clone(), ..served }));
         }
     }
 
@@ -148,10 +155,10 @@ impl Catalogs {
     pub(crate) fn set_extensions(&self, extensions: Vec<GroupDiscovery>) {
         // Serialize with `refresh`, which also replaces the served state.
         let _seen = self.seen.lock();
-        let now = self.current.load();
-        if *now.extensions != extensions {
-            let served = Served::new(now.catalog.clone(), Arc::new(extensions), now.terminating.clone());
-            self.current.store(Arc::new(Served { v2: now.v2.clone(), ..served }));
+        let current = self.current.load();
+        if *current.extensions != extensions {
+            let served = Served::new(current.catalog.clone(), Arc::new(extensions), current.terminating.clone());
+            self.current.store(Arc::new(Served { v2: current.v2.clone(), ..served }));
         }
     }
 }
@@ -187,6 +194,7 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
                 }
             }
         }
+
         tokio::select! {
             () = shared.closing.cancelled() => return,
             () = tokio::time::sleep(RETRY_DELAY) => {}

@@ -68,21 +68,25 @@ impl V3Cache {
     pub(crate) fn of(&self, catalog: &Catalog) -> Vec<Arc<Document>> {
         let mut kinds: BTreeMap<_, Vec<&'static Kind>> = BTreeMap::new();
         catalog.kinds().for_each(|kind| kinds.entry((kind.group, kind.version)).or_default().push(kind));
+
         let mut cached = self.0.lock();
         cached.retain(|group_version, _| kinds.contains_key(group_version));
+
         let document = |(group_version, kinds): ((&'static str, &'static str), Vec<&'static Kind>)| {
-            let same = |one: &V3Entry| {
-                one.0.len() == kinds.len() && one.0.iter().zip(&kinds).all(|(a, b)| std::ptr::eq(*a, *b))
+            let is_current = |entry: &V3Entry| {
+                entry.0.len() == kinds.len() && entry.0.iter().zip(&kinds).all(|(a, b)| std::ptr::eq(*a, *b))
             };
-            if let Some((_, document)) = cached.get(&group_version).filter(|one| same(one)) {
+            if let Some((_, document)) = cached.get(&group_version).filter(|entry| is_current(entry)) {
                 return document.clone();
             }
+
             let served: Vec<_> = kinds.iter().map(|kind| openapi::Resource::from(*kind)).collect();
             let path = openapi::path(group_version.0, group_version.1);
             let document = Arc::new(Document::new(path, &openapi::v3(&served, GIT_VERSION)));
             cached.insert(group_version, (kinds, document.clone()));
             document
         };
+
         kinds.into_iter().map(document).collect()
     }
 }

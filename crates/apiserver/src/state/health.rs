@@ -69,28 +69,38 @@ impl Health {
         if only.is_none_or(|name| name == "ping") {
             self.observe("ping", document, true);
         }
+
         if only == Some("ping") {
             return Some(Report { ok: true, text: "ok".into() });
         }
-        let ready = document != "livez";
-        let checks: Vec<_> =
-            self.checks.read().iter().filter(|(_, probe, _)| ready || *probe == Probe::Live).cloned().collect();
+
+        let includes_readiness = document != "livez";
+        let checks: Vec<_> = self
+            .checks
+            .read()
+            .iter()
+            .filter(|(_, probe, _)| includes_readiness || *probe == Probe::Live)
+            .cloned()
+            .collect();
+
         let mut text = if only.is_none() { "[+]ping ok\n".to_owned() } else { String::new() };
         let mut ok = true;
         let mut found = only.is_none();
-        for (name, _, check) in checks.iter().filter(|(name, ..)| only.is_none_or(|o| o == *name)) {
+        for (name, _, check) in checks.iter().filter(|(name, ..)| only.is_none_or(|only| only == *name)) {
             found = true;
             let mut result = Ok(());
             if !excluded.contains(name) {
                 result = check().await;
                 self.observe(name, document, result.is_ok());
             }
+
             ok &= result.is_ok();
             _ = match result {
                 Ok(()) => writeln!(text, "[+]{name} ok"),
                 Err(_) => writeln!(text, "[-]{name} failed: reason withheld"),
             };
         }
+
         _ = write!(text, "{document} check {}", if ok { "passed" } else { "failed" });
         found.then_some(Report { ok, text })
     }
@@ -110,6 +120,7 @@ impl Health {
         registry.register("kubernetes_healthcheck", "The last result of a health check", self.last.clone());
         registry.register("kubernetes_healthchecks", "The results of a health check", self.totals.clone());
         registry.register("process_start_time_seconds", "When the server started", ConstGauge::new(self.started));
+
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing into memory does not fail");
         text

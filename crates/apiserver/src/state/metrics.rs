@@ -168,24 +168,29 @@ impl Default for Metrics {
         let durations = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
         let objectives = Family::<SliLabels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
         let watches = Gauge::default();
+
         // The text format appends `_total` to a counter's name.
         registry.register("apiserver_request", "Requests by verb, resource and code", requests.clone());
         registry.register("apiserver_request_duration_seconds", "Request duration in seconds", durations.clone());
         let help = "Request duration in seconds, excluding watches and streams";
         registry.register("apiserver_request_sli_duration_seconds", help, objectives.clone());
         registry.register("apiserver_longrunning_requests", "Open watches", watches.clone());
+
         let in_flight = Family::<InFlightLabels, Gauge>::default();
         registry.register("apiserver_current_inflight_requests", "Requests in flight", in_flight.clone());
+
         let evaluations = Family::<EvaluationLabels, Counter>::default();
         registry.register(
             "pod_security_evaluations",
             "Pod security evaluations of pods and workloads",
             evaluations.clone(),
         );
+
         // Alerting rules that compare component versions use this name.
         let build = Family::<[(&'static str, &'static str); 1], Gauge>::default();
         build.get_or_create(&[("git_version", GIT_VERSION)]).set(1);
         registry.register("kubernetes_build_info", "The running version", build);
+
         let levels = LEVEL_GAUGES.map(|gauge| {
             let family = Family::default();
             registry.register(gauge.name, gauge.help, family.clone());
@@ -226,11 +231,14 @@ impl Metrics {
     pub(crate) fn observe(&self, target: Option<&Target>, verb: Option<Verb>, code: u16, took: Duration) {
         let is_short_running = verb.is_some_and(|verb| !matches!(verb, Verb::Watch | Verb::Options));
         let verb = verb.map_or("", verb_label);
-        let (group, version, resource) = target.map_or(("", "", ""), |t| (t.kind.group, t.kind.version, t.kind.plural));
-        let subresource = target.and_then(|t| t.sub).map_or("", |s| s.name);
+        let (group, version, resource) =
+            target.map_or(("", "", ""), |target| (target.kind.group, target.kind.version, target.kind.plural));
+        let subresource = target.and_then(|target| target.sub).map_or("", |sub| sub.name);
+
         self.requests.get_or_create(&CountLabels { code, verb, group, version, resource, subresource }).inc();
         let labels = Labels { verb, group, version, resource, subresource };
         self.durations.get_or_create(&labels).observe(took.as_secs_f64());
+
         if let Some(target) = target.filter(|_| is_short_running) {
             let scope = scope(target);
             let labels = SliLabels { component: "apiserver", verb, scope, group, version, resource, subresource };
@@ -268,10 +276,12 @@ impl Metrics {
         // Lock first, so that concurrent scrapes do not clear each other's gauges.
         let registry = self.registry.lock();
         let sample = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+
         let (reads, writes) = flow.running();
         for (request_kind, count) in [("readOnly", reads), ("mutating", writes)] {
             self.in_flight.get_or_create(&InFlightLabels { request_kind }).set(sample(count));
         }
+
         let usage = flow.usage();
         for (family, gauge) in self.levels.iter().zip(LEVEL_GAUGES) {
             family.clear();
@@ -279,6 +289,7 @@ impl Metrics {
                 family.get_or_create(&[("priority_level", name.to_string())]).set(sample((gauge.value)(level)));
             }
         }
+
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing into memory does not fail");
         text

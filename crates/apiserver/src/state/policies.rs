@@ -90,10 +90,11 @@ impl Registry {
     pub(crate) fn of(&self, view: &View) -> Arc<[Policy]> {
         let prefixes = KINDS.map(|(policy, binding)| [policy, binding].map(|kind| object::prefix(kind, "")));
         let records = || prefixes.iter().flatten().flat_map(|prefix| view.range(prefix, None));
+
         let mut cached = self.0.lock();
-        let same = records().count() == cached.read.len()
+        let is_current = records().count() == cached.read.len()
             && records().zip(&cached.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
-        if !same {
+        if !is_current {
             let all = |prefix: &str| view.range(prefix, None).map(|record| object::decode(record)).collect::<Vec<_>>();
             let policies = prefixes.iter().flat_map(|[policies, bindings]| {
                 let bindings = all(bindings);
@@ -104,6 +105,7 @@ impl Registry {
                 read: records().map(|record| (record.key.clone(), record.modified)).collect(),
             };
         }
+
         cached.policies.clone()
     }
 }
@@ -120,8 +122,9 @@ impl Policy {
         if bindings.is_empty() {
             return None;
         }
+
         let kind = policy.pointer("/spec/paramKind").filter(|kind| kind.is_object());
-        let named = |one: &Value| Some((text(one, "/name").to_owned(), rule(one, "expression")?));
+        let named = |entry: &Value| Some((text(entry, "/name").to_owned(), rule(entry, "expression")?));
         Some(Self {
             name: meta::name(policy).to_owned(),
             mutates: meta::kind(policy) == MUTATING_ADMISSION_POLICY.kind,
@@ -131,15 +134,15 @@ impl Policy {
             matching: MatchCriteria::read(&policy["spec"]["matchConstraints"]),
             conditions: items(policy, "/spec/matchConditions")
                 .iter()
-                .filter_map(|one| rule(one, "expression"))
+                .filter_map(|entry| rule(entry, "expression"))
                 .collect(),
             variables: items(policy, "/spec/variables").iter().filter_map(named).collect(),
             validations: items(policy, "/spec/validations").iter().filter_map(Validation::read).collect(),
             audit_annotations: items(policy, "/spec/auditAnnotations")
                 .iter()
-                .filter_map(|one| {
-                    let source = text(one, "/valueExpression").to_owned();
-                    Some((text(one, "/key").to_owned(), rule(one, "valueExpression")?, source))
+                .filter_map(|entry| {
+                    let source = text(entry, "/valueExpression").to_owned();
+                    Some((text(entry, "/key").to_owned(), rule(entry, "valueExpression")?, source))
                 })
                 .collect(),
             mutations: items(policy, "/spec/mutations").iter().filter_map(mutation).collect(),

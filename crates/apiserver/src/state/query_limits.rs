@@ -74,10 +74,12 @@ impl Limits {
             Some((namespace, _)) => format!("namespace {namespace}"),
             None => format!("user {user}"),
         };
+
         let mut tenants = self.tenants.lock();
         if let Some(tenant) = tenants.get(&key).and_then(Weak::upgrade) {
             return tenant;
         }
+
         let tenant = Arc::new(Tenant {
             pool: self.pool.clone(),
             admitted: semaphore(ADMITTED_MAX),
@@ -87,6 +89,7 @@ impl Limits {
             streams: semaphore(STREAMS_MAX),
             buffered: AtomicUsize::new(0),
         });
+
         tenants.retain(|_, tenant| tenant.strong_count() > 0);
         tenants.insert(key, Arc::downgrade(&tenant));
         tenant
@@ -163,9 +166,11 @@ impl Tenant {
         timeout: Duration,
         work: impl FnOnce(&Budget) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
+        // The tenant's permit comes first, so that a request that waits for it holds none of the shared ones.
         let own = acquire(&self.evaluation).await?;
         let shared = acquire(&self.pool.evaluations).await?;
         let permit = self.permit(vec![own, shared]);
+
         let cancelled = Arc::new(AtomicBool::new(false));
         let _cancel = CancelOnDrop(cancelled.clone());
         let running = tokio::task::spawn_blocking(move || {
@@ -173,6 +178,7 @@ impl Tenant {
             let _permit = permit;
             work(&Budget::new(move || cancelled.load(Relaxed)))
         });
+
         match tokio::time::timeout(timeout, running).await {
             Ok(finished) => finished.map_err(ApiError::internal),
             Err(_) => Err(Status::timeout(&format!("the query ran for more than {timeout:?}"), 0).into()),
@@ -216,13 +222,15 @@ impl Reservation {
             let why = format!("the query needs more than {} MiB of data: select less", BUFFER_BYTES_MAX >> 21);
             return Err(Status::failure(422, "Invalid", why, None).into());
         }
+
         let mut total = self.tenant.pool.buffered.lock();
-        let own = self.tenant.buffered.load(Relaxed);
-        if own + bytes > (BUFFER_BYTES_MAX - (*total - own)) / 2 {
+        let tenant_bytes = self.tenant.buffered.load(Relaxed);
+        if tenant_bytes + bytes > (BUFFER_BYTES_MAX - (*total - tenant_bytes)) / 2 {
             return Err(too_many("large or unread monitoring responses"));
         }
+
         *total += bytes;
-        self.tenant.buffered.store(own + bytes, Relaxed);
+        self.tenant.buffered.store(tenant_bytes + bytes, Relaxed);
         self.bytes += bytes;
         Ok(())
     }

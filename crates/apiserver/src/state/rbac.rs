@@ -108,6 +108,7 @@ impl Authorizers {
         let name = meta::name(&object);
         let key = &event.subject().key;
         let exists = event.new.is_some();
+
         match (key.starts_with(PODS), key.starts_with(VOLUMES)) {
             (true, _) if exists => self.nodes.write().put(&object),
             (true, _) => self.nodes.write().remove(namespace, name),
@@ -146,12 +147,15 @@ async fn sync_until_error(shared: &ServerState) -> Result<(), ApiError> {
     let rules = &shared.authorizers;
     let mut sync_requests = rules.requested_syncs.subscribe();
     let view = shared.storage.read(Freshness::Any).await?;
+    // The watches start at the revision of the view, so no change falls between the two.
     let watch = |prefix: &str| shared.storage.watch(Scope { prefix: prefix.into(), index: None }, view.revision());
     let mut events = stream::select_all([watch(PREFIX)?, watch(PODS)?, watch(VOLUMES)?, watch(ATTACHMENTS)?]);
+
     let (index, nodes) = tokio::task::spawn_blocking(move || indexes(&view)).await.map_err(ApiError::internal)?;
     *rules.index.write() = index;
     *rules.nodes.write() = nodes;
     rules.built.send_replace(true);
+
     loop {
         // The store delivers events before it exposes the state that contains them. Draining the queued events
         // therefore brings the indexes up to date.
@@ -160,6 +164,7 @@ async fn sync_until_error(shared: &ServerState) -> Result<(), ApiError> {
             let Some(batch) = batch else { return Ok(()) };
             batch?.iter().for_each(|event| rules.apply(event));
         }
+
         rules.completed_syncs.send_if_modified(|reached| std::mem::replace(reached, sync_id) != sync_id);
         tokio::select! {
             batch = events.next() => match batch {

@@ -54,16 +54,18 @@ impl Registry {
         let kinds: [&'static Kind; 2] = [&MUTATING, &VALIDATING];
         let prefixes = kinds.map(|kind| object::prefix(kind, ""));
         let records = || prefixes.iter().flat_map(|prefix| view.range(prefix, None));
+
         let mut cached = self.0.lock();
-        let same = records().count() == cached.read.len()
+        let is_current = records().count() == cached.read.len()
             && records().zip(&cached.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
-        if !same {
+        if !is_current {
             let configured = records().flat_map(|record| Webhook::read_all(&object::decode(record)));
             *cached = CachedWebhooks {
                 webhooks: configured.collect(),
                 read: records().map(|record| (record.key.clone(), record.modified)).collect(),
             };
         }
+
         cached.webhooks.clone()
     }
 }

@@ -40,10 +40,12 @@ fn container(pod: &Value, requested: Option<&str>) -> Result<String, ApiError> {
             false => Err(ApiError::bad_request(format!("container {requested} is not valid for pod {name}"))),
         };
     }
+
     let containers: Vec<&str> = names(pod, LISTS[0].0).collect();
     if let [only] = containers[..] {
         return Ok(only.to_owned());
     }
+
     let mut message = format!("a container name must be specified for pod {name}");
     if !containers.is_empty() {
         message += &format!(", choose one of: [{}]", containers.join(" "));

@@ -74,6 +74,7 @@ pub fn connect(
     let upgrade = upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
     let head = Head::of(parts);
     let client = |transport| UpgradedClient { transport, upgrade, permit, until: Box::pin(future::pending()) };
+
     let (is_exec, command) = match stream_kind {
         StreamKind::Exec(command) => (true, command),
         StreamKind::Attach(command) => (false, command),
@@ -83,6 +84,7 @@ pub fn connect(
             return Ok(response);
         }
     };
+
     exec::check(&command, is_exec)?;
     let (transport, response) = exec::negotiate(&head)?;
     exec::spawn_session(client(transport), kubelets, destination, (is_exec, command));

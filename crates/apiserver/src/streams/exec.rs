@@ -30,15 +30,18 @@ use crate::status::ApiError;
 /// Handles an exec or attach request.
 pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
     authorize_connect(shared, &req).await?;
+
     let is_exec = req.target.sub.is_some_and(|sub| sub.name == "exec");
     let command = command(&req.head.query, is_exec)?;
     let pod = container::pod(shared, &req.target).await?;
     let destination = container::find(&pod, req.head.query.get("container"))?;
     require_node(&destination)?;
+
     let (transport, response) = negotiate(req.head)?;
     let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let kubelets = shared.streams.kubelets()?;
     let upgrade = req.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+
     spawn_session(
         UpgradedClient { transport, upgrade, permit, until: Box::pin(req.lifetime.ended()) },
         kubelets,
@@ -65,6 +68,7 @@ pub(super) fn spawn_session(
         let _permit = permit;
         let served = async {
             let io = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
+
             let started = command.clone();
             let start = async move {
                 match is_exec {
@@ -72,9 +76,10 @@ pub(super) fn spawn_session(
                     false => kubelets.attach(&destination, &started).await,
                 }
             };
-            let (input, from) = mpsc::channel(QUEUE);
-            let (to, output) = mpsc::channel(QUEUE);
-            let running = session::run(command.clone(), start, from, to);
+
+            let (input, from_client) = mpsc::channel(QUEUE);
+            let (to_client, output) = mpsc::channel(QUEUE);
+            let running = session::run(command.clone(), start, from_client, to_client);
             let client_io = async {
                 match transport {
                     Transport::WebSocket(protocol) => channels::serve(io, protocol, &command, input, output).await,
@@ -83,6 +88,7 @@ pub(super) fn spawn_session(
             };
             tokio::join!(running, client_io).1
         };
+
         tokio::select! {
             outcome = served => drop(outcome.inspect_err(|error| debug!(%error, "exec or attach stream failed"))),
             () = until => {}

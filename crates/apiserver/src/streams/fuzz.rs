@@ -13,6 +13,7 @@ pub async fn spdy(bytes: &[u8]) -> usize {
         }
         std::future::pending::<()>().await;
     };
+
     tokio::select! {
         // The result is irrelevant. The reader only has to terminate.
         _ = connection => {}

@@ -34,21 +34,26 @@ const STREAMS: [&str; 3] = ["All", "Stdout", "Stderr"];
 pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let query = &req.head.query;
     let options = options(query, &req.target.name, clock::now())?;
+
     let pod = container::pod(shared, &req.target).await?;
     let destination = container::find(&pod, query.get("container"))?;
     if destination.node.is_empty() {
         return Ok(empty());
     }
+
     let negotiated = head::is_websocket(req.head).then(|| upgrade::negotiate(req.head, messages::PROTOCOLS, &[]));
     let negotiated = negotiated.transpose()?;
     let streams = &shared.streams;
     let permit = Arc::clone(&streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let kubelets = streams.kubelets()?;
+
     let log = open(&*kubelets, &pod, &destination, options, query.flag("previous")).await?;
+    // The closure owns the permit, so it is held for as long as the client reads.
     let log = log.take_until(req.lifetime.clone().ended().boxed()).map(move |part| {
         let _permit = &permit;
         part
     });
+
     match negotiated {
         None => Ok(plain(200, "text/plain", ReplyBody::Stream(log.boxed()))),
         Some((transport, response)) => {
@@ -101,20 +106,22 @@ fn empty() -> Response<ReplyBody> {
 /// Parses and validates the log options.
 fn options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, ApiError> {
     let mut errors = Errors::new();
-    let mut at_least = |name: &'static str, least: i64, message: &str| {
+    let mut parse_at_least = |name: &'static str, least: i64, message: &str| {
         let Some(number) = query.get(name).map(number).transpose()? else { return Ok(None) };
         if number < least {
             errors.invalid(&Path::new(name), number, message);
         }
         Ok::<_, ApiError>(Some(number))
     };
-    let tail = at_least("tailLines", 0, "must be greater than or equal to 0")?;
-    let limit = at_least("limitBytes", 1, "must be greater than 0")?;
-    let since_seconds = at_least("sinceSeconds", 1, "must be greater than 0")?;
+    let tail = parse_at_least("tailLines", 0, "must be greater than or equal to 0")?;
+    let limit = parse_at_least("limitBytes", 1, "must be greater than 0")?;
+    let since_seconds = parse_at_least("sinceSeconds", 1, "must be greater than 0")?;
+
     let since_time = query.get("sinceTime").filter(|text| !["", "null"].contains(text)).map(time).transpose()?;
     if since_seconds.is_some() && since_time.is_some() {
         errors.forbidden(&Path::new(""), "at most one of `sinceTime` or `sinceSeconds` may be specified");
     }
+
     let stream = query.get("stream").filter(|stream| *stream != "All");
     if let Some(stream) = stream.filter(|stream| !STREAMS.contains(stream)) {
         errors.not_supported(&Path::new("stream"), stream, &STREAMS);
@@ -122,9 +129,11 @@ fn options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, ApiEr
     if stream.is_some() && tail.is_some() {
         errors.forbidden(&Path::new(""), "`tailLines` and specific `stream` are mutually exclusive for now");
     }
+
     if !errors.is_empty() {
         return Err(ApiError::invalid("", "PodLogOptions", pod, &errors));
     }
+
     let ago = since_seconds.map(|seconds| now.saturating_sub(SignedDuration::from_secs(seconds)));
     Ok(LogOptions {
         container_id: None,

@@ -48,13 +48,16 @@ const READ_BYTES: usize = 32 << 10;
 /// Handles a port forward request.
 pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
     authorize_connect(shared, &req).await?;
+
     let pod = container::pod(shared, &req.target).await?;
     let destination = kubelet::of_pod(&pod);
     require_node(&destination)?;
+
     let (transport, ports, response) = negotiate(req.head)?;
     let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let kubelets = shared.streams.kubelets()?;
     let upgrade = req.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+
     spawn_session(
         UpgradedClient { transport, upgrade, permit, until: Box::pin(req.lifetime.ended()) },
         kubelets,
@@ -92,14 +95,15 @@ pub(super) fn spawn_session(
                     channels::serve(io, protocol == channels::TEXT_PROTOCOL, &ports, &kubelets, &destination).await
                 }
                 Transport::WebSocket(_) => {
-                    let (ours, theirs) = tokio::io::duplex(TUNNEL_BYTES);
+                    let (spdy_end, tunnel_end) = tokio::io::duplex(TUNNEL_BYTES);
                     tokio::select! {
-                        outcome = tunnel(io, theirs) => outcome,
-                        outcome = forward(ours, &kubelets, &destination) => outcome,
+                        outcome = tunnel(io, tunnel_end) => outcome,
+                        outcome = forward(spdy_end, &kubelets, &destination) => outcome,
                     }
                 }
             }
         };
+
         tokio::select! {
             outcome = served => drop(outcome.inspect_err(|error| debug!(%error, "port forward stream failed"))),
             () = until => {}
@@ -142,11 +146,14 @@ async fn forward<S: AsyncRead + AsyncWrite>(
     let (mut streams, connection) = spdy::serve(io);
     let idle = Idle::new();
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+
     let pairing = async {
         let mut halves: HashMap<String, Stream> = HashMap::new();
         let mut connections = JoinSet::new();
         while let Some(stream) = streams.recv().await {
+            // Finished tasks stay in the set until they are joined.
             while connections.try_join_next().is_some() {}
+
             let id = format!("{} {}", stream.header("port"), stream.header("requestid"));
             let (Some(other), Ok(slot)) = (halves.remove(&id), slots.clone().try_acquire_owned()) else {
                 match halves.len() < HALVES_MAX && slots.available_permits() > 0 {
@@ -155,6 +162,7 @@ async fn forward<S: AsyncRead + AsyncWrite>(
                 }
                 continue;
             };
+
             let is_error = |stream: &Stream| stream.header("streamtype") == "error";
             let (error, data) = if is_error(&stream) { (stream, other) } else { (other, stream) };
             let kubelets = kubelets.clone();
@@ -169,8 +177,10 @@ async fn forward<S: AsyncRead + AsyncWrite>(
                 error.output.finish().await;
             });
         }
+
         std::future::pending::<()>().await;
     };
+
     tokio::select! {
         outcome = connection => outcome,
         () = pairing => Ok(()),
@@ -229,6 +239,7 @@ async fn splice(
 ) -> Result<(), String> {
     let opened = kubelets.port_forward(destination, port).await.map_err(|error| error.to_string())?;
     let (mut from, mut to) = tokio::io::split(opened);
+
     let sending = async {
         while let Some(bytes) = input.recv().await {
             idle.touch();
@@ -237,6 +248,7 @@ async fn splice(
         }
         to.shutdown().await
     };
+
     let receiving = async {
         let mut buffer = BytesMut::new();
         loop {
@@ -248,6 +260,7 @@ async fn splice(
             output.write(buffer.split().freeze()).await;
         }
     };
+
     tokio::pin!(sending);
     tokio::pin!(receiving);
     let outcome = tokio::select! {

@@ -40,30 +40,37 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
     let head = req.head;
     let proxy_path = ProxyPath::of(head.uri.path());
     let headers = Headers::of(&head.headers, req.upgrade.is_some());
-    let reads = matches!(head.method, Method::GET | Method::HEAD);
-    if proxy_path.rest.is_empty() && reads && headers.upgrade.is_none() {
+
+    let is_read = matches!(head.method, Method::GET | Method::HEAD);
+    if proxy_path.rest.is_empty() && is_read && headers.upgrade.is_none() {
         return Ok(redirect(&proxy_path, head.uri.query()));
     }
+
     let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let authority = head.uri.authority().map(|authority| authority.as_str());
     let host = head.text(header::HOST).or(authority).unwrap_or_default().to_owned();
     let wants_upgrade = headers.upgrade.is_some();
+
     let mut request = Request::new(req.body);
     *request.method_mut() = head.method.clone();
     *request.version_mut() = Version::HTTP_11;
     *request.uri_mut() = proxy_path.target(head.uri.query()).map_err(ApiError::bad_request)?;
     *request.headers_mut() = headers.for_pod(&host, &proxy_path);
+
     let mut response = send(shared, connect(shared, &backend).await?, request, permit).await?;
-    let fields = std::mem::take(response.headers_mut());
+
+    let backend_headers = std::mem::take(response.headers_mut());
     let upgrades = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let link = move |to: &str| proxy_path.location(to, &backend.authority(), &host);
-    let mut response_headers = headers::for_client(fields, upgrades, &link);
+    let mut response_headers = headers::for_client(backend_headers, upgrades, &link);
     let status = response.status();
+
     let body = match (upgrades, req.upgrade.filter(|_| wants_upgrade)) {
         (true, Some(client)) => relay::join(req.lifetime, client, response),
         (true, None) => return Err(unreachable("the backend switched protocols without an upgrade request")),
         (false, _) => page::rewrite(&mut response_headers, relay::body(req.lifetime, response), link),
     };
+
     let mut client_response = Response::new(body);
     *client_response.status_mut() = status;
     *client_response.headers_mut() = response_headers;
@@ -89,6 +96,7 @@ pub(crate) async fn send(
     let io = TokioIo::new(connection);
     let (mut sender, connection) =
         http1::Builder::new().max_buf_size(HEAD_BYTES).handshake(io).await.map_err(unreachable)?;
+
     let closing = shared.closing.clone();
     tokio::spawn(async move {
         tokio::select! {
@@ -97,6 +105,7 @@ pub(crate) async fn send(
             () = closing.cancelled() => {}
         }
     });
+
     let sent = timeout(IDLE_TIMEOUT, sender.send_request(request)).await;
     let mut response = sent.map_err(unreachable)?.map_err(|error| unreachable(root_cause(&error)))?;
     response.extensions_mut().insert(Arc::new(ConnectionGuard { _sender: sender, _permit: permit }));

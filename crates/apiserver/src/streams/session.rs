@@ -96,11 +96,11 @@ impl Idle {
     /// Resolves after [`IDLE_TIMEOUT`] without activity.
     pub(super) async fn expired(&self) {
         loop {
-            let left = (*self.0.lock() + IDLE_TIMEOUT).saturating_duration_since(Instant::now());
-            if left == Duration::ZERO {
+            let remaining = (*self.0.lock() + IDLE_TIMEOUT).saturating_duration_since(Instant::now());
+            if remaining == Duration::ZERO {
                 return;
             }
-            tokio::time::sleep(left).await;
+            tokio::time::sleep(remaining).await;
         }
     }
 }
@@ -116,15 +116,19 @@ pub(super) async fn run(
         Ok(process) => process,
         Err(error) => return end(&output, failed(&error)).await,
     };
+
     // If the client has disconnected, `feed` notices.
     let _ = output.send(Outgoing::Started).await;
+
     let Process { stdin, stdout, stderr, resize, exit } = process;
     let idle = Idle::new();
     let ended = async {
+        // The exit status is sent only after all output, because it ends the client's session.
         let (_, _, exit) =
             tokio::join!(copy(STDOUT, stdout, &output, &idle), copy(STDERR, stderr, &output, &idle), exit);
         end(&output, exit_status(&command, exit)).await;
     };
+
     tokio::select! {
         () = ended => {}
         () = feed(stdin, resize, &mut input, &idle) => {}
@@ -177,6 +181,7 @@ async fn copy(
             Ok(0) | Err(_) => return,
             Ok(_) => {}
         }
+
         idle.touch();
         if output.send(Outgoing::Data(number, buffer.freeze())).await.is_err() {
             return;

@@ -77,6 +77,7 @@ pub(super) fn serve<S: AsyncRead + AsyncWrite>(
     let (new, streams) = mpsc::channel(NEW_MAX);
     let (to, frames) = mpsc::channel(FRAMES_MAX);
     let (reader, writer) = tokio::io::split(io);
+
     let running = async move {
         tokio::select! {
             read = read(reader, new, to) => read,
@@ -98,6 +99,7 @@ async fn read<R: AsyncRead + Unpin>(mut from: R, new: mpsc::Sender<Stream>, to: 
                     output.reset().await;
                     continue;
                 }
+
                 let (sender, input) = mpsc::channel(FRAMES_MAX);
                 if !end {
                     open.insert(stream, sender);

@@ -35,6 +35,7 @@ pub(super) fn negotiate(
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+
     if upgrade == "websocket" {
         let key = head.text(header::SEC_WEBSOCKET_KEY).ok_or_else(|| ApiError::bad_request("no Sec-WebSocket-Key"))?;
         let protocol = choose(head, header::SEC_WEBSOCKET_PROTOCOL.as_str(), over_websocket)?;
@@ -43,12 +44,14 @@ pub(super) fn negotiate(
         name(headers, header::SEC_WEBSOCKET_PROTOCOL, protocol);
         return Ok((Transport::WebSocket(protocol), response));
     }
+
     if upgrade == "spdy/3.1" {
         let protocol = choose(head, STREAM_PROTOCOL, over_spdy)?;
         headers.insert(header::UPGRADE, HeaderValue::from_static("SPDY/3.1"));
         name(headers, HeaderName::from_static(STREAM_PROTOCOL), protocol);
         return Ok((Transport::Spdy(protocol), response));
     }
+
     Err(ApiError::bad_request("Upgrade request required"))
 }
 
@@ -60,16 +63,17 @@ fn name(headers: &mut HeaderMap, header: HeaderName, protocol: &'static str) {
     }
 }
 
-fn choose(head: &Head, name: &str, ours: &[&'static str]) -> Result<&'static str, ApiError> {
+fn choose(head: &Head, name: &str, supported: &[&'static str]) -> Result<&'static str, ApiError> {
     let named = head.headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-    let mut theirs: Vec<&str> = named.flat_map(|value| value.split(',')).map(str::trim).collect();
-    if theirs.is_empty() {
-        theirs.push(UNNAMED);
+    let mut offered: Vec<&str> = named.flat_map(|value| value.split(',')).map(str::trim).collect();
+    if offered.is_empty() {
+        offered.push(UNNAMED);
     }
-    let common = theirs.iter().find_map(|one| ours.iter().copied().find(|own| own == one));
+
+    let common = offered.iter().find_map(|protocol| supported.iter().copied().find(|known| known == protocol));
     common.ok_or_else(|| {
         let why = format!(
-            "unable to upgrade: unable to negotiate protocol: client supports {theirs:?}, server accepts {ours:?}"
+            "unable to upgrade: unable to negotiate protocol: client supports {offered:?}, server accepts {supported:?}"
         );
         Status::failure(403, "Forbidden", why, None).into()
     })

@@ -26,8 +26,10 @@ pub(super) async fn handle(
         errors.required(&Path::new("fieldManager"), "is required for apply patch");
         return Err(ApiError::invalid("meta.k8s.io", "PatchOptions", "", &errors));
     }
+
     let mut config = decode::object(request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut config)?;
+
     let steps = UpsertSteps {
         change: |old: &Value| managed_fields::applied(request, options, Some(old), &config),
         make: |uid: &str| new_object(request, options, &config, uid),
@@ -44,8 +46,10 @@ fn new_object(request: &Request, options: &WriteOptions, config: &Value, uid: &s
     if target.sub.is_some() || !meta::uid(config).is_empty() {
         return Err(ApiError::not_found(target.kind, &target.name));
     }
+
     let new = managed_fields::applied(request, options, None, config)?;
-    let entries = meta::get(&new).and_then(|m| m.get("managedFields")).cloned();
+    // `prepare` drops the managed fields that a client sent, but these were computed by the apply.
+    let entries = meta::get(&new).and_then(|metadata| metadata.get("managedFields")).cloned();
     let mut new = create::prepare(request, new, uid)?;
     meta::set(&mut new, "managedFields", entries);
     Ok(new)

@@ -30,19 +30,17 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let mut binding = decode::object(&request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut binding)?;
-    let binding = webhooks::admit_unstored(
-        shared,
-        &request,
-        webhooks::Unstored { connects: false, dry_run: options.dry_run },
-        binding,
-    )
-    .await?;
+
+    let unstored = webhooks::Unstored { connects: false, dry_run: options.dry_run };
+    let binding = webhooks::admit_unstored(shared, &request, unstored, binding).await?;
+
     let name = meta::name(&binding).to_owned();
     let mut errors = Errors::new();
     validate(&binding, &mut errors);
     if !errors.is_empty() {
         return Err(ApiError::invalid("", "Binding", &name, &errors));
     }
+
     let key = object::key(&POD, &request.target.namespace, &name);
     let contended = || ApiError::contended(&POD, &name);
     let decide = |view: &View| {
@@ -59,6 +57,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         let ops = vec![object::put(&POD, Arc::clone(&key), &pod)];
         Ok(Step::for_write(Write { guards, ops, reply: Box::new(|_, _| success()) }, hooks))
     };
+
     commit::run(shared, options.commit_options(), contended, decide).await
 }
 

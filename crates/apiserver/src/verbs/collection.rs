@@ -18,20 +18,24 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let options = DeleteOptions::of(&request)?;
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
+
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let items = list::select(shared, target.kind, &view, &selection, 0, None, request.now).await?;
+
     for record in &items.records {
-        let one = Target {
+        let item = Target {
             name: object::name_of(&record.key).to_owned(),
             namespace: namespace_of(&record.key),
             ..target.clone()
         };
-        let request = Request { target: one, verb: Verb::Delete, ..request.clone() };
+        let request = Request { target: item, verb: Verb::Delete, ..request.clone() };
+        // An object that was deleted in the meantime is not an error.
         match delete::delete(shared, &request, &options).await {
             Err(error) if error.code() != 404 => return Err(error),
             _ => {}
         }
     }
+
     let items = Items { continue_token: String::new(), remaining: None, ..items };
     Ok(Reply {
         code: 200,

@@ -117,6 +117,7 @@ pub async fn run_with_admission(
         let applies = admission.as_ref().is_some_and(|admission| admission.may_apply(shared, &view));
         let unmutated = if applies { Mutation::Pending } else { Mutation::NotNeeded };
         let mut decided = decide(&view, mutated.as_ref().map_or(unmutated, |(new, base)| Mutation::Done(new, base)));
+
         let objects = match &mut decided {
             Ok(Step::Mutate(new, old)) => Some((new.take(), old.take())),
             _ => None,
@@ -126,24 +127,31 @@ pub async fn run_with_admission(
         {
             let base = meta::resource_version(&old).to_owned();
             let result = Box::pin(admission.mutate(shared, &view, &new, &old)).await;
+            // A result that lacked a conversion is discarded, and the loop repeats after the conversion.
             if !admission.needs_conversion() {
                 let (new, base) = mutated.insert((result?, base));
                 decided = decide(&view, Mutation::Done(new, base));
             }
         }
+
         if convert_pending(shared, admission.as_ref()).await? {
             continue;
         }
+
+        // A write is protected by its preconditions. Any other outcome may come from stale state, so decide again if a
+        // linearizable read shows newer state.
         if !matches!(decided, Ok(Step::Write(_) | Step::Finalize(..))) && freshness != Freshness::Linearizable {
             freshness = Freshness::Linearizable;
             if shared.storage.read(freshness).await?.revision() != view.revision() {
                 continue;
             }
         }
+
         let step = decided?;
         if let Step::WriteHooks(_, change) = &step {
             Box::pin(change.authorize(shared)).await?;
         }
+
         if let Some(active) = admission.as_mut().filter(|_| applies) {
             let reviewed = step.reviewed();
             let verdict = Box::pin(review(shared, &view, active, reviewed)).await;
@@ -152,19 +160,23 @@ pub async fn run_with_admission(
             }
             verdict?;
         }
+
         let write = match step {
             Step::Write(write) | Step::WriteHooks(write, _) | Step::Finalize(write, _) => write,
             Step::Skip(_, outcome) => return outcome,
             Step::Mutate(..) => return Err(ApiError::internal("the decision ignored the mutated object")),
         };
+
         if options.dry_run {
             let revision = current_revision(&write).unwrap_or_else(|| view.revision());
             return Ok((write.reply)(revision, write.ops));
         }
+
         if let Some(reply) = propose(shared, options, write).await? {
             return Ok(reply);
         }
     }
+
     Err(contended())
 }
 
@@ -209,7 +221,8 @@ async fn propose(
     if let Some(term) = options.term {
         write.guards.push(Guard::Term(term));
     }
-    let fenced = options.term.map(|_| write.guards.len() - 1);
+
+    let term_guard = options.term.map(|_| write.guards.len() - 1);
     let command = Command { request: RequestId(rand::random()), guards: write.guards, ops: write.ops.clone() };
     match shared.storage.propose(command).await? {
         Outcome::Applied { revision } => {
@@ -218,7 +231,7 @@ async fn propose(
             }
             Ok(Some((write.reply)(revision, write.ops)))
         }
-        Outcome::Refused(CommandRejection::Guard(i)) if Some(i) == fenced => {
+        Outcome::Refused(CommandRejection::Guard(index)) if Some(index) == term_guard => {
             Err(ApiError::unavailable("the leadership term that issued this write has ended"))
         }
         Outcome::Refused(CommandRejection::Guard(_) | CommandRejection::Claimed { .. }) => Ok(None),

@@ -20,14 +20,15 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: &Request) -> Resu
         Ok(view) => (view.revision(), None),
         Err(why) => (Revision(0), Some(why.as_str())),
     };
+
     let all = COMPONENTS.iter().map(|name| of(name, error));
     let payload = match request.verb {
         Verb::List => {
-            let records = all.filter_map(|one| {
-                let key = api::meta::name(&one).into();
+            let records = all.filter_map(|status| {
+                let key = api::meta::name(&status).into();
                 let put = Op::Put {
                     key,
-                    body: object::encode(&one),
+                    body: object::encode(&status),
                     fields: Vec::new(),
                     indexes: Vec::new(),
                     labels: Vec::new(),
@@ -42,10 +43,11 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: &Request) -> Resu
             })
         }
         _ => {
-            let found = all.into_iter().find(|one| api::meta::name(one) == request.target.name);
+            let found = all.into_iter().find(|status| api::meta::name(status) == request.target.name);
             let found = found.ok_or_else(|| ApiError::not_found(request.target.kind, &request.target.name))?;
             Payload::Object(Object::Served(found))
         }
     };
+
     Ok(Reply { code: 200, payload, warnings: vec![WARNING.to_owned()] })
 }

@@ -41,11 +41,13 @@ pub(crate) async fn create(
     if kind.hooks.custom.is_some() && shared.catalogs.current().is_terminating(kind) {
         return Err(ApiError::crd_terminating(kind));
     }
-    let generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
+
+    let is_name_generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
     let object = prepare(request, object, &object::uid())?;
-    if !generated {
+    if !is_name_generated {
         return create_named(shared, request, options, object, false).await;
     }
+
     for _ in 0..MAX_NAMES {
         let mut named = object.clone();
         meta::set_name(&mut named, names::generate(meta::generate_name(&object), rand::random()));
@@ -67,26 +69,33 @@ async fn create_named(
 ) -> Result<Reply, ApiError> {
     let kind = request.target.kind;
     // If the result does not depend on other objects, compute it once instead of on every attempt.
-    let early = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
-    let early = early.then(|| finish(request, options, object.clone(), managed_fields::record_create));
+    let is_independent = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
+    let early = is_independent.then(|| finish(request, options, object.clone(), managed_fields::record_create));
+
     let contended = || ApiError::contended(kind, meta::name(&object));
     let settle = |view: &View, mutation: Mutation<'_>| {
         if let (Some(finished), Mutation::NotNeeded) = (&early, mutation) {
             return decide(shared, view, (request, options), finished.as_ref().map_err(ApiError::clone)?, Vec::new());
         }
-        let own = managed_fields::record_create;
-        let mut step = complete_and_decide(shared, view, (request, options), object.clone(), mutation, own)?;
+
+        let record_ownership = managed_fields::record_create;
+        let mut step =
+            complete_and_decide(shared, view, (request, options), object.clone(), mutation, record_ownership)?;
+        // Mutating admission sees only `generateName`, as upstream.
         if let (Step::Mutate(new, _), true) = (&mut step, is_name_generated) {
             meta::set(new, "name", None);
         }
         Ok(step)
     };
+
     admission::plugins::service_account::default_account::await_default(shared, kind, &object).await;
     let _quota_lock =
         admission::plugins::resource_quota::lock_namespace(shared, kind, meta::namespace(&object)).await?;
+
     let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));
-    let made = commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, settle).await;
-    made.map(|reply| unversioned(kind, options, reply))
+    let created =
+        commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, settle).await;
+    created.map(|reply| unversioned(kind, options, reply))
 }
 
 /// Records field ownership for a new object.
@@ -104,14 +113,10 @@ pub(super) fn complete_and_decide(
     let kind = request.target.kind;
     let mutation = mutation.based_on("");
     if matches!(mutation, Mutation::NotNeeded) && !admission::mutates(kind) {
-        return decide(
-            shared,
-            view,
-            (request, options),
-            &finish(request, options, object, record_ownership)?,
-            Vec::new(),
-        );
+        let finished = finish(request, options, object, record_ownership)?;
+        return decide(shared, view, (request, options), &finished, Vec::new());
     }
+
     // Report a missing namespace before any other error.
     namespace_lifecycle::check_namespace_active(view, kind, meta::namespace(&object), meta::name(&object))?;
     if let Mutation::Done(mutated, _) = mutation {
@@ -132,12 +137,14 @@ pub(super) fn complete_and_decide(
         // remove them.
         record_ownership(request, options, &mut object)?;
     }
+
     // The plugins run both before and after the webhooks, so they also see a container that a webhook injects.
     let guards = admission::mutate(&shared.config, view, kind, &mut object)?;
     if matches!(mutation, Mutation::Pending) {
         ["uid", "creationTimestamp"].into_iter().for_each(|field| meta::set(&mut object, field, None));
         return Ok(Step::Mutate(object, Value::Null));
     }
+
     admission::plugins::default_ingress_class::reassign(shared, view, request, &mut object, None);
     decide(shared, view, (request, options), &finish(request, options, object, |_, _, _| Ok(()))?, guards)
 }
@@ -148,6 +155,7 @@ pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Re
     if !options.dry_run || reply.code != 201 {
         return reply;
     }
+
     let mut object = object::served(kind, record);
     meta::set_resource_version(&mut object, "");
     Reply { payload: Payload::Object(Object::Served(object)), ..reply }
@@ -158,6 +166,7 @@ pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Re
 pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
     decode::check_name_and_namespace(&request.target, &mut object)?;
     decode::check_lists(request.target.kind, &object, None)?;
+
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "managedFields"] {
         meta::set(&mut object, field, None);
     }
@@ -178,6 +187,7 @@ fn finish(
     request.warnings.add(api::object_meta::deduplicate_owners(&mut object));
     api::gates::drop_disabled(kind, &mut object, None);
     kind.default(&mut object);
+
     // Fields that the kind adds, such as a Job's selector, have no manager.
     record_ownership(request, options, &mut object)?;
     (kind.hooks.prepare_create)(&mut object, &Ctx { now: request.now });
@@ -185,6 +195,7 @@ fn finish(
         // A status that was dropped on create may still have defaults.
         kind.default(&mut object);
     }
+
     decode::validate(kind, &object)?;
     request.to_storage(&mut object)?;
     decode::check_depth(kind, &object, None)?;
@@ -204,21 +215,25 @@ fn decide(
     let name = meta::name(object);
     let key = object::key(kind, namespace, name);
     guards.extend(namespace_lifecycle::check_namespace_active(view, kind, namespace, name)?);
+
     // As upstream, a denial by validating admission is reported first.
     if meta::resource_version(object).parse::<u64>().is_ok_and(|version| version != 0) && !options.dry_run {
         let error = ApiError::bad_request("resourceVersion should not be set on objects to be created");
         return Ok(Step::Skip(object::put(kind, key, object), Err(error)));
     }
+
     if let Some(record) = view.get(&key) {
         let is_terminating = meta::is_being_deleted(&object::decode(record));
         let error =
             if is_terminating { ApiError::still_exists(kind, name) } else { ApiError::already_exists(kind, name) };
         return Ok(Step::Skip(object::put(kind, key, object), Err(error)));
     }
+
     guards.extend(admission::create(shared, view, request, object)?);
     guards.push(Guard::Absent(Arc::clone(&key)));
     let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, None, object)?;
     guards.extend(quota_guards);
+
     let mut object = Cow::Borrowed(object);
     admission::plugins::exposure::admit(shared, view, request, None, &mut object)?;
     admission::policies::type_check(shared, view, request, &mut object);
@@ -235,6 +250,8 @@ fn decide(
         let record = ops.into_iter().find_map(|op| object::record(op, None, revision));
         Reply::created(Object::Stored(record.expect("a create puts one record"))).warn(warnings)
     });
+
+    // The object's own operation comes first, because admission and dry runs look only at the first.
     let mut ops = vec![object::put(kind, key, &object)];
     ops.extend(allocation_ops);
     ops.extend(quota_ops);

@@ -52,11 +52,13 @@ pub(super) async fn delete(
     let target = &request.target;
     let key = object::key(target.kind, &target.namespace, &target.name);
     let commit_options = CommitOptions { dry_run: options.dry_run, term: request.term, now: request.now };
+
     let contended = || ApiError::contended(target.kind, &target.name);
     let decide = |view: &View, _: Mutation<'_>| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
         step(shared, view, request, options, record, |_| {})
     };
+
     let admission_chain = Some(DynamicAdmission::new(request, true, options.dry_run));
     commit::run_with_admission(shared, commit_options, contended, admission_chain, decide).await
 }
@@ -73,8 +75,10 @@ pub(super) fn step(
     let kind = request.target.kind;
     let old = object::decode(record);
     preconditions(kind, options, &old)?;
+
     let mut guards = admission::delete(shared, view, request, &old)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
+
     let mut new = old.clone();
     let starts_cleanup = !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old);
     // Events have no dependents. They ignore the propagation policy, and so does the first deletion of a CRD.
@@ -82,22 +86,25 @@ pub(super) fn step(
         finalizers(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
     }
     if starts_cleanup {
-        let others = meta::finalizers(&new).filter(|one| *one != kind.hooks.cleanup);
+        let others = meta::finalizers(&new).filter(|finalizer| *finalizer != kind.hooks.cleanup);
         let all: Value = others.chain([kind.hooks.cleanup]).collect();
         meta::set(&mut new, "finalizers", Some(all));
     }
+
     if lifecycle::begin_deletion(kind, &mut new, options.grace_seconds, request.now) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
         ops.extend(service_allocation::on_delete(kind, &old));
         let reply = if is_returned(kind) { returned(new) } else { removed(kind, &old) };
         return Ok(Step::Write(Write { guards, ops, reply }));
     }
+
     annotate(&mut new);
     let code = if options.responds_accepted { 202 } else { 200 };
     let put = object::put(kind, Arc::clone(&record.key), &new);
     if matches!(&put, Op::Put { body, .. } if *body == record.body) {
         return Ok(Step::Skip(put, Ok(Reply { code, ..Reply::ok(Object::Stored(Arc::clone(record))) })));
     }
+
     let created = record.created;
     let reply = Box::new(move |revision, ops: Vec<Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, Some(created), revision));
@@ -110,7 +117,7 @@ fn preconditions(kind: &Kind, options: &DeleteOptions, old: &Value) -> Result<()
     let checks =
         [("UID", &options.uid, meta::uid(old)), ("ResourceVersion", &options.version, meta::resource_version(old))];
     for (what, expected, actual) in checks {
-        if let Some(expected) = expected.as_ref().filter(|w| *w != actual) {
+        if let Some(expected) = expected.as_ref().filter(|expected| *expected != actual) {
             let why =
                 format!("Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}");
             return Err(ApiError::conflict(kind, meta::name(old), &why));
@@ -131,8 +138,9 @@ fn default_propagation(kind: &Kind, object: &Value) -> Option<Propagation> {
 /// Sets the garbage collector's finalizers for `propagation`. `None` leaves them unchanged.
 fn finalizers(object: &mut Value, propagation: Option<Propagation>) {
     let Some(propagation) = propagation else { return };
-    let others = meta::finalizers(object).filter(|f| *f != ORPHAN && *f != FOREGROUND);
+    let others = meta::finalizers(object).filter(|finalizer| *finalizer != ORPHAN && *finalizer != FOREGROUND);
     let mut all: Vec<Value> = others.map(Value::from).collect();
+
     match propagation {
         Propagation::Orphan => all.push(ORPHAN.into()),
         Propagation::Foreground => all.push(FOREGROUND.into()),
@@ -177,14 +185,15 @@ fn removed(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, 
     let name = meta::name(old).to_owned();
     let uid = meta::uid(old).to_owned();
     Box::new(move |_, _| {
-        let of = resource(kind);
+        let group_resource = resource(kind);
         let mut status = Status::success(None);
         status.code = 0;
         let mut status = api_json::to_value(status).unwrap_or_default();
         status.as_object_mut().map(|fields| fields.remove("code"));
-        let mut details = json!({ "name": name, "kind": of.resource, "uid": uid });
-        if !of.group.is_empty() {
-            details["group"] = of.group.into();
+
+        let mut details = json!({ "name": name, "kind": group_resource.resource, "uid": uid });
+        if !group_resource.group.is_empty() {
+            details["group"] = group_resource.group.into();
         }
         status["details"] = details;
         Reply::ok(Object::Served(status))

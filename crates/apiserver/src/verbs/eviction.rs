@@ -42,26 +42,26 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     if meta::name(&eviction) != target.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
+
     decode::check_name_and_namespace(target, &mut eviction)?;
-    let eviction = webhooks::admit_unstored(
-        shared,
-        &request,
-        webhooks::Unstored { connects: false, dry_run: write.dry_run },
-        eviction,
-    )
-    .await?;
+    let unstored = webhooks::Unstored { connects: false, dry_run: write.dry_run };
+    let eviction = webhooks::admit_unstored(shared, &request, unstored, eviction).await?;
+
     let delete_options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
     let mut options = DeleteOptions::read(delete_options, &request.query)?;
     options.dry_run |= write.dry_run;
     let commit_options = CommitOptions { dry_run: options.dry_run, ..write.commit_options() };
+
     // Preconditions only cover budgets that were read. Catch up first, so that a new budget is not missed.
     let view = shared.storage.read(Freshness::Linearizable).await?;
     volumes::check(shared, view, (&target.namespace, &target.name), options.dry_run).await?;
+
     let mut last_budget = None;
     let decided = {
         let decide = |view: &View| step(shared, view, &request, &options, &mut last_budget);
         commit::run(shared, commit_options, || ApiError::contended(target.kind, &target.name), decide).await
     };
+
     match (decided, last_budget) {
         (Ok(_), _) => Ok(success()),
         // Contention on the budget, or on a pod that is becoming ready. The client can only retry.
@@ -87,15 +87,18 @@ fn step(
     let key = object::key(target.kind, &target.namespace, &target.name);
     let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
     let evicted = object::decode(record);
+
     let budget = if is_exempt(&evicted) { None } else { Budget::of(view, &evicted)? };
     *last_budget = budget.as_ref().map(|budget| budget.name().to_owned());
-    let taken = match &budget {
+    let verdict = match &budget {
         Some(budget) => budget.verdict(&evicted, request.now)?,
         None => Verdict::Free,
     };
+
     let mut step =
         delete::step(shared, view, request, options, record, |pod| set_condition(pod, CONDITION, request.now))?;
-    if let (Step::Write(write), Some(budget), Verdict::Consumes(changed)) = (&mut step, &budget, taken) {
+    // The budget changes in the same transaction, so two evictions cannot use the same allowance.
+    if let (Step::Write(write), Some(budget), Verdict::Consumes(changed)) = (&mut step, &budget, verdict) {
         write.guards.push(Guard::Unchanged(Arc::clone(&budget.record.key), budget.record.modified));
         write.ops.push(budget::put(&budget.record, &changed));
     }

@@ -21,13 +21,15 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
     let limit = limit(request.query.get("limit"))?;
+
     let (view, position) = start(shared, &request, &selection).await?;
     let items = select(shared, target.kind, &view, &selection, limit, position.as_ref(), request.now).await?;
     if !items.continue_token.is_empty() {
         shared.pagination.keep(&view);
     }
-    let stale = request.query.get("resourceVersion") == Some("0");
-    let warnings = stale.then(|| resource_version::age_warning(shared)).flatten();
+
+    let may_be_stale = request.query.get("resourceVersion") == Some("0");
+    let warnings = may_be_stale.then(|| resource_version::age_warning(shared)).flatten();
     Ok(Reply { code: 200, payload: Payload::List(items), warnings: warnings.into_iter().collect() })
 }
 
@@ -49,9 +51,11 @@ async fn start(
     let Some(token) = request.query.get("continue") else {
         return Ok((view(shared, requested).await?, None));
     };
-    if request.query.get("resourceVersion").is_some_and(|v| v != "0") {
+
+    if request.query.get("resourceVersion").is_some_and(|version| version != "0") {
         return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
     }
+
     let position = ContinueToken::parse(token, &selection.scope.prefix)?;
     let view = match position.revision {
         _ if position.is_expired(request.now.as_second()) => return Err(position.expired()),
@@ -93,9 +97,12 @@ pub(crate) async fn select(
     if !selection.needs_conversion {
         return Ok(page(view, selection, limit, position, now));
     }
+
+    // The stored fields are those of another version, so convert all objects before selecting by field.
     let mut items = page(view, &selection.without_fields(), 0, position, now);
     items.records = conversion::convert_for_selection(shared, kind, items.records).await?;
     items.records.retain(|record| selection.matches(record));
+
     if limit > 0 && items.records.len() > limit {
         items.records.truncate(limit);
         items.continue_token = next(view, items.records.last(), position, now).token();
@@ -117,15 +124,17 @@ fn next(view: &View, last: Option<&Arc<Record>>, position: Option<&ContinueToken
 
 /// Returns one page. A `limit` of 0 means no limit.
 fn page(view: &View, selection: &Selection, limit: usize, position: Option<&ContinueToken>, now: Timestamp) -> Items {
-    let after = position.map(|p| p.after.as_str());
+    let after = position.map(|position| position.after.as_str());
     let mut selected = candidates(view, selection, after).filter(|record| selection.matches(record));
+
     let max = if limit == 0 { usize::MAX } else { limit };
     let records: Vec<Arc<Record>> = selected.by_ref().take(max).cloned().collect();
-    let more = limit > 0 && records.len() == limit && selected.next().is_some();
+    let has_more = limit > 0 && records.len() == limit && selected.next().is_some();
+
     let next = next(view, records.last(), position, now);
     let revision = next.revision.unwrap_or_else(|| view.revision());
-    let remaining = (more && selection.is_all()).then(|| view.count(&selection.scope.prefix, Some(&next.after)));
-    Items { revision, records, continue_token: if more { next.token() } else { String::new() }, remaining }
+    let remaining = (has_more && selection.is_all()).then(|| view.count(&selection.scope.prefix, Some(&next.after)));
+    Items { revision, records, continue_token: if has_more { next.token() } else { String::new() }, remaining }
 }
 
 /// Returns the records in the scope in key order, using its index or the selected labels.

@@ -47,6 +47,7 @@ pub(crate) fn applied(
     let mut object = record(request, options, |ty, writer| {
         api::apply::apply(live, config, ty, writer, options.force).map_err(ApiError::from)
     })??;
+
     let kind = request.target.kind;
     if kind.hooks.custom.is_none() {
         // The configuration kept its zeros and empty values, which stored objects omit.
@@ -65,6 +66,7 @@ pub(crate) fn discard_time_only_change(old: &Value, new: &mut Value) {
         meta::set(&mut object, "managedFields", managed::encode(entries));
         object
     };
+
     if new != old && without_times(new) == without_times(old) {
         copy(old, new);
     }
@@ -77,6 +79,7 @@ fn record<T>(
 ) -> Result<T, ApiError> {
     let kind = request.target.kind;
     let ty = kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
+
     let time = meta::time(options.now);
     let api_version = kind.api_version();
     let subresource = request.target.sub.map_or("", |sub| sub.name);

@@ -24,6 +24,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     if request.body_type == BodyType::Apply {
         return super::apply::handle(shared, &request, &options).await;
     }
+
     let patch = match request.body_type {
         BodyType::JsonPatch => (Value::Null, Vec::new()),
         // Custom resources have no patch strategy for lists, except in server-side apply.
@@ -35,6 +36,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
             body => api::patch::parse(&body.to_bytes())?,
         },
     };
+
     let change = |old: &Value| patched(&request, &options, &patch, old);
     update::change(shared, &request, &options, change, managed_fields::record_update).await
 }
@@ -49,12 +51,14 @@ fn patched(
 ) -> Result<Value, ApiError> {
     let target = &request.target;
     let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
+
     let mut new = old.clone();
     match request.body_type {
         BodyType::JsonPatch => api::patch::json(&mut new, &request.body.to_bytes())?,
         BodyType::StrategicPatch => api::patch::strategic_parsed(&mut new, patch, ty)?,
         _ => api::patch::merge_parsed(&mut new, patch),
     }
+
     let shown = |new: &Value| match request.body_type {
         BodyType::StrategicPatch => gotext::plain(patch),
         _ => new.to_string(),
@@ -63,6 +67,7 @@ fn patched(
     if new["apiVersion"] == "" && request.body_type != BodyType::StrategicPatch {
         return Err(ApiError::bad_request("a patch may not clear apiVersion"));
     }
+
     let unknown = target.kind.conform(&mut new).map_err(|error| invalid_patch(shown(&new), &error))?;
     let field_errors = [duplicates.clone(), unknown].concat();
     if options.validation == Mode::Strict && !field_errors.is_empty() {
@@ -71,12 +76,14 @@ fn patched(
     if options.validation == Mode::Warn {
         request.warnings.add(field_errors);
     }
+
     // A strategic patch is applied to a typed object, whose type it cannot change.
     for field in ["apiVersion", "kind"] {
         if (new.get(field).is_none() || request.body_type == BodyType::StrategicPatch) && new.is_object() {
             new[field] = old[field].clone();
         }
     }
+
     decode::require_name(target, &new)?;
     if meta::api_version(&new) != meta::api_version(old) || meta::kind(&new) != meta::kind(old) {
         let why = DecodeError::Type("a patch may not change apiVersion or kind".to_owned());

@@ -34,6 +34,7 @@ pub fn run(shared: &Arc<ServerState>, mut request: Request) -> BoxFuture<'_, Res
             Ok(()) => handle(shared, request).await,
             Err(denied) => Err(denied),
         };
+
         if let Err(error) = &result {
             audit::record_error(&trail, error);
         }

@@ -56,6 +56,7 @@ pub fn of_list(query: &Query) -> Result<ListRevision, ApiError> {
     if query.has("sendInitialEvents") {
         return Err(forbidden_parameter("sendInitialEvents", "sendInitialEvents is forbidden for list"));
     }
+
     match (version, rule) {
         (None, None) => Ok(ListRevision::Newest(Freshness::Linearizable)),
         (_, Some(_)) if continued => Err(forbidden_parameter(
@@ -71,7 +72,7 @@ pub fn of_list(query: &Query) -> Result<ListRevision, ApiError> {
             "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
         )),
         (Some(version), Some("Exact")) => Ok(ListRevision::Exactly(parse(version)?)),
-        (Some(version), None) if version != "0" && query.get("limit").is_some_and(|l| l != "0") => {
+        (Some(version), None) if version != "0" && query.get("limit").is_some_and(|limit| limit != "0") => {
             Ok(ListRevision::Exactly(parse(version)?))
         }
         (version, None | Some("NotOlderThan")) => Ok(ListRevision::Newest(freshness(version)?)),

@@ -27,10 +27,12 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     } else {
         meta::set(&mut object, "namespace", None);
     }
+
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
         meta::set(&mut object, field, None);
     }
     meta::set(&mut object, "managedFields", None);
+
     let mut sent = object.clone();
     let mut reviewed = evaluate(shared, &request, object).await?;
     match request.target.kind.kind {
@@ -53,12 +55,12 @@ async fn evaluate(shared: &Arc<ServerState>, request: &Request, object: Value) -
         "SelfSubjectAccessReview" => {
             validate_access_review(request, &object)?;
             authorizer::catch_up(shared, user).await;
-            Ok(authorizer::decide(shared, |all| review::self_access(object.clone(), user, all)).await)
+            Ok(authorizer::decide(shared, |authorizer| review::self_access(object.clone(), user, authorizer)).await)
         }
         "SubjectAccessReview" | "LocalSubjectAccessReview" => {
             validate_access_review(request, &object)?;
             authorizer::catch_up(shared, user).await;
-            Ok(authorizer::decide(shared, |all| review::subject_access(object.clone(), all)).await)
+            Ok(authorizer::decide(shared, |authorizer| review::subject_access(object.clone(), authorizer)).await)
         }
         other => Err(ApiError::internal(format!("no handler for review kind {other}"))),
     }
@@ -74,6 +76,7 @@ async fn rules(shared: &ServerState, object: Value, user: &User) -> Result<Value
     if text(&object, "/spec/namespace").is_empty() {
         return Err(ApiError::bad_request("no namespace on request"));
     }
+
     authorizer::catch_up(shared, user).await;
     let mut review = shared.authorizers.with(|index, _| review::self_rules(object, user, index));
     // Webhooks cannot list what they allow.
@@ -86,8 +89,10 @@ async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> R
     if bearer.is_empty() {
         return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
     }
+
     let requested = api::kinds::read::items(&object, "/spec/audiences").iter().filter_map(Value::as_str);
     let requested: Vec<String> = requested.map(str::to_owned).collect();
+
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let found = shared.tokens.user(&view, &bearer, &requested, request.now);
     Ok(match found {
@@ -97,7 +102,8 @@ async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> R
             }
 
             let accepted: &[String] = if requested.is_empty() { shared.tokens.audiences() } else { &requested };
-            let audiences: Vec<String> = claims.aud.iter().filter(|a| accepted.contains(a)).cloned().collect();
+            let audiences: Vec<String> =
+                claims.aud.iter().filter(|audience| accepted.contains(audience)).cloned().collect();
             review::token(object, Ok((&user, &audiences)))
         }
         Err(error) => match Box::pin(identity::review(shared, &bearer, &requested)).await {

@@ -49,6 +49,7 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
     let kind = request.target.kind;
     let is_apply = request.body_type == BodyType::Apply;
     let takes_ownership = is_apply && decode::parse(request)?["spec"]["replicas"].is_number();
+
     let change = |old: &Value| {
         let desired = patched(request, &options, old)?;
         check(&desired, &request.target.name)?;
@@ -58,6 +59,7 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
             false => Ok(scaled(kind, old, &desired)),
         }
     };
+
     let record: update::RecordOwnership = if is_apply { |_, _, _, _| Ok(()) } else { managed_fields::record_update };
     update::change(shared, request, &options, change, record).await
 }
@@ -78,6 +80,7 @@ fn patched(request: &Request, options: &WriteOptions, old: &Value) -> Result<Val
         }
         _ => api::patch::merge(&mut desired, &request.body.to_bytes())?,
     }
+
     request.warnings.add(decode::conform(&mut desired, scale::TYPE, ("v1", "Scale"), options.validation)?);
     decode::check_name_and_namespace(&request.target, &mut desired)?;
     Ok(desired)

@@ -32,8 +32,10 @@ pub(crate) fn record_last_used(shared: &Arc<ServerState>, view: &View, claims: &
     let namespace = claims.bound.namespace.clone();
     let Some(secret) = stored(view, "secrets", &namespace, name) else { return };
     let Some(today) = last_used_update(&secret, now) else { return };
+
     // One update at a time, because many requests can arrive before the day's first update is visible here.
     let Ok(permit) = Arc::clone(&shared.tokens.last_used_permit).try_acquire_owned() else { return };
+
     let shared = Arc::clone(shared);
     let patch = json!({ "metadata": { "uid": meta::uid(&secret), "labels": { LAST_USED: today } } });
     tokio::spawn(async move {
@@ -54,8 +56,9 @@ pub(crate) fn record_last_used(shared: &Arc<ServerState>, view: &View, claims: &
             conversions: Conversions::default(),
             audit: AuditTrail::default(),
         };
-        let noted = pipeline::run(&shared, request).await;
-        if let Err(error) = noted {
+
+        let result = pipeline::run(&shared, request).await;
+        if let Err(error) = result {
             debug!(%error, namespace, secret = meta::name(&secret), "cannot record the last use of a token");
         }
     });

@@ -33,9 +33,11 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     if token_request["spec"]["expirationSeconds"].is_null() {
         token_request["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
+
     node_restriction::token(shared, &request, &token_request).await?;
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let account = stored(&view, "serviceaccounts", &request.target.namespace, &request.target.name)?;
+
     let prepare = |mutated: Value| prepare(shared, &request, &account, mutated);
     let mut token_request = webhooks::prepare_and_admit_unstored(
         shared,
@@ -70,6 +72,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 fn prepare(shared: &ServerState, request: &Request, account: &Value, mut object: Value) -> Result<Value, ApiError> {
     let name = meta::name(account);
     let uid = meta::uid(account);
+
     let mut errors = Errors::new();
     if !["", name].contains(&meta::name(&object)) {
         let why = "must match the service account name if specified";
@@ -79,10 +82,12 @@ fn prepare(shared: &ServerState, request: &Request, account: &Value, mut object:
     if !errors.is_empty() {
         return Err(ApiError::invalid("authentication.k8s.io", "TokenRequest", "", &errors));
     }
+
     if !["", uid].contains(&meta::uid(&object)) {
         let why = format!("the token was requested for UID {}, but the service account has {uid}", meta::uid(&object));
         return Err(ApiError::conflict(request.target.kind, name, &why));
     }
+
     meta::set_name(&mut object, name);
     meta::set_namespace(&mut object, meta::namespace(account));
     meta::set(&mut object, "uid", Some(uid.into()));
@@ -119,11 +124,13 @@ fn mint(
             );
             return Err(ApiError::bad_request(why));
         }
+
         check_uid(target.kind, &target.name, reference, meta::uid(&bound))?;
         reference.uid = meta::uid(&bound).to_owned();
-        let host = text(&bound, "/spec/nodeName");
-        node = stored(view, "nodes", "", host).ok().filter(|_| kind == "Pod").map(|n| reference_to(&n));
+        let node_name = text(&bound, "/spec/nodeName");
+        node = stored(view, "nodes", "", node_name).ok().filter(|_| kind == "Pod").map(|node| reference_to(&node));
     }
+
     let id = uuid::Uuid::new_v4().to_string();
     let mut claims = spec.claims(&target.namespace, reference_to(account), node, &id, request.now.as_second());
 
@@ -140,6 +147,7 @@ fn check_uid(kind: &kinds::Kind, name: &str, reference: &Reference, actual: &str
     if reference.uid.is_empty() || reference.uid == actual {
         return Ok(());
     }
+
     let expected = &reference.uid;
     let found = actual;
     let why = format!(

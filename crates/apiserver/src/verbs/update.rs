@@ -32,10 +32,12 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let mut object = decode::object(&request, options.validation)?;
     decode::require_name(&request.target, &object)?;
     decode::check_name_and_namespace(&request.target, &mut object)?;
+
     let change = |_: &Value| Ok(object.clone());
     if !request.target.kind.hooks.create_on_update || request.target.sub.is_some() {
         return self::change(shared, &request, &options, change, managed_fields::record_update).await;
     }
+
     let make = |uid: &str| new_object(&request, object.clone(), uid);
     let steps = UpsertSteps {
         change,
@@ -59,11 +61,13 @@ fn check_uid(request: &Request, object: &Value, found: &str) -> Result<(), ApiEr
     if uid.is_empty() || uid == found {
         return Ok(());
     }
+
     if request.verb == Verb::Patch {
         let mut errors = Errors::new();
         errors.invalid(&Path::new("metadata").child("uid"), uid, "field is immutable");
         return decode::reject_if_invalid(request.target.kind, &request.target.name, &errors);
     }
+
     let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {found}");
     Err(ApiError::conflict(request.target.kind, &request.target.name, &why))
 }
@@ -97,13 +101,15 @@ pub(crate) async fn change(
     let target = &request.target;
     let key = object::key(target.kind, &target.namespace, &target.name);
     let contended = || ApiError::contended(target.kind, &target.name);
-    let grows =
+
+    let can_increase_usage =
         admission::plugins::resource_quota::can_increase_usage(target.kind, target.sub.map_or("", |sub| sub.name));
-    let _quota_lock = if grows {
+    let _quota_lock = if can_increase_usage {
         admission::plugins::resource_quota::lock_namespace(shared, target.kind, &target.namespace).await?
     } else {
         None
     };
+
     let decide = |view: &View, mutation: Mutation<'_>| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
         decide(shared, view, (request, options), record, mutation, &make, record_ownership)
@@ -147,10 +153,12 @@ pub(super) fn decide(
             new
         }
     };
+
     admission::plugins::default_ingress_class::reassign(shared, view, request, &mut new, Some(&old));
     if request.body_type == BodyType::Apply {
         managed_fields::discard_time_only_change(&old, &mut new);
     }
+
     let mut errors = Errors::new();
     decode::check_update(kind, request.target.sub.map_or("", |sub| sub.name), &new, &old, &mut errors);
     decode::reject_if_invalid(kind, &request.target.name, &errors)?;
@@ -164,11 +172,13 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
     check_uid(request, &new, meta::uid(old))?;
     check_version(kind, name, &new, meta::resource_version(old))?;
     decode::check_lists(kind, &new, Some(old))?;
+
     carry_over(&mut new, old);
     backup_target::ignore_kubelet_change(request, old, &mut new);
     request.warnings.add(api::object_meta::deduplicate_owners(&mut new));
     api::gates::drop_disabled(kind, &mut new, Some(old));
     kind.default(&mut new);
+
     match request.target.sub {
         Some(sub) => (sub.prepare_update)(&mut new, old),
         None => (kind.hooks.prepare_update)(&mut new, old),
@@ -179,15 +189,17 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
 
 /// Copies the metadata that a client may omit but not change.
 fn carry_over(new: &mut Value, old: &Value) {
-    let is_set = |object: &Value, field| !meta::get(object).and_then(|m| m.get(field)).is_none_or(Value::is_null);
-    let mut keep = |field| meta::set(new, field, meta::get(old).and_then(|m| m.get(field)).cloned());
+    let is_set =
+        |object: &Value, field| !meta::get(object).and_then(|metadata| metadata.get(field)).is_none_or(Value::is_null);
+    let mut keep = |field| meta::set(new, field, meta::get(old).and_then(|metadata| metadata.get(field)).cloned());
     ["resourceVersion", "generation", "creationTimestamp"].into_iter().for_each(&mut keep);
+
     if is_set(old, "deletionTimestamp") {
         keep("deletionTimestamp");
     }
     for field in ["uid", "deletionGracePeriodSeconds"] {
         if !is_set(new, field) {
-            meta::set(new, field, meta::get(old).and_then(|m| m.get(field)).cloned());
+            meta::set(new, field, meta::get(old).and_then(|metadata| metadata.get(field)).cloned());
         }
     }
 }
@@ -204,31 +216,37 @@ fn step(
     let kind = request.target.kind;
     let mut guards = admission::update(shared, view, request, old, &new)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
+
     if meta::is_being_deleted(&new) && !lifecycle::is_removal_blocked(kind, &new) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
         ops.extend(service_allocation::on_delete(kind, old));
         return Ok(Step::Finalize(Write { guards, ops, reply: final_state_reply(new.clone()) }, new));
     }
+
     let kind_warnings = warnings(request, old, &new);
     let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, Some(old), &new)?;
     guards.extend(quota_guards);
+
     let mut new = Cow::Owned(new);
     admission::plugins::exposure::admit(shared, view, request, Some(old), &mut new)?;
     admission::policies::type_check(shared, view, request, &mut new);
     let (allocation_guards, allocation_ops) =
         service_allocation::on_write(&shared.pools, view, request.now, kind, Some(old), &mut new)?;
     guards.extend(allocation_guards);
+
     request.to_storage(new.to_mut())?;
     decode::check_depth(kind, &new, Some(old))?;
     let put = object::put(kind, Arc::clone(&record.key), &new);
     if matches!(&put, Op::Put { body, .. } if *body == record.body) {
         return Ok(Step::Skip(put, Ok(Reply::ok(Object::Stored(Arc::clone(record))).warn(kind_warnings))));
     }
+
     let created = record.created;
     let reply = Box::new(move |revision, ops: Vec<Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, Some(created), revision));
         Reply::ok(Object::Stored(record.expect("an update puts one record"))).warn(kind_warnings)
     });
+
     let mut ops = vec![put];
     ops.extend(allocation_ops);
     ops.extend(quota_ops);

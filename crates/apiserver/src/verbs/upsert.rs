@@ -46,10 +46,11 @@ where
     let key = object::key(target.kind, &target.namespace, &target.name);
     let contended = || ApiError::contended(target.kind, &target.name);
     let uid = uuid::Uuid::new_v4().to_string();
-    // A write to a subresource never creates the object.
+
     let create = attributes(&request.user, Some(Verb::Create), target, &request.query);
     // Webhooks cannot be called while deciding, and a newly granted permission may require waiting for the index.
     let authorized = match (target.sub, &request.body) {
+        // A write to a subresource never creates the object.
         (Some(_), _) => Some(Ok(())),
         (None, _) if shared.storage.read(Freshness::Any).await?.get(&key).is_some() => None,
         (None, Body::Decoded(_)) => {
@@ -57,6 +58,7 @@ where
         }
         (None, Body::Encoded(_)) => Some(authorizer::request(shared, &create).await),
     };
+
     let has_webhooks = shared.access.authorization.get(shared).await.is_some();
     let may_create = || match &authorized {
         Some(result) => result.clone(),
@@ -64,6 +66,7 @@ where
         None if has_webhooks => Err(contended()),
         None => authorizer::enforce(&create, &shared.authorizers.authorize(&create)),
     };
+
     let decide = |view: &View, mutation: Mutation<'_>| match view.get(&key) {
         Some(record) => {
             update::decide(shared, view, (request, options), record, mutation, &steps.change, steps.own_update)

@@ -74,6 +74,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         Some(view) => list::select(shared, target.kind, view, &selection, 0, None, request.now).await?.records,
         None => Vec::new(),
     };
+
     let feed = WatchStream::new(shared, selection, &start, initial, request)?;
     Ok(Reply { code: 200, payload: Payload::Watch(Box::new(feed)), warnings: Vec::new() })
 }
@@ -91,14 +92,17 @@ async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiErr
         }
         _ => {}
     }
+
     let requested = query.get("resourceVersion").map(resource_version::parse).transpose()?;
-    let from_now = requested.is_none_or(|r| r == Revision(0));
+    let from_now = requested.is_none_or(|revision| revision == Revision(0));
     if streaming == Some(true) || (streaming.is_none() && from_now) {
         let view = shared.storage.read(resource_version::freshness(query.get("resourceVersion"))?).await?;
         return Ok(Start { after: view.revision(), initial: Some(view), announced: streaming == Some(true) });
     }
+
     let after = match requested.filter(|_| !from_now) {
         Some(revision) => {
+            // Wait until this node has reached the revision.
             shared.storage.read(Freshness::AtLeast(revision)).await?;
             revision
         }
@@ -155,6 +159,7 @@ impl WatchStream {
             self.watch = None;
             return Some(vec![Change::Failed(error)]);
         }
+
         loop {
             let watch = self.watch.as_mut()?;
             let batch = tokio::select! {
@@ -179,6 +184,7 @@ impl WatchStream {
         if self.initial.is_empty() && self.initial_end.is_none() {
             return None;
         }
+
         let mut changes = Vec::new();
         let mut bytes = 0;
         while bytes < CHUNK_BYTES
@@ -187,6 +193,7 @@ impl WatchStream {
             bytes += change.bytes();
             changes.push(change);
         }
+
         if self.initial.is_empty() {
             self.initial.shrink_to_fit();
             let end = self.initial_end.take().map(|revision| Change::Bookmark { revision, initial: true });
@@ -216,14 +223,17 @@ impl WatchStream {
             Err(error) => return self.fail(error.into()),
         };
         self.seen = events.last().map_or(self.seen, |event| event.revision);
+
         if !self.selection.needs_conversion {
             return events.iter().filter_map(|event| change(&self.selection, event)).collect();
         }
+
         let records = events.iter().flat_map(|event| [&event.old, &event.new]).flatten().cloned().collect();
         let mut restored = match conversion::convert_for_selection(&self.shared, self.kind, records).await {
             Ok(records) => records.into_iter(),
             Err(error) => return self.fail(error),
         };
+
         let mut next = |record: &Option<Arc<Record>>| record.as_ref().and_then(|_| restored.next());
         let events = events.iter().map(|event| {
             let old = next(&event.old);
@@ -254,6 +264,7 @@ impl WatchStream {
             self.watch = None;
             return None;
         }
+
         let mut changes = self.bookmark().await.unwrap_or_default();
         self.watch = None;
         if !matches!(changes.last(), Some(Change::Bookmark { .. } | Change::Failed(_))) {

@@ -43,6 +43,7 @@ pub(super) async fn of_token(
                 }
                 return Ok(Some(user));
             }
+            // The token itself is invalid, so newer state cannot help.
             Err(error @ TokenError::Token(_)) => {
                 failure = Some(error);
                 break;
@@ -50,7 +51,8 @@ pub(super) async fn of_token(
             Err(error) => failure = Some(error),
         }
     }
-    if let Some(error) = failure.filter(|e| !matches!(e, TokenError::Token(VerifyError::Other))) {
+
+    if let Some(error) = failure.filter(|error| !matches!(error, TokenError::Token(VerifyError::Other))) {
         debug!(%error, "rejected bearer token");
     }
     Ok(None)

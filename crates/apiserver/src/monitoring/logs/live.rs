@@ -70,10 +70,11 @@ impl LogFollower {
     /// Connects to the nodes that are not being followed.
     async fn connect_missing(&mut self) -> Result<(), ApiError> {
         let since = self.log_query.since.unwrap_or_default();
-        let mut closed = self.records.nodes();
-        closed.retain(|node| self.nodes.get(&node.name).is_none_or(|state| !state.is_open));
+        let mut unfollowed = self.records.nodes();
+        unfollowed.retain(|node| self.nodes.get(&node.name).is_none_or(|state| !state.is_open));
+
         let mut to_open = Vec::new();
-        for node in closed {
+        for node in unfollowed {
             let state =
                 self.nodes.entry(node.name.clone()).or_insert(NodeState { since, is_open: false, is_reported: false });
             match fan_out::unreachable_warning(&node) {
@@ -82,28 +83,35 @@ impl LogFollower {
                 None => to_open.push((node.name, state.since)),
             }
         }
+
         let opening = to_open.into_iter().map(|(node, since)| {
             let records = self.records.clone();
             let log_query = LogQuery { since: Some(since), ..self.log_query.clone() };
             async move {
-                let late = || NodeQueryError::Unreachable("it did not respond in time".to_owned());
+                let timed_out = || NodeQueryError::Unreachable("it did not respond in time".to_owned());
                 let opened = timeout(fan_out::NODE_TIMEOUT, open(&*records, &node, log_query)).await;
-                (node, opened.unwrap_or_else(|_| Err(late())))
+                (node, opened.unwrap_or_else(|_| Err(timed_out())))
             }
         });
+
         for (node, opened) in join_all(opening).await {
             match opened {
                 Ok(parts) => {
                     let name = node.clone();
                     let end = node.clone();
                     let parts = parts.map(move |part| (name.clone(), Some(part)));
+                    // A final `None` reports that this node's stream has ended.
                     self.parts.push(parts.chain(stream::iter([(end, None)])).boxed());
-                    self.nodes.entry(node).and_modify(|state| (state.is_open, state.is_reported) = (true, false));
+                    self.nodes.entry(node).and_modify(|state| {
+                        state.is_open = true;
+                        state.is_reported = false;
+                    });
                 }
                 Err(NodeQueryError::Invalid(why)) => return Err(ApiError::bad_request(why)),
                 Err(error) => self.lost(&node, &error.to_string()),
             }
         }
+
         Ok(())
     }
 
@@ -145,6 +153,8 @@ impl LogFollower {
             None => Err("its stream ended".to_owned()),
         };
         let result = read.inspect_err(|why| self.lost(node, why)).ok()?;
+
+        // After a reconnection, the node continues behind the last line that was received.
         let last =
             result.lines.iter().map(|line| line.time.as_str()).max().and_then(|time| time.parse::<Timestamp>().ok());
         if let (Some(last), Some(state)) = (last, self.nodes.get_mut(node)) {

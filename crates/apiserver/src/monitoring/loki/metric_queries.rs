@@ -43,6 +43,7 @@ fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, ApiError> {
     let (since, until) = span(req)?;
     let start = since.as_millisecond();
     let end = until.as_millisecond();
+
     let step = match req.query.get("step") {
         None => ((end - start) / STEPS_DEFAULT).max(1000),
         Some(text) => {
@@ -51,6 +52,7 @@ fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, ApiError> {
             step.ok_or_else(|| ApiError::bad_request(format!("step: {text:?} is not a duration such as 15s")))?
         }
     };
+
     let count = (end - start).div_euclid(step) + 1;
     match usize::try_from(count) {
         Ok(count) if count as i64 <= STEPS_MAX => Ok(Grid { start, step, count }),
@@ -83,26 +85,31 @@ fn volume_query(req: &MonitoringRequest<'_>, query: &str, seconds: i64) -> Resul
 }
 
 async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind, Grid)) -> Result<Vec<u8>, ApiError> {
-    let (left, counts) = logql::parse_metric_query(query).map_err(|error| parse_error(&error))?;
+    let (promql, counts) = logql::parse_metric_query(query).map_err(|error| parse_error(&error))?;
     let bad_query = |error: QueryError| ApiError::bad_request(error.to_string());
-    let parsed = Query::parse(&left).map_err(bad_query)?;
-    let level = ["detected_level", "level"].into_iter().find(|label| left.contains(label));
-    let words = left.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+    let parsed = Query::parse(&promql).map_err(bad_query)?;
+
+    let level = ["detected_level", "level"].into_iter().find(|label| promql.contains(label));
+    let words = promql.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
     let named: BTreeSet<&str> = words.collect();
+
     let mut fetched = Vec::new();
     for counted in counts {
         let labels = counted.by.clone().unwrap_or_else(|| named.iter().map(|word| (*word).to_owned()).collect());
         fetched.push(fetch(req, counted, (level, labels), grid).await?);
     }
+
     let evaluating = req.evaluate(move |budget| {
         let mut series = Vec::new();
         let mut warnings = BTreeSet::new();
-        for (index, one) in fetched.into_iter().enumerate() {
-            series.extend(one.series(&logql::placeholder(index), grid, budget, &mut warnings)?);
+        for (index, counts) in fetched.into_iter().enumerate() {
+            series.extend(counts.series(&logql::placeholder(index), grid, budget, &mut warnings)?);
         }
+
         let (mut value, _) = parsed.run(grid, &series, budget)?;
         drop(series);
         budget.release_to(value.bytes());
+
         if let Value::Vector(rows) = &mut value {
             // The metric name is only an internal placeholder.
             rows.iter_mut().for_each(|row| drop(row.labels.remove(NAME)));
@@ -135,6 +142,7 @@ async fn fetch(
 ) -> Result<Fetched, ApiError> {
     let RangeAggregation { matchers, filters, range, offset, bytes, per_second, by, .. } = counted;
     let scope = Scope::of(req, matchers, filters.clone(), false).await?;
+
     let nanos = |duration: SignedDuration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
     let count = CountQuery {
         start: grid.start.saturating_mul(NANOS_PER_MILLI).saturating_sub(nanos(offset)),
@@ -146,6 +154,7 @@ async fn fetch(
         labels,
         lines: LogQuery { filters, ..LogQuery::default() },
     };
+
     let mut lines = Encoded::default();
     let mut events = None;
     if let Some(selected) = scope.lines {
@@ -153,6 +162,7 @@ async fn fetch(
         let records = req.shared.monitoring.records()?;
         lines = fan_out::encoded((&*records, &req.tenant), &node_query).await?;
     }
+
     if let (Some(selected), Some((since, until))) = (scope.events, Tally::span(&count)) {
         let event_query =
             LogQuery { since: Some(since), until: Some(until), limit: LINES_MAX, newest: true, ..selected };
@@ -161,6 +171,7 @@ async fn fetch(
         let reservation = req.tenant.reserve(found.text_bytes())?;
         events = Some((found, reservation));
     }
+
     Ok(Fetched { count, divisor: if per_second { range.as_secs_f64() } else { 1.0 }, level, by, lines, events })
 }
 
@@ -174,12 +185,14 @@ impl Fetched {
         warnings: &mut BTreeSet<String>,
     ) -> Result<Vec<Series>, QueryError> {
         let Self { count, divisor, level, by, lines, events } = self;
-        let of_events = events.map(|(found, _)| count::of(&found, &count)).transpose();
-        let of_events = of_events.map_err(|error| QueryError::Failed(error.to_string()))?;
+        let event_counts = events.map(|(found, _)| count::of(&found, &count)).transpose();
+        let event_counts = event_counts.map_err(|error| QueryError::Failed(error.to_string()))?;
+
         warnings.extend(lines.warnings);
-        let of_lines = lines.nodes.iter().flat_map(|(parts, _)| parts).map(|part| fan_out::read::<Counts>(part));
+        let line_counts = lines.nodes.iter().flat_map(|(parts, _)| parts).map(|part| fan_out::read::<Counts>(part));
+
         let mut all: BTreeMap<Labels, Vec<(i64, Option<f64>)>> = BTreeMap::new();
-        for counts in of_events.map(Ok).into_iter().chain(of_lines) {
+        for counts in event_counts.map(Ok).into_iter().chain(line_counts) {
             let counts =
                 counts.map_err(|error| QueryError::Failed(format!("a node's counts cannot be read: {error}")))?;
             if counts.late {
@@ -187,19 +200,24 @@ impl Fetched {
                     "some logs were not read in time; use a shorter time range or select fewer pods".to_owned(),
                 );
             }
-            for one in counts.series {
-                let mut labels = one.source.stream_labels(one.is_error);
-                labels.extend(level.map(|label| (label.to_owned(), one.level)).into_iter().chain(one.labels));
+
+            for stream in counts.series {
+                let mut labels = stream.source.stream_labels(stream.is_error);
+                labels.extend(level.map(|label| (label.to_owned(), stream.level)).into_iter().chain(stream.labels));
                 labels.retain(|label, value| !value.is_empty() && by.as_ref().is_none_or(|by| by.contains(label)));
                 labels.insert(NAME.to_owned(), name.to_owned());
-                budget.reserve(labels_bytes(&labels) + grid.count.max(one.samples.len()) * POINT_BYTES)?;
-                if !one.samples.is_empty() {
-                    all.entry(labels).or_default().extend(one.samples.into_iter().map(|(at, value)| (at, Some(value))));
+
+                budget.reserve(labels_bytes(&labels) + grid.count.max(stream.samples.len()) * POINT_BYTES)?;
+                if !stream.samples.is_empty() {
+                    all.entry(labels)
+                        .or_default()
+                        .extend(stream.samples.into_iter().map(|(at, value)| (at, Some(value))));
                     continue;
                 }
+
                 // A step without any lines has no value.
                 let points = all.entry(labels).or_insert_with(|| grid.times().map(|at| (at, None)).collect());
-                for (step, value) in one.values.into_iter().filter(|(_, value)| *value > 0) {
+                for (step, value) in stream.values.into_iter().filter(|(_, value)| *value > 0) {
                     // The step comes from another node, so it may be out of range.
                     if let Some((_, sum)) = points.get_mut(step) {
                         *sum.get_or_insert(0.0) += value as f64 / divisor;
@@ -207,6 +225,7 @@ impl Fetched {
                 }
             }
         }
+
         all.values_mut().for_each(|points| points.sort_by_key(|(at, _)| *at));
         Ok(all.into_iter().map(|(labels, points)| Series { labels, points }).collect())
     }

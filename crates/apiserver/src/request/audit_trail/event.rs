@@ -86,7 +86,9 @@ impl Event {
         }
         json.text("userAgent", &truncated(origin.user_agent, text_limit));
         json.key("requestReceivedTimestamp").time(origin.received);
+
         if request.is_resource {
+            // `objectRef` stays open, so that fields can be added until `encode` closes it.
             json.key("objectRef").raw("{");
             for (key, text) in [
                 ("resource", request.resource),
@@ -99,6 +101,7 @@ impl Event {
                 json.text(key, &truncated(text, text_limit));
             }
         }
+
         let identified = request.is_resource.then_some([!request.name.is_empty(), false, false]);
         Self { caller: origin.caller, start: json, identified, ..Self::default() }
     }
@@ -137,11 +140,14 @@ impl Event {
             }
             None => {}
         }
+
         json.value("requestObject", self.request_object.as_ref());
         json.value("responseObject", self.response_object.as_ref());
         json.annotations(self.decision.as_ref(), &self.annotations);
         json.raw("}\n");
+
         consume(&json.0);
+        // Keep only the start, which the events of later stages share.
         json.0.truncate(length);
     }
 }
@@ -217,6 +223,7 @@ impl Json {
         if decision.is_none() && others.is_empty() {
             return;
         }
+
         self.key("annotations").raw("{");
         if let Some((is_allowed, reason)) = decision {
             self.key("authorization.k8s.io/decision").string(if *is_allowed { "allow" } else { "forbid" });

@@ -63,11 +63,13 @@ impl EventWriter {
             self.renderer.kind.from_storage(&mut value);
             return line(kind, &self.table(version, &value));
         }
+
         let renderer = &self.renderer;
         renderer.cache.get(renderer.key(record, revision, Form::Event(kind)), || {
             if renderer.format.encoding == Encoding::Protobuf {
                 return renderer.frame(kind, record, revision);
             }
+
             let mut out = Vec::with_capacity(record.body.rendered_bound() + 64);
             out.extend_from_slice(b"{\"type\":\"");
             out.extend_from_slice(kind.as_bytes());
@@ -93,6 +95,7 @@ impl EventWriter {
         if initial {
             metadata["annotations"] = json!({ INITIAL_END: "true" });
         }
+
         let kind = self.renderer.kind;
         let object = json!({ "kind": kind.kind, "apiVersion": kind.api_version(), "metadata": metadata });
         match self.renderer.format.shape {

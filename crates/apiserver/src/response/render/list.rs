@@ -30,10 +30,12 @@ impl Renderer {
         let mut json = self;
         json.format.encoding = Encoding::Json;
         let mut chunks = Chunks::new(json, items);
+
         let mut all = Vec::new();
         while let Some(chunk) = chunks.next() {
             all.extend_from_slice(&chunk);
         }
+
         let value = api::bounds::parse_stored(&all).unwrap_or_default();
         encode(Encoding::Yaml, &value)
     }
@@ -44,6 +46,7 @@ impl Renderer {
         if chunks.done {
             return ReplyBody::Full(first);
         }
+
         let rest = stream::iter(std::iter::from_fn(move || chunks.next()));
         ReplyBody::Stream(stream::iter([first]).chain(rest).boxed())
     }
@@ -90,15 +93,18 @@ impl Chunks {
         if self.done {
             return None;
         }
+
         let bytes = if self.at == 0 { WHOLE_BYTES } else { CHUNK_BYTES };
         let mut out = self.head.take().unwrap_or_default();
         out.reserve(self.bound(bytes) + 1024);
+
         while out.len() < bytes {
             let Some(record) = self.items.records.get(self.at) else {
                 out.extend_from_slice(b"]}\n");
                 self.done = true;
                 break;
             };
+
             if self.at > 0 {
                 out.push(b',');
             }
@@ -107,6 +113,7 @@ impl Chunks {
             if !self.renderer.items_have_kind() {
                 type_meta::remove(&mut out, start);
             }
+
             self.at += 1;
         }
         Some(out.into())
@@ -114,13 +121,13 @@ impl Chunks {
 
     /// Returns an upper bound on the size of the next records, up to the one that reaches `bytes`.
     fn bound(&self, bytes: usize) -> usize {
-        let mut all = 0;
+        let mut total = 0;
         for record in &self.items.records[self.at..] {
-            if all >= bytes {
+            if total >= bytes {
                 break;
             }
-            all += record.body.rendered_bound() + 1;
+            total += record.body.rendered_bound() + 1;
         }
-        all
+        total
     }
 }

@@ -64,6 +64,7 @@ pub(super) fn list(renderer: Renderer, items: Items) -> ReplyBody {
     if list.encode_batch() {
         return list.chunks().collect::<Vec<_>>().concat().into();
     }
+
     let chunks = async move {
         while !list.encode_batch() {
             tokio::task::yield_now().await;
@@ -83,13 +84,14 @@ struct List {
 impl List {
     /// Encodes the next batch of items. Returns `true` when all are encoded.
     fn encode_batch(&mut self) -> bool {
-        let mut made = 0;
+        let mut encoded_bytes = 0;
         while let Some(record) = self.items.records.get(self.messages.len()) {
-            if made >= YIELD_BYTES {
+            if encoded_bytes >= YIELD_BYTES {
                 return false;
             }
+
             let message = self.renderer.message(record);
-            made += message.len();
+            encoded_bytes += message.len();
             self.messages.push(message);
         }
         true
@@ -99,17 +101,20 @@ impl List {
         let (kind, version) = self.renderer.list_kind();
         let lengths = self.messages.iter().map(Bytes::len);
         let mut head = Some(protobuf::list(&version, kind, &list_metadata(&self.items), lengths));
+
         let mut messages = self.messages.into_iter();
         std::iter::from_fn(move || {
             if messages.as_slice().is_empty() && head.is_none() {
                 return None;
             }
+
             let mut out = head.take().unwrap_or_default();
             out.reserve(CHUNK_BYTES);
             while out.len() < CHUNK_BYTES {
                 let Some(message) = messages.next() else { break };
                 protobuf::push_item(&mut out, &message);
             }
+
             if messages.as_slice().is_empty() {
                 out.extend_from_slice(protobuf::TAIL);
             }

@@ -13,6 +13,7 @@ pub(super) fn remove(out: &mut Vec<u8>, start: usize) {
             at = end + 1;
             continue;
         }
+
         remaining -= 1;
         if out.get(end) == Some(&b',') {
             out.drain(at..=end);

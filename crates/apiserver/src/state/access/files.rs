@@ -74,6 +74,7 @@ impl<'a> SecretFiles<'a> {
     pub(super) fn finish(self) -> Result<(), Errors> {
         let known = self.known.into_inner();
         let mut errors = self.errors.into_inner();
+
         let expected = known.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         for (name, _) in entries(self.secret, "/data").filter(|(name, _)| !known.contains(*name)) {
             errors.forbidden(&Path::new("data").key(name), format!("unknown key (expected {expected})"));
@@ -145,6 +146,7 @@ impl Settings for Authentication {
             Provider { issuer, keys: Mutex::default(), last_fetch: None.into(), users: Expiring::default() }.into()
         };
         let providers: Vec<Arc<Provider>> = issuers.into_iter().map(provider).collect();
+
         let secret = files.text("dashboard-client-secret");
         let scopes = files.text("dashboard-scopes");
         let dashboard = files.text(CLIENT_ID).and_then(|id| {
@@ -155,6 +157,7 @@ impl Settings for Authentication {
             let scopes = scopes.unwrap_or_else(|| "openid email profile".to_owned());
             Some(DashboardClient { provider: provider.clone(), id, secret, scopes })
         });
+
         Self { providers, anonymous, webhook: files.webhook(), reviews: Expiring::default(), dashboard }
     }
 }

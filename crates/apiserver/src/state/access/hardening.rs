@@ -75,6 +75,7 @@ impl EventRate {
         if window.0 != second {
             *window = (second, HashMap::new());
         }
+
         let count = window.1.entry(namespace.to_owned()).or_default();
         *count = count.saturating_add(1);
         *count <= EVENTS_PER_SECOND

@@ -37,14 +37,16 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     mut output: mpsc::Receiver<Outgoing>,
 ) -> io::Result<()> {
     let (mut streams, connection) = spdy::serve(io);
-    let ending = if protocol == V4 { ExitFormat::Status } else { ExitFormat::PlainText };
+    let exit_format = if protocol == V4 { ExitFormat::Status } else { ExitFormat::PlainText };
+
     let session = async {
         let mut expected = expected(protocol, command);
         let mut opened = Vec::new();
         let _ = timeout(HANDSHAKE_TIMEOUT, accept(&mut streams, &mut expected, &mut opened)).await;
         if !expected.is_empty() {
-            return report_missing(&opened, &expected, ending).await;
+            return report_missing(&opened, &expected, exit_format).await;
         }
+
         let mut outputs = Vec::new();
         let mut inputs = Vec::new();
         for (name, stream) in opened {
@@ -55,20 +57,24 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
                 _ => outputs.push((ERROR, stream)),
             }
         }
+
         let reading = async {
             let inputs = inputs.into_iter().map(|(is_stdin, stream)| read(is_stdin, stream, input.clone()));
             futures::future::join_all(inputs).await;
             // The end of input does not end the session.
             std::future::pending::<()>().await;
         };
+
         let writing = async {
             while let Some(message) = output.recv().await {
                 let (number, data, is_end) = match message {
                     Outgoing::Started => continue,
                     Outgoing::Data(number, data) => (number, Some(data), false),
-                    Outgoing::Ended(status) => (ERROR, ending.write(&status), true),
+                    Outgoing::Ended(status) => (ERROR, exit_format.write(&status), true),
                 };
-                if let (Some((_, stream)), Some(data)) = (outputs.iter().find(|(of, _)| *of == number), data) {
+                if let (Some((_, stream)), Some(data)) =
+                    (outputs.iter().find(|(own_number, _)| *own_number == number), data)
+                {
                     stream.output.data(data).await;
                 }
                 if is_end {
@@ -79,16 +85,19 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
                 }
             }
         };
+
         tokio::select! {
             () = reading => {}
             () = writing => {}
         }
     };
+
     tokio::pin!(connection);
     tokio::select! {
         ended = &mut connection => return ended,
         () = session => {}
     }
+
     // The client closes once it has read everything.
     drop(input);
     drop(streams);
@@ -134,12 +143,13 @@ fn take_expected(expected: &mut Vec<&'static str>, name: &str) -> bool {
 }
 
 /// Reports the missing streams, because a client treats an empty error stream as success.
-async fn report_missing(opened: &[(String, spdy::Stream)], missing: &[&str], ending: ExitFormat) {
+async fn report_missing(opened: &[(String, spdy::Stream)], missing: &[&str], exit_format: ExitFormat) {
     let why = format!("timed out waiting for client to create streams: {}", missing.join(", "));
-    let encoded = ending.write(&Status::failure(400, "BadRequest", why, None));
+    let encoded = exit_format.write(&Status::failure(400, "BadRequest", why, None));
     if let (Some((_, stream)), Some(encoded)) = (opened.iter().find(|(name, _)| name == "error"), encoded) {
         stream.output.data(encoded).await;
     }
+
     for (_, stream) in opened {
         stream.output.finish().await;
     }
@@ -158,6 +168,7 @@ async fn read(is_stdin: bool, mut stream: spdy::Stream, input: mpsc::Sender<Inco
             return;
         }
     }
+
     if is_stdin {
         // The send fails if the session has already ended.
         let _ = input.send(Incoming::StdinEnd).await;

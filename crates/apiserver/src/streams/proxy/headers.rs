@@ -43,14 +43,17 @@ pub(crate) struct ForwardedHeaders {
 impl ForwardedHeaders {
     /// Filters a client's headers. `can_upgrade` is whether its connection supports upgrades.
     pub(crate) fn of(headers: &HeaderMap, can_upgrade: bool) -> Self {
-        let wants = tokens(headers, header::CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
-        let upgrade = headers.get(header::UPGRADE).filter(|_| wants && can_upgrade).cloned();
+        let wants_upgrade = tokens(headers, header::CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
+        let upgrade = headers.get(header::UPGRADE).filter(|_| wants_upgrade && can_upgrade).cloned();
+
         let mut rest = headers.clone();
         drop_hops(&mut rest);
-        let private = |name: &str| SERVER_ONLY.contains(&name) || name.starts_with(IMPERSONATE);
-        let named: Vec<HeaderName> = rest.keys().filter(|name| private(name.as_str())).cloned().collect();
-        named.iter().for_each(|name| _ = rest.remove(name));
+
+        let is_private = |name: &str| SERVER_ONLY.contains(&name) || name.starts_with(IMPERSONATE);
+        let private_names: Vec<HeaderName> = rest.keys().filter(|name| is_private(name.as_str())).cloned().collect();
+        private_names.iter().for_each(|name| _ = rest.remove(name));
         drop_tokens(&mut rest);
+
         Self { rest, upgrade }
     }
 
@@ -81,10 +84,12 @@ pub(crate) fn for_client(mut headers: HeaderMap, upgrades: bool, location: impl 
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(header::UPGRADE, upgrade);
     }
+
     let to = headers.get(header::LOCATION).and_then(|to| to.to_str().ok()).map(location);
     if let Some(to) = to {
         headers.insert(header::LOCATION, header_value(&to));
     }
+
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static(UNCACHED));
     headers
 }
@@ -100,6 +105,7 @@ fn drop_tokens(headers: &mut HeaderMap) {
     if !tokens(headers, name.clone()).any(|protocol| protocol.starts_with(TOKEN_PROTOCOL)) {
         return;
     }
+
     let remaining: Vec<&str> =
         tokens(headers, name.clone()).filter(|protocol| !protocol.starts_with(TOKEN_PROTOCOL)).collect();
     let remaining = header_value(&remaining.join(", "));

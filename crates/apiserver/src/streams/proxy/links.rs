@@ -100,6 +100,7 @@ impl LinkRewriter {
             out.push(byte);
             return TokenizerState::Text;
         }
+
         self.buffer.push(byte);
         if self.buffer == b"<!--" {
             self.end(out);
@@ -110,6 +111,7 @@ impl LinkRewriter {
             self.end(out);
             return TokenizerState::Text;
         }
+
         match quote {
             Some(open) => TokenizerState::Tag { quote: quote.filter(|_| byte != open), value: false },
             None if byte == b'>' => {
@@ -149,17 +151,19 @@ fn rewrite(tag: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) -> Opt
     let end = 1 + tag[1..].iter().position(ends).unwrap_or_default();
     let name = String::from_utf8_lossy(&tag[1..end]).to_ascii_lowercase();
     let links = LINKS.iter().find(|(element, _)| *element == name).map_or(&[][..], |(_, links)| links);
+
     let mut at = end;
-    let mut passed = 0;
+    let mut copied_until = 0;
     while let Some((attribute, value)) = attribute(tag, &mut at).filter(|_| !links.is_empty()) {
-        let known = links.iter().any(|link| link.as_bytes().eq_ignore_ascii_case(&tag[attribute.clone()]));
-        if let Some(text) = std::str::from_utf8(&tag[value.clone()]).ok().filter(|text| known && !text.is_empty()) {
-            out.extend_from_slice(&tag[passed..value.start]);
+        let is_link = links.iter().any(|link| link.as_bytes().eq_ignore_ascii_case(&tag[attribute.clone()]));
+        if let Some(text) = std::str::from_utf8(&tag[value.clone()]).ok().filter(|text| is_link && !text.is_empty()) {
+            out.extend_from_slice(&tag[copied_until..value.start]);
             out.extend_from_slice(link(text).as_bytes());
-            passed = value.end;
+            copied_until = value.end;
         }
     }
-    out.extend_from_slice(&tag[passed..]);
+
+    out.extend_from_slice(&tag[copied_until..]);
     RAW_TEXT_ELEMENTS.iter().find(|element| **element == name).copied()
 }
 
@@ -170,18 +174,21 @@ fn attribute(tag: &[u8], at: &mut usize) -> Option<(Range, Range)> {
     let until = |from: usize, ends: &dyn Fn(u8) -> bool| {
         from + tag[from..].iter().position(|byte| ends(*byte)).unwrap_or(tag.len() - from)
     };
+
     let start = until(*at, &|byte| !(byte.is_ascii_whitespace() || byte == b'/'));
     if start + 1 >= tag.len() {
         return None;
     }
+
     // A name may begin with `=`.
     let name = start..until(start + 1, &|byte| byte.is_ascii_whitespace() || b"=/>".contains(&byte));
-    let sign = until(name.end, &|byte| !byte.is_ascii_whitespace());
-    if tag.get(sign) != Some(&b'=') {
+    let equals_sign = until(name.end, &|byte| !byte.is_ascii_whitespace());
+    if tag.get(equals_sign) != Some(&b'=') {
         *at = name.end;
         return Some((name, 0..0));
     }
-    let open = until(sign + 1, &|byte| !byte.is_ascii_whitespace());
+
+    let open = until(equals_sign + 1, &|byte| !byte.is_ascii_whitespace());
     let value = match tag.get(open) {
         Some(quote @ (b'"' | b'\'')) => open + 1..until(open + 1, &|byte| byte == *quote),
         _ => open..until(open, &|byte| byte.is_ascii_whitespace() || byte == b'>'),

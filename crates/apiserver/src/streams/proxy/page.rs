@@ -28,6 +28,7 @@ pub(super) fn rewrite(
     if media != "text/html" || headers.contains_key(header::LOCATION) {
         return body;
     }
+
     let ReplyBody::Relayed(parts) = body else { return body };
     let coding = match text(header::CONTENT_ENCODING) {
         "" => None,
@@ -35,6 +36,8 @@ pub(super) fn rewrite(
         "deflate" => Some(Coding::new(DeflateDecoder::new(Vec::new()), DeflateEncoder::new(Vec::new(), LEVEL))),
         _ => return ReplyBody::Relayed(parts),
     };
+
+    // Rewriting changes the length.
     headers.remove(header::CONTENT_LENGTH);
     let page = Page { links: LinkRewriter::default(), link, coding };
     let rewritten = stream::unfold((parts, Some(page)), |(mut parts, page)| async move {
@@ -71,12 +74,14 @@ impl<L: Fn(&str) -> String> Page<L> {
             self.links.read(part, &self.link, &mut out);
             return Ok(out.into());
         };
-        for some in part.chunks(STEP_BYTES) {
-            coding.unpack.write_all(some)?;
+
+        for piece in part.chunks(STEP_BYTES) {
+            coding.unpack.write_all(piece)?;
             self.links.read(&coding.unpack.take(), &self.link, &mut out);
             coding.pack.write_all(&out)?;
             out.clear();
         }
+
         // Flush so that the client sees everything that the pod has sent so far.
         coding.pack.flush()?;
         Ok(coding.pack.take().into())
@@ -88,6 +93,7 @@ impl<L: Fn(&str) -> String> Page<L> {
             self.links.end(&mut out);
             return Ok(out.into());
         };
+
         coding.unpack.end()?;
         self.links.read(&coding.unpack.take(), &self.link, &mut out);
         self.links.end(&mut out);

@@ -22,6 +22,7 @@ impl ProxyPath {
     pub(super) fn of(path: &str) -> Self {
         let mut prefix = String::new();
         let mut rest = path;
+
         let is_in_namespace = path.split('/').filter(|segment| !segment.is_empty()).nth(2) == Some(IN_NAMESPACE);
         for _ in 0..PREFIX_SEGMENTS + if is_in_namespace { 2 } else { 0 } {
             let segment = rest.trim_start_matches('/');
@@ -48,15 +49,17 @@ impl ProxyPath {
     /// `client_host` is the host that the client used.
     pub(super) fn location(&self, to: &str, pod: &str, client_host: &str) -> String {
         let (host, from_root) = split_host(to);
-        let elsewhere = host.is_some_and(|host| host != pod && host != client_host);
-        if elsewhere || !from_root.starts_with('/') {
+        let is_other_host = host.is_some_and(|host| host != pod && host != client_host);
+        if is_other_host || !from_root.starts_with('/') {
             return to.to_owned();
         }
+
         let end = from_root.find(['?', '#']).unwrap_or(from_root.len());
         let (path, after) = from_root.split_at(end);
         let path = clean(path);
-        let known = path == self.prefix || path.strip_prefix(&self.prefix).is_some_and(|rest| rest.starts_with('/'));
-        if known { format!("{path}{after}") } else { format!("{}{path}{after}", self.prefix) }
+        let has_prefix =
+            path == self.prefix || path.strip_prefix(&self.prefix).is_some_and(|rest| rest.starts_with('/'));
+        if has_prefix { format!("{path}{after}") } else { format!("{}{path}{after}", self.prefix) }
     }
 }
 
@@ -82,6 +85,7 @@ fn clean(path: &str) -> String {
             _ => segments.push(segment),
         }
     }
+
     if path.is_empty() {
         return String::new();
     }

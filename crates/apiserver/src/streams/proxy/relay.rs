@@ -31,6 +31,7 @@ pub(crate) fn body(lifetime: RequestLifetime, mut response: Response<Incoming>) 
     if body.is_end_stream() {
         return ReplyBody::from(Vec::new());
     }
+
     let state = Some((body, lifetime.ended().boxed(), guard));
     let parts = stream::unfold(state, |state| async move {
         let (mut body, mut ended, guard) = state?;
@@ -64,12 +65,14 @@ async fn next(body: &mut Incoming, ended: &mut BoxFuture<'static, ()>) -> io::Re
 pub(crate) fn join(lifetime: RequestLifetime, client: OnUpgrade, mut response: Response<Incoming>) -> ReplyBody {
     let guard = response.extensions_mut().remove::<Arc<ConnectionGuard>>();
     let pod = hyper::upgrade::on(response);
+
     tokio::spawn(async move {
         let _guard = guard;
         let joined = async {
             let (client, pod) = tokio::try_join!(client, pod).map_err(io::Error::other)?;
             copy_both_ways(TokioIo::new(client), TokioIo::new(pod)).await
         };
+
         tokio::select! {
             ended = joined => drop(ended.inspect_err(|error| debug!(%error, "upgraded connection failed"))),
             () = lifetime.ended() => {}
@@ -83,6 +86,7 @@ async fn copy_both_ways(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead 
     let (from_one, to_one) = tokio::io::split(one);
     let (from_other, to_other) = tokio::io::split(other);
     let idle = Idle::new();
+
     let copying =
         async { tokio::try_join!(copy_one_way(from_one, to_other, &idle), copy_one_way(from_other, to_one, &idle)) };
     tokio::select! {

@@ -84,21 +84,27 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => read.map(|_| ())?,
     }
+
     let [a, b, c, d, flags, x, y, z] = head;
     let length = u32::from_be_bytes([0, x, y, z]) as usize;
     if length > FRAME_BYTES_MAX {
         return Err(invalid("frame is too long"));
     }
+
     let mut body = BytesMut::zeroed(length);
     from.read_exact(&mut body).await?;
     let body = body.freeze();
+
     let end = flags & END != 0;
+    // The first bit distinguishes a control frame from a data frame.
     if a & 0x80 == 0 {
         return Ok(Some(Frame::Data { stream: u32::from_be_bytes([a, b, c, d]), end, data: body }));
     }
+
     if u16::from_be_bytes([a, b]) != CONTROL {
         return Err(invalid("unsupported version"));
     }
+
     let number = || body.get(..4).map(|id| u32::from_be_bytes([id[0] & 0x7f, id[1], id[2], id[3]]));
     let number = number().ok_or_else(|| invalid("frame is too short"));
     Ok(Some(match u16::from_be_bytes([c, d]) {
@@ -132,6 +138,7 @@ pub(super) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<
         head.put_slice(body);
         (head.freeze(), Bytes::new())
     };
+
     Ok(match frame {
         Frame::Data { stream, end, data } => {
             let mut head = BytesMut::with_capacity(8);
@@ -172,6 +179,7 @@ impl HeaderCompressor {
             plain.put_u32(text.len() as u32);
             plain.put_slice(text.as_bytes());
         }
+
         // Headers are a few hundred bytes, and compression adds at most a few.
         let mut packed = Vec::with_capacity(plain.len() + UNPACK_BYTES);
         self.0.compress_vec(&plain, &mut packed, FlushCompress::Sync).map_err(io::Error::other)?;
@@ -196,11 +204,13 @@ impl HeaderDecompressor {
             if plain.len() > HEADER_BYTES_MAX {
                 return Err(invalid("headers are too long"));
             }
+
             plain.reserve(UNPACK_BYTES);
             let before = self.0.total_in();
-            let done = self.0.decompress_vec(rest, &mut plain, FlushDecompress::Sync);
+            let outcome = self.0.decompress_vec(rest, &mut plain, FlushDecompress::Sync);
             rest = &rest[usize::try_from(self.0.total_in() - before).unwrap_or(rest.len()).min(rest.len())..];
-            match done {
+
+            match outcome {
                 Err(error) if error.needs_dictionary().is_some() => {
                     self.0.set_dictionary(&dictionary()).map_err(io::Error::other)?;
                 }
@@ -219,18 +229,19 @@ impl HeaderDecompressor {
 
 fn parse(plain: &[u8]) -> io::Result<Headers> {
     let mut rest = plain;
-    let short = || invalid("headers are truncated");
+    let truncated = || invalid("headers are truncated");
     let number = |rest: &mut &[u8]| -> io::Result<usize> {
-        let (number, after) = rest.split_first_chunk::<4>().ok_or_else(short)?;
+        let (number, after) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;
         *rest = after;
         Ok(u32::from_be_bytes(*number) as usize)
     };
     let text = |rest: &mut &[u8]| -> io::Result<String> {
         let length = number(rest)?;
-        let (text, after) = rest.split_at_checked(length).ok_or_else(short)?;
+        let (text, after) = rest.split_at_checked(length).ok_or_else(truncated)?;
         *rest = after;
         Ok(String::from_utf8_lossy(text).into_owned())
     };
+
     let count = number(&mut rest)?;
     if count > HEADERS_MAX {
         return Err(invalid("too many headers"));

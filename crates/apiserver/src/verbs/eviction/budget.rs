@@ -70,6 +70,7 @@ impl Budget {
             return Ok(Verdict::Free);
         }
         self.check()?;
+
         let mut changed = self.value.clone();
         changed["status"]["disruptionsAllowed"] = (self.count("disruptionsAllowed") - 1).into();
         if self.count("disruptionsAllowed") == 1 {
@@ -95,6 +96,7 @@ impl Budget {
         if self.count("observedGeneration") < meta::generation(&self.value) {
             return Err(busy(self.name()));
         }
+
         let disrupted = self.value.pointer("/status/disruptedPods").and_then(Value::as_object);
         match self.count("disruptionsAllowed") {
             ..0 => Err(self.forbidden("pdb disruptions allowed is negative")),
@@ -110,7 +112,9 @@ impl Budget {
         let name = self.name();
         let current = self.count("currentHealthy");
         let desired = self.count("desiredHealthy");
-        let has_message = |one: &&Value| text(one, "/status") == "False" && !text(one, "/message").is_empty();
+
+        let has_message =
+            |condition: &&Value| text(condition, "/status") == "False" && !text(condition, "/message").is_empty();
         let cause = condition(&self.value).filter(has_message).map(|one| (text(one, "/reason"), text(one, "/message")));
         match cause {
             Some((SYNC_FAILED, why)) => format!(

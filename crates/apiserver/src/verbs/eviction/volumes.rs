@@ -33,6 +33,7 @@ pub(super) async fn check(
     let node = text(&pod, "/spec/nodeName");
     let volumes = to_move(&view, &pod);
     let Some(first) = volumes.first() else { return Ok(()) };
+
     let requested = volumes.iter().filter(|volume| !dry_run && meta::annotation(volume, LOCAL_DRAINING) != Some(node));
     let (guards, ops): (Vec<Guard>, Vec<Op>) = requested.filter_map(|volume| mark(&view, volume, node)).unzip();
     drop(view);
@@ -40,6 +41,7 @@ pub(super) async fn check(
         // If a volume has changed in the meantime, the client's next attempt marks it.
         shared.storage.propose(Command { request: RequestId(rand::random()), guards, ops }).await?;
     }
+
     let claim = text(first, "/spec/claimRef/name");
     let message =
         format!("Cannot evict pod until the volume of claim {claim} is copied to another node; see the claim's events");
@@ -72,15 +74,18 @@ fn to_move(view: &View, pod: &Value) -> Vec<Value> {
     if !get(view, &NODE, "", text(pod, "/spec/nodeName")).is_some_and(|node| is_true(&node, "/spec/unschedulable")) {
         return Vec::new();
     }
+
     // A generic ephemeral volume is deleted with its pod.
     let volumes = items(pod, "/spec/volumes").iter().filter(|volume| volume.get("ephemeral").is_none());
     let claims = volumes
         .filter_map(|volume| get(view, &PERSISTENT_VOLUME_CLAIM, meta::namespace(pod), &claim_name(pod, volume)?));
     let mut bound: Vec<Value> = claims.filter_map(|claim| bound_volume(view, &claim)).collect();
     bound.retain(|volume| text(volume, "/spec/csi/driver") == LOCAL);
+
     if bound.iter().any(|volume| meta::annotation(volume, LOCAL_HOLD).is_some()) {
         return Vec::new();
     }
+
     let moves = |class: Value| {
         let value =
             meta::annotation(&class, LOCAL_MOVE_ON_DRAIN).or_else(|| class["parameters"][LOCAL_MOVE_ON_DRAIN].as_str());
