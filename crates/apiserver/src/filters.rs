@@ -1,6 +1,8 @@
-//! The filter chain. Every HTTP request passes it once before it is handled, except for the dashboard's static files.
+//! The filter chain. Every HTTP request passes it once before it is handled, except for the dashboard's static files and
+//! its sign-in endpoint.
 //!
-//! The order is authentication, audit, impersonation, authorization, timeout and flow control. No filter reads the request body.
+//! The order is authentication, audit, impersonation, authorization, timeout and flow control. No filter reads the
+//! request body.
 
 pub(crate) mod authentication;
 mod authorization;

@@ -157,6 +157,8 @@ async fn dispatch(
         }
     };
 
+    head.query.check_complete()?;
+
     let head = &*head;
     let audit = &*audit;
     let credential = Arc::new(authentication::presented(session, head, &caller, &token_authority));

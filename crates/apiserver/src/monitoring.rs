@@ -45,6 +45,9 @@ use crate::streams::events::Socket;
 /// Total length of the parameters of one request, from its URL and its form.
 const PARAMETER_BYTES_MAX: usize = 128 << 10;
 
+/// Their number. Each `match[]` is compiled and evaluated by itself.
+const PARAMETERS_MAX: usize = 128;
+
 /// An authorized request.
 struct MonitoringRequest<'a> {
     shared: &'a Arc<ServerState>,
@@ -120,6 +123,9 @@ async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result
     };
 
     let pairs = || head.query.pairs().chain(form.pairs());
+    if pairs().count() > PARAMETERS_MAX {
+        return Err(ApiError::bad_request(format!("the request has more than {PARAMETERS_MAX} parameters")));
+    }
     if pairs().map(|(name, value)| name.len() + value.len()).sum::<usize>() > PARAMETER_BYTES_MAX {
         return Err(ApiError::bad_request(format!("the parameters are longer than {PARAMETER_BYTES_MAX} bytes")));
     }

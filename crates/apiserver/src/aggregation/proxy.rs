@@ -36,6 +36,12 @@ pub(crate) async fn handle(
     (body, upgrade): (Incoming, Option<OnUpgrade>),
     lifetime: RequestLifetime,
 ) -> Result<Response<ReplyBody>, ApiError> {
+    // Go drops such a parameter. The extension server could then miss a selector that the request was authorized with.
+    let query = head.uri.query().unwrap_or_default();
+    if query.contains(';') || !go_compat::url::is_validly_escaped(query) {
+        return Err(ApiError::bad_request("the query has a semicolon or an invalid percent-encoding"));
+    }
+
     let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let forwarded = ForwardedHeaders::of(&head.headers, upgrade.is_some());
     let wants_upgrade = forwarded.upgrade.is_some();

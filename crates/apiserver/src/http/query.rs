@@ -2,24 +2,39 @@
 
 use go_compat::url::unescape_lossy;
 
-/// Maximum number of parameters per request. The rest are dropped. Kubernetes defines fewer than thirty.
-const MAX_PARAMETERS: usize = 64;
+use crate::status::ApiError;
+
+/// Maximum number of parameters per request. Each argument of a command is one.
+const MAX_PARAMETERS: usize = 1024;
 
 /// Decoded parameters in the order given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Parses the text after `?`. Never fails: invalid escapes are kept as they are.
+    /// Parses the text after `?`. Invalid escapes are kept as they are. Parsing stops just beyond the limit on
+    /// parameters, so a server must call [`Self::check_complete`] before it acts on a client's query.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let pairs = text.split('&').filter(|p| !p.is_empty()).take(MAX_PARAMETERS);
+        let pairs = text.split('&').filter(|p| !p.is_empty()).take(MAX_PARAMETERS + 1);
         Self(
             pairs
                 .map(|p| p.split_once('=').unwrap_or((p, "")))
                 .map(|(k, v)| (decode(k, true), decode(v, true)))
                 .collect(),
         )
+    }
+
+    /// Rejects a query that may have lost parameters, such as the last arguments of a command.
+    ///
+    /// # Errors
+    /// Fails with 400 if there are too many.
+    pub fn check_complete(&self) -> Result<(), ApiError> {
+        if self.0.len() > MAX_PARAMETERS {
+            return Err(ApiError::bad_request(format!("the request has more than {MAX_PARAMETERS} query parameters")));
+        }
+
+        Ok(())
     }
 
     /// Builds a query from decoded pairs, for in-process requests.
@@ -80,6 +95,15 @@ mod tests {
     fn check(text: &str, name: &str, value: Option<&str>, flag: bool) {
         let query = Query::parse(text);
         assert_eq!((query.get(name), query.flag(name)), (value, flag), "{text}");
+    }
+
+    #[test]
+    fn no_parameter_is_dropped_silently() {
+        let largest = Query::parse(&"command=a&".repeat(MAX_PARAMETERS));
+        assert!(largest.check_complete().is_ok());
+        assert_eq!(largest.all("command").count(), MAX_PARAMETERS);
+
+        assert!(Query::parse(&"command=a&".repeat(MAX_PARAMETERS + 1)).check_complete().is_err());
     }
 
     #[test]

@@ -54,6 +54,11 @@ async fn proxies_group_to_pod_with_user_identity() {
     );
     assert_eq!(echoed["headers"]["host"], "tls.default.svc:443");
 
+    let crowded = "a=b&".repeat(1024);
+    for (query, reason) in [("a=%zz", "percent-encoding"), ("a=b;c", "semicolon"), (&*crowded, "more than 1024")] {
+        check(&mut admin, http_request(&format!("GET {path}&{query}")), 400, reason).await;
+    }
+
     let mut jane = cluster.connect(&ClientIdentity::User(&cluster.authority, "jane"), Protocol::H1).await;
     check(
         &mut jane,
