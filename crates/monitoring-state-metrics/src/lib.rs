@@ -71,13 +71,6 @@ pub const KINDS: &[KindMetrics] = &[
     network::POLICIES,
 ];
 
-/// Returns the kind that the named metric describes.
-#[must_use]
-pub fn of(name: &str) -> Option<&'static KindMetrics> {
-    let has_metric = |objects: &&KindMetrics| objects.families().any(|family| family.name == name);
-    name.starts_with("kube_").then(|| KINDS.iter().find(has_metric)).flatten()
-}
-
 impl KindMetrics {
     /// Returns the kind's metric families, in order.
     pub fn families(&self) -> impl Iterator<Item = &'static Family> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api_json::{Value, json};
 
-use crate::{KINDS, of};
+use crate::KINDS;
 
 /// Checks the samples of an object that contain `names`.
 fn check(plural: &str, object: Value, names: &str, expect: &[&str]) {
@@ -171,6 +171,4 @@ fn node_and_quota_metrics_match_kube_state_metrics() {
 fn each_metric_belongs_to_one_kind() {
     let names: Vec<&str> = KINDS.iter().flat_map(|objects| objects.families().map(|family| family.name)).collect();
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
-    assert_eq!(of("kube_pod_info").map(|objects| objects.kind.plural), Some("pods"));
-    assert!(of("kube_pod_nothing").is_none() && of("container_cpu").is_none());
 }
