@@ -22,7 +22,7 @@ use crate::boot::rollback::OUTDATED;
 use crate::config::Config;
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::state::{MachineState, StartCommand, Transition};
-use crate::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, IDENTITY, Membership};
+use crate::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, IDENTITY, Membership, former_node};
 use crate::handles::feed::Feed;
 use crate::handles::network::JoinedNetwork;
 use crate::handles::{LocalNode, NodeInfo, Store};
@@ -33,13 +33,11 @@ use crate::store_lifecycle::{self, Lifecycle, Open, SetRole, raft_dir};
 mod bootstrap;
 mod containers;
 mod error;
-pub(crate) mod former_node;
 pub mod ip_family;
 mod join;
 pub mod ranges;
 pub mod rollback;
 
-pub(crate) use bootstrap::first_member;
 pub(crate) use containers::open as runtime;
 pub use error::StartError;
 
@@ -167,16 +165,6 @@ fn check_same_cluster(data_dir: &Path, membership: &Membership, token: &Token) -
         return Ok(());
     }
     Err(StartError::OtherCluster { path: data_dir.display().to_string(), cluster: membership.cluster.clone() })
-}
-
-pub(crate) fn node_name(config: &Config) -> Result<String, StartError> {
-    if !config.name.is_empty() {
-        return Ok(config.name.clone());
-    }
-
-    let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().to_lowercase();
-    let usable = api::names::dns1123_subdomain(&host).is_empty();
-    if usable { Ok(host) } else { Err(StartError::Name(host)) }
 }
 
 /// Rejects a cluster whose feature level is newer than this release supports.

@@ -2,6 +2,7 @@
 //! any port is bound.
 
 pub mod machine;
+pub mod member;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -15,6 +15,7 @@ use crate::handles::{LocalApi, Store};
 
 pub(crate) mod acme;
 pub(crate) mod autoscaler;
+mod cluster_changes;
 mod cluster_state;
 pub(crate) mod csr_signer;
 pub(crate) mod event_ttl;

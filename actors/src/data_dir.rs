@@ -24,6 +24,7 @@ use wal::KeyId;
 
 mod attempt;
 mod clear;
+pub(crate) mod former_node;
 pub(crate) mod learned;
 mod log_positions;
 pub mod marker;

@@ -38,6 +38,10 @@ pub use self::route_problems::{RouteProblem, RouteProblems};
 pub use self::serving::Serving;
 pub use self::store::{Store, WriteRejected, request_id};
 
+/// The common prefix of the store keys of host claims. It is not below `mesh/`, because tenants cause these records and
+/// the state's size limit must count them.
+pub(crate) const HOST_CLAIMS: &str = "mesh-ingress/hosts/";
+
 /// Requested certificates by Secret, each with the Secret's last modified revision if it exists.
 pub(crate) type RequestedCertificates =
     BTreeMap<ingress_core::Name, (ingress_core::acme::DesiredCertificate, Option<::store::Revision>)>;

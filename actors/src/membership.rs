@@ -14,6 +14,7 @@ pub(crate) mod member_record;
 pub mod paths;
 pub mod peers;
 pub mod ping;
+pub(crate) mod quorum;
 pub(crate) mod range_conflicts;
 pub(crate) mod reachability;
 pub mod removal;

@@ -8,6 +8,7 @@ pub(crate) mod health_check;
 pub(crate) mod ingress;
 mod local_readiness;
 pub(crate) mod node_names;
+pub(crate) mod objects;
 pub(crate) mod overlay;
 pub(crate) mod plain_http;
 pub(crate) mod policies;

@@ -5,3 +5,4 @@ pub(crate) mod consistency_check;
 pub mod recover;
 mod removed_nodes;
 pub mod restore;
+pub mod scheduled;

@@ -12,7 +12,7 @@ mod placement;
 pub(crate) mod records;
 pub mod recovery;
 pub mod requests;
-mod s3;
+pub(crate) mod s3;
 mod snapshots;
 mod span;
 mod survey;

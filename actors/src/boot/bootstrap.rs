@@ -3,21 +3,22 @@
 use std::time::Duration;
 
 use membership_core::token::DEFAULT_TTL_SECONDS;
-use membership_core::{Cluster, Member, Role, features, keys, member};
+use membership_core::{Cluster, Member, features, keys, member};
+use net_cluster::Token;
 use net_cluster::ca::Profile;
 use net_cluster::seal::SealKey;
-use net_cluster::{Identity, Token};
 use tokio::time::timeout;
 use tracing::info;
 
 use super::ranges::{self, Ranges};
-use super::{Booted, Origin, Resources, StartError, node_name, start_member, token_record};
+use super::{Booted, Origin, Resources, StartError, start_member, token_record};
 use crate::config::Config;
+use crate::config::member::{first_member, node_name};
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::{CLUSTER_KEY, MEMBERSHIP_VERSION, Membership};
 use crate::handles::local_volumes::{DEFAULT_BACKUPS, RECORDS};
+use crate::handles::network::peer;
 use crate::handles::{Store, request_id, unix_now};
-use crate::membership::join::peer;
 use crate::pki::secrets::Secrets;
 
 /// Time allowed for a new cluster to elect its only member and commit its initial state.
@@ -77,24 +78,6 @@ fn cluster(config: &Config, ranges: Ranges) -> Cluster {
         node_prefix: config.node_prefix,
         domain: config.domain.clone(),
         quic_overlay: true,
-    }
-}
-
-pub(crate) fn first_member(config: &Config, identity: &Identity, cluster: &Cluster, name: &str) -> Member {
-    Member {
-        id: identity.id(),
-        name: name.into(),
-        key: identity.fingerprint(),
-        addresses: config.addresses(),
-        api_addresses: config.api_addresses(),
-        pod_addresses: config.pod_addresses(),
-        role: Role::Voter,
-        voter: config.voter.unwrap_or_default(),
-        zone: config.zone.clone(),
-        pod_ranges: membership_core::first_pod_ranges(cluster),
-        leaving: false,
-        reachability: Default::default(),
-        labels: config.labels.clone(),
     }
 }
 

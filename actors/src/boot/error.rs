@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::config::ConfigError;
+use crate::config::member::NameError;
 use crate::data_dir::DataDirError;
 use crate::data_dir::state::{MachineState, WrongState};
 use crate::membership::duplicate::DuplicateError;
@@ -33,8 +34,8 @@ pub enum StartError {
     #[error(transparent)]
     Duplicate(#[from] DuplicateError),
     /// The hostname is not a valid node name.
-    #[error("the hostname {0:?} is not a valid node name; choose a name with --name")]
-    Name(String),
+    #[error(transparent)]
+    Name(#[from] NameError),
     /// The data directory belongs to another cluster.
     #[error(
         "{path} holds a node of cluster {cluster}, but the token is for another cluster; leave the current \

@@ -9,8 +9,9 @@ use net_cluster::{Identity, JoinError, Joined, Peer, Token};
 use tracing::info;
 
 use super::ranges::RangesError;
-use super::{StartError, check_feature_level, node_name};
+use super::{StartError, check_feature_level};
 use crate::config::Config;
+use crate::config::member::node_name;
 use crate::data_dir::{DataDir, IDENTITY, MEMBERSHIP_VERSION, Membership};
 use crate::handles::network::JoinedNetwork;
 

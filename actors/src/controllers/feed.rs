@@ -22,7 +22,7 @@ use tracing::{debug, error, info};
 
 use super::snapshot::ObjectChange;
 use super::term_task::TermTask;
-use super::{ClusterReader, Queues, cluster_state, resync};
+use super::{ClusterReader, Queues, cluster_changes, resync};
 use crate::handles::{LocalApi, Store};
 
 /// Delay before restarting a failed feed.
@@ -98,7 +98,7 @@ async fn feed(handles: Handles) {
             _ = clock_steps.changed() => Ok(()),
             result = follow(store, api, queues) => result,
             result = resync::periodically(store, api, cluster, queues) => result,
-            result = cluster_state::follow(store, cluster, queues) => result,
+            result = cluster_changes::follow(store, cluster, queues) => result,
         };
 
         if let Err(error) = result {

@@ -35,7 +35,7 @@ use super::{KubeletHandles, Settings, launch, local_pods};
 use crate::handles::feed::{Feed, dns_addresses};
 use crate::handles::{LocalNode, Members, Published, PublishedRoutes};
 use crate::proxy::node_names;
-use crate::proxy::routes::changes;
+use crate::proxy::objects::changes;
 
 /// Maximum interval between full resyncs, which repair missed updates. It is jittered, so nodes that started together
 /// do not resync together.

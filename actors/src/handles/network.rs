@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use membership_core::reachability::{Layout, Reachability, is_private};
 use membership_core::{Member, NodeId};
 use net_cluster::router::Topology;
 use net_cluster::wire::Barriers;
+use net_cluster::{Peer, Removed};
 use net_pod::dataplane::wire::Network;
 use net_pod::pod::overlay_address;
 use serde::{Deserialize, Serialize};
@@ -147,4 +149,25 @@ pub(crate) fn api_addresses(member: &Member, layout: Layout) -> Vec<SocketAddr> 
         Some(SocketAddr::new(overlay_address(*range)?, api.port()))
     };
     member.api_addresses.iter().filter(|api| !api.ip().is_loopback()).filter_map(on_overlay).collect()
+}
+
+/// Converts a member to the `net-cluster` crate's type.
+pub fn peer(member: &Member) -> Peer {
+    Peer {
+        id: member.id,
+        key: member.key,
+        addresses: member.addresses.clone(),
+        role: member.role,
+        name: member.name.clone(),
+    }
+}
+
+/// Converts members to the `net-cluster` crate's type.
+pub(crate) fn peers(members: &[Arc<Member>]) -> Vec<Peer> {
+    members.iter().map(|member| peer(member)).collect()
+}
+
+/// Returns the former members as the `net-cluster` crate's type.
+pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
+    feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
 }

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use membership_core::{Member, NodeId, Role, member};
+use membership_core::{NodeId, Role, member};
+use net_cluster::Endpoint;
 use net_cluster::admit::{self, Arrival, Decision};
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse, WIRE};
-use net_cluster::{Endpoint, Peer, Removed};
 use store::View;
 use supervisor::Mailbox;
 use tokio::time::timeout;
@@ -23,6 +23,7 @@ use self::admitter::{Admit, Attempt};
 pub(crate) use self::admitter::{Admitter, DEADLINE};
 use crate::audit::Auditor;
 use crate::handles::feed::Feed;
+use crate::handles::network::{peers, removed};
 use crate::handles::{ClusterKey, Members, Store};
 use crate::pki::secrets::Secrets;
 
@@ -148,27 +149,6 @@ impl Admission {
         let reachabilities = special.map(|member| (member.id, member.reachability.clone())).collect();
         Ok((response, reachabilities))
     }
-}
-
-/// Converts a member to the `net-cluster` crate's type.
-pub fn peer(member: &Member) -> Peer {
-    Peer {
-        id: member.id,
-        key: member.key,
-        addresses: member.addresses.clone(),
-        role: member.role,
-        name: member.name.clone(),
-    }
-}
-
-/// Converts members to the `net-cluster` crate's type.
-pub(crate) fn peers(members: &[Arc<Member>]) -> Vec<Peer> {
-    members.iter().map(|member| peer(member)).collect()
-}
-
-/// Returns the former members as the `net-cluster` crate's type.
-pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
-    feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
 }
 
 fn holder_is_alive(name: &str) -> JoinRejection {

@@ -20,7 +20,7 @@ use tracing::info;
 use crate::audit::CallAuditor;
 use crate::config::Config;
 use crate::handles::{Members, Store};
-use crate::membership::voters::quorum;
+use crate::membership::quorum::quorum;
 
 /// How long [`forget`] waits for the removal, which takes a voter change and a few writes.
 pub const TIMEOUT: Duration = Duration::from_secs(30);

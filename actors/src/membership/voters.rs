@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use apiserver::AuditAction;
 use futures::future::BoxFuture;
-use membership_core::voters::{Placement, Quorum, Step, plan, successor};
+use membership_core::voters::{Quorum, Step, plan, successor};
 use membership_core::{Member, NodeId, features, former, keys, member, ranges};
 use net_cluster::Endpoint;
 use net_cluster::rpc::CallError;
@@ -24,6 +24,7 @@ use tracing::info;
 use self::hung_disks::Failures;
 use crate::audit::Auditor;
 use crate::handles::{ClusterKey, LocalNode, Members, Store, request_id};
+use crate::membership::quorum::quorum;
 use crate::pki::cluster_key::TAKE_KEY;
 
 /// Resync interval. It bounds how late a dead voter is noticed.
@@ -235,22 +236,6 @@ fn audit_action(step: &Step, members: &[Member]) -> Option<AuditAction> {
     }
 }
 
-/// Converts the Raft status to the planner's input.
-pub(crate) fn quorum(status: &consensus::Status, placement: Placement) -> Quorum {
-    let ready = status.followers.iter().filter(|follower| follower.caught_up && !follower.rolled_back);
-    let rewound = status.followers.iter().filter(|follower| follower.rolled_back);
-    Quorum {
-        leader: status.leader,
-        voters: status.voters.clone(),
-        learners: status.learners.clone(),
-        // The leader has the whole log even if it is not a voter, which happens if it was elected during its own
-        // demotion.
-        caught_up: ready.map(|follower| follower.id).chain(status.leader).collect(),
-        rolled_back: rewound.map(|follower| follower.id).collect(),
-        placement,
-    }
-}
-
 impl Work for Voters {
     type Key = ();
 
@@ -261,7 +246,7 @@ impl Work for Voters {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use membership_core::voters::Placement;
 
     use super::*;
 
@@ -273,16 +258,5 @@ mod tests {
         assert!(needs_another_leader(&Step::DropLearner(NodeId(1)), &quorum));
         assert!(!needs_another_leader(&Step::DropLearner(NodeId(2)), &quorum));
         assert!(!needs_another_leader(&Step::SetVoters([NodeId(2)].into()), &quorum));
-    }
-
-    #[test]
-    fn non_voting_leader_counts_as_caught_up() {
-        let status = consensus::Status {
-            leader: Some(NodeId(1)),
-            voters: BTreeSet::from([NodeId(2), NodeId(3)]),
-            learners: BTreeSet::from([NodeId(1)]),
-            ..Default::default()
-        };
-        assert!(quorum(&status, Placement::default()).caught_up.contains(&NodeId(1)));
     }
 }

@@ -22,13 +22,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use claims::CLAIMS;
 pub(crate) use follow::Follower;
 use futures::future::BoxFuture;
-use imbl::ordmap::DiffItem;
 use ingress_core::Source;
 use net_pod::dataplane::ObjectKind;
-use net_pod::dataplane::wire::ObjectRef;
 pub(crate) use publish::Publisher;
 use supervisor::{Error, Next, Rules, Work};
 pub(crate) use wire::RouteServer;
@@ -50,17 +47,6 @@ pub fn ingress_ports(routes: &PublishedRoutes) -> (BTreeSet<u16>, bool) {
         has_dedicated |= !source.dedicated.is_empty();
     }
     (ports, has_dedicated)
-}
-
-/// Returns the changes from `old` to `new`. A deleted object has no value.
-pub(crate) fn changes<'a>(
-    old: &'a Published,
-    new: &'a Published,
-) -> impl Iterator<Item = (&'a ObjectRef, Option<&'a Arc<[u8]>>)> {
-    old.diff(new).map(|change| match change {
-        DiffItem::Add(object, json) | DiffItem::Update { new: (object, json), .. } => (object, Some(json)),
-        DiffItem::Remove(object, _) => (object, None),
-    })
 }
 
 /// Interval between full resyncs, which repair missed updates.

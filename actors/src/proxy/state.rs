@@ -47,7 +47,7 @@ impl Follower {
             Self::Ingress => !is_policy,
             // The routes without a namespace hold cluster-wide settings.
             Self::Dns if is_route => object.namespace.is_empty(),
-            Self::Services if is_route => *object == super::routes::classes::cluster_object(),
+            Self::Services if is_route => *object == super::objects::cluster_object(),
             Self::Services | Self::Dns => !is_policy && !is_route,
         }
     }

@@ -21,8 +21,8 @@ use crate::audit;
 use crate::data_dir::{
     DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership, NEW_LOG, repair_log_exchange,
 };
+use crate::handles::network::peer;
 use crate::handles::{request_id, unix_now};
-use crate::membership::join::peer;
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::pki::{cluster_key, recovery_key, rotation};
 use crate::store::removed_nodes;

@@ -16,11 +16,11 @@ use net_cluster::Identity;
 use net_cluster::seal::SealKey;
 use store::State;
 
-use crate::boot::{StartError, first_member, former_node, node_name};
 use crate::config::Config;
+use crate::config::member::{NameError, first_member, node_name};
 use crate::data_dir::state::MachineState;
 use crate::data_dir::{
-    CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, NEW_LOG, UNFINISHED,
+    CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, NEW_LOG, UNFINISHED, former_node,
 };
 use crate::handles::request_id;
 use crate::pki::recovery_key;
@@ -86,9 +86,9 @@ pub enum RestoreError {
         /// The underlying error.
         source: io::Error,
     },
-    /// The new node's settings are invalid.
+    /// The new node has no valid name.
     #[error(transparent)]
-    Start(#[from] StartError),
+    Name(#[from] NameError),
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] crate::data_dir::DataDirError),
@@ -252,7 +252,7 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
     let internal = [
         membership_core::keys::ALL,
         apiserver::saved_nodes::PREFIX,
-        crate::proxy::routes::CLAIMS,
+        crate::handles::HOST_CLAIMS,
         crate::images::records::PREFIX,
         crate::handles::local_volumes::RECORDS,
     ];

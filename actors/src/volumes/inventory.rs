@@ -29,11 +29,11 @@ use volume_core::{Cluster, Keys, Node, Pod, Record, STATE, Volume};
 
 use super::placement::Scheduling;
 use super::records::{self, Departures, Writer};
-use super::recovery::STATE_REPOSITORY;
 use super::snapshots::{self, Content};
 use crate::handles::local_volumes::DEFAULT_BACKUPS;
 use crate::handles::{LocalNode, Members, PodPaths, Store, unix_now};
 use crate::pki::recovery_key;
+use crate::store::scheduled::STATE_REPOSITORY;
 
 /// Seconds after its last request for which a member counts as leaving.
 pub(super) const LEAVING_TIMEOUT: u64 = 120;

@@ -23,13 +23,13 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Lets a blocking job wait for futures until it is stopped.
 #[derive(Clone, Debug)]
-pub(super) struct Bridge {
-    pub(super) runtime: Handle,
-    pub(super) stop: CancellationToken,
+pub(crate) struct Bridge {
+    pub(crate) runtime: Handle,
+    pub(crate) stop: CancellationToken,
 }
 
 impl Bridge {
-    pub(super) fn block_on<T>(&self, future: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         self.runtime
             .block_on(self.stop.run_until_cancelled(future))
             .unwrap_or_else(|| Err(io::Error::other("cancelled")))
@@ -37,7 +37,7 @@ impl Bridge {
 }
 
 /// Returns the store of the repository at `path` below the configured prefix.
-pub(super) fn open(
+pub(crate) fn open(
     s3: &settings::S3,
     path: &str,
     outage: Outage,
@@ -48,7 +48,7 @@ pub(super) fn open(
 }
 
 /// Returns the directories whose path starts with the string `prefix`, as [`open`] takes them.
-pub(super) fn repositories(s3: &settings::S3, prefix: &str, bridge: Bridge, job: &Job) -> io::Result<Vec<String>> {
+pub(crate) fn repositories(s3: &settings::S3, prefix: &str, bridge: Bridge, job: &Job) -> io::Result<Vec<String>> {
     client(s3, "", Outage::Brief, bridge, job)?.directories(prefix)
 }
 

@@ -10,10 +10,7 @@ use store::{Guard, Key, Op, Record};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::handles::{Store, WriteRejected};
-
-/// Prefix of the claims. It is not below `mesh/`, because tenants cause these records and the state's size limit must count them.
-pub(crate) const CLAIMS: &str = "mesh-ingress/hosts/";
+use crate::handles::{HOST_CLAIMS, Store, WriteRejected};
 
 /// Written once, after the claims that existed before the upgrade. From then on ownership is enforced, and workers that join need
 /// permission to serve.
@@ -34,7 +31,7 @@ pub(super) fn read(record: &Record) -> Option<(Claim, Grant)> {
 
 fn key(Claim { host, claimant }: &Claim) -> Key {
     let gateway = claimant.gateway.as_ref().map(|name| format!("{},{}", name.namespace, name.name)).unwrap_or_default();
-    format!("{CLAIMS}{host},{},{},{gateway}", claimant.namespace, u8::from(claimant.listener)).into()
+    format!("{HOST_CLAIMS}{host},{},{},{gateway}", claimant.namespace, u8::from(claimant.listener)).into()
 }
 
 /// Stores granted claims and releases unused ones, while this node leads.

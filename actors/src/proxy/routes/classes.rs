@@ -20,17 +20,9 @@ use ingress_core::classes::{self, ClassOwner, Classes};
 use ingress_core::ingress::{self, MIDDLEWARE_GROUPS};
 use ingress_core::registry::Registry;
 use ingress_core::settings::{ProxySettings, Settings};
-use net_pod::dataplane::ObjectKind;
-use net_pod::dataplane::wire::ObjectRef;
 use store::{Event, View};
 
-use crate::controllers::acme::NAMESPACE;
 use crate::controllers::snapshot::Snapshot;
-
-/// Returns the name under which the cluster-wide source is published.
-pub(crate) fn cluster_object() -> ObjectRef {
-    ObjectRef { kind: ObjectKind::Route, namespace: NAMESPACE.to_owned(), name: "settings/proxy".to_owned() }
-}
 
 /// Returns the storage prefixes of Traefik's routes and TLS settings.
 pub(super) fn route_prefixes() -> impl Iterator<Item = String> {

@@ -24,12 +24,12 @@ use store::{Freshness, Scope, Storage, View};
 use supervisor::Error;
 use tokio::sync::watch;
 
-use super::claims::{CLAIMS, ClaimWriter, ENFORCED};
+use super::claims::{ClaimWriter, ENFORCED};
 use super::reader::{PendingChanges, RouteReader};
 use super::{RoutesSender, classes, custom_dns, ingresses, workers};
 use crate::controllers::Queues;
 use crate::controllers::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
-use crate::handles::{LocalApi, Members, RequestedCertificates, Store};
+use crate::handles::{HOST_CLAIMS, LocalApi, Members, RequestedCertificates, Store};
 
 /// How often a voter checks whether it should store or release host claims, while there are any.
 const CLAIMS_PERIOD: Duration = Duration::from_secs(1);
@@ -180,7 +180,7 @@ impl Publisher {
 fn watched_prefixes() -> Vec<store::Key> {
     let kinds = [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE, &NETWORK_POLICY, &NODE];
     let mut prefixes = Vec::from(kinds.map(|kind| object::prefix(kind, "")));
-    prefixes.extend([CLAIMS, ENFORCED, membership_core::keys::MEMBERS].map(Into::into));
+    prefixes.extend([HOST_CLAIMS, ENFORCED, membership_core::keys::MEMBERS].map(Into::into));
     prefixes.extend([ingresses::settings_key(), custom_dns::key()]);
 
     // Watch whole API groups, to cover kinds that are defined later.

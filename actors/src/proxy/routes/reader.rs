@@ -22,14 +22,15 @@ use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use store::{Event, Record, View};
 
-use super::claims::{self, CLAIMS, ENFORCED};
+use super::claims::{self, ENFORCED};
 use super::classes::{self, ClassAddresses};
 use super::ingresses::{Ingresses, lookup, settings_key};
 use super::policies::Policies;
 use super::{ExcludedNodes, custom_dns, stand_ins, workers};
 use crate::controllers::acme::{ACCOUNT, NAMESPACE};
 use crate::controllers::snapshot::Snapshot;
-use crate::handles::{Published, RequestedCertificates};
+use crate::handles::{HOST_CLAIMS, Published, RequestedCertificates};
+use crate::proxy::objects::cluster_object;
 
 /// The objects to reread.
 #[derive(Debug, Default)]
@@ -94,7 +95,7 @@ impl RouteReader {
     /// Records what an event may affect. Most Secrets are not certificates of any route.
     pub(super) fn on_event(&self, event: &Event, changed: &mut PendingChanges) {
         let subject = event.subject();
-        if subject.key.starts_with(CLAIMS) {
+        if subject.key.starts_with(HOST_CLAIMS) {
             changed.claims.extend(claims::read(subject).map(|(claim, _)| (subject.key.clone(), claim)));
             return;
         }
@@ -251,10 +252,10 @@ impl RouteReader {
             self.addresses.termination.misdirected.clone().into_iter().collect();
 
         let certificates = self.addresses.termination.hosts.values().cloned().collect();
-        self.set_certificates(classes::cluster_object(), certificates, DesiredCertificates::new(), secrets);
+        self.set_certificates(cluster_object(), certificates, DesiredCertificates::new(), secrets);
 
         let source = self.addresses.cluster_source(&self.ingresses.settings);
-        self.publish(&classes::cluster_object(), source.and_then(|source| serde_json::to_vec(&source).ok()));
+        self.publish(&cluster_object(), source.and_then(|source| serde_json::to_vec(&source).ok()));
     }
 
     /// The proxy stands in for other controllers only while it serves something.
@@ -290,7 +291,7 @@ impl RouteReader {
         self.registry.set_policy(sharing, view.get(ENFORCED).is_some());
 
         // From the same view: enforcement without the claims that were stored before it would deny them.
-        for (claim, grant) in view.range(CLAIMS, None).filter_map(|record| claims::read(record)) {
+        for (claim, grant) in view.range(HOST_CLAIMS, None).filter_map(|record| claims::read(record)) {
             self.registry.set_stored(claim, Some(grant));
         }
     }

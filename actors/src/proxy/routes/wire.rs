@@ -11,8 +11,9 @@ use net_pod::dataplane::wire::ObjectRef;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 
-use super::{changes, workers};
+use super::workers;
 use crate::handles::{LocalApi, Published, PublishedRoutes, Reader, Store};
+use crate::proxy::objects::changes;
 
 /// Approximate frame size in bytes. A single larger object exceeds it.
 const FRAME_BYTES: usize = 256 << 10;

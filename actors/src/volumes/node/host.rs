@@ -18,7 +18,7 @@ use volume_data::{Source, Store};
 use super::freeze::Freezer;
 use super::{TaskRunner, Worker, hooks, peer_store};
 use crate::store::backup::Backup;
-use crate::volumes::recovery::STATE_FILE;
+use crate::store::scheduled::STATE_FILE;
 use crate::volumes::s3;
 use crate::volumes::wire::RepositoryRef;
 
