@@ -1,6 +1,8 @@
 //! Runs this node's API server while the node is a voter. `ApiPort` accepts its client connections.
 
+pub mod lint;
 pub(crate) mod listener;
+pub mod manifests;
 pub mod names;
 pub(crate) mod tls_sans;
 
@@ -13,24 +15,24 @@ use apiserver::ApiServer;
 use apiserver::http::handshake::Remote;
 use auth::certificate::Revoked;
 use futures::future::BoxFuture;
+use image_sharing::push::PushedImages;
 use membership_core::{Role, member, trust};
+use monitoring::history::{self, HistoryClient};
+use monitoring::metrics;
+use monitoring::shed_connections::ShedConnections;
 use net_cluster::ca::San;
 use net_cluster::pipe::{AcceptStream, PipeStream};
 use net_cluster::{Endpoint, KeyFingerprint, NodeId};
+use node_base::handles::{ClusterKey, LocalApi, LocalNode, Members, Serving, Store};
 use parking_lot::Mutex;
+use pki::cluster_key;
+use pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
 use store::View;
 use supervisor::{Error, Mailbox, Next, Rules, Work};
 use tokio::sync::watch;
 use tracing::info;
 
-use crate::handles::{ClusterKey, LocalApi, LocalNode, Members, Serving, Store};
-use crate::images::push::PushedImages;
 use crate::kubelet::streams::NodeStreams;
-use crate::monitoring::history::{self, HistoryClient};
-use crate::monitoring::metrics;
-use crate::monitoring::shed_connections::ShedConnections;
-use crate::pki::cluster_key;
-use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -57,15 +59,15 @@ pub(crate) struct Handles {
 pub(crate) struct Backends {
     pub(crate) node_streams: NodeStreams,
     pub(crate) history: history::Handles,
-    pub(crate) images: crate::images::Handles,
+    pub(crate) images: image_sharing::Handles,
     pub(crate) metrics: metrics::Handles,
 }
 
 impl Backends {
     fn install(self, server: &ApiServer) {
         server.set_dashboard(dashboard::handle);
-        server.set_linter(crate::lint::lint);
-        server.set_ingress_mutator(crate::lint::ingress_classes::retain_protected);
+        server.set_linter(lint::lint);
+        server.set_ingress_mutator(lint::ingress_classes::retain_protected);
         server.set_kubelets(Arc::new(self.node_streams));
         server.set_monitoring_backend(Arc::new(HistoryClient::new(self.history)));
         server.set_image_backend(Arc::new(PushedImages { handles: self.images }));
@@ -150,7 +152,7 @@ impl Api {
             && !serving.is_draining()
         {
             // The file is small and rarely exists, so an idle node does not start a thread for it.
-            serving.server.audit_encoded(&crate::audit::spool::take(&self.handles.node.config.data_dir)).await;
+            serving.server.audit_encoded(&node_base::audit::spool::take(&self.handles.node.config.data_dir)).await;
         }
     }
 

@@ -8,27 +8,27 @@ use std::time::Instant;
 
 use container_runtime::ContainerRuntime;
 use kubelet::pull_records::{self, PullRecords};
+use membership::duplicate;
 use membership_core::token::TokenRecord;
 use membership_core::{Role, features};
 use net_cluster::router::{Audience, Topology};
 use net_cluster::seal::SealKey;
 use net_cluster::token::CaHash;
 use net_cluster::{Endpoint, EndpointConfig, Identity, PeerTable, Token};
+use node_base::config::Config;
+use node_base::data_dir::marker::NodeMarker;
+use node_base::data_dir::state::{MachineState, StartCommand, Transition};
+use node_base::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, IDENTITY, Membership, former_node};
+use node_base::handles::feed::Feed;
+use node_base::handles::network::JoinedNetwork;
+use node_base::handles::{LocalNode, NodeInfo, Store};
+use pki::cluster_key;
 use supervisor::{ActorSystem, Mailbox};
 use tokio::net::TcpListener;
 use tracing::warn;
 
 use crate::boot::rollback::OUTDATED;
-use crate::config::Config;
-use crate::data_dir::marker::NodeMarker;
-use crate::data_dir::state::{MachineState, StartCommand, Transition};
-use crate::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, IDENTITY, Membership, former_node};
-use crate::handles::feed::Feed;
-use crate::handles::network::JoinedNetwork;
-use crate::handles::{LocalNode, NodeInfo, Store};
-use crate::membership::duplicate;
-use crate::pki::cluster_key;
-use crate::store_lifecycle::{self, Lifecycle, Open, SetRole, raft_dir};
+use crate::store::lifecycle::{self, Lifecycle, Open, SetRole, raft_dir};
 
 mod bootstrap;
 mod containers;
@@ -116,7 +116,7 @@ struct Resources<'a> {
 
 /// Binds the API port.
 pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
-    crate::secure_serving::bind(address).map_err(|source| StartError::Listen { address, source })
+    pki::secure_serving::bind(address).map_err(|source| StartError::Listen { address, source })
 }
 
 /// Runs all startup steps up to and including opening the store, whose actors start in `store_branch`.
@@ -219,7 +219,7 @@ async fn start_member(
     let disk_key = disk_key(&node.data_dir)?;
     let pulled = PullRecords::open(node.config.data_dir.join(pull_records::NAME), SealKey::from_bytes(disk_key));
 
-    let store_lifecycle = store_lifecycle::start(store_branch, &node, endpoint.clone());
+    let store_lifecycle = lifecycle::start(store_branch, &node, endpoint.clone());
     let has_other_voter = membership.members.iter().any(|member| member.id != node.id() && member.role == Role::Voter);
     let store = store_lifecycle.request(Open { disk_key, has_other_voter }).await??;
     if let Some(feed) = &feed {
@@ -298,7 +298,7 @@ fn in_transport_runtime<T>(config: &Config, start: impl FnOnce() -> T) -> T {
         return start();
     }
 
-    let runtime = crate::handles::threads::urgent();
+    let runtime = node_base::handles::threads::urgent();
     let _guard = runtime.enter();
     start()
 }

@@ -19,7 +19,13 @@ use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use membership_core::{Role, member};
+use monitoring::process;
+use node_base::handles::counters::Counts;
+use node_base::handles::{LocalNode, Store};
 use parking_lot::Mutex;
+use pki::certificate::Certificates;
+use pki::secure_serving::auth::{Attributes, DelegatingAuthorizer};
+use pki::secure_serving::{self, metrics_page, text};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -30,12 +36,6 @@ use supervisor::{Error, Next, QueueMetrics, Rules, Work};
 use tokio::task::JoinSet;
 
 use crate::controllers::Queues;
-use crate::handles::counters::Counts;
-use crate::handles::{LocalNode, Store};
-use crate::monitoring::process;
-use crate::pki::certificate::Certificates;
-use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
-use crate::secure_serving::{self, metrics_page, text};
 
 /// The limits of each port.
 const SHARE: Share = Share::small("metrics", 256);

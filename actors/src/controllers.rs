@@ -9,38 +9,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controllers::{CONTROLLERS, Controller, Key};
+use node_base::handles::{LocalApi, Store};
 use supervisor::{ActorSystem, Handle, QueueMetrics, Rules};
 
-use crate::handles::{LocalApi, Store};
-
-pub(crate) mod acme;
 pub(crate) mod autoscaler;
 mod cluster_changes;
-mod cluster_state;
 pub(crate) mod csr_signer;
 pub(crate) mod event_ttl;
 mod execute;
 pub(crate) mod feed;
-mod field_index;
-pub(crate) mod local_volumes;
 mod resync;
 mod run;
-mod selector_index;
-pub(crate) mod snapshot;
 mod status_pacer;
 pub(crate) mod term_task;
 
-pub(crate) use cluster_state::ClusterReader;
+use cluster_view::snapshot::{SnapshotCache, SnapshotSources};
+use volume_manager::removal::VolumeRemover;
+
 pub(crate) use feed::{Feed, feed_rules};
-use local_volumes::VolumeRemover;
 use run::Runner;
-use snapshot::SnapshotCache;
-pub(crate) use snapshot::SnapshotSources;
 
 /// Deadline for reconciling one key. A plan is bounded, and each of its writes waits for one commit.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Returns the names that [`crate::Config::disabled_controllers`] can hold.
+/// Returns the names that [`node_base::config::Config::disabled_controllers`] can hold.
 pub fn names() -> impl Iterator<Item = &'static str> {
     CONTROLLERS.iter().map(|controller| controller.name).chain(["scheduler"])
 }

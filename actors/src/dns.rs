@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use ::dns::{Change, Custom, Object, Server, ServerConfig, SharedZone, Upstream, Zone};
 use api_json::Value;
+use dataplane::objects::custom_dns::{self, CustomDns};
+use dataplane::objects::node_names::{self, NodeNames};
+use dataplane::state::{DNS_SERVER_PORT, DataPlaneState, Follower};
 use futures::future::BoxFuture;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::services::{DNS_PORT, host_routes};
@@ -20,9 +23,6 @@ use tokio::sync::Mutex;
 use tracing::warn;
 
 use self::metrics::MetricsPort;
-use crate::proxy::node_names::{self, NodeNames};
-use crate::proxy::routes::custom_dns::{self, CustomDns};
-use crate::proxy::state::{DNS_SERVER_PORT, DataPlaneState, Follower};
 
 /// Resync interval. Another process may have removed the addresses from `lo` or changed the name servers.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -69,7 +69,7 @@ impl Dns {
         }
 
         let result = self.serve(&node).await;
-        self.state.set_error("dns", result.as_ref().err().map(|error| crate::errors::error_chain(error.as_ref())));
+        self.state.set_error("dns", result.as_ref().err().map(|error| node_base::errors::error_chain(error.as_ref())));
         result?;
         Ok(Next::Done)
     }

@@ -23,20 +23,20 @@ pub use kubelet::volumes::cleanup::remove_all_pods;
 use kubelet::volumes::gate::VolumeGate;
 pub use kubelet::volumes::mounts::unshare;
 use kubelet::{Membership, Running, Setup};
+use membership::api_access::Monitored;
 use net_cluster::Endpoint;
 use net_pod::pod::{is_family_supported, overlay_address};
+use node_base::config::Config;
+use node_base::data_dir::DISK_KEY;
+use node_base::data_dir::state::MachineState;
+use node_base::handles::feed::{Feed, dns_addresses};
+use node_base::handles::{LocalApi, LocalNode, Members};
 use supervisor::ActorSystem;
 use tokio::sync::watch;
 use tracing::info;
 
 use crate::boot::{self, StartError};
-use crate::config::Config;
-use crate::data_dir::DISK_KEY;
-use crate::data_dir::state::MachineState;
-use crate::handles::feed::{Feed, dns_addresses};
-use crate::handles::{LocalApi, LocalNode, Members};
 use crate::kubelet::images::PeerImages;
-use crate::membership::api_access::Monitored;
 
 /// Timeout for containerd to respond at startup.
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -96,7 +96,7 @@ pub(crate) struct Handles {
     pub(crate) client: Api,
     pub(crate) runtime: Arc<dyn ContainerRuntime>,
     pub(crate) pulled: Arc<PullRecords>,
-    pub(crate) images: crate::images::Handles,
+    pub(crate) images: image_sharing::Handles,
     pub(crate) volume_gate: Arc<dyn VolumeGate>,
     /// The port of the kubelet API, if it could be bound.
     pub(crate) port: Option<u16>,
@@ -181,7 +181,7 @@ fn membership(node: &LocalNode, feed: &Feed) -> Option<Membership> {
     // Use the current addresses, not the recorded ones. Otherwise a pod that starts before the record is updated would
     // keep the old `status.hostIP`.
     let host_addresses =
-        crate::membership::addresses::current(node, feed)?.control.iter().map(|address| address.ip()).collect();
+        membership::addresses::current(node, feed)?.control.iter().map(|address| address.ip()).collect();
     let pod_ranges: Vec<_> =
         member.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect();
     let is_private = feed.layout().hides(member);

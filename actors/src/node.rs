@@ -9,29 +9,30 @@ use std::sync::atomic::AtomicBool;
 
 use ::kubelet::pull_records::PullRecords;
 use container_runtime::ContainerRuntime;
+use diagnosis::applications;
 use futures::future::BoxFuture;
+use membership::drain;
 use net_cluster::Endpoint;
 use net_cluster::duplicate::Duplicate;
-use supervisor::{ActorKind, ActorSystem, Mailbox, Observation};
-use tokio::sync::watch;
-use tracing::{info, warn};
-
-use self::wiring::{Wiring, wire};
-use crate::api::listener::ApiPort;
-use crate::audit::Auditor;
-pub use crate::boot::{Origin, StartError, StartMode};
-use crate::config::Config;
-use crate::handles::problems::Problems;
-use crate::handles::{
+use node_base::audit::Auditor;
+use node_base::config::Config;
+use node_base::handles::problems::Problems;
+use node_base::handles::{
     ClusterKey, LocalApi, LocalNode, Members, PodPaths, PublishedRoutes, Reader, RouteProblems, Serving, Store,
     cluster_hosts,
 };
-use crate::membership::drain;
-use crate::pki::recovery_key::RecoveryKeys;
-use crate::pki::rotation;
-use crate::store_lifecycle::{Close, Lifecycle};
-use crate::volumes::{Evacuator, InventoryReader, Leases, SurveyClient};
-use crate::{applications, boot, health, kubelet};
+use pki::recovery_key::RecoveryKeys;
+use pki::rotation;
+use supervisor::{ActorKind, ActorSystem, Mailbox, Observation};
+use tokio::sync::watch;
+use tracing::{info, warn};
+use volume_manager::{Evacuator, InventoryReader, Leases, SurveyClient};
+
+use self::wiring::{Wiring, wire};
+use crate::api::listener::ApiPort;
+pub use crate::boot::{Origin, StartError, StartMode};
+use crate::store::lifecycle::{Close, Lifecycle};
+use crate::{boot, kubelet};
 
 /// A running node. Dropping it aborts its services; [`Node::stop`] shuts it down gracefully.
 ///
@@ -114,7 +115,7 @@ impl Node {
             let members = if let StartMode::Join { addresses, .. } = &mode { addresses.as_slice() } else { &[] };
             boot::ip_family::adapt(&mut config, members);
 
-            crate::membership::clocks::resume(&config);
+            membership::clocks::resume(&config);
             kubelet::check(&config).await?;
             let port = ApiPort::open(&config).await?;
 

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use node_base::handles::counters::Counts;
+use node_base::handles::{LocalApi, LocalNode, Store};
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
 use tracing::{debug, info};
 
 use crate::controllers::term_task::TermTask;
-use crate::handles::counters::Counts;
-use crate::handles::{LocalApi, LocalNode, Store};
 
 mod claims;
 mod client;

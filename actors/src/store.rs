@@ -1,8 +1,9 @@
-//! Operations on the replicated store as a whole: consistency checks, backup, restore and recovery from quorum loss.
+//! The actors of the replicated store, which open, compact and close it, and compare its replicas.
+//!
+//! The `cluster-backup` crate has backup, restore and recovery from quorum loss.
 
-pub mod backup;
 pub(crate) mod consistency_check;
-pub mod recover;
-mod removed_nodes;
-pub mod restore;
-pub mod scheduled;
+pub(crate) mod lifecycle;
+
+#[doc(hidden)]
+pub use crate::former_paths::store::*;

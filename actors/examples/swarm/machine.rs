@@ -6,14 +6,14 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
-use actors::config::machine::Machine;
-use actors::dataplane::build;
 use anyhow::Result;
 use container_runtime::{ImageConfig, MemoryRuntime};
+use dataplane::build;
 use futures::future::BoxFuture;
 use kubelet::network::{Network, NetworkError};
 use net_pod::Attachment;
 use net_pod::dataplane::socket::{DataplaneListener, Server};
+use node_base::config::machine::Machine;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

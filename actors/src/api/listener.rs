@@ -21,6 +21,9 @@ use net_cluster::socket::tcp::limit_segment_size;
 use net_cluster::{Endpoint, NodeId};
 use net_pod::dataplane::{Handover, HandoverMessage};
 use net_pod::pod::overlay_address;
+use node_base::config::Config;
+use node_base::handles::network::api_addresses;
+use node_base::handles::{LocalApi, LocalNode, Members};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
@@ -28,9 +31,6 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::boot::{StartError, listen};
-use crate::config::Config;
-use crate::handles::network::api_addresses;
-use crate::handles::{LocalApi, LocalNode, Members};
 
 /// Delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use ::api::address::nth;
 use controllers::api_address::settings::Host;
 use membership_core::{Member, member};
+use node_base::config::Config;
+use node_base::handles::api_address;
 use store::View;
-
-use crate::config::Config;
-use crate::handles::api_address;
 
 /// The names that every cluster has.
 const FIXED: [&str; 6] =

@@ -14,14 +14,13 @@ use futures::future::BoxFuture;
 use membership_core::{NodeId, VoterPreference, member};
 use net_cluster::rpc::{Handlers, Json};
 use net_cluster::{Endpoint, declare_calls};
+use node_base::handles::problems::{Problem, Problems};
+use node_base::handles::{LocalApi, LocalNode, Members, Store};
+use node_base::requests::{REQUEST_MAX, RequestError};
 use serde::{Deserialize, Serialize};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
-
-use crate::handles::problems::{Problem, Problems};
-use crate::handles::{LocalApi, LocalNode, Members, Store};
-use crate::requests::{REQUEST_MAX, RequestError};
 
 /// The name of the actor, and of its check in `mesh check`.
 const CHECK: &str = "tls-sans";

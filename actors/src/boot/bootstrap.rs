@@ -7,19 +7,19 @@ use membership_core::{Cluster, Member, features, keys, member};
 use net_cluster::Token;
 use net_cluster::ca::Profile;
 use net_cluster::seal::SealKey;
+use node_base::config::Config;
+use node_base::config::member::{first_member, node_name};
+use node_base::data_dir::marker::NodeMarker;
+use node_base::data_dir::{CLUSTER_KEY, MEMBERSHIP_VERSION, Membership};
+use node_base::handles::local_volumes::{DEFAULT_BACKUPS, RECORDS};
+use node_base::handles::network::peer;
+use node_base::handles::{Store, request_id, unix_now};
+use pki::secrets::Secrets;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::ranges::{self, Ranges};
 use super::{Booted, Origin, Resources, StartError, start_member, token_record};
-use crate::config::Config;
-use crate::config::member::{first_member, node_name};
-use crate::data_dir::marker::NodeMarker;
-use crate::data_dir::{CLUSTER_KEY, MEMBERSHIP_VERSION, Membership};
-use crate::handles::local_volumes::{DEFAULT_BACKUPS, RECORDS};
-use crate::handles::network::peer;
-use crate::handles::{Store, request_id, unix_now};
-use crate::pki::secrets::Secrets;
 
 /// Time allowed for a new cluster to elect its only member and commit its initial state.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);

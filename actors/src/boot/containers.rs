@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use container_runtime::{ContainerRuntime, Containerd, ContainerdConfig};
+use node_base::config::Config;
+use node_base::errors::error_chain;
 
 use super::StartError;
-use crate::config::Config;
-use crate::errors::error_chain;
 
 /// The runtime's subdirectory of the state directory.
 const STATE: &str = "containers";

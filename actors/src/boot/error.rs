@@ -3,14 +3,15 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::config::ConfigError;
-use crate::config::member::NameError;
-use crate::data_dir::DataDirError;
-use crate::data_dir::state::{MachineState, WrongState};
-use crate::membership::duplicate::DuplicateError;
-use crate::pki::secrets::SecretsError;
-use crate::store_lifecycle::OpenError;
-use crate::store_lifecycle::raft_dir::RaftDirError;
+use membership::duplicate::DuplicateError;
+use node_base::config::ConfigError;
+use node_base::config::member::NameError;
+use node_base::data_dir::DataDirError;
+use node_base::data_dir::state::{MachineState, WrongState};
+use pki::secrets::SecretsError;
+
+use crate::store::lifecycle::OpenError;
+use crate::store::lifecycle::raft_dir::RaftDirError;
 
 /// The reason why a node failed to start.
 #[derive(Debug, thiserror::Error)]

@@ -4,9 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use membership_core::ranges::host::Usage;
 use net_cluster::host::source_towards;
-
-use crate::config::{Config, default_route_address};
-use crate::data_dir::{MEMBERSHIP, Membership};
+use node_base::config::{Config, default_route_address};
+use node_base::data_dir::{MEMBERSHIP, Membership};
 
 /// The addresses that can decide a node's IP family, in order of precedence.
 #[derive(Debug, Default)]

@@ -6,14 +6,14 @@ use std::time::Duration;
 use membership_core::reachability::is_private;
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse};
 use net_cluster::{Identity, JoinError, Joined, Peer, Token};
+use node_base::config::Config;
+use node_base::config::member::node_name;
+use node_base::data_dir::{DataDir, IDENTITY, MEMBERSHIP_VERSION, Membership};
+use node_base::handles::network::JoinedNetwork;
 use tracing::info;
 
 use super::ranges::RangesError;
 use super::{StartError, check_feature_level};
-use crate::config::Config;
-use crate::config::member::node_name;
-use crate::data_dir::{DataDir, IDENTITY, MEMBERSHIP_VERSION, Membership};
-use crate::handles::network::JoinedNetwork;
 
 /// How long a joining node retries while the cluster is busy.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ pub(super) async fn join(
     let name = node_name(config)?;
     let request = JoinRequest { replace, ..request(config, token, &name) };
     // A node without pods installs no routes, so only its advertised addresses matter.
-    let networks = if config.pods { crate::host_networks::read().map_err(RangesError::from)? } else { Vec::new() };
+    let networks = if config.pods { node_base::host_networks::read().map_err(RangesError::from)? } else { Vec::new() };
 
     info!(?addresses, "joining");
     let attempt = |time_limit| {

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use membership_core::ranges::host::{self, Conflict, HostNetwork, Purpose};
-
-use crate::config::Config;
+use node_base::config::Config;
 
 /// The ranges of a new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,7 +43,7 @@ pub enum RangesError {
 pub fn for_new_cluster(config: &Config) -> Result<Ranges, RangesError> {
     // Such a cluster, as that of `mesh test`, never routes its ranges.
     let is_api_only = !config.pods && config.listen.ip().is_loopback();
-    let networks = if is_api_only { Vec::new() } else { crate::host_networks::read()? };
+    let networks = if is_api_only { Vec::new() } else { node_base::host_networks::read()? };
 
     decide(config, &networks)
 }

@@ -5,9 +5,8 @@
 
 use membership_core::former;
 use net_cluster::Endpoint;
-
-use crate::data_dir::{DataDir, DataDirError};
-use crate::handles::Store;
+use node_base::data_dir::{DataDir, DataDirError};
+use node_base::handles::Store;
 
 /// Marker file in the data directory that keeps the node from starting and leading again.
 pub(crate) const OUTDATED: &str = "outdated";

@@ -26,6 +26,8 @@ use controllers::horizontal_pod_autoscaler::{
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
 use http::StatusCode;
+use node_base::handles::events::LeaderSink;
+use node_base::handles::{LocalApi, Store};
 use parking_lot::Mutex;
 use store::{Key, Record, Revision, Scope, View};
 use supervisor::{Error, Next, Rules, Work};
@@ -33,8 +35,6 @@ use tokio::time::Instant;
 use tracing::{debug, error, info};
 
 use super::execute::record_event;
-use crate::handles::events::LeaderSink;
-use crate::handles::{LocalApi, Store};
 
 /// The service account of the upstream controller, whose permissions apply.
 const ACCOUNT: &str = "horizontal-pod-autoscaler";

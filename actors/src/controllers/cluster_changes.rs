@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_view::cluster_state::ClusterReader;
 use controllers::view::{Cluster, Member};
 use futures::{FutureExt, StreamExt};
 use jiff::SignedDuration;
+use node_base::handles::Store;
 use store::{Event, Freshness, Revision, Scope, Storage};
 use supervisor::Error;
 
-use super::{ClusterReader, Queues};
-use crate::handles::Store;
+use super::Queues;
 
 /// An outage's start is computed from two clocks, so it differs a little each time. Only a larger shift is a change.
 const OUTAGE_JITTER: SignedDuration = SignedDuration::from_millis(250);

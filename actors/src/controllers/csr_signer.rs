@@ -25,13 +25,12 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use membership_core::features;
 use net_cluster::ca::{Ca, Profile, San};
+use node_base::handles::{ClusterKey, LocalApi, Store};
+use pki::revocation;
+use pki::secrets::{CERTIFICATE_VALIDITY, Secrets, pem};
 use store::{Op, Scope, View};
 use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
-
-use crate::handles::{ClusterKey, LocalApi, Store};
-use crate::pki::revocation;
-use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets, pem};
 
 /// The service account of the upstream controller, whose permissions apply.
 const ACCOUNT: &str = "certificate-controller";

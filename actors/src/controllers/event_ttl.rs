@@ -12,11 +12,10 @@ use controllers::event_ttl::{Due, Expiry};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use jiff::{SignedDuration, Timestamp};
+use node_base::handles::Store;
 use parking_lot::Mutex;
 use store::{Event, Guard, Op, Scope, Storage, Watch};
 use supervisor::{Error, Next, Rules, Work};
-
-use crate::handles::Store;
 
 /// Maximum interval between reads of the watch. The store must retain its recent changes for this long, or the actor
 /// relists.
@@ -136,6 +135,6 @@ impl Work for EventExpiry {
     }
 
     fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.store.leading().map(|_| crate::handles::threads::bulk())
+        self.store.leading().map(|_| node_base::handles::threads::bulk())
     }
 }

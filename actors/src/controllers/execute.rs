@@ -9,9 +9,8 @@ use apiserver::{ApiError, Client};
 use controllers::{Action, Event, Patch, Preconditions, Propagation, Target};
 use futures::{StreamExt, stream};
 use http::StatusCode;
-
-use super::local_volumes::VolumeRemover;
-use crate::handles::LocalApi;
+use node_base::handles::LocalApi;
+use volume_manager::removal::VolumeRemover;
 
 /// Concurrent writes per plan. They share commits but leave capacity for other writers.
 const CONCURRENCY: usize = 16;

@@ -10,20 +10,21 @@ use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::meta;
 use apiserver::object;
+use cluster_view::cluster_state::ClusterReader;
+use cluster_view::snapshot::ObjectChange;
 use controllers::{Change, Object, Watch};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::SelectAll;
+use node_base::handles::{LocalApi, Store};
 use parking_lot::Mutex;
 use store::{Event, Freshness, Record, Scope, Storage, View};
 use supervisor::{Error, Next, Rules, Urgency, Work};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info};
 
-use super::snapshot::ObjectChange;
 use super::term_task::TermTask;
-use super::{ClusterReader, Queues, cluster_changes, resync};
-use crate::handles::{LocalApi, Store};
+use super::{Queues, cluster_changes, resync};
 
 /// Delay before restarting a failed feed.
 const PAUSE: Duration = Duration::from_secs(1);

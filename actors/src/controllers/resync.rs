@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use api::kinds::Kind;
 use apiserver::object;
+use cluster_view::cluster_state::ClusterReader;
+use cluster_view::snapshot;
+use node_base::handles::{LocalApi, Store};
 use store::{Record, View};
 use supervisor::{Error, Urgency};
 use tokio::time::sleep;
 
-use super::{ClusterReader, Queues, snapshot};
-use crate::handles::{LocalApi, Store};
+use super::Queues;
 
 /// Interval between the end of one resync and the start of the next.
 const PERIOD: Duration = Duration::from_secs(600);

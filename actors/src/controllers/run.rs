@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use api_client::events::Recorder;
 use auth::User;
+use cluster_view::snapshot::{Snapshot, SnapshotCache};
 use controllers::{Controller, Key, MANAGER, Plan};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use node_base::handles::events::LeaderSink;
 use parking_lot::Mutex;
 use store::{Guard, View};
 use supervisor::{Error, Next, Work};
@@ -18,9 +20,7 @@ use tokio::time::Instant;
 
 use super::Handles;
 use super::execute::{self, Executor, Failure};
-use super::snapshot::{Snapshot, SnapshotCache};
 use super::status_pacer::StatusPacer;
-use crate::handles::events::LeaderSink;
 
 /// Namespace of the controllers' ServiceAccounts.
 const ACCOUNTS: &str = "kube-system";
@@ -194,6 +194,6 @@ impl Work for Runner {
     }
 
     fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.handles.store.leading().map(|_| crate::handles::threads::bulk())
+        self.handles.store.leading().map(|_| node_base::handles::threads::bulk())
     }
 }

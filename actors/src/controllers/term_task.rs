@@ -1,9 +1,8 @@
 //! A task that the leader runs for the length of its term.
 
+use node_base::handles::threads;
 use tokio::task::JoinSet;
 use tracing::Instrument;
-
-use crate::handles::threads;
 
 /// Dropping it aborts the task.
 pub(crate) struct TermTask {

@@ -3,22 +3,22 @@
 use std::convert::identity;
 use std::sync::Arc;
 
+use dataplane::Settings;
+use dataplane::api_socket::ApiSocket;
+use dataplane::persist::{self, StateWriter};
+use dataplane::state::DataPlaneState;
 use net_pod::dataplane::{DataplaneListener, HandoverListener};
+use node_base::chaos;
 use supervisor::{ActorSystem, Handle};
 use tokio::sync::{Mutex, watch};
 
-use super::Settings;
-use super::api_socket::ApiSocket;
-use super::persist::{self, StateWriter};
 use super::server::Server;
-use crate::chaos;
 use crate::dns::{self, Dns};
 use crate::proxy::connections;
 use crate::proxy::ingress::{self, Ingress};
 use crate::proxy::overlay::{self, Tunnels};
 use crate::proxy::policies::{self, Policies};
 use crate::proxy::services::{self, Services};
-use crate::proxy::state::DataPlaneState;
 use crate::proxy::suspension::{self, Suspension};
 
 /// The parts of the process that actors are built from. They outlive the restart of an actor, so traffic keeps flowing.
@@ -48,7 +48,7 @@ pub(super) fn start(tree: &Arc<ActorSystem>, parts: Parts) {
     branch.service("connections", state.clone(), connections::follow_outages);
     branch.service("lans", state.clone(), suspension::follow_lans);
     branch.service("ingress-log", settings.clone(), move |settings| {
-        ingress::observe::run(ingress.observer(), settings.data_dir, settings.state_dir)
+        dataplane::proxy::observe::run(ingress.observer(), settings.data_dir, settings.state_dir)
     });
 
     let branch = tree.branch("dns");

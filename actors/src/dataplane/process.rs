@@ -5,25 +5,26 @@ use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
+use dataplane::api_socket::ApiSocket;
+use dataplane::launch::SUPERVISED;
+use dataplane::persist;
+use dataplane::settings::{ProcessError, Settings};
+use dataplane::state::DataPlaneState;
 use net_pod::dataplane::{DataplaneListener, HandoverListener, PersistedState, handover};
 use net_pod::overlay::TransportMode;
 use nix::fcntl::Flock;
+use node_base::data_dir::DUPLICATE;
 use supervisor::{ActorKind, ActorSystem};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::api_socket::ApiSocket;
-use super::launch::SUPERVISED;
 use super::server::{Server, StopMode};
-use super::settings::{ProcessError, Settings};
-use super::{actors, persist, takeover};
-use crate::data_dir::DUPLICATE;
+use super::{actors, takeover};
 use crate::dns::Dns;
 use crate::proxy::ingress::Ingress;
 use crate::proxy::overlay::Tunnels;
 use crate::proxy::policies::Policies;
 use crate::proxy::services::Services;
-use crate::proxy::state::DataPlaneState;
 
 /// A running data plane. Dropping it stops it and leaves the kernel state in place.
 pub struct Process {
@@ -66,7 +67,7 @@ impl Process {
         let ingress = Arc::new(Ingress::new(state.clone(), settings.data_dir.clone()));
         let lock = takeover::lock(&settings, &dns, &ingress).await?;
         mark_supervised(&settings, by_node)?;
-        info!(remembered = state.node().is_some(), build = super::build(), "starting the data plane");
+        info!(remembered = state.node().is_some(), build = dataplane::build(), "starting the data plane");
 
         let tunnels = Arc::new(Tunnels::new(state.clone(), settings.data_dir.clone(), transport_mode));
         let tree = Arc::new(system.new_tree());

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
+use dataplane::state::DataPlaneState;
+use dataplane::{build, persist};
 use ingress::Observer;
 use ipnet::IpNet;
 use net_cluster::NodeId;
@@ -17,9 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
-use super::{build, persist};
 use crate::dns::Dns;
-use crate::proxy::state::DataPlaneState;
 
 /// Maximum concurrent connections: one control process plus CLI commands.
 const CONNECTIONS_LIMIT: usize = 16;

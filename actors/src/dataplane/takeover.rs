@@ -8,16 +8,16 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
+use dataplane::build;
+use dataplane::launch::{self, POLL_INTERVAL, TIMEOUT};
+use dataplane::settings::{ProcessError, Settings};
 use net_pod::dataplane::{Link, connect};
 use nix::fcntl::{Flock, FlockArg};
+use node_base::errors::error_chain;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::build;
-use super::launch::{self, POLL_INTERVAL, TIMEOUT};
-use super::settings::{ProcessError, Settings};
 use crate::dns::Dns;
-use crate::errors::error_chain;
 use crate::proxy::ingress::Ingress;
 
 /// Lock file in the state directory that ensures one data plane per node.

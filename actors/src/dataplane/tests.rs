@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dataplane::persist::{self, StateWriter};
+use dataplane::state::{DataPlaneState, Follower};
+use dataplane::{build, launch};
 use net_cluster::NodeId;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::dataplane::{DataplaneCommand, DataplaneListener, DataplanePeer, Link, ObjectKind, Report, connect};
 use net_pod::overlay::PathState;
+use node_base::data_dir::{DISK_KEY, DataDir};
 use supervisor::{Next, Work};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::persist::{self, StateWriter};
 use super::server::{Server, StopMode};
-use super::{build, launch};
-use crate::data_dir::{DISK_KEY, DataDir};
-use crate::proxy::state::{DataPlaneState, Follower};
 
 /// Generous timeout for loaded machines.
 const TIMEOUT: Duration = Duration::from_secs(20);

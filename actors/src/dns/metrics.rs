@@ -3,15 +3,14 @@
 use std::net::Ipv6Addr;
 
 use controllers::metrics_services::{DNS, NAMESPACE};
+use dataplane::proxy::plain_http;
+use dataplane::state::DataPlaneState;
 use http::{HeaderValue, Response, StatusCode, header};
 use ingress::bind_shared;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use tokio::task::JoinSet;
 use tracing::warn;
-
-use crate::proxy::plain_http;
-use crate::proxy::state::DataPlaneState;
 
 /// The metrics port. It closes when this is dropped.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 //! the client and [`ImageServer`] the server.
 //!
 //! Only voters are trusted to resolve a name to a digest. They hold the cluster's keys anyway, and a compromised worker
-//! must not be able to supply images. Only images that any pod may use are offered. `crate::images` shares the layers
+//! must not be able to supply images. Only images that any pod may use are offered. `image_sharing` shares the layers
 //! of registry images and stores pushed images.
 
 use std::io;
@@ -14,6 +14,9 @@ use container_runtime::{BlobSource, BlobStream, ContainerRuntime, Image, LayerFe
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesOrdered};
+use image_sharing::layers::SiteLayers;
+use image_sharing::peers::Peers;
+use image_sharing::pull;
 use kubelet::pull_records::{FetchImage, ImageSource, PullRecords};
 use membership_core::Role;
 use net_cluster::rpc::{CallError, Handlers, Json, Many, Raw, Receiver, Sender};
@@ -23,10 +26,6 @@ use supervisor::Error;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{info, warn};
-
-use crate::images::layers::SiteLayers;
-use crate::images::peers::Peers;
-use crate::images::{self, pull};
 
 /// Maximum request size in bytes, for a reference and a digest.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
@@ -121,7 +120,7 @@ impl ImageServer {
 
 /// A client that fetches images from the voters.
 pub(super) struct PeerImages {
-    images: images::Handles,
+    images: image_sharing::Handles,
     runtime: Arc<dyn ContainerRuntime>,
     layers: SiteLayers,
 }
@@ -134,7 +133,7 @@ impl std::fmt::Debug for PeerImages {
 
 impl PeerImages {
     /// Creates a client for the voters other than this node.
-    pub(super) fn new(images: images::Handles, runtime: Arc<dyn ContainerRuntime>) -> Self {
+    pub(super) fn new(images: image_sharing::Handles, runtime: Arc<dyn ContainerRuntime>) -> Self {
         let layers = SiteLayers { members: images.members.clone(), endpoint: images.endpoint.clone() };
         Self { images, runtime, layers }
     }

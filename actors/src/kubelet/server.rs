@@ -35,18 +35,18 @@ use kubelet::runtime::runtime_cache::RuntimeCache;
 use kubelet::stats_collector::StatsCollector;
 use kubelet::{KubeletContext, Membership};
 use kubelet_core::stats::ProbeCounters;
+use node_base::handles::LocalNode;
+use node_base::handles::pod_streams::NodeEndpoint;
 use parking_lot::Mutex;
+use pki::certificate::Certificates;
+use pki::secure_serving::auth::{Attributes, DelegatingAuthorizer};
+use pki::secure_serving::{self, TIMEOUTS};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tracing::warn;
 
 use super::streams::NodeStreams;
-use crate::handles::LocalNode;
-use crate::handles::pod_streams::NodeEndpoint;
-use crate::pki::certificate::Certificates;
-use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
-use crate::secure_serving::{self, TIMEOUTS};
 
 /// The limits of direct connections.
 const SHARE: Share = Share::small("kubelet", 1024);

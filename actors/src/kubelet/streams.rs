@@ -14,12 +14,12 @@ use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, PodTarget, Proce
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use membership::ping;
 use net_cluster::{Endpoint, NodeId};
-pub(crate) use serve::register;
+use node_base::handles::pod_streams::LocalStreams;
+use node_base::handles::{LocalNode, Members};
 
-use crate::handles::pod_streams::LocalStreams;
-use crate::handles::{LocalNode, Members};
-use crate::membership::ping;
+pub(crate) use serve::register;
 
 /// Timeout of the ping that checks the connection to a node. The request is sent even if the ping fails.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);

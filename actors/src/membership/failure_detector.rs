@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use membership::ping;
 use membership_core::Role;
 use net_cluster::liveness::SMALL_CLUSTER_MAX;
 use net_cluster::rpc::{Handlers, Json};
 use net_cluster::{Dial, Endpoint, NodeId, Peers, declare_calls};
-use reports::Subscriptions;
+use node_base::handles::Members;
+use node_base::requests::REQUEST_MAX;
 use supervisor::Error;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::handles::Members;
-use crate::membership::ping;
-use crate::requests::REQUEST_MAX;
+use reports::Subscriptions;
 
 /// A response to a probe, or on a voter any contact, shows for this long that a member is alive.
 const FRESH: Duration = Duration::from_secs(2);
@@ -293,8 +293,9 @@ async fn responds(endpoint: &Endpoint, member: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use node_base::handles::liveness::Liveness;
+
     use super::*;
-    use crate::handles::liveness::Liveness;
 
     #[test]
     fn member_is_unreachable_since_last_contact() {

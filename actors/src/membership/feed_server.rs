@@ -10,14 +10,13 @@ use futures::stream::select_all;
 use membership_core::member;
 use net_cluster::declare_calls;
 use net_cluster::rpc::{Handlers, Json};
+use node_base::handles::feed::{Feed, FeedUpdate, affects_feed, feed_scopes};
+use node_base::handles::{Members, Store};
+use node_base::requests::REQUEST_MAX;
 use store::{Freshness, Revision, Storage, View};
 use supervisor::Error;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-
-use crate::handles::feed::{Feed, FeedUpdate, affects_feed, feed_scopes};
-use crate::handles::{Members, Store};
-use crate::requests::REQUEST_MAX;
 
 declare_calls! {
     /// Returns the feed once it has changed after a revision, or after a timeout.

@@ -8,10 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use membership::settings::{SETTINGS, Settings, update_settings};
 use membership_core::decisions::{Follower, Step};
 use membership_core::features;
 use net_cluster::{Endpoint, Gossip};
+use node_base::data_dir::FEED;
+use node_base::handles::feed::Feed;
+use node_base::handles::network::{peer, peers, removed};
+use node_base::handles::{LocalNode, Members, Store};
+use node_base::requests::RequestError;
 use parking_lot::Mutex;
+use pki::certificate::Certificates;
 use store::{Revision, Storage};
 use supervisor::{Error, Mailbox, Next, Rules, Work};
 use tokio::sync::watch;
@@ -19,14 +26,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use self::poll::{Poll, REQUEST_TIMEOUT};
-use crate::data_dir::FEED;
-use crate::handles::feed::Feed;
-use crate::handles::network::{peer, peers, removed};
-use crate::handles::{LocalNode, Members, Store};
-use crate::membership::settings::{SETTINGS, Settings, update_settings};
-use crate::pki::certificate::Certificates;
-use crate::requests::RequestError;
-use crate::store_lifecycle::{Lifecycle, SetRole};
+use crate::store::lifecycle::{Lifecycle, SetRole};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(30);

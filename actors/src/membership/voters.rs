@@ -11,21 +11,21 @@ use std::time::{Duration, Instant};
 
 use apiserver::AuditAction;
 use futures::future::BoxFuture;
+use membership::quorum::quorum;
 use membership_core::voters::{Quorum, Step, plan, successor};
 use membership_core::{Member, NodeId, features, former, keys, member, ranges};
 use net_cluster::Endpoint;
 use net_cluster::rpc::CallError;
+use node_base::audit::Auditor;
+use node_base::handles::{ClusterKey, LocalNode, Members, Store, request_id};
 use parking_lot::Mutex;
+use pki::cluster_key::TAKE_KEY;
 use store::{Guard, View};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::timeout;
 use tracing::info;
 
 use self::hung_disks::Failures;
-use crate::audit::Auditor;
-use crate::handles::{ClusterKey, LocalNode, Members, Store, request_id};
-use crate::membership::quorum::quorum;
-use crate::pki::cluster_key::TAKE_KEY;
 
 /// Resync interval. It bounds how late a dead voter is noticed.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -15,36 +15,37 @@ use ::kubelet::Running;
 use ::kubelet::context::KubeletContext;
 use ::kubelet::stats_collector::StatsCollector;
 use apiserver::object;
+use dataplane::address_survey::{self, AddressSurveyor};
+use dataplane::feeder::{self, Feeder};
+use diagnosis::applications::{self, listeners};
+use health::{monitor, timeline, webhook};
+use image_sharing::replication;
+use membership::{
+    addresses, api_access, clocks, gossip, join, member_record, ping, range_conflicts, reachability, removal, settings,
+};
+use monitoring::{history, metrics, network_map};
 use net_cluster::PipeServer;
+use node_base::chaos;
+use node_base::handles::Reader;
+use pki::cluster_key::{self, Keeper};
+use pki::recovery_key::{self, RecoveryKeys};
+use pki::{dates, rotation, token_secrets};
 use supervisor::{ActorSystem, Mailbox};
+use volume_manager::lease::renewal::Renewer;
+use volume_manager::lease::{Gate, Leases, LocalPods};
+use volume_manager::{TaskRunner, leader};
 
 use super::wake::WakeUps;
 use super::wiring::{Wiring, wire};
 use crate::api::listener::{Acceptor, Readiness, Sharer};
-use crate::api::tls_sans;
-use crate::applications::{self, listeners};
-use crate::controllers::{self, Queues, acme, autoscaler, csr_signer, event_ttl, feed};
-use crate::dataplane::address_survey::{self, AddressSurveyor};
-use crate::dataplane::{self, Feeder, feeder};
-use crate::handles::Reader;
-use crate::health::{self, monitor, timeline, webhook};
-use crate::images::{self, replication};
+use crate::api::{self, manifests, tls_sans};
+use crate::controllers::{self, Queues, autoscaler, csr_signer, event_ttl, feed};
 use crate::kubelet::server::{self, KubeletServer};
 use crate::membership::feed_server::MembershipFeed;
-use crate::membership::{
-    addresses, api_access, clocks, failure_detector, gossip, join, member_record, peers, ping, range_conflicts,
-    reachability, removal, settings, voters,
-};
-use crate::monitoring::{history, metrics, network_map};
-use crate::pki::cluster_key::{self, Keeper};
-use crate::pki::recovery_key::{self, RecoveryKeys};
-use crate::pki::{dates, rotation, token_secrets};
+use crate::membership::{failure_detector, peers, voters};
 use crate::proxy::routes;
-use crate::store::consistency_check;
-use crate::volumes::lease::renewal::Renewer;
-use crate::volumes::lease::{Gate, Leases, LocalPods};
-use crate::volumes::{self, TaskRunner, leader};
-use crate::{api, chaos, component_metrics, kubelet, manifests, scheduler, store_lifecycle};
+use crate::store::{consistency_check, lifecycle};
+use crate::{component_metrics, kubelet, scheduler};
 
 /// The branch that starts first, to open the store.
 pub(super) const STORE: &str = "store";
@@ -94,7 +95,7 @@ pub(super) fn start(tree: &Arc<ActorSystem>, wiring: &Wiring) -> Started {
 
 fn start_store(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
     wiring.store.raft.register(wiring.endpoint.handlers());
-    branch.service("compaction", wiring.store.clone(), store_lifecycle::compact);
+    branch.service("compaction", wiring.store.clone(), lifecycle::compact);
 
     let handles = wire!(wiring, consistency_check::Handles { store, members, counts });
     wake.add(branch.reconciler(consistency_check::RULES, handles, consistency_check::ConsistencyCheck::new));
@@ -251,7 +252,7 @@ fn start_proxy(
             dataplane_started,
             paths_sender,
             client: wiring.client(),
-            kubelet: dataplane::KubeletHandles::of(kubelet),
+            kubelet: dataplane::feeder::kubelet_handles::KubeletHandles::of(kubelet),
             address_surveyor: wire!(wiring, AddressSurveyor { node, members, endpoint, paths, problems })
         }
     );
@@ -408,12 +409,12 @@ fn start_api_port(branch: &ActorSystem, wiring: &Wiring) {
 
 fn start_images(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
     wake.add(branch.reconciler(replication::rules(), wiring.images(), |handles| replication::Replication { handles }))
-        .on_write(images::records::scope())
+        .on_write(image_sharing::records::scope())
         .on_change(wiring.members.liveness.live());
 
     replication::register(wiring.images(), wiring.endpoint.handlers());
-    images::pull::register(wiring.images(), wiring.endpoint.handlers());
-    images::layers::register(wiring.runtime.clone(), wiring.endpoint.handlers());
+    image_sharing::pull::register(wiring.images(), wiring.endpoint.handlers());
+    image_sharing::layers::register(wiring.runtime.clone(), wiring.endpoint.handlers());
 }
 
 fn start_volumes(
@@ -424,20 +425,20 @@ fn start_volumes(
     kubelet: Option<&Arc<KubeletContext>>,
 ) -> TaskRunner {
     if kubelet.is_some() {
-        volumes::node::thaw_leftovers(&wiring.node.config.state_dir);
+        volume_manager::node::thaw_leftovers(&wiring.node.config.state_dir);
     }
 
     let renewer =
         wire!(wiring, Renewer { node, problems, table: wiring.lease_table.clone(), client: wiring.lease_client() });
     branch.service("volume-leases", renewer, Renewer::run);
-    volumes::lease::server::register(wiring.node.clone(), wiring.store.clone(), wiring.endpoint.handlers());
+    volume_manager::lease::server::register(wiring.node.clone(), wiring.store.clone(), wiring.endpoint.handlers());
 
     let volume_leases = Leases {
         table: wiring.lease_table.clone(),
         client: wiring.lease_client(),
         pods: kubelet.map(|kubelet| wire!(kubelet, LocalPods { pods, node_info })),
     };
-    let pods = kubelet.map(|kubelet| volumes::node::KubeletHandles::of(kubelet));
+    let pods = kubelet.map(|kubelet| volume_manager::node::KubeletHandles::of(kubelet));
     let task_runner =
         wire!(wiring, TaskRunner { node, store, endpoint, cluster_key, volumes, kubelet: pods, leases: volume_leases });
     task_runner.register(wiring.endpoint.handlers());
@@ -465,7 +466,7 @@ fn start_volumes(
         }
     );
     wake.add(branch.reconciler(leader::rules(), handles, leader::Coordinator::new))
-        .on_write(volumes::records::scope())
+        .on_write(volume_manager::records::scope())
         .on_write(leader::settings_scope())
         .on_write(leader::snapshots_scope())
         .on_prefix(&object::prefix(&PERSISTENT_VOLUME, ""))
@@ -473,7 +474,7 @@ fn start_volumes(
         .on_change(wiring.members.liveness.hung_disks.subscribe())
         .on_change(wiring.task_ended_sender.subscribe());
 
-    branch.service("volume-trash", wiring.node.clone(), controllers::local_volumes::expire_trash);
+    branch.service("volume-trash", wiring.node.clone(), volume_manager::removal::expire_trash);
     wiring.volume_remover().register(wiring.endpoint.handlers());
 
     task_runner

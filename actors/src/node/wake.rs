@@ -6,12 +6,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use node_base::handles::feed::feed_scopes;
+use node_base::handles::{ClusterKey, Members, Store};
 use store::{Freshness, Scope, Storage, Watch};
 use supervisor::Handle;
 use tokio::sync::watch;
-
-use crate::handles::feed::feed_scopes;
-use crate::handles::{ClusterKey, Members, Store};
 
 /// Delay before reopening a watch that ended.
 const REWATCH_PAUSE: Duration = Duration::from_secs(1);

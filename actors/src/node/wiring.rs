@@ -3,42 +3,43 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_view::cluster_state::ClusterReader;
+use cluster_view::snapshot::SnapshotSources;
 use container_runtime::ContainerRuntime;
+use diagnosis::applications::{ApplicationState, Applications};
+use health::{HealthList, Scanner};
 use ingress_core::gateway::GatewayEvaluator;
 use jiff::SignedDuration;
 use kubelet::pull_records::PullRecords;
+use monitoring::history::{self, LocalHistory};
+use monitoring::metrics;
 use net_cluster::duplicate::Duplicate;
 use net_cluster::seal::SealKey;
 use net_cluster::{Endpoint, Gossip, NodeId};
-use supervisor::Mailbox;
-use tokio::sync::Notify;
-use tokio::sync::watch::Sender;
-
-use crate::api::listener::ApiPort;
-use crate::applications::{ApplicationState, Applications};
-use crate::audit::{Auditor, CallAuditor};
-use crate::boot::Booted;
-use crate::controllers::local_volumes::VolumeRemover;
-use crate::controllers::{ClusterReader, SnapshotSources};
-use crate::data_dir::learned;
-use crate::handles::counters::Counts;
-use crate::handles::feed::Feed;
-use crate::handles::local_volumes::LocalVolumes;
-use crate::handles::pod_streams::LocalStreams;
-use crate::handles::problems::Problems;
-use crate::handles::{
+use node_base::audit::{Auditor, CallAuditor};
+use node_base::data_dir::learned;
+use node_base::handles::counters::Counts;
+use node_base::handles::feed::Feed;
+use node_base::handles::local_volumes::LocalVolumes;
+use node_base::handles::pod_streams::LocalStreams;
+use node_base::handles::problems::Problems;
+use node_base::handles::{
     ClusterKey, LocalApi, LocalNode, Members, MetricHistory, PodPaths, Published, PublishedRoutes, Reader,
     RequestedCertificates, RouteProblems, Serving, Store,
 };
-use crate::health::{HealthList, Scanner};
+use pki::certificate::Certificates;
+use supervisor::Mailbox;
+use tokio::sync::Notify;
+use tokio::sync::watch::Sender;
+use volume_manager::lease::{LeaseClient, LeaseTable};
+use volume_manager::removal::VolumeRemover;
+use volume_manager::{InventoryReader, SurveyClient};
+
+use crate::api;
+use crate::api::listener::ApiPort;
+use crate::boot::Booted;
 use crate::kubelet::streams::NodeStreams;
-use crate::monitoring::history::{self, LocalHistory};
-use crate::monitoring::metrics;
-use crate::pki::certificate::Certificates;
-use crate::store_lifecycle::Lifecycle;
-use crate::volumes::lease::{LeaseClient, LeaseTable};
-use crate::volumes::{InventoryReader, SurveyClient};
-use crate::{api, images};
+use crate::store::lifecycle::Lifecycle;
 
 /// A struct literal in which a field without a value is cloned from the [`Wiring`]. For example,
 /// `wire!(wiring, Actor { store, limit: 1 })` is `Actor { store: wiring.store.clone(), limit: 1 }`.
@@ -211,8 +212,8 @@ impl Wiring {
         )
     }
 
-    pub(super) fn images(&self) -> images::Handles {
-        wire!(self, images::Handles { node, store, members, endpoint })
+    pub(super) fn images(&self) -> image_sharing::Handles {
+        wire!(self, image_sharing::Handles { node, store, members, endpoint })
     }
 
     pub(super) fn inventory(&self) -> InventoryReader {

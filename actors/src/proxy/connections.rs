@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dataplane::state::{DataPlaneState, replace};
 use futures::{StreamExt, stream};
 use ipnet::IpNet;
 use net_pod::dataplane::DataplanePeer;
@@ -16,8 +17,6 @@ use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, info, warn};
-
-use super::state::{DataPlaneState, replace};
 
 /// How long an endpoint has to disprove its death. It allows for one lost SYN.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1500);

@@ -1,20 +1,17 @@
 //! Runs the ingress proxy, which forwards external requests to pods using the data plane's own view of node
 //! reachability. Without routes it holds no state and listens on no port.
 
-mod backends;
-mod cluster_addresses;
-pub(crate) mod observe;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api_json::Value;
-use backends::Backends;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_addresses::ClusterAddresses;
+use dataplane::proxy::backends::Backends;
+use dataplane::proxy::cluster_addresses::ClusterAddresses;
+use dataplane::state::{DataPlaneState, Follower, replace};
 use futures::future::BoxFuture;
 use ingress::{Certificates, Observer, Proxy};
 use ingress_core::{Name, Source, Table, TableBuilder};
@@ -26,8 +23,6 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
-
-use super::state::{DataPlaneState, Follower, replace};
 
 /// Interval between attempts to bind a port that is in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dataplane::state::{DataPlaneState, replace};
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use net_cluster::cipher::Cipher;
@@ -13,15 +14,13 @@ use net_cluster::{Identity, NodeId};
 use net_pod::dataplane::{DataplaneNode, PeerReachability};
 use net_pod::overlay::{Overlay, OverlayConfig, OverlayPeer, Paths, TransportMode};
 use net_pod::services::host_routes;
+use node_base::data_dir::{DataDir, learned};
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{info, warn};
-
-use super::state::{DataPlaneState, replace};
-use crate::data_dir::{DataDir, learned};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -86,7 +85,8 @@ impl Tunnels {
         }
 
         let started = self.start(&node).await;
-        self.state.set_error("overlay", started.as_ref().err().map(|error| crate::errors::error_chain(error.as_ref())));
+        self.state
+            .set_error("overlay", started.as_ref().err().map(|error| node_base::errors::error_chain(error.as_ref())));
         started?;
 
         self.set_topology();

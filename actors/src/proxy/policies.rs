@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dataplane::state::{DataPlaneState, Follower};
 use futures::future::BoxFuture;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::policies::{Enforcer, Member, PodRules, Table};
@@ -13,7 +14,6 @@ use tokio::sync::Mutex;
 use tracing::warn;
 
 use super::services::node_network;
-use super::state::{DataPlaneState, Follower};
 
 /// Interval for checking that the table still exists. Other software may flush all rules.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -72,7 +72,7 @@ impl Policies {
 
         self.update_table(&mut enforcing.enforcer.table);
         let outcome = enforcing.apply().await;
-        self.state.set_error("policies", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
+        self.state.set_error("policies", outcome.as_ref().err().map(|error| node_base::errors::error_chain(error)));
         outcome?;
 
         self.state.policies_enforced.send_replace(true);

@@ -7,14 +7,12 @@
 
 mod claims;
 pub(super) mod classes;
-pub(crate) mod custom_dns;
 mod follow;
 pub(crate) mod ingresses;
 mod policies;
 pub(crate) mod problems;
 mod publish;
 mod reader;
-pub(crate) mod stand_ins;
 mod wire;
 mod workers;
 
@@ -22,16 +20,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use follow::Follower;
 use futures::future::BoxFuture;
 use ingress_core::Source;
 use net_pod::dataplane::ObjectKind;
-pub(crate) use publish::Publisher;
+use node_base::handles::{Published, PublishedRoutes};
 use supervisor::{Error, Next, Rules, Work};
+
+pub(crate) use follow::Follower;
+pub(crate) use publish::Publisher;
 pub(crate) use wire::RouteServer;
 pub(crate) use workers::ExcludedNodes;
-
-use crate::handles::{Published, PublishedRoutes};
 
 /// Returns the TCP ports on which Ingresses and Gateways are served at this node's addresses, and whether any Gateway
 /// has a dedicated address.
@@ -106,6 +104,6 @@ impl Work for Routes {
     }
 
     fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.publisher.store.leading().map(|_| crate::handles::threads::bulk())
+        self.publisher.store.leading().map(|_| node_base::handles::threads::bulk())
     }
 }

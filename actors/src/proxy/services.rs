@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
+use dataplane::proxy::announcer::Announcer;
+use dataplane::proxy::health_check::HealthChecks;
+use dataplane::state::{DataPlaneState, Follower, TableSize};
 use futures::future::BoxFuture;
 use ingress_core::Source;
 use ingress_core::ingress::PORTS;
@@ -19,11 +22,8 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::{Mutex, OnceCell};
 use tracing::{debug, warn};
 
-use super::announcer::Announcer;
 use super::connections::endpoint_ranges;
-use super::health_check::HealthChecks;
 use super::overlay::overlay_addresses;
-use super::state::{DataPlaneState, Follower, TableSize};
 use crate::proxy::routes::ExcludedNodes;
 
 /// Interval for checking that the table still exists. Other software may flush all rules.
@@ -106,7 +106,7 @@ impl Services {
         let outcome = self.apply(proxy).await;
         *self.state.table_size.lock() =
             TableSize { services: proxy.table.services(), elements: proxy.table.elements() };
-        self.state.set_error("services", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
+        self.state.set_error("services", outcome.as_ref().err().map(|error| node_base::errors::error_chain(error)));
         outcome?;
         self.state.is_dns_redirected.send_if_modified(|is_redirected| !std::mem::replace(is_redirected, true));
 

@@ -7,40 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dataplane::state::DataPlaneState;
 use futures::future::BoxFuture;
-use ipnet::IpNet;
-use membership_core::ranges::host::conflict;
 use net_pod::host_networks::is_lan;
 use net_pod::suspend;
+use node_base::host_networks;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::{info, warn};
-
-use super::state::DataPlaneState;
-use crate::host_networks;
-
-impl DataPlaneState {
-    /// Returns whether the pod network must leave the machine's addresses and routes alone.
-    pub(crate) fn is_suspended(&self) -> bool {
-        !self.conflicting_ranges().is_empty()
-    }
-
-    /// Returns the routed ranges that contain a part of the machine's LAN.
-    fn conflicting_ranges(&self) -> Vec<IpNet> {
-        let Some(node) = self.node() else { return Vec::new() };
-        let lans = self.lans.borrow().clone();
-
-        let mut ranges = node.service_ranges;
-        // This runs for every change of a Service, and a large cluster has many peers.
-        if conflict(&node.all_pod_ranges, &lans).is_some() {
-            ranges.extend(node.pod_ranges);
-            ranges.extend(self.peers().into_iter().flat_map(|peer| peer.pod_ranges));
-        }
-
-        ranges.retain(|range| conflict(&[*range], &lans).is_some());
-        ranges
-    }
-}
 
 /// Keeps [`DataPlaneState::lans`] current. Never returns.
 pub(crate) async fn follow_lans(state: Arc<DataPlaneState>) {

@@ -10,11 +10,10 @@ use api_views::{PersistentVolume, PersistentVolumeClaim, Pod};
 use apiserver::Client;
 use apiserver::client::PatchType;
 use auth::User;
+use node_base::handles::events::LeaderSink;
+use node_base::handles::{LocalApi, Store};
 use supervisor::Error;
 use tracing::debug;
-
-use crate::handles::events::LeaderSink;
-use crate::handles::{LocalApi, Store};
 
 /// The scheduler's user. `auth::bootstrap` defines its role.
 const USER: &str = "system:kube-scheduler";

@@ -18,10 +18,9 @@ use api::kinds::resource_slice::RESOURCE_SLICE;
 use api::kinds::storage_class::STORAGE_CLASS;
 use apiserver::object;
 use futures::stream::{BoxStream, StreamExt, select_all};
+use node_base::handles::Store;
 use store::{Event, Record, Scope, Storage, View};
 use supervisor::Error;
-
-use crate::handles::Store;
 
 /// The kinds that affect scheduling. Pods come last, so that their dependencies are already loaded.
 pub(super) const KINDS: [&Kind; 13] = [

@@ -9,6 +9,9 @@ use api::kinds::pod::is_terminal;
 use api::meta;
 use api_json::Value;
 use apiserver::object;
+use node_base::handles::Store;
+use node_base::handles::counters::Counts;
+use node_base::handles::scheduler_metrics::SchedulerMetrics;
 use scheduler::{Budget, ClusterSnapshot, Node, Placement, Pod, place};
 use store::Record;
 use supervisor::Error;
@@ -22,9 +25,6 @@ use super::follow::{Change, ChangeStream, KINDS, list};
 use super::hints::Hint;
 use super::pending::{Attempt, QueuedPod, SchedulingQueue};
 use super::reserved::Reservations;
-use crate::handles::Store;
-use crate::handles::counters::Counts;
-use crate::handles::scheduler_metrics::SchedulerMetrics;
 
 /// Concurrent bindings. They share commits but leave capacity for other writers.
 const MAX_BINDS: usize = 64;

@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use membership_core::{NodeId, consistency_check};
+use node_base::handles::counters::Counts;
+use node_base::handles::{Members, Store};
 use parking_lot::Mutex;
 use ring::digest::{Context as Hash, SHA256};
 use store::{Guard, Revision, Storage, View};
 use supervisor::{Error, Next, Rules, Work};
 use tracing::error;
-
-use crate::handles::counters::Counts;
-use crate::handles::{Members, Store};
 
 /// Interval between rounds. Hashing 1 GB of state takes about one second of CPU time.
 const PERIOD: Duration = Duration::from_secs(300);

@@ -10,8 +10,10 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 use self::queue::LogQueue;
+use crate::legacy::log_filter;
 
-/// The default filter: `info` for Mesh's crates and `warn` for libraries.
+/// The default filter: `info` for Mesh's crates and `warn` for libraries. `actors` also selects the crates of the
+/// supporting features, through [`log_filter::translate`].
 const DEFAULT: &str = "warn,mesh=info,actors=info,supervisor=info,kubelet=info,api_client=info,apiserver=info,\
                        consensus=info,net=info,store=info,wal=info,openraft=error,rustic_core=off";
 
@@ -56,11 +58,11 @@ pub(crate) fn install(filter: &str, is_quiet: bool) {
         "" => DEFAULT,
         filter => filter,
     };
-    let parsed = EnvFilter::try_new(crate::legacy::log_filter::translate(chosen));
+    let parsed = EnvFilter::try_new(log_filter::translate(chosen));
     if let Err(error) = &parsed {
         eprintln!("warning: invalid --log filter {filter:?} ({error}); using {DEFAULT:?}");
     }
-    let filter = parsed.unwrap_or_else(|_| EnvFilter::new(DEFAULT));
+    let filter = parsed.unwrap_or_else(|_| EnvFilter::new(log_filter::translate(DEFAULT)));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(writer()).init();
 }
 

@@ -6,13 +6,12 @@ use apiserver::credentials::issued::{self, Credential, Issuer};
 use apiserver::object;
 use auth::User;
 use auth::certificate::Certificate;
+use node_base::handles::Store;
+use pki::issuance;
+use pki::rotation::unchanged_at;
+use pki::secrets::Secrets;
 use store::View;
 use supervisor::Error;
-
-use crate::handles::Store;
-use crate::pki::issuance;
-use crate::pki::rotation::unchanged_at;
-use crate::pki::secrets::Secrets;
 
 /// Records the certificate, unless it identifies no user.
 pub(super) async fn record(

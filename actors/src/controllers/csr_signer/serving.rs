@@ -7,9 +7,8 @@ use api::kinds::certificate_signing_request::Request;
 use controllers::api_address::settings::Host;
 use ipnet::IpNet;
 use membership_core::{Member, VoterPreference, member};
+use node_base::handles::api_address;
 use store::View;
-
-use crate::handles::api_address;
 
 /// The names of one member. Clients may reach the API server by any of them.
 struct Names {

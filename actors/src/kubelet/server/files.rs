@@ -13,11 +13,10 @@ use apiserver::http::body::ReplyBody;
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{HeaderValue, Response, StatusCode, header};
+use pki::secure_serving::{response_with, text};
 use tokio::fs::{self, File};
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
-
-use crate::secure_serving::{response_with, text};
 
 /// Read buffer size.
 const READ_BYTES: usize = 64 << 10;

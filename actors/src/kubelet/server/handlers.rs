@@ -15,12 +15,12 @@ use container_runtime::Container;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kubelet_core::stats;
+use monitoring::process;
+use pki::secure_serving::{metrics_page, response_with, text};
 use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{KubeletServer, files, journal};
-use crate::monitoring::process;
-use crate::secure_serving::{metrics_page, response_with, text};
 
 /// Maximum buffered output of a command, in bytes. The same as in upstream's runtimes.
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http::{HeaderValue, Response, StatusCode, header};
 use kubelet_core::node::log_query::{LogQuery, Options, QueryError, split};
+use pki::secure_serving::text;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::process::Command;
@@ -23,7 +24,6 @@ use tokio::time::timeout;
 use tokio_util::io::ReaderStream;
 
 use super::{KubeletServer, files};
-use crate::secure_serving::text;
 
 /// A response is cut off after this time, as upstream does.
 const DEADLINE: Duration = Duration::from_secs(30);

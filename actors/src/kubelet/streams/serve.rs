@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use net_cluster::rpc::{Handlers, Hold, Receiver, Sender};
+use node_base::handles::pod_streams::LocalStreams;
 use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 use super::wire::{
     ATTACH, EXEC, FRAME_BYTES_MAX, Input, Inputs, LOGS, LogFrames, Output, Outputs, PORT_FORWARD, Response,
 };
-use crate::handles::pod_streams::LocalStreams;
 
 /// Timeout for receiving the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

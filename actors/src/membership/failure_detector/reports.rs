@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use net_cluster::rpc::{Bincode, Handlers, Hold, Json, Many, Receiver, Sender, Then};
 use net_cluster::{Endpoint, NodeId, declare_calls};
+use node_base::handles::Members;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::debug;
-
-use crate::handles::Members;
 
 /// The request for all future reports.
 const SUBSCRIBE: u8 = 1;

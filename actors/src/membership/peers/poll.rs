@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use net_cluster::rpc::CallError;
 use net_cluster::{Endpoint, NodeId};
+use node_base::handles::Members;
+use node_base::handles::feed::Feed;
 use store::Revision;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::handles::Members;
-use crate::handles::feed::Feed;
 use crate::membership::feed_server::{LONG_POLL_TIMEOUT, MEMBERS, MEMBERS_SINCE};
 
 /// Timeout of one request, covering the long poll and a slow network.

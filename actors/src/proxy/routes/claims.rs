@@ -6,11 +6,10 @@ use std::time::Duration;
 use ingress_core::claims::{Claim, Grant};
 use ingress_core::registry::Registry;
 use membership_core::member::{decode, put};
+use node_base::handles::{HOST_CLAIMS, Store, WriteRejected};
 use store::{Guard, Key, Op, Record};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
-
-use crate::handles::{HOST_CLAIMS, Store, WriteRejected};
 
 /// Written once, after the claims that existed before the upgrade. From then on ownership is enforced, and workers that join need
 /// permission to serve.

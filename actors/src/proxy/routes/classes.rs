@@ -10,6 +10,7 @@ use api::meta;
 use api_json::Value;
 use api_views::{Ingress, IngressClass};
 use apiserver::object;
+use cluster_view::snapshot::Snapshot;
 use controllers::View as _;
 use controllers::ingress::{class_addresses, is_class_service, is_traefik_service, with_aliases};
 use ingress_core::Source;
@@ -21,8 +22,6 @@ use ingress_core::ingress::{self, MIDDLEWARE_GROUPS};
 use ingress_core::registry::Registry;
 use ingress_core::settings::{ProxySettings, Settings};
 use store::{Event, View};
-
-use crate::controllers::snapshot::Snapshot;
 
 /// Returns the storage prefixes of Traefik's routes and TLS settings.
 pub(super) fn route_prefixes() -> impl Iterator<Item = String> {

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use membership_core::NodeId;
 use net_cluster::Endpoint;
+use node_base::handles::{Members, Published};
 use supervisor::Error;
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::RoutesSender;
 use super::wire::{ROUTES, RoutesRequest};
-use crate::handles::{Members, Published};
 
 /// Timeout for each step of the initial sync.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(15);

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use acme::NAMESPACE;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
@@ -16,8 +17,6 @@ use ingress_core::settings::{SettingError, Settings};
 use ingress_core::{Name, claims};
 use store::View;
 use tracing::warn;
-
-use crate::controllers::acme::NAMESPACE;
 
 /// The settings, and the dependencies of the served Ingresses.
 #[derive(Debug, Default)]

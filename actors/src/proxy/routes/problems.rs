@@ -9,18 +9,18 @@ use std::time::Duration;
 use api_client::events::{self, Recorder};
 use api_json::Value;
 use auth::User;
+use cluster_view::snapshot::SnapshotSources;
 use controllers::MANAGER;
 use controllers::route_problems::Problem;
 use futures::future::BoxFuture;
+use node_base::handles::events::LeaderSink;
+use node_base::handles::{LocalApi, Members, PublishedRoutes, RouteProblems, Store};
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tracker::Tracker;
 
-use crate::controllers::SnapshotSources;
-use crate::handles::events::LeaderSink;
-use crate::handles::{LocalApi, Members, PublishedRoutes, RouteProblems, Store};
+use tracker::Tracker;
 
 /// The source of the Events.
 const COMPONENT: &str = "ingress-controller";

@@ -13,23 +13,24 @@ use api::kinds::node::NODE;
 use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use apiserver::object;
+use cluster_view::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
 use controllers::gateway::key;
+use dataplane::objects::custom_dns;
 use futures::StreamExt;
 use futures::stream::SelectAll;
 use imbl::ordmap::DiffItem;
 use ingress_core::gateway::{GROUP, GatewayEvaluator, Key, PLURALS};
 use ingress_core::ingress::MIDDLEWARE_GROUPS;
 use network_policy::cluster;
+use node_base::handles::{HOST_CLAIMS, LocalApi, Members, RequestedCertificates, Store};
 use store::{Freshness, Scope, Storage, View};
 use supervisor::Error;
 use tokio::sync::watch;
 
 use super::claims::{ClaimWriter, ENFORCED};
 use super::reader::{PendingChanges, RouteReader};
-use super::{RoutesSender, classes, custom_dns, ingresses, workers};
+use super::{RoutesSender, classes, ingresses, workers};
 use crate::controllers::Queues;
-use crate::controllers::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
-use crate::handles::{HOST_CLAIMS, LocalApi, Members, RequestedCertificates, Store};
 
 /// How often a voter checks whether it should store or release host claims, while there are any.
 const CLAIMS_PERIOD: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
+use ::acme::{ACCOUNT, NAMESPACE};
 use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::node::NODE;
@@ -12,7 +13,9 @@ use api::kinds::secret::{SECRET, decoded};
 use api_json::json;
 use api_views::Secret;
 use apiserver::object;
+use cluster_view::snapshot::Snapshot;
 use controllers::gateway::{GatewayView, relevant_state};
+use dataplane::objects::{cluster_object, custom_dns, stand_ins};
 use ingress_core::acme::{self, DesiredCertificates};
 use ingress_core::claims::{Claim, Sharing};
 use ingress_core::gateway::{GROUP, GatewayEvaluator, Key};
@@ -20,17 +23,14 @@ use ingress_core::registry::{Registry, Rejection};
 use ingress_core::{Name, Source, ingress};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
+use node_base::handles::{HOST_CLAIMS, Published, RequestedCertificates};
 use store::{Event, Record, View};
 
 use super::claims::{self, ENFORCED};
-use super::classes::{self, ClassAddresses};
+use super::classes::ClassAddresses;
 use super::ingresses::{Ingresses, lookup, settings_key};
 use super::policies::Policies;
-use super::{ExcludedNodes, custom_dns, stand_ins, workers};
-use crate::controllers::acme::{ACCOUNT, NAMESPACE};
-use crate::controllers::snapshot::Snapshot;
-use crate::handles::{HOST_CLAIMS, Published, RequestedCertificates};
-use crate::proxy::objects::cluster_object;
+use super::{ExcludedNodes, workers};
 
 /// The objects to reread.
 #[derive(Debug, Default)]

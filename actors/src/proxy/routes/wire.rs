@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
+use dataplane::objects::changes;
 use ingress_core::gateway::GatewayEvaluator;
 use membership_core::member;
 use net_cluster::rpc::{Handlers, Hold, Json, Many, Receiver, Sender, Then};
 use net_cluster::{NodeId, declare_calls};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
+use node_base::handles::{LocalApi, Published, PublishedRoutes, Reader, Store};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 
 use super::workers;
-use crate::handles::{LocalApi, Published, PublishedRoutes, Reader, Store};
-use crate::proxy::objects::changes;
 
 /// Approximate frame size in bytes. A single larger object exceeds it.
 const FRAME_BYTES: usize = 256 << 10;

@@ -15,7 +15,7 @@ pub(super) const RULES: &[Rule] = &[Rule {
 }];
 
 /// The source directories that the rule applies to.
-const CRATES: &[&str] = &["actors/src/", "crates/apiserver/src/"];
+const CRATES: &[&str] = &["actors/src/", "crates/apiserver/src/", "crates/node-base/src/"];
 
 /// The top-level modules that each top-level module imports.
 type Graph<'a> = BTreeMap<&'a str, BTreeSet<String>>;

@@ -5,8 +5,10 @@ use std::time::Duration;
 use api::kinds::ingress::INGRESS;
 use api::kinds::secret::{SECRET, decoded};
 use apiserver::object;
+use cluster_view::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
 use controllers::Object;
 use controllers::route_problems::{self, Problem, ProxyState};
+use dataplane::objects::stand_ins;
 use ingress::{CertificateError, Certificates};
 use ingress_core::certificate::Certificate;
 use ingress_core::ingress::MIDDLEWARE_GROUPS;
@@ -15,11 +17,8 @@ use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::pod::ingress_address;
 use network_policy::{ClusterPolicy, proxy};
+use node_base::handles::{Members, PublishedRoutes};
 use store::View;
-
-use crate::controllers::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
-use crate::handles::{Members, PublishedRoutes};
-use crate::proxy::routes::stand_ins;
 
 /// Returns whether there is any Ingress, or any object of the Gateway API or of Traefik.
 pub(super) fn has_routes(view: &View) -> bool {

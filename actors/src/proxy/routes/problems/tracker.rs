@@ -9,10 +9,9 @@ use api_json::Value;
 use controllers::Object;
 use controllers::route_problems::{Problem, Reporting, affected_services};
 use ingress_core::Name;
+use node_base::handles::problems::without_secrets;
+use node_base::handles::{RouteProblem, RouteProblems};
 use tokio::time::Instant;
-
-use crate::handles::problems::without_secrets;
-use crate::handles::{RouteProblem, RouteProblems};
 
 /// How long a problem that is normal during a rollout must last to be reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(60);

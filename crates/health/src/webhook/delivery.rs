@@ -1,0 +1,112 @@
+//! Posts events to the webhook.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use diagnosis::applications;
+use http::{Request, StatusCode, Uri, header};
+use http_body_util::Full;
+use http_client::{Client, Origin, Route, Trust};
+use node_base::handles::{LocalNode, Members};
+use serde_json::{Value, json};
+
+use super::ledger::ProblemId;
+use super::plan::Event;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why events were not delivered. The text reaches every member, so it holds no part of the URL or the response.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DeliveryError {
+    #[error("the URL must have the form https://HOST/PATH or http://HOST/PATH")]
+    InvalidUrl,
+    #[error("the key `url` is missing or empty")]
+    MissingUrl,
+    #[error("the TLS handshake failed")]
+    Tls,
+    #[error("the server is unreachable or does not respond")]
+    Unreachable,
+    #[error("the server responded with {0}")]
+    Rejected(StatusCode),
+}
+
+pub(super) fn parse_url(url: &[u8]) -> Result<Uri, DeliveryError> {
+    if url.is_empty() {
+        return Err(DeliveryError::MissingUrl);
+    }
+
+    // A Secret that was created from a file ends with a newline.
+    let url = Uri::try_from(url.trim_ascii()).map_err(|_| DeliveryError::InvalidUrl)?;
+
+    let has_password = url.authority().is_some_and(|authority| authority.as_str().contains('@'));
+    if has_password || Origin::of(&url).is_err() {
+        return Err(DeliveryError::InvalidUrl);
+    }
+    Ok(url)
+}
+
+/// Sends one request. `listed` is the length of the list.
+pub(super) async fn send(
+    node: &LocalNode,
+    members: &Members,
+    url: &[u8],
+    events: &[Event],
+    listed: usize,
+) -> Result<(), DeliveryError> {
+    let cluster = members.feed.borrow().as_ref().and_then(|feed| Some(feed.cluster.as_ref()?.id.clone()));
+    let body = json!({
+        "cluster": cluster,
+        "sender": node.name,
+        "problemCount": listed,
+        "text": events.iter().map(describe).collect::<Vec<_>>().join("\n"),
+        "events": events.iter().map(encode).collect::<Vec<_>>(),
+    });
+
+    let request = Request::post(parse_url(url)?).header(header::CONTENT_TYPE, "application/json");
+    let request = request.body(Full::new(Bytes::from(body.to_string()))).map_err(|_| DeliveryError::InvalidUrl)?;
+
+    let client = Client::new(Trust::System, Route::Environment).with_timeout(TIMEOUT);
+    match client.send_once(request).await {
+        Ok(response) if response.status().is_success() => Ok(()),
+        Ok(response) => Err(DeliveryError::Rejected(response.status())),
+        Err(error) if error.is_tls_mismatch() => Err(DeliveryError::Tls),
+        Err(_) => Err(DeliveryError::Unreachable),
+    }
+}
+
+fn encode(event: &Event) -> Value {
+    let identify = |kind: &str, id: &ProblemId| {
+        let [node, name, subject] = id.parts();
+        json!({ "event": kind, "id": id, "node": node, "name": name, "subject": subject })
+    };
+
+    match event {
+        Event::Ended(id) => identify("ended", id),
+        Event::Began(problem) => {
+            let mut fields = identify("began", &ProblemId::of(problem));
+            fields["state"] = json!(problem.state);
+            fields["message"] = json!(problem.message);
+            fields["suggestedFix"] = json!(problem.suggested_fix);
+            fields
+        }
+    }
+}
+
+/// Returns one line for a chat. Tenants choose parts of it, and chats read `<...>` as a link or a mention.
+fn describe(event: &Event) -> String {
+    let line = match event {
+        Event::Began(problem) if problem.name == applications::CHECK => {
+            format!("Problem: {}. Next step: {}", problem.message, problem.suggested_fix)
+        }
+        Event::Began(problem) => {
+            format!("Problem: {}: {}. Next step: {}", problem.node, problem.message, problem.suggested_fix)
+        }
+        Event::Ended(id) => match id.parts() {
+            [node, "members", _] => format!("Resolved: {node} is reachable, or was removed"),
+            [_, applications::CHECK, workload] => format!("Resolved: {workload} is no longer down"),
+            [_, _, workload] if id.is_application() => format!("Resolved: {workload} is no longer degraded"),
+            [node, name, subject] => format!("Resolved: {node}: {name} {subject}"),
+        },
+    };
+    line.trim_end().replace('<', "&lt;")
+}

@@ -1,0 +1,165 @@
+//! Permanently removes a member, either at its own request ([`forget`]) or at an operator's ([`remove`]).
+//!
+//! This module only marks the member record. The leader then demotes the member and deletes the record, and the
+//! controllers clean up its Node, pods and endpoints. Pods that still run on a forcibly removed machine are not handled
+//! here.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use membership_core::voters::{RemovalError, check_removable};
+use membership_core::{Member, NodeId, former, keys, member};
+use net_cluster::declare_calls;
+use net_cluster::rpc::{Empty, Handlers};
+use node_base::audit::CallAuditor;
+use node_base::config::Config;
+use node_base::handles::{Members, Store};
+use store::{Freshness, Guard, Scope, Storage};
+use supervisor::Error;
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tracing::info;
+
+use crate::quorum::quorum;
+
+/// How long [`forget`] waits for the removal, which takes a voter change and a few writes.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The suggested fix for a cluster without a quorum. `mesh remove` is no fix, because it needs one.
+pub const NO_QUORUM_FIX: &str = "start the voters that are down, or repair the network to them (`mesh status` on a \
+     voter shows whether only this node is cut off); only if half or more of the voters are permanently lost, stop mesh \
+     on one surviving voter or standby and run `mesh recover` there (see docs/operate/quorum-loss.md)";
+
+declare_calls! {
+    /// Requests the removal of the caller. The response confirms that it is removed.
+    pub LEAVE = Rpc 0x011 for Members: Empty => Empty;
+}
+
+/// The reason why a member was not removed.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoveError {
+    /// No member has this name or ID.
+    #[error("member {requested:?} not found; the members are {known}")]
+    Unknown {
+        /// The requested name or ID.
+        requested: String,
+        /// Names of the members.
+        known: String,
+    },
+    /// The member is this node.
+    #[error("{0} is this node: use `mesh leave` there, or send the command to another node")]
+    Itself(String),
+    /// The member is reachable.
+    #[error(
+        "node {0} is alive: run `mesh leave` there, which drains its pods first; or remove it with --force, \
+         which stops its pods without draining"
+    )]
+    Alive(String),
+    /// The remaining members could not keep a quorum.
+    #[error(transparent)]
+    Needed(#[from] RemovalError),
+    /// There is no quorum.
+    #[error("there is no quorum, because too few voters are reachable: {NO_QUORUM_FIX}")]
+    NoQuorum(#[source] Error),
+    /// The voter set did not change in time.
+    #[error(
+        "node {name} is marked as leaving, and will be removed as soon as the voter set can change; see `mesh \
+     status`"
+    )]
+    Waiting {
+        /// The member's name.
+        name: String,
+        /// The error that ended the wait.
+        #[source]
+        source: Error,
+    },
+}
+
+/// Removes the member with this name or ID. A reachable member requires `force`.
+///
+/// # Errors
+/// Returns a [`RemoveError`] with the reason and a suggested fix.
+pub async fn remove(
+    config: &Config,
+    store: &Store,
+    members: &Members,
+    name_or_id: &str,
+    force: bool,
+) -> Result<Member, RemoveError> {
+    let view = store.raft.read(Freshness::Linearizable).await.map_err(|error| RemoveError::NoQuorum(error.into()))?;
+    let records = member::members(&view);
+
+    let leaver = find(&records, name_or_id)?;
+    if leaver.id == members.local_id {
+        return Err(RemoveError::Itself(leaver.name.clone()));
+    }
+
+    let unreachable = unreachable(members, &records);
+    if !force && !unreachable.contains(&leaver.id) {
+        return Err(RemoveError::Alive(leaver.name.clone()));
+    }
+
+    let quorum = quorum(&store.raft.status(), config.voter_placement);
+    check_removable(&records, &quorum, &unreachable, leaver, config.max_voters)?;
+
+    info!(node = leaver.name, id = %leaver.id, force, "removing a member");
+    let waiting = |source| RemoveError::Waiting { name: leaver.name.clone(), source };
+    forget(store, leaver.id).await.map_err(waiting)?;
+    Ok(leaver.clone())
+}
+
+fn find<'a>(members: &'a [Member], name_or_id: &str) -> Result<&'a Member, RemoveError> {
+    let is_requested = |member: &&Member| member.name == name_or_id || member.id.to_string() == name_or_id;
+    if let Some(member) = members.iter().find(is_requested) {
+        return Ok(member);
+    }
+
+    // Sort by name, because the order by ID means nothing to the user.
+    let mut names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+    names.sort_unstable();
+    Err(RemoveError::Unknown { requested: name_or_id.to_owned(), known: names.join(", ") })
+}
+
+/// Returns the members that are currently unreachable.
+fn unreachable(members: &Members, records: &[Member]) -> BTreeSet<NodeId> {
+    let others = records.iter().map(|member| member.id).filter(|id| *id != members.local_id);
+    others.filter(|id| members.liveness.unreachable_for(*id).is_some()).collect()
+}
+
+/// Serves [`LEAVE`].
+pub fn register(store: Store, auditor: CallAuditor, handlers: &Handlers) {
+    handlers.unary(LEAVE, (store, auditor), |(store, auditor), caller, ()| async move {
+        auditor.record(caller, "leave", "members", forget(&store, caller)).await
+    });
+}
+
+/// Marks a member as leaving and waits until it is removed. Succeeds if it is already gone.
+///
+/// # Errors
+/// Fails if there is no quorum or the voter set does not change in time, and the member then stays marked. Also fails on
+/// a node whose state does not know the member.
+pub async fn forget(store: &Store, id: NodeId) -> Result<(), Error> {
+    let view = store.view().await?;
+    let Some(member) = member::member(&view, id) else {
+        // The member erases its data after a success. A worker has no state, so a missing record proves nothing.
+        let is_removed = former::removed(&view).iter().any(|(removed, _)| *removed == id);
+        return if is_removed { Ok(()) } else { Err("this node has no record of the member".into()) };
+    };
+
+    let key = keys::member(id);
+    let scope = Scope { prefix: key.clone(), index: None };
+    let mut changes = store.raft.watch(scope, view.revision())?;
+
+    let leaving = Member { leaving: true, ..member };
+    store.write(vec![Guard::Present(key.clone())], vec![member::put(key, &leaving)]).await?;
+
+    let removed = async {
+        while let Some(events) = changes.next().await {
+            if events?.iter().any(|event| event.new.is_none()) {
+                return Ok(());
+            }
+        }
+        Err(Error::from("this node lost contact with the cluster"))
+    };
+    timeout(TIMEOUT, removed).await?
+}

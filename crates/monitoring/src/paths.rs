@@ -1,0 +1,52 @@
+//! The paths that this node's routers use, for display.
+
+use std::collections::BTreeMap;
+
+use membership_core::reachability::Barrier;
+use membership_core::{Member, NodeId};
+use net_cluster::Endpoint;
+use net_cluster::router::{Path, Via};
+use net_pod::dataplane::{DataplaneCommand, Report};
+use node_base::config::Config;
+
+/// Returns the control path to each member that is not dialed plainly and has had recent traffic.
+pub fn control(endpoint: &Endpoint) -> BTreeMap<NodeId, Path> {
+    endpoint.router().paths()
+}
+
+/// Like [`control`], for pod traffic. It is empty if no data plane responds.
+pub async fn pods(config: &Config) -> BTreeMap<NodeId, Path> {
+    let query = async {
+        let mut link = net_pod::dataplane::connect(&config.state_dir, dataplane::build()).await?;
+        link.request(DataplaneCommand::ObserveRoutes).await
+    };
+
+    if config.pods
+        && let Ok(Report::Routes(routes)) = query.await
+    {
+        return routes.into_iter().collect();
+    }
+    BTreeMap::new()
+}
+
+/// Explains why the path from `local` to `peer` is relayed or uses TCP. Returns `None` for a direct path.
+pub fn why_not_direct(local: &Member, peer: &Member, path: &Path) -> Option<String> {
+    let behind = |barrier: Barrier| {
+        let member = [local, peer].into_iter().find(|member| member.reachability.barrier == Some(barrier));
+        member.map(|member| format!("{} is behind {barrier}", member.name))
+    };
+
+    let is_plain = |member: &Member| !member.is_closed() && member.reachability.public.is_empty();
+
+    let reason = match path.via {
+        Via::Direct(_) => return None,
+        Via::Tcp(_) => behind(Barrier::UdpBlocked).unwrap_or_else(|| "UDP gets no response".into()),
+        Via::Relay(_) if is_plain(local) && is_plain(peer) => "the direct path gets no response".into(),
+        Via::Relay(_) => match behind(Barrier::UdpBlocked).or_else(|| behind(Barrier::StrictNat)) {
+            Some(reason) => reason,
+            None if path.punch_failed => "hole punching failed; one of the NATs is probably strict".into(),
+            None => "hole punching is in progress".into(),
+        },
+    };
+    Some(reason)
+}

@@ -1,0 +1,81 @@
+//! Tracks how long members have been unreachable. Uses monotonic time, so a wrong clock cannot make a member appear
+//! dead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use net_cluster::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// The reachable members, and since when the others have been unreachable.
+#[derive(Debug, Default)]
+pub struct Liveness {
+    /// When each member became unreachable. For one that was never reached, this is when this node learned of it.
+    lost: Mutex<BTreeMap<NodeId, Instant>>,
+    live: watch::Sender<BTreeSet<NodeId>>,
+    /// Which members are reachable but cannot use the API.
+    pub api_access: ApiAccess,
+    /// The members that report a hung disk, and since when this node knows that.
+    pub hung_disks: watch::Sender<BTreeMap<NodeId, Instant>>,
+}
+
+impl Liveness {
+    /// Returns how long another member has been unreachable, or `None` if it is reachable.
+    pub fn unreachable_for(&self, id: NodeId) -> Option<Duration> {
+        let mut lost = self.lost.lock();
+        if self.live.borrow().contains(&id) {
+            return None;
+        }
+
+        // The store can show a new member before the failure detector tracks it.
+        let since = lost.entry(id).or_insert_with(Instant::now);
+        Some(since.elapsed())
+    }
+
+    /// Returns whether a member reports a hung disk.
+    pub fn has_hung_disk(&self, id: NodeId) -> bool {
+        self.hung_disks.borrow().contains_key(&id)
+    }
+
+    /// Returns whether another member is reachable and its disks work.
+    pub fn is_working(&self, id: NodeId) -> bool {
+        self.unreachable_for(id).is_none() && !self.has_hung_disk(id)
+    }
+
+    /// Starts counting for those of `members` that this node has not reached yet.
+    pub fn track(&self, members: impl Iterator<Item = NodeId>, now: Instant) {
+        let mut lost = self.lost.lock();
+        let live = self.live.borrow();
+        for id in members.filter(|id| !live.contains(id)) {
+            lost.entry(id).or_insert(now);
+        }
+    }
+
+    /// Subscribes to the set of reachable members, which includes this node.
+    pub fn live(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.live.subscribe()
+    }
+
+    /// Sets the reachable members. Those that drop out count as unreachable from `since`.
+    pub fn set_live(&self, live: BTreeSet<NodeId>, since: Instant) {
+        let mut lost = self.lost.lock();
+        self.live.send_if_modified(|before| {
+            lost.extend(before.difference(&live).map(|id| (*id, since)));
+            lost.retain(|id, _| !live.contains(id));
+
+            let changed = *before != live;
+            *before = live;
+            changed
+        });
+    }
+}
+
+/// What this node knows about members' access to the API.
+#[derive(Debug, Default)]
+pub struct ApiAccess {
+    /// Notified when a request of this node fails.
+    pub failed: tokio::sync::Notify,
+    /// On a voter: the members that are marked as unable to use the API, and since when.
+    pub marked: watch::Sender<BTreeMap<NodeId, Instant>>,
+}

@@ -1,0 +1,108 @@
+//! Handles other nodes' renewals, as a voter or as a witness.
+
+use std::collections::BTreeMap;
+
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api_views::PersistentVolume;
+use apiserver::object;
+use membership_core::member;
+use net_cluster::NodeId;
+use net_cluster::rpc::Handlers;
+use node_base::handles::{LocalNode, Store, WriteRejected};
+use store::{Freshness, Storage, View};
+use supervisor::Error;
+use tokio::task::spawn_blocking;
+use volume_core::{Record, StoredRecord, lease};
+
+use super::messages::{LeaseRefs, Purpose, Ruling, Rulings, VOLUME_LEASE, VoterRequest, WITNESS_LEASE, WitnessGrants};
+use crate::inventory::node_of;
+use crate::node;
+use crate::records::{self, Writer};
+
+/// How often a suspension is tried. The leader writes a record only every few seconds, so conflicts rarely repeat.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Serves other nodes' renewals, as a voter and as a witness.
+pub fn register(node: LocalNode, store: Store, handlers: &Handlers) {
+    handlers.unary(VOLUME_LEASE, store, |store, caller, request| async move {
+        Ok(decide(&store, caller, &request).await.map_err(|error| error.to_string()))
+    });
+    handlers.unary(WITNESS_LEASE, node, |node, _, leases| witness(node, leases));
+}
+
+/// Decides the request of any member, including this node.
+pub(super) async fn decide(store: &Store, caller: NodeId, request: &VoterRequest) -> Result<Rulings, Error> {
+    for _ in 1..ATTEMPTS_MAX {
+        match decide_once(store, caller, request).await {
+            Err(error) if error.is::<WriteRejected>() => {}
+            result => return result,
+        }
+    }
+
+    decide_once(store, caller, request).await
+}
+
+async fn decide_once(store: &Store, caller: NodeId, request: &VoterRequest) -> Result<Rulings, Error> {
+    let view = store.raft.read(Freshness::Linearizable).await?;
+    let caller = member::member(&view, caller).ok_or("the caller is not a member")?;
+    let lost_names = lost_names(&view, &request.leases)?;
+
+    let mut rulings = Rulings::new();
+    let mut suspended = BTreeMap::new();
+    for (handle, held) in &request.leases {
+        let name = lost_names.get(handle).unwrap_or(&held.name);
+        let record: Record = records::read::<StoredRecord>(&view, name)?.into();
+        let volume = persistent_volume(&view, name);
+        let owner = volume.as_ref().map(node_of);
+
+        let seconds = record.fence.as_ref().map_or(0, |fence| fence.terms.seconds);
+        rulings.insert(handle.clone(), Ruling { verdict: lease::verdict(&record, owner, &caller.name), seconds });
+
+        if request.purpose == Purpose::Suspend
+            && let Some(record) = lease::suspend(&record, owner, &caller.name, view.revision().0)
+        {
+            suspended.insert(name.clone(), record);
+        }
+    }
+
+    Writer { store, view: &view, term: None }.save(&suspended).await?;
+    Ok(rulings)
+}
+
+fn persistent_volume(view: &View, name: &str) -> Option<PersistentVolume> {
+    view.get(&object::key(&PERSISTENT_VOLUME, "", name)).map(|stored| object::decode(stored).into())
+}
+
+/// Returns the names of the volumes that the caller knows only by their handles.
+fn lost_names(view: &View, leases: &LeaseRefs) -> Result<BTreeMap<String, String>, Error> {
+    let mut names = BTreeMap::new();
+    if leases.values().all(|held| !held.name.is_empty()) {
+        return Ok(names);
+    }
+
+    for (name, record) in records::all(view)? {
+        // The record of a deleted volume may have the same handle.
+        if leases.get(&record.handle).is_some_and(|held| held.name.is_empty())
+            && persistent_volume(view, &name).is_some()
+        {
+            names.insert(record.handle, name);
+        }
+    }
+
+    Ok(names)
+}
+
+/// Grants the leases that this node still witnesses.
+async fn witness(node: LocalNode, mut leases: LeaseRefs) -> Result<WitnessGrants, Error> {
+    let disk = node::disk(&node);
+    let grants: WitnessGrants = spawn_blocking(move || {
+        leases.retain(|handle, held| {
+            let witnessed = disk.volume(handle).and_then(|dir| dir.witnessed_lease());
+            witnessed.is_ok_and(|number| number == Some(held.terms.number))
+        });
+        leases.into_keys().collect()
+    })
+    .await?;
+
+    Ok(grants)
+}

@@ -1,0 +1,60 @@
+//! The parts of the kubelet that volume tasks use to find pods, freeze them, run their hooks and avoid evictions.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api_client::Api;
+use container_runtime::ContainerRuntime;
+use kubelet::node::node_info::SharedNodeInfo;
+use kubelet::pods::pauses::Pauses;
+use kubelet::pods::pod_manager::PodManager;
+use kubelet::{KubeletContext, host_info};
+use kubelet_core::eviction_thresholds::Signal;
+use tokio::sync::OnceCell;
+
+/// The kubelet's parts that volume tasks use.
+#[derive(Clone)]
+#[expect(missing_docs, reason = "each field is a handle that its type describes")]
+pub struct KubeletHandles {
+    pub api: Api,
+    pub runtime: Arc<dyn ContainerRuntime>,
+    pub pods: Arc<PodManager>,
+    pub(super) pauses: Pauses,
+    pub node_info: SharedNodeInfo,
+    /// Has a directory for each pod, named by its UID.
+    pub(super) pods_dir: PathBuf,
+    images_dir: Arc<OnceCell<Option<PathBuf>>>,
+}
+
+impl KubeletHandles {
+    /// Clones the handles from the kubelet.
+    pub fn of(kubelet: &KubeletContext) -> Self {
+        Self {
+            api: kubelet.api.clone(),
+            runtime: kubelet.runtime.clone(),
+            pods: kubelet.pods.clone(),
+            pauses: kubelet.pauses.clone(),
+            node_info: kubelet.node_info.clone(),
+            pods_dir: kubelet.paths.pods.clone(),
+            images_dir: kubelet.images_dir.clone(),
+        }
+    }
+
+    /// Makes copies stop before they cause an eviction under the current settings. It blocks on the disks.
+    pub(super) fn apply_eviction_thresholds(&self) -> io::Result<()> {
+        let node_info = self.node_info.get();
+        let images_dir = self.images_dir.get().and_then(Option::as_ref);
+
+        // If both are on one file system, only the threshold of the second applies.
+        for (signal, dir) in [(Signal::ImageDisk, images_dir), (Signal::Disk, Some(&self.pods_dir))] {
+            let Some(dir) = dir.and_then(|dir| dir.ancestors().find(|path| path.exists())) else { continue };
+            let Some(disk) = host_info::disk(dir) else { continue };
+
+            let threshold = node_info.config.eviction_thresholds.threshold(signal, disk.bytes);
+            volume_data::set_eviction_threshold(dir, threshold.unsigned_abs())?;
+        }
+
+        Ok(())
+    }
+}

@@ -1,0 +1,271 @@
+//! Reports the state of volumes, of their backups, and of data that no record explains.
+
+pub(super) mod unmanaged;
+
+use node_base::handles::problems::{CLUSTER, Problem};
+use pki::recovery_key;
+use serde::{Deserialize, Serialize};
+use store::View;
+use supervisor::Error;
+use tracing::debug;
+use volume_core::survey::{Item, Survey};
+use volume_core::{Cluster, Location, Record, STATE, Target, Vanished, describe};
+
+use super::{Selector, is_voter, load, select};
+use crate::inventory::{Inventory, InventoryReader};
+use crate::node;
+use crate::survey::SurveyClient;
+
+/// The state of a volume.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VolumeStatus {
+    /// The PersistentVolume's name, or `NODE:PATH` for unclaimed data.
+    pub name: String,
+    /// Its node, or `None` if it was deleted. It is empty if the PersistentVolume names no node.
+    pub node: Option<String>,
+    /// Its size in bytes.
+    pub capacity: u64,
+    /// What is wrong with it.
+    pub problems: Vec<String>,
+    /// Why Mesh could not recover it after the loss of its node.
+    pub unprotected: Option<String>,
+    /// Whether it would fail over if its node died now.
+    pub has_failover: bool,
+    /// Why a requested backup cannot run now.
+    pub obstacle: Option<String>,
+    /// Why a requested verification cannot run now.
+    pub verify_obstacle: Option<String>,
+    /// Why the action was rejected for this volume.
+    pub rejection: Option<String>,
+    /// For each of the record's targets, the repository as restic's `--repo` takes it.
+    pub repositories: Vec<String>,
+    /// The indexes of the targets that cannot be read now.
+    pub unavailable: Vec<usize>,
+    /// The indexes of the targets that belong to an earlier incarnation of the cluster.
+    pub inherited: Vec<usize>,
+    /// Set if this is not a volume, but data that no record explains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unclaimed: Option<Item>,
+    /// Its record.
+    #[serde(flatten)]
+    pub record: Record,
+}
+
+/// The result of `mesh volume list`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Listing {
+    /// The local volumes, followed by the unclaimed data and the other bound volumes.
+    pub volumes: Vec<VolumeStatus>,
+    /// A line for each reachable node whose disk could not be checked.
+    pub warnings: Vec<String>,
+}
+
+/// The part of `mesh status` about volumes and backups.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Summary {
+    /// When the cluster's state was last backed up, in Unix seconds.
+    pub last_state_backup: Option<i64>,
+    /// The number of local volumes.
+    pub volumes: usize,
+    /// The number of those that have a backup.
+    pub volumes_with_backup: usize,
+    /// The number of claims, on any kind of volume, that Mesh could not recover.
+    #[serde(default)]
+    pub unprotected_claims: usize,
+    /// What is wrong.
+    pub problems: Vec<String>,
+}
+
+/// Returns the summary, or `None` on a node that is not a voter.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub async fn summary(reader: &InventoryReader) -> Result<Option<Summary>, Error> {
+    let view = reader.store.view().await?;
+    if !is_voter(&view, reader.node.id()) {
+        return Ok(None);
+    }
+
+    let inventory = Inventory::load(reader, view)?;
+    let cluster = &inventory.cluster;
+
+    let mut problems = Vec::from_iter(general_problem(&inventory));
+    for (name, record) in &cluster.records {
+        let subject = describe(name, record);
+        problems.extend(cluster.problems(name).iter().map(|problem| format!("{subject}: {problem}")));
+    }
+
+    let unmanaged = unmanaged::all(&inventory);
+    for volume in &unmanaged {
+        let subject = describe(&volume.name, &volume.record);
+        problems.extend(volume.problems.iter().map(|problem| format!("{subject}: {problem}")));
+    }
+
+    let claimed = cluster.volumes.iter().filter(|(_, volume)| volume.claim.is_some());
+    let unprotected = claimed.filter(|(name, _)| cluster.unprotected(name).is_some());
+
+    Ok(Some(Summary {
+        last_state_backup: cluster.records[STATE].last_backup(),
+        volumes: inventory.volumes.len(),
+        volumes_with_backup: inventory
+            .volumes
+            .keys()
+            .filter(|name| cluster.records[*name].last_backup().is_some())
+            .count(),
+        unprotected_claims: unprotected.count() + unmanaged.len(),
+        problems,
+    }))
+}
+
+/// Returns the problems of [`summary`] for the cluster's list, with one entry for each volume.
+/// Overdue backups are reported only with `trusts_clocks`.
+pub fn problems_by_volume(reader: &InventoryReader, view: View, trusts_clocks: bool) -> Result<Vec<Problem>, Error> {
+    const FIX: &str = "see `mesh volume list` and `mesh backup list`";
+
+    let mut inventory = Inventory::load(reader, view)?;
+    if !trusts_clocks {
+        // No backup is overdue at the epoch. The other problems do not depend on the time.
+        inventory.cluster.now = 0;
+    }
+
+    let cluster = &inventory.cluster;
+    let general = general_problem(&inventory).map(|message| Problem::warn("backups", message, FIX).on(CLUSTER));
+    let mut problems = Vec::from_iter(general);
+
+    for (name, record) in &cluster.records {
+        let messages = cluster.problems(name);
+        if messages.is_empty() {
+            continue;
+        }
+
+        // Each voter counts as the node of the cluster's state, and a volume can outlive its member.
+        let node = match cluster.volumes.get(name) {
+            Some(volume) if name != STATE && cluster.node(&volume.node).is_some() => &volume.node,
+            _ => CLUSTER,
+        };
+
+        let subject = describe(name, record);
+        let message = format!("{subject}: {}", messages.join("; "));
+        problems.push(Problem::warn("backups", message, FIX).about(subject).on(node));
+    }
+
+    for volume in unmanaged::all(&inventory).iter().filter(|volume| !volume.problems.is_empty()) {
+        let subject = describe(&volume.name, &volume.record);
+        let message = format!("{subject}: {}", volume.problems.join("; "));
+        problems.push(Problem::warn("backups", message, FIX).about(subject).on(CLUSTER));
+    }
+    Ok(problems)
+}
+
+/// Returns the problem that affects all backups, if there is one.
+fn general_problem(inventory: &Inventory<'_>) -> Option<String> {
+    if inventory.cluster.ownership.is_drill {
+        return Some(volume_core::Rejection::Drill.to_string());
+    }
+
+    if inventory.cluster.settings.s3.is_some() && !recovery_key::is_exported(&inventory.view) {
+        return Some(
+            "the backups in S3 are useless without the recovery key; save the output of `mesh backup key`".into(),
+        );
+    }
+    None
+}
+
+/// Lists the volumes, and checks the records against the disks of all reachable members.
+///
+/// # Errors
+/// Fails if this node is not a voter.
+pub async fn list(reader: &InventoryReader, surveys: &SurveyClient) -> Result<Listing, Error> {
+    let before = load(reader).await?.cluster;
+    let reachable = before.nodes.iter().filter(|node| node.down_for.is_none()).map(|node| node.name.clone()).collect();
+    let surveys = surveys.of_nodes(reachable).await;
+    let inventory = load(reader).await?;
+
+    let mut listing =
+        Listing { volumes: of_all(&inventory, &select(&inventory, &Selector::All)?), warnings: Vec::new() };
+    for (node, survey) in surveys {
+        let survey = match survey {
+            Ok(survey) => survey,
+            Err(error) => {
+                listing.warnings.push(format!("the disk of node {node} was not checked: {error}"));
+                continue;
+            }
+        };
+
+        compare(&node, &survey, &before, &inventory.cluster, &mut listing.volumes);
+
+        // The leader's own survey would find the same within a minute.
+        if let Err(error) = inventory.writer().save(&inventory.cluster.observe(&node, &survey).records).await {
+            debug!(node, %error, "failed to store the result of a survey");
+        }
+    }
+
+    listing.volumes.extend(unmanaged::all(&inventory));
+    Ok(listing)
+}
+
+/// A survey overlaps with the leader's work, so a difference counts only against the records before and after it.
+fn compare(node: &str, survey: &Survey, before: &Cluster, after: &Cluster, volumes: &mut Vec<VolumeStatus>) {
+    for status in volumes.iter_mut() {
+        let earlier = before.missing_backups(&status.name, node, survey);
+        let count = after.missing_backups(&status.name, node, survey).iter().filter(|id| earlier.contains(id)).count();
+        if count > 0 {
+            status.problems.push(Vanished { location: Location::Peer(node.to_owned()), count, uptime: 0 }.to_string());
+        }
+    }
+
+    for item in survey.items.iter().filter(|item| before.is_unexplained(node, item) && after.is_unexplained(node, item))
+    {
+        volumes.push(VolumeStatus {
+            name: format!("{node}:{}", item.path),
+            node: Some(node.to_owned()),
+            unclaimed: Some(item.clone()),
+            ..VolumeStatus::default()
+        });
+    }
+}
+
+/// Returns the state of those volumes that still have a record.
+pub(super) fn of_all(inventory: &Inventory<'_>, names: &[String]) -> Vec<VolumeStatus> {
+    names.iter().filter_map(|name| of(inventory, name)).collect()
+}
+
+fn of(inventory: &Inventory<'_>, name: &str) -> Option<VolumeStatus> {
+    let cluster = &inventory.cluster;
+    let record = cluster.records.get(name)?;
+    let volume = cluster.volumes.get(name);
+    let indexes = || 0..record.targets.len();
+
+    Some(VolumeStatus {
+        name: name.to_owned(),
+        node: volume.map(|volume| volume.node.clone()),
+        capacity: volume.map_or(0, |volume| volume.capacity),
+        problems: cluster.problems(name),
+        unprotected: cluster.unprotected(name),
+        has_failover: cluster.has_failover(name),
+        obstacle: cluster.check_backup(name).err().map(|why| why.to_string()),
+        verify_obstacle: cluster.check_locations(name).err().map(|why| why.to_string()),
+        rejection: None,
+        repositories: record.targets.iter().map(|target| restic_location(inventory, target)).collect(),
+        unavailable: indexes().filter(|index| !cluster.reaches(&record.targets[*index])).collect(),
+        inherited: indexes().filter(|index| !cluster.ownership.owns(&record.targets[*index].path)).collect(),
+        unclaimed: None,
+        record: record.clone(),
+    })
+}
+
+fn restic_location(inventory: &Inventory<'_>, target: &Target) -> String {
+    let path = format!("{}/{}", inventory.cluster.id, target.path);
+    match &target.location {
+        Location::S3(url) => {
+            let configured = inventory.cluster.settings.s3.as_ref().filter(|s3| s3.url() == *url);
+            format!("{}/{path}", configured.map_or_else(|| url.clone(), |s3| s3.restic_url()))
+        }
+        // This assumes that the other member has the same data directory.
+        Location::Peer(_) => {
+            node::disk(&inventory.reader.node).repository(&path).map_or(path, |dir| dir.0.display().to_string())
+        }
+    }
+}
