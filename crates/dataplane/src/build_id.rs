@@ -9,3 +9,9 @@
 pub fn build() -> &'static str {
     std::hint::black_box(concat!(env!("CARGO_PKG_VERSION"), "-", env!("DATAPLANE_BUILD")))
 }
+
+// Cargo does not run the tests of a build script.
+#[cfg(test)]
+#[expect(dead_code, reason = "only Cargo calls its `main`")]
+#[path = "../build.rs"]
+mod script;
