@@ -1,12 +1,7 @@
-//! The requests that CLI commands send to a node.
+//! Serves the requests of CLI commands, and chooses the node to which a command sends them.
 //!
-//! They arrive through the admin socket, through the API, or from another member (ADR 147). Each exchange carries one
-//! JSON [`Request`] and one JSON response. Both cross releases, so variants and fields are only added.
-
-use std::path::PathBuf;
-use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
+//! [`cli_common::admin`] defines the requests. They arrive through the admin socket, through the API, or from another
+//! member (ADR 147).
 
 mod access;
 pub(crate) mod actor_tree;
@@ -15,13 +10,12 @@ mod api_backend;
 pub(crate) mod api_probe;
 mod audit;
 mod backup;
-pub(crate) mod backup_key;
+mod backup_key;
 mod caller;
-pub(crate) mod client;
 pub(crate) mod credentials;
 mod dispatch;
 mod forward;
-pub(crate) mod images;
+mod images;
 mod issuance;
 mod leave;
 mod paths;
@@ -37,8 +31,7 @@ pub(crate) mod target;
 mod tokens;
 mod volumes;
 
-/// File name of the admin socket in the data directory.
-pub(crate) const SOCKET: &str = "mesh.sock";
+use std::time::Duration;
 
 /// Maximum request size in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -48,245 +41,3 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent requests from one class of remote callers.
 const COMMANDS_MAX: usize = 32;
-
-/// A request from a CLI command to a node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum Request {
-    /// Returns the node's status.
-    Status {
-        /// If set, first wait up to this many seconds for the node to become ready.
-        wait_seconds: Option<u64>,
-    },
-    /// Creates a join token and returns the `mesh join` command line.
-    CreateToken {
-        /// How long the token is valid.
-        ttl_seconds: i64,
-        /// Whether the token admits only one node.
-        once: bool,
-    },
-    /// Like [`Request::CreateToken`], for nodes that may never vote. A separate variant, so that an older node rejects
-    /// the request instead of issuing an unrestricted token.
-    CreateWorkerToken {
-        /// How long the token is valid.
-        ttl_seconds: i64,
-        /// Whether the token admits only one node.
-        once: bool,
-    },
-    /// Lists the join tokens.
-    ListTokens,
-    /// Revokes a join token.
-    RevokeToken {
-        /// The token's ID.
-        id: String,
-    },
-    /// Issues an administrator kubeconfig.
-    Kubeconfig {
-        /// Overrides the server URL.
-        server: Option<String>,
-    },
-    /// Issues a kubeconfig for any user. A separate variant, so that an older node rejects the request instead of
-    /// issuing administrator credentials.
-    KubeconfigFor {
-        /// Overrides the server URL.
-        server: Option<String>,
-        /// The user name. Defaults to the administrator.
-        user: Option<String>,
-        /// The user's groups.
-        groups: Vec<String>,
-        /// How long the certificate is valid. Defaults to one year.
-        ttl_seconds: Option<i64>,
-    },
-    /// Revokes all client certificates of a user.
-    RevokeUser {
-        /// The user name.
-        user: String,
-        /// If set, the response is a [`revocation::Report`]. Release 0.3.0 neither sends nor reads it.
-        issued: Option<revocation::IssuedAction>,
-    },
-    /// Revokes one client certificate.
-    RevokeCertificate {
-        /// The DER-encoded certificate.
-        certificate: Vec<u8>,
-        /// As in [`Request::RevokeUser`].
-        issued: Option<revocation::IssuedAction>,
-    },
-    /// Starts a rotation by adding new CAs next to the old ones.
-    BeginRotation,
-    /// Returns what still depends on the old CAs, or null if no rotation is in progress.
-    Rotation,
-    /// Finishes a rotation by removing the old CAs.
-    FinishRotation {
-        /// Remove them even if they are still in use.
-        force: bool,
-    },
-    /// Replaces the CAs and keys at once. Returns the names of the voters that run an older release.
-    RotateNow,
-    /// Removes another member from the cluster.
-    Remove {
-        /// The member's name or ID.
-        node: String,
-        /// Remove it even if it is reachable.
-        force: bool,
-    },
-    /// Removes this node from the cluster, unless it has the only copy of a volume.
-    Leave,
-    /// Removes this node from the cluster in any case.
-    LeaveDeletingVolumes,
-    /// Makes one attempt to move this node's volumes to other nodes.
-    Evacuate {
-        /// Whether and how to move them.
-        request: actors::volumes::requests::evacuation::Request,
-        /// The options of the drain that follows. The node is cordoned first.
-        options: actors::membership::drain::Options,
-    },
-    /// Lists or acts on local volumes, or on the backups of the cluster's state.
-    Volumes(actors::volumes::requests::Selector, volume_core::Action),
-    /// Lets a volume's pods run on this node without a lease.
-    UnfenceVolume {
-        /// The claim's namespace.
-        namespace: String,
-        /// The name of the claim, or of a PersistentVolume.
-        name: String,
-    },
-    /// Lists the local volumes and the data that no record explains.
-    ListVolumes,
-    /// Adopts such data.
-    AdoptData(actors::volumes::requests::adoption::Adoption),
-    /// Like [`Request::AdoptData`], from another machine.
-    AdoptReportedData(volumes::ReportedAdoption),
-    /// Lets the repositories of earlier incarnations expire.
-    AdoptBackups,
-    /// Returns the recovery key.
-    RecoveryKey,
-    /// Lists, creates or imports generations of the recovery key.
-    BackupKey(backup_key::KeyRequest),
-    /// Makes one attempt to evict this node's pods.
-    Drain {
-        /// Which pods may be evicted despite losing data or not being recreated.
-        options: actors::membership::drain::Options,
-    },
-    /// Makes one attempt to evict another member's pods.
-    DrainMember {
-        /// The member's name.
-        node: String,
-        /// Which pods may be evicted despite losing data or not being recreated.
-        options: actors::membership::drain::Options,
-    },
-    /// Marks a member as schedulable again.
-    Uncordon {
-        /// The member's name.
-        node: String,
-    },
-    /// Returns each member's version and health.
-    Members,
-    /// Stops the control process.
-    Down,
-    /// Takes a backup. The response is followed by the archive in frames, then by an empty frame.
-    Backup,
-    /// Traces the path of a connection from a pod.
-    Inspect {
-        /// The source pod, as `namespace/name`.
-        from: String,
-        /// The destination and port.
-        to: String,
-        /// The protocol, such as `tcp`.
-        protocol: String,
-    },
-    /// Runs one round of `mesh ping`.
-    Ping {
-        /// The member's name or ID.
-        node: String,
-        /// How long to wait for a reply.
-        limit_millis: u64,
-    },
-    /// Imports the images in an archive on this machine.
-    ImportImages {
-        /// The archive's absolute path.
-        path: PathBuf,
-    },
-    /// Lists the images on this node.
-    ListImages,
-    /// Removes an image.
-    RemoveImage {
-        /// The image reference, short or fully qualified.
-        reference: String,
-    },
-    /// Collects the state that `mesh check` evaluates.
-    Check,
-    /// Performs a linearizable read through the API address of each reachable member.
-    ProbeApi {
-        /// Probe only this node.
-        only_here: bool,
-    },
-    /// Pings the reachable members, and returns the path to each by name.
-    ProbePaths,
-    /// Returns the cluster's problems.
-    Problems,
-    /// Returns the workloads that are down or degraded, or null if that is unknown.
-    Applications,
-    /// Returns the actors of both processes.
-    Actors,
-    /// Returns a [`NodeInfo`].
-    NodeInfo,
-    /// Returns the names and addresses in the API's certificate.
-    CertificateNames,
-    /// Transfers Raft leadership.
-    MoveLeader {
-        /// The new leader's name or ID. Defaults to the most up-to-date voter.
-        node: Option<String>,
-    },
-    /// Writes a snapshot to this node's disk.
-    Snapshot,
-    /// Lists the cluster's pod ranges, from which each node's range is allocated.
-    PodRanges,
-    /// Adds a pod range.
-    AddPodRange {
-        /// The range to add.
-        range: ipnet::IpNet,
-        /// Prefix length of each node's share.
-        node_prefix: Option<u8>,
-    },
-    /// Returns the dashboard URL with a sign-in token.
-    Ui {
-        /// Overrides the server URL.
-        server: Option<String>,
-        /// How long the token is valid.
-        ttl_seconds: i64,
-    },
-}
-
-impl Request {
-    /// Returns the form in which this request is sent to another machine.
-    fn without_paths(self) -> Self {
-        match self {
-            Self::AdoptData(adoption) => Self::AdoptReportedData(adoption.into()),
-            request => request,
-        }
-    }
-}
-
-/// The response to [`Request::NodeInfo`].
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct NodeInfo {
-    /// The Kubernetes version, followed by the Mesh release.
-    pub(crate) version: String,
-    /// The URL of the API on this node.
-    pub(crate) api_url: String,
-}
-
-/// The response to [`Request::Down`].
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Down {
-    /// The node's name.
-    pub(crate) name: String,
-    /// The ID of the process that is about to exit.
-    pub(crate) pid: u32,
-    /// The state directory, which holds the data plane's socket.
-    pub(crate) state_dir: PathBuf,
-}
-
-/// The response to a request: a JSON value, or an error message for the user.
-pub(crate) type AdminResponse = Result<api_json::Value, String>;

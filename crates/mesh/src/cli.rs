@@ -14,9 +14,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use cli_common::text::Output;
 
 use self::target::{KubeconfigArgs, TargetArgs};
-use crate::text::Output;
 
 /// A quick start, printed at the end of `mesh --help`.
 const FIRST_STEPS: &str = "\
@@ -120,7 +120,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "https://HOST:PORT")]
         server: Option<String>,
         /// How long the link is valid, such as 30m, 24h or 7d. The minimum is 10m
-        #[arg(long, default_value = "8h", value_parser = crate::text::seconds)]
+        #[arg(long, default_value = "8h", value_parser = cli_common::text::seconds)]
         ttl: i64,
         #[command(flatten)]
         client_args: ClusterArgs,
@@ -167,7 +167,7 @@ pub(crate) enum Command {
         #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
         count: Option<u32>,
         /// Time between rounds, such as 200ms or 5s
-        #[arg(short, long, default_value = "1s", value_parser = crate::chaos::flags::period)]
+        #[arg(short, long, default_value = "1s", value_parser = cli_common::text::period)]
         interval: std::time::Duration,
         #[command(flatten)]
         client_args: ClusterArgs,
@@ -372,7 +372,7 @@ pub(crate) struct IdentityArgs {
     #[arg(long = "group", value_name = "GROUP", num_args = 1.., requires = "user")]
     pub(crate) groups: Vec<String>,
     /// How long the certificate is valid, such as 30m, 24h or 7d. The maximum is 365d [default: 365d]
-    #[arg(long, value_parser = crate::text::seconds)]
+    #[arg(long, value_parser = cli_common::text::seconds)]
     pub(crate) ttl: Option<i64>,
 }
 
@@ -400,7 +400,7 @@ pub(crate) enum BackupCommand {
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
     /// Give up if the drain takes longer than this, such as 90s or 30m [default: no timeout]
-    #[arg(long, value_parser = crate::text::seconds)]
+    #[arg(long, value_parser = cli_common::text::seconds)]
     pub(crate) timeout: Option<i64>,
     /// Also delete pods that no controller will recreate
     #[arg(long)]

@@ -4,10 +4,8 @@
 //! Process IDs are not recorded: a node's processes are whichever ones are in its network namespaces. Anything left by
 //! a crash is therefore found, and removed or reused.
 
-pub(crate) mod cgroups;
 mod containerd;
 mod disk;
-pub(crate) mod mounts;
 mod netns;
 mod network;
 mod node;
@@ -21,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use actors::data_dir::marker::NodeMarker;
 use anyhow::{Context, Result, bail, ensure};
+use cli_common::cleanup::mounts;
 pub(crate) use node::{Component, Node};
 use serde::{Deserialize, Serialize};
 use sites::{Site, Topology};

@@ -1,6 +1,7 @@
-//! Keeps the public names of release 0.1.0 working: flags, environment variables, settings and JSON fields.
+//! Keeps the public names of release 0.1.0 working: flags, environment variables and settings.
+//!
+//! [`cli_common::legacy_json`] does the same for JSON fields.
 
-pub(crate) mod json;
 pub(crate) mod log_filter;
 pub(crate) mod settings;
 

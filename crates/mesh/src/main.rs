@@ -1,8 +1,8 @@
 //! The `mesh` binary. Parses the command line and dispatches to one module per command.
 
-// Declared first, because its print macros replace the standard ones in all modules that follow.
+// Its print macros replace the standard ones, which panic if standard output is closed.
 #[macro_use]
-mod out;
+extern crate cli_common;
 
 mod admin;
 mod chaos;
@@ -19,8 +19,9 @@ mod legacy;
 mod memory;
 mod systemd;
 mod telemetry;
-mod text;
 mod throwaway;
+
+use cli_common::{out, text};
 
 #[global_allocator]
 static ALLOCATOR: malloc_tuning::Allocator = malloc_tuning::Allocator;

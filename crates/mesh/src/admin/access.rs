@@ -5,10 +5,8 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use apiserver::node_client::admin::Operation;
+use cli_common::admin::{KeyRequest, Request};
 use volume_core::Action;
-
-use super::Request;
-use super::backup_key::KeyRequest;
 
 /// The ways in which a request may arrive. The admin socket accepts every request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

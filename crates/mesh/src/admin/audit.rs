@@ -8,12 +8,10 @@
 use actors::volumes::requests::Selector;
 use api_json::Value;
 use apiserver::AuditAction;
+use cli_common::admin::{IssuedAction, KeyRequest, Request};
 use net_cluster::{Token, TokenId};
 use volume_core::Action;
 
-use super::Request;
-use super::backup_key::KeyRequest;
-use super::revocation::IssuedAction;
 use crate::command::revoke::certificates;
 
 /// Describes a request to the node `here`. `response` is null unless the request has succeeded. Returns `None` only if

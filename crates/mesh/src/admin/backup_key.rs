@@ -4,21 +4,7 @@ use actors::Node;
 use actors::pki::recovery_key;
 use anyhow::{Result, anyhow};
 use api_json::{Value, json};
-use serde::{Deserialize, Serialize};
-
-/// A request about the generations of the recovery key.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum KeyRequest {
-    /// Returns [`recovery_key::Generations`].
-    List,
-    /// Returns the text of one generation's key.
-    Get(u32),
-    /// Starts the next generation, and returns its number.
-    New,
-    /// Takes the text of a key, and returns its generation.
-    Import(String),
-}
+use cli_common::admin::KeyRequest;
 
 pub(super) async fn handle(node: &Node, request: KeyRequest) -> Result<Value> {
     super::secrets::voter_secrets(node).await?;

@@ -8,6 +8,7 @@ use actors::pki::secrets::KubeconfigUser;
 use actors::store::backup::Backup;
 use anyhow::{Result, anyhow};
 use api_json::{Value, json};
+use cli_common::admin::{AdminResponse, Down, NodeInfo, Request};
 use net_cluster::Channel;
 
 use super::access::{Access, Effect};
@@ -15,8 +16,7 @@ use super::caller::Caller;
 use super::leave::{Departure, leave};
 use super::secrets::voter_secrets;
 use super::{
-    AdminResponse, Down, NodeInfo, Request, audit, backup, credentials, images, issuance, paths, ping, pod_ranges,
-    raft, revocation, status, tokens, volumes,
+    audit, backup, credentials, images, issuance, paths, ping, pod_ranges, raft, revocation, status, tokens, volumes,
 };
 use crate::command::remove::RemovedMember;
 use crate::telemetry::chain;

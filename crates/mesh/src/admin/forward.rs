@@ -12,6 +12,7 @@ use actors::membership::removal::RemoveError;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver::AuditAction;
 use auth::User;
+use cli_common::admin::{AdminResponse, Request};
 use http::StatusCode;
 use membership_core::member::VoterPreference;
 use membership_core::{Member, NodeId, Role, member};
@@ -24,7 +25,7 @@ use tokio::time::timeout;
 use super::access::Access;
 use super::caller::Caller;
 use super::dispatch::{self, Reply};
-use super::{AdminResponse, COMMANDS_MAX, REQUEST_BYTES_MAX, REQUEST_TIMEOUT, Request, backup};
+use super::{COMMANDS_MAX, REQUEST_BYTES_MAX, REQUEST_TIMEOUT, backup};
 
 /// How long one voter may take to accept a command. Five voters must fit into the CLI's minute.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(10);

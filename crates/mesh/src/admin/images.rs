@@ -5,26 +5,8 @@ use std::path::Path;
 use actors::Node;
 use anyhow::{Result, anyhow, bail};
 use api_json::Value;
+use cli_common::admin::Image;
 use container_runtime::ContainerRuntime;
-use serde::{Deserialize, Serialize};
-
-/// An image, as `mesh image` prints it.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Image {
-    /// The fully qualified reference.
-    pub(crate) reference: String,
-    /// The manifest digest.
-    pub(crate) digest: String,
-    /// The total size of the stored layers.
-    pub(crate) size_bytes: u64,
-}
-
-impl From<container_runtime::Image> for Image {
-    fn from(image: container_runtime::Image) -> Self {
-        Self { reference: image.reference, digest: image.digest, size_bytes: image.size }
-    }
-}
 
 /// Imports the images in an archive and returns them.
 pub(super) async fn import(node: &Node, archive: &Path) -> Result<Value> {

@@ -1,59 +1,16 @@
 //! The server side of `mesh ping`: probes a member's control endpoint and pod endpoint.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use actors::Node;
 use actors::membership::{paths, ping};
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow, bail};
+use cli_common::admin::ping::{PingPath, PingResult};
 use membership_core::{Member, NodeId};
 use net_cluster::router::Path;
 use net_pod::pod::overlay_address;
-use serde::{Deserialize, Serialize};
-
-/// The result of pinging one member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct PingResult {
-    /// The member's name.
-    pub(crate) name: String,
-    /// The member's control endpoint.
-    pub(crate) control_address: Option<SocketAddr>,
-    /// The member's pod endpoint and overlay address. `None` if either node runs no pods.
-    pub(crate) pods_address: Option<(SocketAddr, IpAddr)>,
-    /// The result of a request to the control endpoint.
-    pub(crate) control: RoundTrip,
-    /// The result of an ICMP echo through the pod tunnel. `None` if either node runs no pods.
-    pub(crate) pods: Option<RoundTrip>,
-    /// How far the member's clock is ahead of this node's, in milliseconds.
-    pub(crate) ahead_millis: Option<i64>,
-    /// The index of the last log entry that the member applied.
-    #[serde(default)]
-    pub(crate) applied: Option<u64>,
-    /// The member's site, if it differs from this node's.
-    #[serde(default)]
-    pub(crate) other_site: Option<String>,
-    /// The path of control traffic. `None` if the member is dialed at its recorded address.
-    #[serde(default)]
-    pub(crate) control_path: Option<PingPath>,
-    /// The path of pod traffic. `None` if the member is dialed at its recorded address.
-    #[serde(default)]
-    pub(crate) pods_path: Option<PingPath>,
-}
-
-/// The path that a ping took.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct PingPath {
-    /// The router's entry.
-    pub(crate) path: Path,
-    /// Its description.
-    pub(crate) summary: PathSummary,
-}
-
-/// The round-trip time in microseconds, or an error message.
-pub(crate) type RoundTrip = std::result::Result<u64, String>;
 
 /// Pings the member with this name or ID.
 pub(crate) async fn ping(node: &Node, name: &str, limit: Duration) -> Result<PingResult> {

@@ -7,6 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
 use bytes::Bytes;
+use cli_common::admin::Request;
+use cli_common::admin::client::{RESPONSE_TIMEOUT, decode};
 use futures::TryStreamExt;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -16,9 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
 
-use super::Request;
 use super::access::{Access, Effect};
-use super::client::{RESPONSE_TIMEOUT, decode};
 
 /// Maximum size of a response, as on the socket.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;

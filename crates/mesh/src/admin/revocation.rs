@@ -8,6 +8,7 @@ use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use apiserver::credentials::issued::{self, Credential, CredentialKind};
 use auth::certificate::Certificate;
+use cli_common::admin::IssuedAction;
 use serde::{Deserialize, Serialize};
 use store::View;
 
@@ -16,14 +17,6 @@ use super::secrets::{view_and_secrets, voter_secrets};
 
 /// How often to search for credentials that were issued while their issuer was being revoked.
 const ROUNDS_MAX: usize = 16;
-
-/// What to do with the credentials that the revoked user or certificate has issued.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum IssuedAction {
-    List,
-    Revoke,
-}
 
 /// The outcome of a revocation.
 #[derive(Debug, Serialize, Deserialize)]

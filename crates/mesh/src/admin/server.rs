@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use actors::Node;
 use anyhow::{Context as _, Result};
+use cli_common::admin::Request;
 use net_cluster::Channel;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
@@ -15,7 +16,7 @@ use tracing::debug;
 
 use super::access::Access;
 use super::caller::Caller;
-use super::{REQUEST_BYTES_MAX, REQUEST_TIMEOUT, Request, api_backend, audit, dispatch, forward};
+use super::{REQUEST_BYTES_MAX, REQUEST_TIMEOUT, api_backend, audit, dispatch, forward};
 
 /// Why the node is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

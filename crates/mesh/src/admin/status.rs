@@ -1,17 +1,13 @@
 //! Collects the output of `mesh status` from Raft, the membership feed and the failure detector.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use actors::Node;
 use actors::health::readiness::why_not_ready;
-use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow};
-use container_runtime::HostReport;
-use membership_core::reachability::Reachability;
-use membership_core::{Member, NodeId, Role, features, member, sites};
+use cli_common::admin::status::{DataplaneStatus, MemberStatus, Status};
+use membership_core::{Member, features, member, sites};
 use net_pod::dataplane::{DataplaneCommand, Report};
-use serde::{Deserialize, Serialize};
 use supervisor::Observation;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -27,119 +23,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a request waits for [`first_objects`] once the node is ready. A webhook can reject them indefinitely.
 const FIRST_OBJECTS_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The status of one node and its view of the cluster.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Status {
-    /// This node's name.
-    pub(crate) name: String,
-    /// This node's ID.
-    pub(crate) id: NodeId,
-    /// Why the node is not ready, or `None` if it is.
-    pub(crate) why_not_ready: Option<String>,
-    /// The cluster ID.
-    pub(crate) cluster: String,
-    /// The cluster's name. Workers and older releases do not report it.
-    #[serde(default)]
-    pub(crate) cluster_name: Option<String>,
-    /// The leader's name.
-    pub(crate) leader: Option<String>,
-    /// The highest Raft term seen.
-    pub(crate) term: u64,
-    /// The active feature level. Older releases do not report it.
-    #[serde(default)]
-    pub(crate) feature_level: Option<u32>,
-    /// The feature level that the cluster has once every member runs this node's release.
-    #[serde(default)]
-    pub(crate) newest_feature_level: Option<u32>,
-    /// The index of the last log entry applied on this node.
-    pub(crate) applied: u64,
-    /// All members.
-    pub(crate) members: Vec<MemberStatus>,
-    /// The status of this node's data plane, or `None` if the node runs no pods.
-    #[serde(default)]
-    pub(crate) dataplane: Option<DataplaneStatus>,
-    /// Whether the pods of a running member are unreachable from this node.
-    #[serde(default)]
-    pub(crate) has_dead_path: bool,
-    /// The error from contacting containerd. `None` if it responds or the node runs no pods.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) containerd_down: Option<String>,
-    /// The latest result of the host checks. `None` before the first, or if the node runs no pods.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) host: Option<HostReport>,
-    /// The state of local volumes and scheduled backups. Only voters know it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) backups: Option<actors::volumes::requests::Summary>,
-    /// The Ingresses, Gateways and routes that do not work. Only voters know them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) routes: Option<actors::handles::RouteProblems>,
-    /// The state of this node's actors. Only printed in JSON output.
-    pub(crate) actors: Vec<api_json::Value>,
-}
-
-/// The status of one member.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct MemberStatus {
-    /// The member's name.
-    pub(crate) name: String,
-    /// The member's ID.
-    pub(crate) id: NodeId,
-    /// Voter, standby or worker.
-    pub(crate) role: Role,
-    /// Whether the member is reachable, according to the failure detector.
-    #[serde(rename = "heard")]
-    pub(crate) reachable: bool,
-    /// Replication lag in log entries. Only the leader knows it.
-    pub(crate) lag: Option<u64>,
-    /// The member's control endpoints.
-    pub(crate) addresses: Vec<SocketAddr>,
-    /// The member's pod CIDRs.
-    pub(crate) pod_ranges: Vec<String>,
-    /// The member's site. Empty if the node runs an older release.
-    #[serde(default)]
-    pub(crate) site: String,
-    /// Whether and where other members can dial the member.
-    #[serde(default)]
-    pub(crate) reachability: Reachability,
-    /// Whether the member relays for members that cannot be dialed.
-    #[serde(default)]
-    pub(crate) relay: bool,
-    /// This node's control path to the member. `None` for this node, and if there is no path at the moment.
-    #[serde(default)]
-    pub(crate) path: Option<PathSummary>,
-}
-
-impl MemberStatus {
-    /// Returns whether other members cannot dial this one.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.reachability.barrier.is_some()
-    }
-}
-
-/// The status of this node's data plane process.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum DataplaneStatus {
-    /// The data plane is running.
-    Up(net_pod::dataplane::Status),
-    /// The data plane did not respond. Holds the error message.
-    Down(String),
-}
-
-impl Status {
-    /// Returns whether the cluster is more than one plain network, so that sites and paths are worth showing.
-    pub(crate) fn spans_sites(&self) -> bool {
-        self.members.iter().any(|member| member.is_closed() || member.site != self.members[0].site)
-    }
-
-    /// Returns the number of reachable members.
-    pub(crate) fn reachable_count(&self) -> usize {
-        self.members.iter().filter(|member| member.reachable).count()
-    }
-}
 
 /// How often a waiting request checks readiness if nothing wakes it.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail};
+use cli_common::admin::{NodeInfo, Request, client};
+use cli_common::text::printable;
 use kubeconfig_client::Server;
 use net_cluster::Channel;
 use serde::de::DeserializeOwned;
 
 use super::remote::Remote;
-use super::{NodeInfo, Request, client};
 use crate::cli::target::TargetArgs;
-use crate::text::printable;
 
 /// The receiver of a cluster command.
 pub(crate) enum Target {

@@ -7,30 +7,9 @@ use actors::volumes::requests::adoption::{self, Adoption};
 use actors::volumes::requests::{self, Selector, evacuation};
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
-use container_runtime::pushed::Digest;
-use serde::{Deserialize, Serialize};
+use cli_common::admin::{ReportedAdoption, path_digest};
 use volume::erase::Disposal;
 use volume_core::Action;
-
-/// An [`Adoption`] that can only select one of the paths that the node itself reports.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ReportedAdoption {
-    pub(super) node: String,
-    pub(super) path_digest: String,
-    pub(super) into: Option<Selector>,
-    force: bool,
-}
-
-impl From<Adoption> for ReportedAdoption {
-    fn from(Adoption { node, path, into, force }: Adoption) -> Self {
-        Self { node, path_digest: digest(&path), into, force }
-    }
-}
-
-fn digest(path: &str) -> String {
-    Digest::of(path.as_bytes()).to_string()
-}
 
 pub(super) async fn list(node: &Node) -> Result<Value> {
     Ok(api_json::to_value(requests::list(&node.inventory, &node.surveys).await.map_err(|error| anyhow!(error))?)?)
@@ -43,10 +22,10 @@ pub(super) async fn adopt_data(node: &Node, request: &Adoption) -> Result<Value>
 }
 
 pub(super) async fn adopt_reported_data(node: &Node, request: ReportedAdoption) -> Result<Value> {
-    let ReportedAdoption { node: holder, path_digest, into, force } = request;
+    let ReportedAdoption { node: holder, path_digest: digest, into, force } = request;
 
     let paths = adoption::reported_paths(&node.surveys, &holder).await.map_err(|error| anyhow!(error))?;
-    let path = paths.into_iter().find(|path| digest(path) == path_digest);
+    let path = paths.into_iter().find(|path| path_digest(path) == digest);
     let path =
         path.with_context(|| format!("node {holder} has no unclaimed data at that path; see `mesh volume list`"))?;
 

@@ -6,14 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand, ValueEnum};
+use cli_common::text::{Output, millis, period};
 
 use super::run::repertoire;
 use super::{Direction, Kind, TrafficSelector};
 use crate::dev::Component;
-use crate::text::Output;
-
-/// Maximum for `--for` and other durations, in seconds: one day.
-const PERIOD_LIMIT: u64 = 86_400;
 
 /// Maximum clock skew in hours: two years, which exceeds a certificate's lifetime.
 const CLOCK_LIMIT: u64 = 2 * 8760;
@@ -298,12 +295,6 @@ fn rate(text: &str) -> Result<u64> {
     bits.filter(|bits| *bits > 0).ok_or_else(|| anyhow!("expected a rate such as 500kbit, 10mbit or 1gbit"))
 }
 
-/// Parses a number with the unit ms, s, m or h.
-pub(crate) fn period(text: &str) -> Result<Duration> {
-    let valid = millis(text).filter(|millis| (1..=PERIOD_LIMIT * 1000).contains(millis)).map(Duration::from_millis);
-    valid.ok_or_else(|| anyhow!("expected a duration such as 200ms, 30s or 5m, up to {PERIOD_LIMIT}s"))
-}
-
 /// Parses a signed duration into milliseconds.
 fn shift(text: &str) -> Result<i64> {
     let (sign, far) = text.strip_prefix('-').map_or((1, text.strip_prefix('+').unwrap_or(text)), |far| (-1, far));
@@ -312,32 +303,12 @@ fn shift(text: &str) -> Result<i64> {
     valid.ok_or_else(|| anyhow!("expected an offset such as 10m or -10m, up to {CLOCK_LIMIT}h"))
 }
 
-fn millis(text: &str) -> Option<u64> {
-    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let unit = match &text[digits..] {
-        "ms" => 1,
-        "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => return None,
-    };
-    text[..digits].parse::<u64>().ok()?.checked_mul(unit)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn parses_durations_and_percentages_and_rejects_invalid_input() {
-        let millis = |text| period(text).ok().map(|period| period.as_millis());
-        assert_eq!(
-            [millis("200ms"), millis("30s"), millis("5m"), millis("24h")].map(Option::unwrap_or_default),
-            [200, 30_000, 300_000, 86_400_000]
-        );
-        for wrong in ["", "5", "s", "0s", "-1s", "1d", "25h", "1.5s", "99999999999999999999h"] {
-            assert_eq!(millis(wrong), None, "{wrong}");
-        }
+    fn parses_offsets_rates_and_percentages_and_rejects_invalid_input() {
         let shift = |text| shift(text).ok();
         assert_eq!(
             [shift("10m"), shift("+10m"), shift("-10m"), shift("17520h")].map(Option::unwrap_or_default),

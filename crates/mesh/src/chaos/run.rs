@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use chaos_checker::{Checker, RECOVERY_LIMIT};
+use cli_common::signal::interruption;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::access::Access;
 use self::repertoire::Scenario;
@@ -27,19 +27,6 @@ use super::{Chaos, Health};
 const DEFAULT_MINUTES: u64 = 5;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Returns a future that completes on SIGINT or SIGTERM.
-pub(crate) fn interruption() -> Result<impl Future<Output = ()>> {
-    let mut interrupted = signal(SignalKind::interrupt())?;
-    let mut terminated = signal(SignalKind::terminate())?;
-
-    Ok(async move {
-        tokio::select! {
-            _ = interrupted.recv() => {}
-            _ = terminated.recv() => {}
-        }
-    })
-}
 
 /// Injects and heals faults until the time is up or the user interrupts. Heals and cleans up before returning.
 pub(crate) async fn run(chaos: Chaos, args: RunArgs) -> Result<()> {

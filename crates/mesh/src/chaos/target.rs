@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use chaos_checker::Machine;
+use cli_common::admin::ping::PingResult;
+use cli_common::admin::status::Status;
+use cli_common::admin::{Image, Request, client};
 use net_cluster::router::Via;
 use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
 
 use super::compose::{Compose, DATA_DIR};
 use super::node::{NodeHandle, SiteHandle};
-use crate::admin::images::Image;
-use crate::admin::ping::PingResult;
-use crate::admin::status::Status;
-use crate::admin::{Request, client};
 use crate::dev::processes::Process;
 use crate::dev::{Component, Sandbox, processes};
 
@@ -269,7 +268,7 @@ impl Target {
 }
 
 fn degraded_reason(status: &Status) -> Option<String> {
-    use crate::admin::status::DataplaneStatus::{Down, Up};
+    use cli_common::admin::status::DataplaneStatus::{Down, Up};
     let unreachable: Vec<_> =
         status.members.iter().filter(|member| !member.reachable).map(|member| member.name.as_str()).collect();
     if !unreachable.is_empty() {

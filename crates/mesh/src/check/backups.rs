@@ -1,9 +1,10 @@
 //! The check of local volumes and scheduled backups.
 
+use cli_common::admin::status::Status;
+use cli_common::text::printable;
+
 use super::diagnostics::Diagnostics;
 use super::{CheckResult, ok, problems, warn};
-use crate::admin::status::Status;
-use crate::text::printable;
 
 pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let status = &diagnostics.status;
@@ -28,7 +29,7 @@ pub(crate) fn describe(status: &Status) -> Option<String> {
 
     let state = summary
         .last_state_backup
-        .map_or("not yet".into(), |time| format!("{} ago", crate::text::age(clock::unix_seconds() - time)));
+        .map_or("not yet".into(), |time| format!("{} ago", cli_common::text::age(clock::unix_seconds() - time)));
     let unprotected = match summary.unprotected_claims {
         0 => String::new(),
         1 => "; 1 unprotected claim, see `mesh volume list`".into(),

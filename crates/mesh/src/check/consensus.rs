@@ -1,12 +1,12 @@
 //! Checks of consensus: quorum, replication, member reachability, clocks and certificates.
 
 use actors::membership::removal::NO_QUORUM_FIX;
+use cli_common::admin::status::Status;
+use cli_common::text::age;
 use membership_core::Role;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, bytes, fail, high, ok, warn};
-use crate::admin::status::Status;
-use crate::text::age;
 
 /// Thresholds for a linearizable read, in milliseconds. A read takes one round trip and one sync; an election takes
 /// about a second.

@@ -1,14 +1,14 @@
 //! The state that a running node sends over the admin socket for `mesh check`.
 
 use actors::handles::problems::Problem;
+use cli_common::admin::ping::PingResult;
+use cli_common::admin::status::Status;
 use serde::{Deserialize, Serialize};
 
 use super::exposure::PublicAddress;
 use super::firewall::Firewall;
 use super::machine::Machine;
 use crate::admin::api_probe::ApiProbes;
-use crate::admin::ping::PingResult;
-use crate::admin::status::Status;
 
 /// One node's state and its view of the other members.
 #[derive(Debug, Serialize, Deserialize)]

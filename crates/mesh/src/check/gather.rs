@@ -7,6 +7,7 @@ use actors::handles::unix_now;
 use actors::health::dns_probe;
 use actors::pki::secrets::Secrets;
 use anyhow::Result;
+use cli_common::admin::ping::PingResult;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use membership_core::{Member, Role};
@@ -18,7 +19,6 @@ use super::diagnostics::{ConsistencyCheck, Diagnostics};
 use super::firewall::Firewall;
 use super::machine::Machine;
 use super::{api_address, exposure, published, sync};
-use crate::admin::ping::PingResult;
 use crate::admin::{api_probe, ping, status};
 use crate::telemetry::chain;
 

@@ -1,9 +1,10 @@
 //! Checks of what pods depend on: the data plane, the overlay network, DNS and containerd.
 
+use cli_common::admin::status::DataplaneStatus::{Down, Up};
+use cli_common::admin::status::Status;
+
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, high, ok, warn};
-use crate::admin::status::DataplaneStatus::{Down, Up};
-use crate::admin::status::Status;
 
 /// Thresholds for a DNS query, in microseconds. It is served from memory over loopback.
 const DNS_LIMITS: (u64, u64) = (50_000, 2_000_000);
@@ -28,7 +29,7 @@ fn dataplane(status: &Status) -> Option<CheckResult> {
     };
     let message = format!(
         "up for {}, {} Services",
-        crate::text::age(state.uptime_seconds.try_into().unwrap_or(i64::MAX)),
+        cli_common::text::age(state.uptime_seconds.try_into().unwrap_or(i64::MAX)),
         state.services
     );
     match (state.fed, state.errors.as_slice()) {

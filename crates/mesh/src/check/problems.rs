@@ -1,11 +1,11 @@
 //! Presents the cluster's list of problems in `mesh status` and `mesh check`.
 
 use actors::handles::problems::{CLUSTER, Problem, Severity};
+use cli_common::text::{printable, table};
 use serde::Serialize;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, ok, warn};
-use crate::text::{printable, table};
 
 /// The name of the check that stands for the whole list.
 pub(crate) const NAME: &str = "problems";

@@ -1,10 +1,10 @@
 //! Checks for clusters that span NATs and firewalls: this node's kind of NAT, and the cluster's relays.
 
+use cli_common::admin::status::{MemberStatus, Status};
 use membership_core::reachability::Barrier;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, ok, warn};
-use crate::admin::status::{MemberStatus, Status};
 
 /// The checks, in output order.
 pub(super) const CHECKS: &[Check<Diagnostics>] = &[

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use cli_common::text::printable;
+
 use super::diagnostics::Diagnostics;
 use super::{CheckResult, problems, warn};
-use crate::text::printable;
 
 /// Only warns, because one tenant's mistake must not fail a node's health check.
 pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use cli_common::text::{Output, period};
 
-use crate::chaos::flags::{per_mille, period};
+use crate::chaos::flags::per_mille;
 use crate::dev::sites::{SiteSpec, Topology};
-use crate::text::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DevCommand {

@@ -4,12 +4,12 @@ use anyhow::Result;
 use api::catalog::Catalog;
 use api_json::Value;
 use clap::Args;
+use cli_common::text::{Output, printable, table};
 use go_compat::url::escape;
 
 use super::events::parse_line;
 use super::logs::{lines, server};
 use crate::cli::ClusterArgs;
-use crate::text::{Output, printable, table};
 
 const HEADER: [&str; 7] = ["TIME", "USER", "SOURCE", "VERB", "NAMESPACE", "OBJECT", "CODE"];
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use cli_common::admin::Request;
 use host_fs::atomic::AtomicFile;
 use indicatif::{HumanBytes, ProgressBar};
 use net_cluster::Channel;
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::image::spinner;
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::target::TargetArgs;
 

@@ -3,13 +3,14 @@
 use actors::handles::unix_now;
 use anyhow::Result;
 use api_json::json;
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::signal::interruption;
+use cli_common::text::{Output, age, table};
 use tokio::time::sleep;
 
 use crate::chaos::flags::{ChaosCommand, Cluster, FaultTarget};
-use crate::chaos::run::{self, interruption};
+use crate::chaos::run;
 use crate::chaos::{Chaos, Fault, Kind, Target, forwarder, same};
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::{Output, age, table};
 
 /// The message for a cluster with no active faults.
 const NO_FAULTS: &str = "no active faults";

@@ -6,18 +6,18 @@ use std::time::Duration;
 use actors::data_dir::state::MachineState;
 use actors::handles::problems::Problem;
 use anyhow::{Result, bail};
+use cli_common::admin::{Request, client};
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::text::{Output, colours, painted, printable, table};
 use serde::Serialize;
 
 use crate::admin::target::Target;
-use crate::admin::{Request, client};
 use crate::check::diagnostics::Diagnostics;
 use crate::check::problems::{self, ProblemOutput};
 use crate::check::{Finding, State, pre, running};
 use crate::cli::NodeArgs;
 use crate::cli::target::{KubeconfigArgs, TargetArgs};
 use crate::config;
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::{Output, colours, painted, printable, table};
 
 /// How long the node may take to collect diagnostics. Probes of unreachable members take several seconds to time out,
 /// and so does a firewall.

@@ -14,12 +14,12 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use api::meta;
 use api_json::Value;
+use cli_common::text::Output;
 use documents::Contents;
 use import_core::ObjectId;
 use report::Report;
 
 use crate::check::State;
-use crate::text::Output;
 
 /// The kinds from which an operator creates a Secret, usually with the same name.
 const SECRET_SOURCES: &[&str] = &["ExternalSecret", "SealedSecret"];

@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::{Value, json};
+use cli_common::admin::status::Status;
+use cli_common::admin::{Request, client};
+use cli_common::text::{Output, table};
 
-use super::kubeconfig::print;
-use crate::admin::status::Status;
-use crate::admin::{Request, client};
 use crate::chaos;
 use crate::cli::dev::DevCommand;
 use crate::dev::{Component, Node, Sandbox};
-use crate::text::{Output, table};
 
 /// How long a node may take to become ready on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,7 +37,7 @@ pub(crate) async fn run(command: DevCommand) -> Result<()> {
         }
         DevCommand::Status { name } => status(&Sandbox::open(&name.name)?, name.output).await,
         DevCommand::Kubeconfig { node, name } => {
-            print(&kubeconfig(&Sandbox::open(&name.name)?, node.as_deref()).await?, name.output)
+            name.output.print_kubeconfig(&kubeconfig(&Sandbox::open(&name.name)?, node.as_deref()).await?)
         }
         DevCommand::Kill { node, only, name } => kill(Sandbox::open(&name.name)?.node(&node)?, only, name.output),
         DevCommand::Start { node, name } => {

@@ -7,15 +7,15 @@ use std::time::Duration;
 use actors::dataplane::{build, launch, persist};
 use anyhow::{Context, Result, bail};
 use api_json::json;
+use cli_common::admin::{Down, Request, client};
+use cli_common::text::Output;
 use net_pod::cleanup;
 use net_pod::dataplane::{LinkError, connect};
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{Down, Request, client};
 use crate::cli::DirArgs;
 use crate::host_paths::HostPaths;
 use crate::systemd::{self, NODE_UNIT};
-use crate::text::Output;
 
 /// How long the control process may take to drain requests and transfer leadership.
 const STOP_TIMEOUT: Duration = Duration::from_secs(45);

@@ -3,12 +3,12 @@
 use anyhow::{Result, bail};
 use api_json::Value;
 use clap::Args;
+use cli_common::text::{Output, age, printable, table};
 use go_compat::url::escape;
 use jiff::Timestamp;
 
 use super::logs::{lines, server};
 use crate::cli::ClusterArgs;
-use crate::text::{Output, age, printable, table};
 
 const HEADER: [&str; 6] = ["NAMESPACE", "LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"];
 

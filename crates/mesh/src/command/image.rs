@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api_json::json;
+use cli_common::admin::{Image, Request, client};
+use cli_common::text::table;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
-use crate::admin::images::Image;
-use crate::admin::{Request, client};
 use crate::cli::image::ImageCommand;
 use crate::cli::{ClientArgs, ClusterArgs, DataDirArgs};
-use crate::text::table;
 
 /// Timeout for importing one archive. Allows 20 GiB at 20 MiB/s.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(1200);

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use cli_common::text::printable;
 use import::{Console, Goal, Options, Settings};
 use kubeconfig_client::Server;
 
 use crate::admin::target::Target;
 use crate::cli::import::ImportArgs;
-use crate::text::printable;
 
 /// The lifetime of a certificate from the local node. It must outlast the copy, and is never written to disk.
 const CERTIFICATE_SECONDS: i64 = 7 * 24 * 3600;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use actors::dataplane::inspect::ConnectionTrace;
 use anyhow::{Result, bail};
 use clap::Args;
+use cli_common::admin::Request;
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::text::table;
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::table;
 
 /// How long the node may take to read the cluster's pods and policies.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

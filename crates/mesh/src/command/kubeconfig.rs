@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use anyhow::{Result, ensure};
+use cli_common::admin::Request;
 use http::Uri;
-use kubeconfig_client::parse;
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::{ClusterArgs, IdentityArgs};
-use crate::text::Output;
 
 /// Prints a kubeconfig.
 pub(crate) async fn run(server: Option<String>, holder: IdentityArgs, client_args: &ClusterArgs) -> Result<()> {
@@ -28,7 +26,7 @@ pub(crate) async fn run(server: Option<String>, holder: IdentityArgs, client_arg
     if let Some(host) = host {
         warn_unless_certified(&target, &host).await;
     }
-    print(&text, client_args.output)
+    client_args.output.print_kubeconfig(&text)
 }
 
 async fn warn_unless_certified(target: &Target, host: &str) {
@@ -51,11 +49,6 @@ fn host_of(url: &str) -> Option<String> {
         Ok(address) => Some(address.to_string()),
         Err(_) => (!host.is_empty()).then(|| host.to_ascii_lowercase()),
     }
-}
-
-/// Prints a kubeconfig as YAML or as JSON. kubectl reads both.
-pub(super) fn print(text: &str, output: Output) -> Result<()> {
-    output.print(&parse(text)?, text.trim_end())
 }
 
 /// Rejects a server URL that does not use HTTPS.

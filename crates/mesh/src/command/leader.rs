@@ -1,12 +1,12 @@
 //! `mesh leader move`: transfers Raft leadership, for example before maintenance or because the leader is slow.
 
 use anyhow::Result;
+use cli_common::admin::Request;
+use cli_common::legacy_json::{self as fields, with_both_names};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::LeaderCommand;
-use crate::legacy::json::{self as fields, with_both_names};
 
 /// The result of a leadership transfer.
 #[derive(Debug, Serialize, Deserialize)]

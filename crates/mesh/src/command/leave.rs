@@ -12,14 +12,14 @@ use actors::membership::drain::{Options, Pass};
 use actors::volumes::requests::evacuation;
 use anyhow::{Context, Result, bail, ensure};
 use api_json::json;
+use cli_common::admin::{Request, client};
+use cli_common::text::printable;
 use tokio::time::{Instant, sleep};
 use volume_core::evacuation::Evacuation;
 
 use crate::admin::target::Target;
-use crate::admin::{Request, client};
 use crate::cli::{ClientArgs, DrainArgs};
 use crate::systemd::{self, NODE_UNIT};
-use crate::text::printable;
 
 /// How often to poll for terminating pods.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@ mod subject;
 use anyhow::{Context, Result};
 use api_json::Value;
 use clap::Args;
+use cli_common::text::{Output, colours, painted, printable};
 use go_compat::url::escape;
 use http_body_util::BodyExt;
 use kubeconfig_client::Server;
@@ -12,7 +13,6 @@ use kubeconfig_client::Server;
 use crate::admin::remote::explain;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
-use crate::text::{Output, colours, painted, printable};
 
 /// The lifetime of the certificate that this command requests from the local node when there is no kubeconfig.
 const CERTIFICATE_SECONDS: i64 = 3600;
@@ -92,7 +92,7 @@ pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[
     let mut body = server.get(path).await.map_err(explain)?.into_body();
     let mut buffer = Vec::new();
 
-    while !crate::out::is_broken()
+    while !cli_common::out::is_broken()
         && let Some(frame) = body.frame().await
     {
         let Ok(bytes) = frame.context("the response was interrupted")?.into_data() else { continue };

@@ -5,16 +5,16 @@ use std::time::Duration;
 use actors::monitoring::network_map::{PathKind, PathSummary};
 use anyhow::{Result, bail};
 use api_json::json;
+use cli_common::admin::Request;
+use cli_common::admin::ping::{PingPath, PingResult, RoundTrip};
+use cli_common::signal::interruption;
+use cli_common::text::Output;
 use net_cluster::router::Path;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
-use crate::admin::Request;
-use crate::admin::ping::{PingPath, PingResult, RoundTrip};
 use crate::admin::target::Target;
-use crate::chaos::run::interruption;
 use crate::cli::ClusterArgs;
-use crate::text::Output;
 
 /// How long to wait for a reply before counting it as lost.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, clie
     let is_table = client_args.output == Output::Table;
     let rounds = async {
         let (started, mut round) = (Instant::now(), 0);
-        while count.is_none_or(|count| round < count) && !crate::out::is_broken() {
+        while count.is_none_or(|count| round < count) && !cli_common::out::is_broken() {
             sleep_until(started + interval * round).await;
             round += 1;
             let limit_millis = u64::try_from(REPLY_TIMEOUT.as_millis()).unwrap_or(u64::MAX);

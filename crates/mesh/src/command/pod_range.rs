@@ -3,12 +3,12 @@
 use anyhow::Result;
 use api_json::{Value, json};
 use clap::Subcommand;
+use cli_common::admin::Request;
+use cli_common::text::table;
 use serde::Deserialize;
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
-use crate::text::table;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PodRangeCommand {

@@ -7,9 +7,9 @@ use std::io::{BufRead, IsTerminal, Write as _};
 use actors::store::recover::Survivor;
 use anyhow::{Result, bail, ensure};
 use api_json::json;
+use cli_common::legacy_json::{self as fields, with_both_names};
 
 use crate::cli::ClientArgs;
-use crate::legacy::json::{self as fields, with_both_names};
 
 /// Maximum length of the confirmation input, in bytes. Node names are shorter.
 const INPUT_MAX: u64 = 1024;

@@ -1,10 +1,10 @@
 //! `mesh remove`: removes a permanently lost member from the cluster.
 
 use anyhow::Result;
+use cli_common::admin::Request;
 use membership_core::{Member, Role, VoterPreference};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
 

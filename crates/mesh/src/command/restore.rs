@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use actors::store::restore::Restore;
 use anyhow::{Context, Result};
 use api_json::json;
+use cli_common::text::Output;
 use indicatif::{HumanBytes, HumanDuration};
 
 pub(crate) use self::source::SourceArgs;
 use super::image::spinner;
 use crate::cli::NodeArgs;
 use crate::config;
-use crate::text::Output;
 
 /// Verifies the backup, prints a summary and writes the data directory.
 pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, args: &NodeArgs) -> Result<()> {

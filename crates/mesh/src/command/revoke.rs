@@ -6,14 +6,14 @@ use anyhow::{Context, Result, ensure};
 use api_json::{Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use cli_common::admin::{IssuedAction, Request};
+use cli_common::text::{age, printable, table};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::admin::Request;
-use crate::admin::revocation::{IssuedAction, IssuedCredential, Report};
+use crate::admin::revocation::{IssuedCredential, Report};
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
-use crate::text::{age, printable, table};
 
 /// Maximum number of bytes read from the file. A kubeconfig has a few thousand per user.
 const FILE_LIMIT: u64 = 1 << 20;

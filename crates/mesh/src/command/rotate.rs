@@ -2,11 +2,11 @@
 
 use anyhow::{Result, ensure};
 use api_json::json;
+use cli_common::admin::Request;
+use cli_common::legacy_json::{self as fields, with_both_names};
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::{ClusterArgs, RotateCommand};
-use crate::legacy::json::{self as fields, with_both_names};
 
 /// Runs one step of a CA rotation.
 pub(crate) async fn run(command: RotateCommand) -> Result<()> {

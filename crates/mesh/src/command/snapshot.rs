@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use cli_common::admin::Request;
+use cli_common::legacy_json::{self as fields, with_both_names};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
-use crate::legacy::json::{self as fields, with_both_names};
 
 /// Allows for 8 GB at 20 MB/s, with a margin.
 const TIMEOUT: Duration = Duration::from_secs(600);

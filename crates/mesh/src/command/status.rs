@@ -8,6 +8,10 @@ use actors::applications::Verdict;
 use actors::handles::problems::Problem;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
+use cli_common::admin::status::{DataplaneStatus, MemberStatus, Status};
+use cli_common::admin::{Request, client};
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::text::{printable, table};
 use membership_core::Role;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -15,13 +19,9 @@ use tokio::time::{Instant, sleep};
 use super::ping::{millis, path_name};
 use super::verdicts;
 use crate::admin::api_probe::ApiProbes;
-use crate::admin::status::{DataplaneStatus, MemberStatus, Status};
 use crate::admin::target::Target;
-use crate::admin::{Request, client};
 use crate::check::problems::{self, ProblemOutput};
 use crate::cli::ClusterArgs;
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::{printable, table};
 
 /// Maximum number of indirect paths that are explained below the table.
 const REASONS_MAX: usize = 10;

@@ -3,19 +3,19 @@
 use anyhow::Result;
 use api_json::{Value, json};
 use clap::Subcommand;
+use cli_common::admin::Request;
+use cli_common::text::{age, table};
 use membership_core::token::TokenRecord;
 
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
-use crate::text::{age, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
     /// Create a join token and print the `mesh join` command for a new node
     Create {
         /// How long the token is valid, such as 30m, 24h or 7d
-        #[arg(long, default_value = "24h", value_parser = crate::text::seconds)]
+        #[arg(long, default_value = "24h", value_parser = cli_common::text::seconds)]
         ttl: i64,
         /// Allow only one node to join with this token
         #[arg(long)]

@@ -3,13 +3,13 @@
 use anyhow::Result;
 use api_json::json;
 use apiserver::credentials::session_token;
+use cli_common::admin::Request;
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::text::age;
 
 use super::kubeconfig::check_server;
-use crate::admin::Request;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::age;
 
 /// Prints only the URL to standard output. The explanation goes to standard error.
 pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &ClusterArgs) -> Result<()> {

@@ -17,16 +17,16 @@ use actors::data_dir::marker::NodeMarker;
 use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use cli_common::admin::status::Status;
+use cli_common::admin::{Request, client};
+use cli_common::text::Output;
 use report::UninstallReport;
 use resources::NodeResources;
 use volume::erase::Disposal;
 
 use super::{down, leave};
-use crate::admin::status::Status;
-use crate::admin::{Request, client};
 use crate::cli::{DirArgs, DrainArgs};
 use crate::host_paths::HostPaths;
-use crate::text::Output;
 
 /// Maximum length of the confirmation input, in bytes.
 const INPUT_MAX: u64 = 64;

@@ -15,6 +15,9 @@ use actors::data_dir::state::MachineState;
 use actors::membership::duplicate;
 use actors::{Config, Node, StartError, StartMode};
 use anyhow::{Context, Result, anyhow, bail};
+use cli_common::admin::status::Status;
+use cli_common::admin::{Request, SOCKET, client};
+use cli_common::text::Output;
 use net_pod::dataplane::LinkError;
 use nix::unistd::{AccessFlags, access};
 use supervisor::ActorSystem;
@@ -25,9 +28,8 @@ use self::handoff::{Outcome, Reporter};
 use self::welcome::Welcome;
 use super::dataplane::OverlayMode;
 use super::join_token;
+use crate::admin;
 use crate::admin::server::ShutdownReason;
-use crate::admin::status::Status;
-use crate::admin::{self, Request, client};
 use crate::check::State;
 use crate::check::gather::firewall;
 use crate::check::machine::nearest;
@@ -36,7 +38,6 @@ use crate::config;
 use crate::guard::{self, Guard};
 use crate::host_paths::HostPaths;
 use crate::systemd::Permanent;
-use crate::text::Output;
 
 /// How long an already running node may take to return its name. After that, the error omits the name.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -170,7 +171,7 @@ async fn run(
     ensure_pod_port_is_free(&config).await?;
     crate::daemon::reset_umask(&config.data_dir)?;
     let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let socket = config.data_dir.join(admin::SOCKET);
+    let socket = config.data_dir.join(SOCKET);
     let paths = HostPaths::before(&config);
     let guard = Guard::start(&config);
     let tunes_kernel = config.pods && config.tune_kernel;

@@ -12,13 +12,13 @@ use actors::membership::upgrade::MemberState;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::json;
 use clap::Args;
+use cli_common::admin::Request;
+use cli_common::admin::ping::PingResult;
+use cli_common::admin::status::Status;
 use membership_core::Role;
 use tokio::time::{Instant, sleep};
 
 use super::leave;
-use crate::admin::Request;
-use crate::admin::ping::PingResult;
-use crate::admin::status::Status;
 use crate::admin::target::Target;
 use crate::cli::{ClusterArgs, DrainArgs};
 
@@ -54,10 +54,10 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, value_name = "USER", default_value = "root", conflicts_with = "run")]
     pub(crate) ssh_user: String,
     /// How long each node may take to come back, such as 90s or 30m [default: 5m]
-    #[arg(long = "node-timeout", value_name = "DURATION", value_parser = crate::text::seconds)]
+    #[arg(long = "node-timeout", value_name = "DURATION", value_parser = cli_common::text::seconds)]
     limit: Option<i64>,
     /// The former name of --node-timeout
-    #[arg(long = "limit", value_name = "DURATION", value_parser = crate::text::seconds, hide = true)]
+    #[arg(long = "limit", value_name = "DURATION", value_parser = cli_common::text::seconds, hide = true)]
     legacy_limit: Option<i64>,
     /// Drain each node first. By default, its pods keep running during the restart
     #[arg(long)]

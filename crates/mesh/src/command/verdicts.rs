@@ -1,8 +1,7 @@
 //! Presents the workloads that are down or degraded in `mesh status` and `mesh inspect`.
 
 use actors::applications::{State, Verdict};
-
-use crate::text::{printable, table};
+use cli_common::text::{printable, table};
 
 /// Maximum number of workloads in the table.
 const ROWS_MAX: usize = 50;

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 use actors::store::restore;
 use anyhow::{Context, Result};
 use api_json::json;
+use cli_common::text::Output;
 use indicatif::{HumanBytes, HumanDuration};
 
 use super::image::spinner;
-use crate::text::Output;
 
 /// Reads the whole backup and prints a summary.
 pub(crate) fn run(file: &Path, output: Output) -> Result<()> {

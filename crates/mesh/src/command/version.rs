@@ -2,13 +2,13 @@
 
 use anyhow::{Context, Result};
 use apiserver::version::GIT_VERSION;
+use cli_common::admin::{NodeInfo, Request, client};
+use cli_common::text::printable;
 use serde::Serialize;
 
 use crate::admin::remote::RELEASE_MARK;
 use crate::admin::target::Target;
-use crate::admin::{NodeInfo, Request, client};
 use crate::cli::ClusterArgs;
-use crate::text::printable;
 
 #[derive(Serialize)]
 struct Versions<'a> {

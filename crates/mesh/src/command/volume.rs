@@ -10,12 +10,12 @@ use actors::volumes::requests::{Listing, Selector, VolumeStatus};
 use anyhow::{Context, Result, bail};
 use api_json::json;
 use clap::{Args, Subcommand};
+use cli_common::admin::{Request, client};
+use cli_common::text::printable;
 use volume_core::{Action, RestoreOptions};
 
 use crate::admin::target::Target;
-use crate::admin::{Request, client};
 use crate::cli::{ClientArgs, ClusterArgs};
-use crate::text::printable;
 
 /// Names a volume.
 #[derive(Debug, Args)]

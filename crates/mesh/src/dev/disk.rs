@@ -9,9 +9,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use cli_common::cleanup::mounts;
 use nix::sys::stat::{major, minor};
-
-use super::mounts;
 
 /// The image is sparse, so it uses only the space that the node has written.
 const DISK_BYTES: u64 = 32 << 30;

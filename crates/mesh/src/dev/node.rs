@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail, ensure};
+use cli_common::cleanup::{cgroups, mounts};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ use super::disk::Disk;
 use super::netns::namespace_path;
 use super::processes::{self, NamespaceId, Process};
 use super::sites::{Site, SiteKind};
-use super::{Sandbox, cgroups, containerd, mounts, network, routers, subnet};
+use super::{Sandbox, containerd, network, routers, subnet};
 
 /// How long a component may take to start on a busy machine. containerd listens after 35 ms on an idle one.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,13 +13,14 @@ use std::{env, fs, io, thread};
 use actors::Config;
 use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result};
+use cli_common::admin;
 use progress::{HeartbeatFile, PERIOD, Process, Role};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::activity;
 use super::watcher::{Watcher, stays_open};
-use crate::{admin, telemetry};
+use crate::telemetry;
 
 pub(super) const SUBCOMMAND: &str = "guard";
 

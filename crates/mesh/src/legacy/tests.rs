@@ -2,8 +2,8 @@
 
 use api_json::{Value, json};
 use clap::Parser;
+use cli_common::legacy_json::{self as fields, with_both_names};
 
-use super::json::{self as fields, with_both_names};
 use crate::cli::{Cli, Command};
 use crate::command::dataplane::OverlayMode;
 

@@ -386,6 +386,7 @@ const OURS: &[(&str, &[&str])] = &[
     ),
     ("actors", &["*"]),
     ("chaos-checker", &["clock", "http-client", "kubeconfig-client"]),
+    ("cli-common", &["*"]),
     ("mesh", &["*"]),
     ("testkit", &[]),
     ("hello", &[]),

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
 use chaos_checker::{Checker, Cluster, Lan, Machine, Problem, Settings};
+use cli_common::admin::Request;
+use cli_common::admin::status::MemberStatus;
 use membership_core::Role;
 use tokio::runtime::Handle;
 
 use super::repertoire::Topology;
-use crate::admin::Request;
-use crate::admin::status::MemberStatus;
 use crate::chaos::{Chaos, Health, Target};
 use crate::dev::sites::{Site, SiteKind};
 

@@ -4,10 +4,9 @@ use std::fmt::Display;
 
 use anyhow::{Result, ensure};
 use chaos_checker::{Assessment, Finding, Outcome};
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::text::{Output, printable};
 use serde::Serialize;
-
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::{Output, printable};
 
 /// The faults of a run and their effects.
 #[derive(Debug, Serialize)]

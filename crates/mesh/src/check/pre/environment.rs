@@ -1,8 +1,9 @@
 //! Preflight checks of ports, ranges, clock, disk, memory and open files.
 
+use cli_common::text::age;
+
 use super::{Check, Host};
 use crate::check::{CheckResult, State, bytes, fail, ok, resources, sync, warn};
-use crate::text::age;
 
 /// Recommended free disk space in bytes: with pods, enough for some images; without, enough for the Raft log and two
 /// snapshots.

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use actors::pki::recovery_key::Generations;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use cli_common::admin::{KeyRequest, Request};
 use serde::de::DeserializeOwned;
 use volume_data::key::{ParseKeyError, RecoveryKey};
 
-use crate::admin::Request;
-use crate::admin::backup_key::KeyRequest;
 use crate::admin::target::Target;
 use crate::cli::target::TargetArgs;
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cli_common::text::{printable, table};
 use import_core::{Finding, Severity};
 use serde::Serialize;
 
 use crate::check::State;
-use crate::text::{printable, table};
 
 /// The start of a variable that Flux, envsubst or a template engine replaces before the manifest is applied.
 const PLACEHOLDERS: [&str; 2] = ["${", "{{"];

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::{Value, json};
 use bytes::Bytes;
+use cli_common::text::table;
 use container_runtime::pushed::{Blob, Digest, PushedName};
 use container_runtime::{ArchiveImages, PlatformImage, read_archive};
 use futures::stream;
@@ -25,7 +26,6 @@ use serde::{Deserialize, Serialize};
 use super::{SHORT_DIGEST, spinner};
 use crate::cli::image::{PushArgs, ScopeArgs};
 use crate::command::logs::server;
-use crate::text::table;
 
 /// The chunk size of an upload.
 const CHUNK_BYTES: u64 = 256 << 10;

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::text::Output;
 use serde::Serialize;
-
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::Output;
 
 /// One kind of resource that was removed.
 #[derive(Debug, Serialize)]

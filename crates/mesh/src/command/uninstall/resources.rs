@@ -11,6 +11,7 @@ use actors::dataplane::persist;
 use actors::handles::feed::Feed;
 use actors::kubelet::{LOGIND, remove_all_pods, unshare};
 use anyhow::{Context, Result, anyhow, ensure};
+use cli_common::cleanup::{cgroups, mounts};
 use container_runtime::{Containerd, ContainerdConfig, PurgeSummary};
 use ipnet::IpNet;
 use net_pod::cleanup;
@@ -22,7 +23,6 @@ use volume_data::remove::remove;
 
 use super::report::UninstallReport;
 use super::volumes::kept_note;
-use crate::dev::{cgroups, mounts};
 use crate::host_paths::{HostPaths, stop_forwarding};
 use crate::telemetry::chain;
 

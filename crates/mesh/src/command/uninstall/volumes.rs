@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use cli_common::text::printable;
 use volume::disk::Disk;
 use volume::erase::Disposal;
 use volume_core::survey::{Item, Kind};
-
-use crate::text::printable;
 
 /// Returns whether the disk has volumes that must be moved before the node can leave.
 pub(super) fn has_volumes(data_dir: &Path) -> bool {

@@ -12,18 +12,18 @@ use actors::data_dir::DataDir;
 use actors::data_dir::state::{MachineState, Transition};
 use actors::{Config, StartMode};
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use cli_common::admin::status::Status;
+use cli_common::admin::{Request, client};
+use cli_common::text::Output;
 use membership_core::token::DEFAULT_TTL_SECONDS;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::handoff::{CommandLock, Listener, Outcome, Outcomes};
 use super::welcome::{MemberOrigin, Welcome};
-use crate::admin::status::Status;
-use crate::admin::{Request, client};
 use crate::cli::NodeArgs;
 use crate::command::dataplane::OverlayMode;
 use crate::systemd::{self, DATA_DIR, NODE_UNIT};
-use crate::text::Output;
 
 /// How long the unit's process may take to connect to this command.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,12 +5,12 @@ use std::io::IsTerminal;
 use actors::{Config, Node, Origin};
 use anyhow::Result;
 use api_json::Value;
+use cli_common::legacy_json::{self as fields, with_both_names};
+use cli_common::text::Output;
 use serde::Serialize;
 
 use super::is_journal;
 use crate::command::token::join_command_json;
-use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::Output;
 
 /// How the node became a member of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use actors::volumes::requests::{Selector, VolumeStatus};
 use anyhow::{Result, ensure};
+use cli_common::text::{Output, printable};
 use tokio::time::{Instant, sleep};
 use volume_core::{Action, Target, describe};
 
 use super::render::ID_DIGITS;
 use crate::admin;
-use crate::text::{Output, printable};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

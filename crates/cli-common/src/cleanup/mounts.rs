@@ -8,14 +8,14 @@ use anyhow::{Context, Result};
 use nix::mount::{MntFlags, umount2};
 
 /// Unmounts everything below a directory, newest first.
-pub(super) fn unmount_below(dir: &Path) -> Result<()> {
+pub fn unmount_below(dir: &Path) -> Result<()> {
     let mut below = below(dir)?;
     below.reverse();
     below.iter().try_for_each(|path| unmount(path))
 }
 
 /// Unmounts a path, if it is a mount point.
-pub(crate) fn unmount(path: &Path) -> Result<()> {
+pub fn unmount(path: &Path) -> Result<()> {
     // Detach lazily, because a killed process may still hold the mount open for a moment.
     match umount2(path, MntFlags::MNT_DETACH) {
         Err(error) if error != nix::Error::EINVAL => Err(error).with_context(|| format!("unmount {}", path.display())),
@@ -24,7 +24,7 @@ pub(crate) fn unmount(path: &Path) -> Result<()> {
 }
 
 /// Unmounts everything below a directory and removes it.
-pub(super) fn remove_all(dir: &Path) -> Result<()> {
+pub fn remove_all(dir: &Path) -> Result<()> {
     unmount_below(dir)?;
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error).with_context(|| dir.display().to_string()),
@@ -33,7 +33,7 @@ pub(super) fn remove_all(dir: &Path) -> Result<()> {
 }
 
 /// Returns the mount points at or below a directory, in mount order. See `mountinfo` in proc(5).
-pub(crate) fn below(dir: &Path) -> Result<Vec<PathBuf>> {
+pub fn below(dir: &Path) -> Result<Vec<PathBuf>> {
     let table = fs::read_to_string("/proc/self/mountinfo").context("/proc/self/mountinfo")?;
     let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(|path| PathBuf::from(unescape(path)));
     Ok(points.filter(|path| path.starts_with(dir)).collect())

@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 static FAILURE: OnceLock<std::io::Error> = OnceLock::new();
 
 /// Like `std::println!`, but records a write error instead of panicking.
+#[macro_export]
 macro_rules! println {
     () => { $crate::out::write(format_args!("\n")) };
     ($($arguments:tt)*) => {{
@@ -20,12 +21,13 @@ macro_rules! println {
 }
 
 /// Like `std::print!`, but records a write error instead of panicking.
+#[macro_export]
 macro_rules! print {
     ($($arguments:tt)*) => { $crate::out::write(format_args!($($arguments)*)) };
 }
 
 /// Writes and flushes, so that an error is detected immediately.
-pub(crate) fn write(text: Arguments<'_>) {
+pub fn write(text: Arguments<'_>) {
     let mut out = stdout().lock();
     if let Err(error) = out.write_fmt(text).and_then(|()| out.flush()) {
         // Keep only the first error, which causes the later ones.
@@ -34,11 +36,11 @@ pub(crate) fn write(text: Arguments<'_>) {
 }
 
 /// Returns whether output is being lost. A command that prints until it is interrupted must then stop.
-pub(crate) fn is_broken() -> bool {
+pub fn is_broken() -> bool {
     FAILURE.get().is_some()
 }
 
 /// Returns the first write error, unless that was a closed pipe.
-pub(crate) fn failure() -> Option<&'static std::io::Error> {
+pub fn failure() -> Option<&'static std::io::Error> {
     FAILURE.get().filter(|error| error.kind() != ErrorKind::BrokenPipe)
 }

@@ -14,32 +14,28 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{AdminResponse, Request, SOCKET};
 
 /// How long to wait for a response. Sized for the slowest request, which is leaving the cluster.
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often to poll for the socket of a node that is still starting. There is no event to wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends a request to the running node and returns its response.
-pub(crate) async fn call<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<T> {
+pub async fn call<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<T> {
     exchange(connect(data_dir).await?, request, RESPONSE_TIMEOUT).await
 }
 
 /// Like [`call`], with `limit` as the timeout.
-pub(crate) async fn call_with_timeout<T: DeserializeOwned>(
-    data_dir: &Path,
-    request: &Request,
-    limit: Duration,
-) -> Result<T> {
+pub async fn call_with_timeout<T: DeserializeOwned>(data_dir: &Path, request: &Request, limit: Duration) -> Result<T> {
     exchange(connect(data_dir).await?, request, limit).await
 }
 
 /// Like [`call`], but also returns the channel, for frames that follow the response.
-pub(crate) async fn stream<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<(T, Channel)> {
+pub async fn stream<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<(T, Channel)> {
     send_request(connect(data_dir).await?, request, RESPONSE_TIMEOUT).await
 }
 
 /// Like [`call`], but first waits for the node to start.
-pub(crate) async fn call_when_running<T: DeserializeOwned>(
+pub async fn call_when_running<T: DeserializeOwned>(
     data_dir: &Path,
     request: &Request,
     startup_timeout: Duration,
@@ -61,7 +57,7 @@ fn is_absent(error: &std::io::Error) -> bool {
 }
 
 /// Returns whether a node is running in this data directory.
-pub(crate) async fn running(data_dir: &Path) -> Result<bool> {
+pub async fn running(data_dir: &Path) -> Result<bool> {
     let path = data_dir.join(SOCKET);
     match UnixStream::connect(&path).await {
         Ok(_) => Ok(true),
@@ -73,7 +69,7 @@ pub(crate) async fn running(data_dir: &Path) -> Result<bool> {
 }
 
 /// Returns the running node's process ID. The node closes its socket before the process exits.
-pub(crate) async fn process(data_dir: &Path) -> Result<Option<u32>> {
+pub async fn process(data_dir: &Path) -> Result<Option<u32>> {
     let process = connect(data_dir).await?.peer_cred()?.pid();
     Ok(process.and_then(|id| id.try_into().ok()))
 }
@@ -113,7 +109,7 @@ async fn send_request<T: DeserializeOwned>(
 }
 
 /// Decodes the frame that holds an [`AdminResponse`].
-pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
+pub fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
     let response: AdminResponse = serde_json::from_slice(frame)?;
     Ok(api_json::from_value(response.map_err(|message| anyhow!(message))?)?)
 }

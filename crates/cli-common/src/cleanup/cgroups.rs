@@ -11,14 +11,14 @@ const ROOT: &str = "/sys/fs/cgroup";
 const DEPTH: usize = 7;
 
 /// Removes the cgroups of these pods. A cgroup that still contains a process stays.
-pub(super) fn remove(pods: &[String]) {
+pub fn remove(pods: &[String]) {
     if !pods.is_empty() {
         remove_matching(Path::new(ROOT), pods, DEPTH);
     }
 }
 
 /// Removes a node's cgroup tree. Returns the number of hierarchies that had one.
-pub(crate) fn remove_node(name: &str) -> usize {
+pub fn remove_node(name: &str) -> usize {
     // cgroup v2 has one hierarchy, and v1 has one per controller.
     let roots = dirs(Path::new(ROOT)).into_iter().chain([PathBuf::from(ROOT)]);
     let found: Vec<PathBuf> = roots.map(|root| root.join("mesh")).filter(|group| group.join(name).is_dir()).collect();

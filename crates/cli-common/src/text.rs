@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::IsTerminal;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clap::ValueEnum;
@@ -9,7 +10,7 @@ use serde::Serialize;
 
 /// The format of a command's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
+pub enum Output {
     /// Human-readable text
     Table,
     /// Machine-readable JSON
@@ -18,18 +19,23 @@ pub(crate) enum Output {
 
 impl Output {
     /// Prints `value` as JSON or `text` as it is, depending on the format.
-    pub(crate) fn print(self, value: &(impl Serialize + ?Sized), text: impl Display) -> Result<()> {
+    pub fn print(self, value: &(impl Serialize + ?Sized), text: impl Display) -> Result<()> {
         match self {
             Self::Json => println!("{}", printable(&serde_json::to_string_pretty(value)?)),
             Self::Table => println!("{text}"),
         }
         Ok(())
     }
+
+    /// Prints a kubeconfig as YAML or as JSON. kubectl reads both.
+    pub fn print_kubeconfig(self, text: &str) -> Result<()> {
+        self.print(&kubeconfig_client::parse(text)?, text.trim_end())
+    }
 }
 
 /// Escapes the control characters of text that users may have written, so that a terminal shows them instead of obeying
 /// them. Newlines and tabs are kept. The escapes are those of JSON, so a JSON document keeps its value.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         let overrides_direction = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
@@ -45,7 +51,7 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Returns whether to use color: standard output is a terminal, and the user has not opted out
 /// (<https://no-color.org>).
-pub(crate) fn colours() -> bool {
+pub fn colours() -> bool {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     std::io::stdout().is_terminal()
         && variable("NO_COLOR").is_none()
@@ -53,12 +59,12 @@ pub(crate) fn colours() -> bool {
 }
 
 /// Wraps text in the ECMA-48 escape sequence for a color.
-pub(crate) fn painted(colour: u8, text: &str) -> String {
+pub fn painted(colour: u8, text: &str) -> String {
     format!("\x1b[{colour}m{text}\x1b[0m")
 }
 
 /// Parses a number with the unit s, m, h or d into seconds.
-pub(crate) fn seconds(text: &str) -> Result<i64> {
+pub fn seconds(text: &str) -> Result<i64> {
     let wrong = || anyhow!("expected a duration such as 90s, 30m, 24h or 7d");
     let unit = match text.chars().last() {
         Some('s') => 1,
@@ -71,8 +77,30 @@ pub(crate) fn seconds(text: &str) -> Result<i64> {
     number.checked_mul(unit).filter(|seconds| *seconds > 0).ok_or_else(wrong)
 }
 
+/// Maximum for a [`period`], in seconds: one day.
+const PERIOD_LIMIT: u64 = 86_400;
+
+/// Parses a number with the unit ms, s, m or h.
+pub fn period(text: &str) -> Result<Duration> {
+    let valid = millis(text).filter(|millis| (1..=PERIOD_LIMIT * 1000).contains(millis)).map(Duration::from_millis);
+    valid.ok_or_else(|| anyhow!("expected a duration such as 200ms, 30s or 5m, up to {PERIOD_LIMIT}s"))
+}
+
+/// Parses like [`period`] into milliseconds, without a range check.
+pub fn millis(text: &str) -> Option<u64> {
+    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
+    let unit = match &text[digits..] {
+        "ms" => 1,
+        "s" => 1000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        _ => return None,
+    };
+    text[..digits].parse::<u64>().ok()?.checked_mul(unit)
+}
+
 /// Formats seconds as kubectl prints an age.
-pub(crate) fn age(seconds: i64) -> String {
+pub fn age(seconds: i64) -> String {
     match seconds.max(0) {
         s @ 0..120 => format!("{s}s"),
         s @ 120..7200 => format!("{}m", s / 60),
@@ -86,7 +114,7 @@ const LAST_COLUMN: usize = 30;
 
 /// Formats a table as kubectl does, with columns as wide as their widest cell and three spaces apart. On a narrow
 /// terminal the last column wraps; in a pipe each row stays on one line.
-pub(crate) fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let terminal = terminal_size::terminal_size_of(std::io::stdout());
     lay_out(header, rows, terminal.map(|(width, _)| usize::from(width.0)))
 }
@@ -130,7 +158,7 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{lay_out, printable, seconds};
+    use super::{lay_out, period, printable, seconds};
 
     #[test]
     fn wraps_last_column_only_on_narrow_terminal() {
@@ -156,6 +184,18 @@ mod tests {
         assert_eq!([read("90s"), read("30m"), read("24h"), read("7d")], [90, 1800, 86_400, 604_800].map(Some));
         for wrong in ["", "7", "h", "-1h", "0s", "1w", "1.5h", "99999999999999999d"] {
             assert_eq!(read(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn parses_periods_and_rejects_invalid_input() {
+        let millis = |text| period(text).ok().map(|period| period.as_millis());
+        assert_eq!(
+            [millis("200ms"), millis("30s"), millis("5m"), millis("24h")].map(Option::unwrap_or_default),
+            [200, 30_000, 300_000, 86_400_000]
+        );
+        for wrong in ["", "5", "s", "0s", "-1s", "1d", "25h", "1.5s", "99999999999999999999h"] {
+            assert_eq!(millis(wrong), None, "{wrong}");
         }
     }
 

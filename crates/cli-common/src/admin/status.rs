@@ -1,0 +1,124 @@
+//! The response to [`Request::Status`](super::Request::Status).
+
+use std::net::SocketAddr;
+
+use actors::handles::RouteProblems;
+use actors::monitoring::network_map::PathSummary;
+use actors::volumes::requests::Summary;
+use container_runtime::HostReport;
+use membership_core::reachability::Reachability;
+use membership_core::{NodeId, Role};
+use serde::{Deserialize, Serialize};
+
+/// The status of one node and its view of the cluster.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    /// This node's name.
+    pub name: String,
+    /// This node's ID.
+    pub id: NodeId,
+    /// Why the node is not ready, or `None` if it is.
+    pub why_not_ready: Option<String>,
+    /// The cluster ID.
+    pub cluster: String,
+    /// The cluster's name. Workers and older releases do not report it.
+    #[serde(default)]
+    pub cluster_name: Option<String>,
+    /// The leader's name.
+    pub leader: Option<String>,
+    /// The highest Raft term seen.
+    pub term: u64,
+    /// The active feature level. Older releases do not report it.
+    #[serde(default)]
+    pub feature_level: Option<u32>,
+    /// The feature level that the cluster has once every member runs this node's release.
+    #[serde(default)]
+    pub newest_feature_level: Option<u32>,
+    /// The index of the last log entry applied on this node.
+    pub applied: u64,
+    /// All members.
+    pub members: Vec<MemberStatus>,
+    /// The status of this node's data plane, or `None` if the node runs no pods.
+    #[serde(default)]
+    pub dataplane: Option<DataplaneStatus>,
+    /// Whether the pods of a running member are unreachable from this node.
+    #[serde(default)]
+    pub has_dead_path: bool,
+    /// The error from contacting containerd. `None` if it responds or the node runs no pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub containerd_down: Option<String>,
+    /// The latest result of the host checks. `None` before the first, or if the node runs no pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostReport>,
+    /// The state of local volumes and scheduled backups. Only voters know it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<Summary>,
+    /// The Ingresses, Gateways and routes that do not work. Only voters know them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routes: Option<RouteProblems>,
+    /// The state of this node's actors. Only printed in JSON output.
+    pub actors: Vec<api_json::Value>,
+}
+
+/// The status of one member.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberStatus {
+    /// The member's name.
+    pub name: String,
+    /// The member's ID.
+    pub id: NodeId,
+    /// Voter, standby or worker.
+    pub role: Role,
+    /// Whether the member is reachable, according to the failure detector.
+    #[serde(rename = "heard")]
+    pub reachable: bool,
+    /// Replication lag in log entries. Only the leader knows it.
+    pub lag: Option<u64>,
+    /// The member's control endpoints.
+    pub addresses: Vec<SocketAddr>,
+    /// The member's pod CIDRs.
+    pub pod_ranges: Vec<String>,
+    /// The member's site. Empty if the node runs an older release.
+    #[serde(default)]
+    pub site: String,
+    /// Whether and where other members can dial the member.
+    #[serde(default)]
+    pub reachability: Reachability,
+    /// Whether the member relays for members that cannot be dialed.
+    #[serde(default)]
+    pub relay: bool,
+    /// This node's control path to the member. `None` for this node, and if there is no path at the moment.
+    #[serde(default)]
+    pub path: Option<PathSummary>,
+}
+
+impl MemberStatus {
+    /// Returns whether other members cannot dial this one.
+    pub fn is_closed(&self) -> bool {
+        self.reachability.barrier.is_some()
+    }
+}
+
+/// The status of this node's data plane process.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DataplaneStatus {
+    /// The data plane is running.
+    Up(net_pod::dataplane::Status),
+    /// The data plane did not respond. Holds the error message.
+    Down(String),
+}
+
+impl Status {
+    /// Returns whether the cluster is more than one plain network, so that sites and paths are worth showing.
+    pub fn spans_sites(&self) -> bool {
+        self.members.iter().any(|member| member.is_closed() || member.site != self.members[0].site)
+    }
+
+    /// Returns the number of reachable members.
+    pub fn reachable_count(&self) -> usize {
+        self.members.iter().filter(|member| member.reachable).count()
+    }
+}
