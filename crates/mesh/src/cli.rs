@@ -1,6 +1,5 @@
 //! The command line. Doc comments on these types are the `--help` text.
 
-pub(crate) mod dev;
 mod help;
 pub(crate) mod image;
 pub(crate) mod import;
@@ -155,7 +154,7 @@ pub(crate) enum Command {
     Image(image::ImageCommand),
     /// Run a multi-node test cluster on this machine, with one network namespace per node
     #[command(subcommand)]
-    Dev(dev::DevCommand),
+    Dev(dev_cluster::DevCommand),
     /// Start a throwaway API server with controllers for a test suite, and print its kubeconfig. It runs no pods, needs no
     /// root, and stops when its parent exits
     Test(crate::command::test::TestArgs),
@@ -192,7 +191,7 @@ pub(crate) enum Command {
     },
     /// Inject faults into a test cluster, and heal them
     #[command(subcommand)]
-    Chaos(crate::chaos::flags::ChaosCommand),
+    Chaos(dev_cluster::ChaosCommand),
     /// Stop this node's control process and data plane. The node stays a member, and its containers keep running
     Down {
         /// Output format

@@ -3,12 +3,10 @@
 mod actor_tree;
 pub(crate) mod audit;
 pub(crate) mod backup;
-pub(crate) mod chaos;
 mod check;
 mod check_manifests;
 mod completion;
 pub(crate) mod dataplane;
-mod dev;
 mod down;
 pub(crate) mod events;
 pub(crate) mod image;
@@ -67,7 +65,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Audit(args) => cli_runtime()?.block_on(audit::run(args)),
         Command::Image(image) => cli_runtime()?.block_on(image::run(image)),
         Command::Import(args) => cli_runtime()?.block_on(import::run(args)),
-        Command::Dev(dev) => cli_runtime()?.block_on(dev::run(dev)),
+        Command::Dev(dev) => cli_runtime()?.block_on(dev_cluster::run_dev(dev)),
         Command::Ping { node, count, interval, client_args } => {
             cli_runtime()?.block_on(ping::run(&node, count, interval, &client_args))
         }
@@ -75,7 +73,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Test(args) => test::run(&args),
         Command::Check { manifests: Some(path), output, .. } => check_manifests::run(&path, output),
         Command::Check { pre, api, output, node, .. } => cli_runtime()?.block_on(check::run(pre, api, output, &node)),
-        Command::Chaos(chaos) => cli_runtime()?.block_on(chaos::run(chaos)),
+        Command::Chaos(chaos) => cli_runtime()?.block_on(dev_cluster::run_chaos(chaos)),
         Command::Down { output, here } => cli_runtime()?.block_on(down::run(output, here)),
         Command::Dataplane { takes_api: true, .. } => Ok(()),
         Command::Dataplane { here, by_node, chaos_hooks, packets, legacy_packets, .. } => {

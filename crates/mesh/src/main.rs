@@ -5,13 +5,11 @@
 extern crate cli_common;
 
 mod admin;
-mod chaos;
 mod check;
 mod cli;
 mod command;
 mod config;
 mod daemon;
-mod dev;
 mod guard;
 mod host_paths;
 mod kernel_settings;

@@ -387,6 +387,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("actors", &["*"]),
     ("chaos-checker", &["clock", "http-client", "kubeconfig-client"]),
     ("cli-common", &["*"]),
+    ("dev-cluster", &["*"]),
     ("mesh", &["*"]),
     ("testkit", &[]),
     ("hello", &[]),

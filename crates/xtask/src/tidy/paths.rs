@@ -33,6 +33,7 @@ const FILES: &[&str] = &["/etc/", "/proc/", "/sys/"];
 /// Directories whose code reads its own types or custom resources.
 const EXEMPT: &[&str] = &[
     "crates/store/",
+    "crates/dev-cluster/",
     "crates/mesh/",
     "crates/xtask/",
     "crates/controllers/src/routing/route_problems/gateways.rs",

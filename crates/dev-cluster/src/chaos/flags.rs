@@ -16,7 +16,8 @@ use crate::dev::Component;
 const CLOCK_LIMIT: u64 = 2 * 8760;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ChaosCommand {
+#[allow(missing_docs, reason = "doc comments here are the help text")]
+pub enum ChaosCommand {
     #[command(flatten)]
     Fault(FaultCommand),
     /// Make the NAT in front of a node forget its mappings, as when a router restarts. Needs `mesh dev up --sites`
@@ -60,7 +61,7 @@ pub(crate) enum ChaosCommand {
 
 /// The flags of `mesh chaos run`.
 #[derive(Debug, Args)]
-pub(crate) struct RunArgs {
+pub struct RunArgs {
     /// Start new faults for this many minutes [default: 5]
     #[arg(long)]
     pub(crate) minutes: Option<u64>,
@@ -79,7 +80,7 @@ pub(crate) struct RunArgs {
 
 /// The subcommands that inject a fault.
 #[derive(Debug, Subcommand)]
-pub(crate) enum FaultCommand {
+pub enum FaultCommand {
     /// Kill all of a node's processes. Unlike with `power-cut`, unsynced writes survive
     Kill {
         /// Kill only this process
@@ -192,7 +193,7 @@ pub(crate) enum FaultCommand {
 
 /// Selects the node and the duration of a fault.
 #[derive(Debug, Args)]
-pub(crate) struct FaultTarget {
+pub struct FaultTarget {
     /// Node name from `mesh dev status`, or service name in a Compose project
     pub(crate) node: String,
     /// Revert the fault after this duration, such as 30s or 5m, or on Ctrl-C [default: keep it until `mesh chaos heal`]
@@ -204,7 +205,7 @@ pub(crate) struct FaultTarget {
 
 /// Selects the cluster.
 #[derive(Debug, Args)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// Name of the `mesh dev` cluster
     #[arg(long, default_value = "dev")]
     pub(crate) name: String,
@@ -221,7 +222,7 @@ pub(crate) struct Cluster {
 
 /// Selects the traffic that a network fault affects.
 #[derive(Debug, Args)]
-pub(crate) struct CutFlags {
+pub struct CutFlags {
     /// Affect only traffic to and from these nodes [default: all other nodes]
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     from: Vec<String>,

@@ -1,5 +1,7 @@
 //! `mesh dev up|status|kubeconfig|kill|start|down`.
 
+pub(crate) mod flags;
+
 use std::fs;
 use std::time::{Duration, Instant};
 
@@ -9,8 +11,8 @@ use cli_common::admin::status::Status;
 use cli_common::admin::{Request, client};
 use cli_common::text::{Output, table};
 
+use self::flags::DevCommand;
 use crate::chaos;
-use crate::cli::dev::DevCommand;
 use crate::dev::{Component, Node, Sandbox};
 
 /// How long a node may take to become ready on a busy machine.
@@ -23,7 +25,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const SHOWN_LINES: usize = 12;
 
 /// Runs a `mesh dev` subcommand.
-pub(crate) async fn run(command: DevCommand) -> Result<()> {
+pub async fn run(command: DevCommand) -> Result<()> {
     match command {
         DevCommand::Up { nodes, sites, config, dual_stack, disks, name } => {
             let sandbox = Sandbox::make(&name.name, nodes, dual_stack, sites.into())?;

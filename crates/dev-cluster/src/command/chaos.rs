@@ -16,7 +16,7 @@ use crate::chaos::{Chaos, Fault, Kind, Target, forwarder, same};
 const NO_FAULTS: &str = "no active faults";
 
 /// Runs a `mesh chaos` subcommand.
-pub(crate) async fn run(command: ChaosCommand) -> Result<()> {
+pub async fn run(command: ChaosCommand) -> Result<()> {
     match command {
         ChaosCommand::Fault(command) => {
             let (kind, at) = command.fault();

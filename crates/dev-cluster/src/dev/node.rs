@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// One of a node's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Component {
+pub enum Component {
     /// The control process (`mesh up` or `mesh join`)
     Mesh,
     /// The data plane process (`mesh dataplane`)

@@ -10,7 +10,8 @@ use crate::chaos::flags::per_mille;
 use crate::dev::sites::{SiteSpec, Topology};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum DevCommand {
+#[allow(missing_docs, reason = "doc comments here are the help text")]
+pub enum DevCommand {
     /// Create a test cluster, or start its stopped nodes
     Up {
         /// Number of nodes [default: 3]
@@ -71,7 +72,7 @@ pub(crate) enum DevCommand {
 
 /// Spreads the nodes over sites with a router each.
 #[derive(Debug, Args)]
-pub(crate) struct SiteArgs {
+pub struct SiteArgs {
     /// Put the nodes at sites behind routers, such as public:1,home:2,strict:1. The kinds are public, mapped,
     /// forwarded, home, nofirewall, strict, double and blocked. The first site must be public, mapped or forwarded
     #[arg(long, value_name = "KIND:NODES", value_delimiter = ',', value_parser = SiteSpec::parse)]
@@ -93,7 +94,7 @@ impl From<SiteArgs> for Topology {
 
 /// Selects a `mesh dev` cluster and the output format.
 #[derive(Debug, Args)]
-pub(crate) struct DevName {
+pub struct DevName {
     /// Name of the cluster
     #[arg(long, default_value = "dev")]
     pub(crate) name: String,
