@@ -65,16 +65,18 @@ pub fn painted(colour: u8, text: &str) -> String {
 
 /// Parses a number with the unit s, m, h or d into seconds.
 pub fn seconds(text: &str) -> Result<i64> {
-    let wrong = || anyhow!("expected a duration such as 90s, 30m, 24h or 7d");
+    let invalid = || anyhow!("expected a duration such as 90s, 30m, 24h or 7d");
     let unit = match text.chars().last() {
         Some('s') => 1,
         Some('m') => 60,
         Some('h') => 3600,
         Some('d') => 86_400,
-        _ => bail!(wrong()),
+        _ => bail!(invalid()),
     };
-    let number: i64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    number.checked_mul(unit).filter(|seconds| *seconds > 0).ok_or_else(wrong)
+
+    // The unit is one ASCII letter, so this is a character boundary.
+    let number: i64 = text[..text.len() - 1].parse().map_err(|_| invalid())?;
+    number.checked_mul(unit).filter(|seconds| *seconds > 0).ok_or_else(invalid)
 }
 
 /// Maximum for a [`period`], in seconds: one day.
@@ -123,12 +125,15 @@ fn lay_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Opti
     let header = header.iter().map(|&cell| cell.to_owned()).collect();
     let rows = rows.map(|row| row.iter().map(|cell| printable(cell)).collect());
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(rows).collect();
+
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0) + 3).collect();
+
     let last = columns.saturating_sub(1);
     let start: usize = widths.iter().take(last).sum();
     let available = limit.map(|limit| limit.saturating_sub(start)).filter(|available| *available >= LAST_COLUMN);
+
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| match available {
             Some(available) if column == last => wrap(cell, available).join(&format!("\n{:start$}", "")),

@@ -270,10 +270,10 @@ impl Kind {
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
-        let part =
-            |only: &Option<Component>| only.map_or(" of the whole node".into(), |part| format!(" of {}", part.name()));
+
         match self {
-            Self::Kill { only } | Self::Pause { only } => f.write_str(&part(only)),
+            Self::Kill { only: None } | Self::Pause { only: None } => f.write_str(" of the whole node"),
+            Self::Kill { only: Some(only) } | Self::Pause { only: Some(only) } => write!(f, " of {}", only.name()),
             Self::Hang { only } => write!(f, " of {}", only.name()),
             Self::Partition(cut) => write!(f, "{cut}"),
             Self::Loss { cut, per_mille } => write!(f, " of {} %{cut}", f64::from(*per_mille) / 10.0),
@@ -333,19 +333,26 @@ impl Chaos {
             ensure!(names.contains(node), "{} has no node {node:?}; its nodes are {}", self.target, join(&names));
         }
         ensure!(!fault.kind.others().contains(&fault.node), "--from must not include {} itself", fault.node);
+
         let mut store = FaultStore::open(&self.target.dir())?;
         ensure!(
             store.faults.len() < FAULTS_LIMIT,
             "{FAULTS_LIMIT} faults are already active: run `mesh chaos heal` first"
         );
+
         // Record the fault first, so that `heal` can revert it even if the next steps fail.
-        store.faults.retain(|one| !same(one, fault));
+        store.faults.retain(|active| !same(active, fault));
         store.faults.push(fault.clone());
         store.save()?;
+
         self.reconcile(&store.faults)?;
         (fault.kind.handler()?.begin)(&self.target, fault)?;
+
         // The rules of other faults name the node by its address.
-        if fault.kind == Kind::Readdress { self.reconcile(&store.faults) } else { Ok(()) }
+        if fault.kind == Kind::Readdress {
+            self.reconcile(&store.faults)?;
+        }
+        Ok(())
     }
 
     /// Reverts the faults that match `chosen` and returns them.
@@ -354,16 +361,18 @@ impl Chaos {
     /// Fails if a fault cannot be reverted. That fault stays active.
     pub(crate) fn heal(&self, chosen: impl Fn(&Fault) -> bool) -> Result<Vec<Fault>> {
         let mut store = FaultStore::open(&self.target.dir())?;
-        let (mut healed, left): (Vec<_>, Vec<_>) = store.faults.iter().cloned().partition(chosen);
+        let (mut healed, remaining): (Vec<_>, Vec<_>) = store.faults.iter().cloned().partition(chosen);
 
         // Starting a node writes to its disk.
         healed.sort_by_key(|fault| fault.kind != Kind::HangDisk);
         for fault in &healed {
             (fault.kind.handler()?.end)(&self.target, fault)?;
         }
+
         // Reconcile even if no fault was recorded, to clean up after a crash.
-        self.reconcile(&left)?;
-        store.faults = left;
+        self.reconcile(&remaining)?;
+
+        store.faults = remaining;
         store.save()?;
         Ok(healed)
     }
@@ -371,17 +380,24 @@ impl Chaos {
     /// Makes every node's packet filter, links and hooks match these faults.
     fn reconcile(&self, faults: &[Fault]) -> Result<()> {
         let nodes = self.target.nodes()?;
+
+        // A container that is powered off has no namespace.
         for node in nodes.iter().filter(|node| node.namespace.exists()) {
             rules::install(&node.namespace, &rules::of(node, &nodes, faults))?;
             links::install(&node.name, &node.namespace, &self.target.dir(), &links::of(node, &nodes, faults))?;
             Hooks::of(&node.name, faults).write(&node.hooks)?;
         }
+
         let routers: BTreeSet<_> = nodes.iter().filter_map(|node| Some(&node.site.as_ref()?.router)).collect();
         for router in routers.into_iter().filter(|router| router.exists()) {
             rules::install(router, &rules::of_router(router, &nodes, faults))?;
         }
+
         // A public node's address may have changed.
-        if let Target::Dev(sandbox) = &self.target { delay_sites(sandbox) } else { Ok(()) }
+        if let Target::Dev(sandbox) = &self.target {
+            delay_sites(sandbox)?;
+        }
+        Ok(())
     }
 }
 

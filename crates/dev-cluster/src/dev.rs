@@ -62,6 +62,7 @@ impl Sandbox {
     pub(crate) fn make(name: &str, nodes: Option<u16>, dual_stack: bool, mut topology: Topology) -> Result<Self> {
         check_prerequisites(name)?;
         topology.validate()?;
+
         let existing = Self::find(name)?;
         match &existing {
             Some(existing) if topology.is_empty() => topology = existing.topology.clone(),
@@ -72,6 +73,7 @@ impl Sandbox {
             ),
             None => {}
         }
+
         let nodes = if topology.is_empty() {
             nodes.unwrap_or(DEFAULT_NODES)
         } else {
@@ -81,6 +83,7 @@ impl Sandbox {
             total
         };
         ensure!((1..=MAX_NODES).contains(&nodes), "--nodes {nodes}: expected 1 to {MAX_NODES}");
+
         if let Some(existing) = existing {
             ensure!(
                 existing.nodes <= nodes,
@@ -91,10 +94,12 @@ impl Sandbox {
                 existing.dual_stack || !dual_stack,
                 "{name} was created without IPv6: run `mesh dev down --name {name}` first"
             );
+
             let grown = Self { nodes, topology, ..existing };
             grown.save()?;
             return Ok(grown);
         }
+
         let subnet = subnet::take(Path::new(RUN), name)?;
         let sandbox = Self { name: name.into(), nodes, subnet, dual_stack, topology };
         sandbox.save()?;
@@ -104,8 +109,8 @@ impl Sandbox {
     /// Opens an existing sandbox.
     pub(crate) fn open(name: &str) -> Result<Self> {
         check_prerequisites(name)?;
-        let found = Self::find(name)?;
-        found.with_context(|| format!("dev cluster {name:?} not found: create it with `mesh dev up --name {name}`"))
+        Self::find(name)?
+            .with_context(|| format!("dev cluster {name:?} not found: create it with `mesh dev up --name {name}`"))
     }
 
     fn find(name: &str) -> Result<Option<Self>> {
@@ -187,8 +192,8 @@ impl Sandbox {
 
     /// Returns the node with this name or number.
     pub(crate) fn node(&self, name: &str) -> Result<Node<'_>> {
-        let found = self.nodes().find(|node| node.name() == name || node.number.to_string() == name);
-        found
+        self.nodes()
+            .find(|node| node.name() == name || node.number.to_string() == name)
             .with_context(|| format!("{} has no node {name:?}; its nodes are node-1 to node-{}", self.name, self.nodes))
     }
 
@@ -218,10 +223,12 @@ impl Sandbox {
         }
 
         network::remove(self)?;
+
         for dir in [self.run(), self.persistent_dir()] {
             mounts::remove_all(&dir)?;
         }
         subnet::free(Path::new(RUN), self.subnet)?;
+
         for dir in [RUN, PERSISTENT_DIR] {
             // This succeeds only after the last sandbox is removed.
             let _ = fs::remove_dir(dir);
@@ -238,14 +245,16 @@ fn check_prerequisites(name: &str) -> Result<()> {
         "--name {name:?}: expected up to {MAX_NAME} lower case letters, digits and '-'"
     );
     ensure!(nix::unistd::geteuid().is_root(), "mesh dev creates network namespaces: run it as root");
+
     let missing: Vec<_> = PROGRAMS.iter().filter(|(program, _)| !is_installed(program)).collect();
-    if !missing.is_empty() {
-        let mut packages: Vec<_> = missing.iter().map(|(_, package)| *package).collect();
-        packages.dedup();
-        let programs: Vec<_> = missing.iter().map(|(program, _)| *program).collect();
-        bail!("{} missing; run: apt-get install -y {}", programs.join(", "), packages.join(" "));
+    if missing.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    let programs: Vec<_> = missing.iter().map(|(program, _)| *program).collect();
+    let mut packages: Vec<_> = missing.iter().map(|(_, package)| *package).collect();
+    packages.dedup();
+    bail!("{} missing; run: apt-get install -y {}", programs.join(", "), packages.join(" "))
 }
 
 /// The required binaries and their Debian packages.

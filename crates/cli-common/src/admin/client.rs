@@ -48,6 +48,8 @@ pub async fn call_when_running<T: DeserializeOwned>(
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
+
+    // The node may itself wait for that long before it responds.
     exchange(stream, request, startup_timeout + RESPONSE_TIMEOUT).await
 }
 
@@ -99,11 +101,13 @@ async fn send_request<T: DeserializeOwned>(
 ) -> Result<(T, Channel)> {
     let (reader, writer) = stream.into_split();
     let mut channel = Channel::new(reader, writer);
+
     let call = async {
         channel.send(&serde_json::to_vec(request)?).await?;
         channel.finish().await?;
         channel.receive().await?.ok_or_else(|| anyhow!("mesh exited before it responded"))
     };
+
     let response = timeout(limit, call).await.map_err(|_| anyhow!("mesh did not respond within {limit:?}"))??;
     Ok((decode(&response)?, channel))
 }

@@ -21,13 +21,14 @@ pub fn remove(pods: &[String]) {
 pub fn remove_node(name: &str) -> usize {
     // cgroup v2 has one hierarchy, and v1 has one per controller.
     let roots = dirs(Path::new(ROOT)).into_iter().chain([PathBuf::from(ROOT)]);
-    let found: Vec<PathBuf> = roots.map(|root| root.join("mesh")).filter(|group| group.join(name).is_dir()).collect();
-    for group in &found {
+    let groups: Vec<PathBuf> = roots.map(|root| root.join("mesh")).filter(|group| group.join(name).is_dir()).collect();
+
+    for group in &groups {
         remove_tree(&group.join(name), DEPTH);
         // This fails harmlessly while another node's cgroups exist.
         let _ = fs::remove_dir(group);
     }
-    found.len()
+    groups.len()
 }
 
 fn remove_matching(group: &Path, pods: &[String], depth: usize) {

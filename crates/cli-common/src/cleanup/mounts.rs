@@ -16,6 +16,7 @@ pub fn unmount_below(dir: &Path) -> Result<()> {
 
 /// Unmounts a path, if it is a mount point.
 pub fn unmount(path: &Path) -> Result<()> {
+    // EINVAL means that the path is not a mount point.
     // Detach lazily, because a killed process may still hold the mount open for a moment.
     match umount2(path, MntFlags::MNT_DETACH) {
         Err(error) if error != nix::Error::EINVAL => Err(error).with_context(|| format!("unmount {}", path.display())),
@@ -41,6 +42,7 @@ pub fn below(dir: &Path) -> Result<Vec<PathBuf>> {
 
 /// Decodes the octal escapes that `mountinfo` uses for spaces, tabs, newlines and backslashes.
 fn unescape(path: &str) -> String {
+    // The backslash comes last, so that a decoded one cannot start another escape.
     ["\\040", "\\011", "\\012", "\\134"]
         .iter()
         .zip([" ", "\t", "\n", "\\"])

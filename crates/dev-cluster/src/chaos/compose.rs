@@ -49,10 +49,16 @@ impl Compose {
     /// Opens the project. Fails if a container has not opted in, unless `yes_break_it` is set.
     pub(super) fn open(project: &str, yes_break_it: bool) -> Result<Self> {
         require_root()?;
+
         let compose = Self { project: project.to_owned(), machines: Mutex::default() };
         let containers = compose.containers()?;
         ensure!(!containers.is_empty(), "Compose project {project:?} not found: start it with `docker compose up`");
-        let unlabeled: Vec<_> = containers.iter().filter(|one| !one.opted_in).map(|one| one.name.as_str()).collect();
+
+        let unlabeled: Vec<_> = containers
+            .iter()
+            .filter(|container| !container.opted_in)
+            .map(|container| container.name.as_str())
+            .collect();
         let (label, value) = OPT_IN_LABEL;
         ensure!(
             yes_break_it || unlabeled.is_empty(),
@@ -60,6 +66,7 @@ impl Compose {
              label, or pass --yes-break-it",
             unlabeled.join(", ")
         );
+
         Ok(compose)
     }
 
@@ -74,6 +81,7 @@ impl Compose {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
+
         let inspected: Vec<Value> = serde_json::from_str(&docker(&[["inspect"].as_slice(), &ids].concat())?)?;
         let mut containers: Vec<_> = inspected.iter().map(container).collect::<Result<_>>()?;
         containers.sort_by(|a, b| a.name.cmp(&b.name));
@@ -81,8 +89,8 @@ impl Compose {
     }
 
     fn container(&self, node: &str) -> Result<Container> {
-        let found = self.containers()?.into_iter().find(|one| one.name == node);
-        found.with_context(|| format!("Compose project {:?} has no service {node:?}", self.project))
+        let matching = self.containers()?.into_iter().find(|container| container.name == node);
+        matching.with_context(|| format!("Compose project {:?} has no service {node:?}", self.project))
     }
 
     pub(super) fn nodes(&self) -> Result<Vec<NodeHandle>> {
@@ -116,6 +124,7 @@ impl Compose {
         if container.pid == 0 {
             return Ok(());
         }
+
         docker(&["kill", &container.id]).map(drop)
     }
 
@@ -145,12 +154,14 @@ impl Container {
 fn container(inspected: &Value) -> Result<Container> {
     let labels = &inspected["Config"]["Labels"];
     let name = labels["com.docker.compose.service"].as_str().context("container has no Compose service label")?;
+
     let networks = inspected["NetworkSettings"]["Networks"].as_object();
     // A stopped container only has its configured static address.
     let addresses = networks.into_iter().flat_map(|networks| networks.values()).flat_map(|network| {
         [network["IPAddress"].as_str(), network["IPAMConfig"]["IPv4Address"].as_str()].into_iter().flatten()
     });
     let address = addresses.filter_map(|text| text.parse().ok()).next();
+
     let (label, value) = OPT_IN_LABEL;
     Ok(Container {
         id: inspected["Id"].as_str().context("container has no ID")?.to_owned(),

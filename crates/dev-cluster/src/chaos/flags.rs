@@ -280,9 +280,10 @@ impl FaultCommand {
 
 /// Parses a percentage into thousandths.
 pub(crate) fn per_mille(text: &str) -> Result<u16> {
-    let wrong = || anyhow!("expected a percentage from 0.1 to 100");
-    let percent: f64 = text.trim_end_matches('%').parse().map_err(|_| wrong())?;
-    ensure!((0.1..=100.0).contains(&percent), wrong());
+    let invalid = || anyhow!("expected a percentage from 0.1 to 100");
+    let percent: f64 = text.trim_end_matches('%').parse().map_err(|_| invalid())?;
+    ensure!((0.1..=100.0).contains(&percent), invalid());
+
     // The range check above limits this to 1..=1000.
     Ok((percent * 10.0).round() as u16)
 }
@@ -298,10 +299,16 @@ fn rate(text: &str) -> Result<u64> {
 
 /// Parses a signed duration into milliseconds.
 fn shift(text: &str) -> Result<i64> {
-    let (sign, far) = text.strip_prefix('-').map_or((1, text.strip_prefix('+').unwrap_or(text)), |far| (-1, far));
-    let valid = millis(far).filter(|millis| (1..=CLOCK_LIMIT * 3_600_000).contains(millis));
-    let valid = valid.and_then(|millis| i64::try_from(millis).ok()).map(|millis| sign * millis);
-    valid.ok_or_else(|| anyhow!("expected an offset such as 10m or -10m, up to {CLOCK_LIMIT}h"))
+    let (sign, magnitude) = match text.strip_prefix('-') {
+        Some(magnitude) => (-1, magnitude),
+        None => (1, text.strip_prefix('+').unwrap_or(text)),
+    };
+
+    millis(magnitude)
+        .filter(|millis| (1..=CLOCK_LIMIT * 3_600_000).contains(millis))
+        .and_then(|millis| i64::try_from(millis).ok())
+        .map(|millis| sign * millis)
+        .ok_or_else(|| anyhow!("expected an offset such as 10m or -10m, up to {CLOCK_LIMIT}h"))
 }
 
 #[cfg(test)]
@@ -316,9 +323,11 @@ mod tests {
             [600_000, 600_000, -600_000, 63_072_000_000,]
         );
         assert_eq!([shift("0s"), shift("--1s"), shift("-"), shift("17521h")], [None; 4]);
+
         let rate = |text| rate(text).ok();
         assert_eq!([rate("500kbit"), rate("10Mbit"), rate("1gbit")], [500_000, 10_000_000, 1_000_000_000].map(Some));
         assert_eq!([rate("0mbit"), rate("10"), rate("mbit"), rate("99999999999999gbit")], [None; 4]);
+
         let part = |text| per_mille(text).ok();
         assert_eq!([part("5"), part("0.5"), part("100"), part("10%")], [50, 5, 1000, 100].map(Some));
         assert_eq!([part("0"), part("101"), part("x"), part("NaN")], [None; 4]);

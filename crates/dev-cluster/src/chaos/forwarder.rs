@@ -31,12 +31,16 @@ const FRAME_MAX: usize = 16 << 10;
 
 /// Forwards until the file `links` or the network namespace is gone. Prints one line when the device exists.
 pub(crate) async fn run(namespace: &Path, links: &Path) -> Result<()> {
+    // `links::install` tests this lock to learn whether a forwarder runs, and waits on it for the exit.
     let lock = File::create(lock_path(links))?;
     lock.lock()?;
+
     let identity = processes::namespace(namespace);
     let device = open_tap(namespace)?;
     println!("ready");
+
     let (mut shaper, mut reload, mut buffer) = (Shaper::default(), interval(RELOAD_INTERVAL), vec![0; FRAME_MAX]);
+
     loop {
         let due = shaper.next_due();
         tokio::select! {
@@ -62,6 +66,8 @@ fn open_tap(namespace: &Path) -> Result<AsyncDevice> {
         setns(file, CloneFlags::CLONE_NEWNET)?;
         Ok(DeviceBuilder::new().name(TAP).layer(Layer::L2).build_sync()?)
     };
+
+    // `setns` moves only the calling thread, so a temporary thread keeps the process outside the namespace.
     let device = std::thread::spawn(create).join().map_err(|_| anyhow!("creating the TAP device panicked"))?;
     Ok(AsyncDevice::new(device.context("failed to create a TAP device")?)?)
 }
@@ -84,9 +90,11 @@ impl Shaper {
         if self.queued_bytes + frame.len() > QUEUED_MAX {
             return;
         }
+
         // The rules may divert a new peer's frames before the next reload.
         let unshaped = Link { to, delay_millis: 0, bits_per_second: None };
         let link = self.links.iter().find(|link| link.to == to).unwrap_or(&unshaped);
+
         let mut sent = now;
         if let Some(rate) = link.bits_per_second {
             let start = self.busy_until.get(&to).map_or(now, |busy| now.max(*busy));
@@ -96,6 +104,7 @@ impl Shaper {
             sent = start + Duration::from_nanos(frame.len() as u64 * 8 * 1_000_000_000 / rate.max(1));
             self.busy_until.insert(to, sent);
         }
+
         self.arrivals += 1;
         self.queued_bytes += frame.len();
         self.queue.insert((sent + Duration::from_millis(link.delay_millis), self.arrivals), frame.to_vec());
@@ -114,6 +123,7 @@ impl Shaper {
 
 /// The destination IP of an Ethernet frame.
 fn destination(frame: &[u8]) -> Option<IpAddr> {
+    // The EtherType follows two MAC addresses. The offsets of the destination include the 14 bytes of this header.
     match frame.get(12..14)? {
         [0x08, 0x00] => frame.get(30..)?.first_chunk::<4>().map(|ip| IpAddr::from(*ip)),
         [0x86, 0xdd] => frame.get(38..)?.first_chunk::<16>().map(|ip| IpAddr::from(*ip)),
@@ -138,16 +148,20 @@ mod tests {
         let link = |host: u8, bits_per_second| Link { to: [10, 0, 0, host].into(), delay_millis: 5, bits_per_second };
         let mut shaper = Shaper { links: vec![link(1, Some(1_000_000)), link(2, None)], ..Shaper::default() };
         let start = Instant::now();
+
         (0..50).for_each(|_| shaper.push(&frame(1), start));
         shaper.push(&frame(2), start);
         (0..34).for_each(|length| shaper.push(&frame(2)[..length], start));
+
         assert_eq!(shaper.pop(start), None);
-        let mut left = Vec::new();
+
+        let mut departures = Vec::new();
         while let Some(due) = shaper.next_due() {
-            left.push((shaper.pop(due).unwrap()[33], (due - start).as_millis()));
+            departures.push((shaper.pop(due).unwrap()[33], (due - start).as_millis()));
         }
+
         let paced = (1..=11).map(|count| (1, 5 + 10 * count));
-        assert_eq!(left, [(2, 5)].into_iter().chain(paced).collect::<Vec<_>>());
+        assert_eq!(departures, [(2, 5)].into_iter().chain(paced).collect::<Vec<_>>());
         assert_eq!(shaper.queued_bytes, 0);
     }
 }

@@ -54,14 +54,15 @@ impl Hooks {
 
     /// Writes the hooks file, or removes it if there are no hooks.
     pub(super) fn write(&self, path: &Path) -> Result<()> {
-        let done = if *self == Self::default() {
+        let result = if *self == Self::default() {
             fs::remove_file(path)
         } else {
             // Replace the file atomically, because the node may read it at any time.
             let dir = path.parent().map_or(Ok(()), fs::create_dir_all);
             dir.and_then(|()| atomic::write_unsynced(path, &serde_json::to_vec(self)?, 0o644))
         };
-        match done {
+
+        match result {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error).with_context(|| path.display().to_string()),
             _ => Ok(()),
         }

@@ -49,6 +49,7 @@ pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> V
         let applies =
             |fault: &&Fault| fault.kind.cut().is_some_and(|cut| rules::affects(fault, cut, &node.name, &to.name));
         let mut link = Link { to: node.address_of(to), delay_millis: 0, bits_per_second: None };
+
         for fault in faults.iter().filter(applies) {
             match fault.kind {
                 Kind::Delay { delay_millis, .. } => link.delay_millis += delay_millis,
@@ -58,8 +59,10 @@ pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> V
                 _ => {}
             }
         }
+
         (link.delay_millis > 0 || link.bits_per_second.is_some()).then_some(link)
     };
+
     nodes.iter().filter(|to| to.name != node.name).filter_map(link).collect()
 }
 
@@ -67,9 +70,11 @@ pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> V
 pub(crate) fn delay_sites(sandbox: &Sandbox) -> Result<()> {
     let delay_millis = sandbox.topology.delay_millis;
     for site in sandbox.sites() {
+        // Without a delay, there are no links, which stops a forwarder that is still running.
         let remote = sandbox.nodes().filter(|node| delay_millis > 0 && node.site().as_ref() != Some(&site));
         let addresses: BTreeSet<IpAddr> = remote.map(|node| node.public_address().into()).collect();
         let links: Vec<_> = addresses.into_iter().map(|to| Link { to, delay_millis, bits_per_second: None }).collect();
+
         let [_, edge_router] = sandbox.router_files(&site);
         fs::create_dir_all(sandbox.run())?;
         install(&format!("site-{}", site.name), &edge_router, &sandbox.run(), &links)?;
@@ -95,11 +100,16 @@ pub(super) fn install(name: &str, namespace: &Path, directory: &Path, links: &[L
         }
         return Ok(());
     }
+
     atomic::write_unsynced(&path, &serde_json::to_vec(links)?, 0o644)?;
+
+    // A running forwarder holds the lock, and reloads the file by itself.
     let is_stopped = File::create(lock_path(&path))?.try_lock().is_ok();
     if is_stopped {
         start_forwarder(name, namespace, &path)?;
     }
+
+    // The rules name the TAP device, so they come after the forwarder has created it.
     rules::nft(namespace, &table(links)).context("delay and bandwidth faults need Linux 5.16 and nftables 1.0.1")
 }
 
@@ -108,13 +118,18 @@ fn start_forwarder(name: &str, namespace: &Path, links: &Path) -> Result<()> {
     command.args(["chaos", "forward"]).arg(namespace).arg(links);
     // Use a separate process group, so that the forwarder outlives this command and is not hit by Ctrl-C.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
     let mut child = command.spawn().context("failed to start the packet forwarder")?;
+
+    // The forwarder prints a line once its device exists. If it fails, the pipe is closed without one.
     let mut ready = String::new();
     BufReader::new(child.stdout.take().context("stdout is piped")?).read_line(&mut ready)?;
     if ready.is_empty() {
         let output = child.wait_with_output()?;
         bail!("the packet forwarder of {name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
+
+    // Reap the forwarder if it exits before this command does.
     std::thread::spawn(move || child.wait());
     Ok(())
 }
@@ -125,6 +140,7 @@ fn table(links: &[Link]) -> String {
         format!("meta mark != {FORWARDED_MARK} {family} daddr {} fwd to \"{TAP}\"\n", link.to)
     };
     let diversions: String = links.iter().map(divert).collect();
+
     format!(
         "{DELETE_TABLE}table netdev mesh-chaos {{\n\
          chain divert {{\ntype filter hook egress device \"{UPLINK}\" priority 0;\n{diversions}}}\n\
@@ -151,6 +167,7 @@ mod tests {
             from: from.iter().map(|name| (*name).to_owned()).collect(),
             direction,
         };
+
         let faults = [
             ("node-1", Kind::Delay { cut: cut(&[], Direction::Out), delay_millis: 50 }),
             ("node-2", Kind::Delay { cut: cut(&["node-1"], Direction::Both), delay_millis: 7 }),
@@ -159,6 +176,7 @@ mod tests {
             ("node-3", Kind::Partition(cut(&[], Direction::Both))),
         ];
         let faults = faults.map(|(node, kind)| Fault { node: node.into(), kind, since: 0, until: None });
+
         let link =
             |to: u8, delay_millis, bits_per_second| Link { to: [10, 0, 0, to].into(), delay_millis, bits_per_second };
         assert_eq!(of(&nodes[0], &nodes, &faults), [link(2, 57, None), link(3, 50, Some(8000))]);

@@ -41,6 +41,7 @@ pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> V
     let mut rules = Vec::new();
     for (fault, cut, per_mille) in faults.iter().filter_map(drops) {
         let peers = nodes.iter().filter(|from| from.name != node.name && affects(fault, cut, &from.name, &node.name));
+        // If the sender has the fault and is at another site, its router drops the packets.
         let peers = peers.filter(|from| fault.node == node.name || !node.is_remote(from));
         let senders: BTreeSet<IpAddr> = peers.map(|from| node.address_of(from)).collect();
         rules.extend(senders.into_iter().map(|from| Rule { from, to: None, per_mille }));
@@ -54,6 +55,7 @@ pub(super) fn of_router(router: &Path, nodes: &[NodeHandle], faults: &[Fault]) -
     for (fault, cut, per_mille) in faults.iter().filter_map(drops) {
         let is_here = |node: &&NodeHandle| node.site.as_ref().is_some_and(|site| site.router == router);
         let Some(node) = nodes.iter().filter(is_here).find(|node| node.name == fault.node) else { continue };
+
         let peers = nodes.iter().filter(|to| node.is_remote(to) && affects(fault, cut, &node.name, &to.name));
         let receivers: BTreeSet<IpAddr> = peers.map(|to| node.address_of(to)).collect();
         rules.extend(receivers.into_iter().map(|to| Rule { from: node.address, to: Some(to), per_mille }));
@@ -72,18 +74,20 @@ fn drops(fault: &Fault) -> Option<(&Fault, &TrafficSelector, u16)> {
 
 /// Returns whether a fault affects packets from one node to another.
 pub(super) fn affects(fault: &Fault, cut: &TrafficSelector, from: &str, to: &str) -> bool {
-    let named = |other: &str| cut.from.is_empty() || cut.from.iter().any(|name| name == other);
-    let inward = to == fault.node && named(from) && cut.direction != Direction::Out;
-    let outward = from == fault.node && named(to) && cut.direction != Direction::In;
-    inward || outward
+    let is_named = |other: &str| cut.from.is_empty() || cut.from.iter().any(|name| name == other);
+    let is_inbound = to == fault.node && is_named(from) && cut.direction != Direction::Out;
+    let is_outbound = from == fault.node && is_named(to) && cut.direction != Direction::In;
+    is_inbound || is_outbound
 }
 
 /// Renders input for `nft -f` that replaces the previous table.
 fn text(rules: &[Rule]) -> String {
+    // Deleting a missing table is an error, so the table is declared first.
     let mut text = "table inet mesh-chaos {}\ndelete table inet mesh-chaos\n".to_owned();
     if rules.is_empty() {
         return text;
     }
+
     let _ = writeln!(text, "table inet mesh-chaos {{\nchain in {{\ntype filter hook prerouting priority {PRIORITY};");
     for Rule { from, to, per_mille } in rules {
         let family = if from.is_ipv4() { "ip" } else { "ip6" };
@@ -91,6 +95,7 @@ fn text(rules: &[Rule]) -> String {
         let to = to.map(|to| format!("{family} daddr {to} ")).unwrap_or_default();
         let _ = writeln!(text, "{family} saddr {from} {to}{chance}drop");
     }
+
     text.push_str("}\n}\n");
     text
 }
@@ -112,7 +117,10 @@ pub(super) fn nft(namespace: &Path, commands: &str) -> Result<()> {
         .stderr(Stdio::piped())
         .spawn()
         .context("cannot run nsenter and nft: apt-get install -y util-linux nftables")?;
+
+    // The pipe is closed at the end of this statement, which lets nft finish.
     child.stdin.take().context("stdin is piped")?.write_all(commands.as_bytes())?;
+
     let output = child.wait_with_output()?;
     if !output.status.success() {
         bail!("nft failed in {}: {}", namespace.display(), String::from_utf8_lossy(&output.stderr).trim());
@@ -151,6 +159,7 @@ mod tests {
                 lost.push((from, to, rule.per_mille));
             }
         }
+
         lost.sort_unstable();
         assert_eq!(lost, expect, "{faults:?}");
     }
@@ -176,6 +185,7 @@ mod tests {
         };
         let nodes = [at(1, "/a", 1), at(2, "/b", 2), at(3, "/b", 2)];
         let faults = [fault(2, &[], Direction::Both, ALL)];
+
         let rule =
             |from: [u8; 4], to: Option<[u8; 4]>| Rule { from: from.into(), to: to.map(IpAddr::from), per_mille: ALL };
         assert_eq!(of(&nodes[0], &nodes, &faults), []);

@@ -50,6 +50,7 @@ fn run_blocking(access: &Arc<Access>, args: &RunArgs) -> Result<()> {
     ensure!(lock.try_lock().is_ok(), "another `mesh chaos run` is using {target}");
 
     if let Some(path) = &args.timeline {
+        // Fail on a bad path now, before the test pods are started.
         File::create(path).with_context(|| format!("cannot create the --timeline file {}", path.display()))?;
     }
     wait_until_healthy(access)?;

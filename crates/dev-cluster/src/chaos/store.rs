@@ -23,17 +23,21 @@ impl FaultStore {
         let read = || {
             let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
             file.lock()?;
+
             let mut text = String::new();
             file.read_to_string(&mut text)?;
             let faults = if text.is_empty() { Vec::new() } else { serde_json::from_str(&text)? };
             anyhow::Ok(Self { faults, file })
         };
+
         read().with_context(|| path.display().to_string())
     }
 
     /// Writes the faults back to the file.
     pub(super) fn save(&mut self) -> Result<()> {
         let text = serde_json::to_vec_pretty(&self.faults)?;
+
+        // The file is rewritten in place, because a rename would leave the lock on the old file.
         self.file.seek(SeekFrom::Start(0))?;
         self.file.set_len(0)?;
         Ok(self.file.write_all(&text)?)

@@ -78,22 +78,22 @@ impl Target {
 
     /// Returns the cluster's nodes.
     pub(crate) fn nodes(&self) -> Result<Vec<NodeHandle>> {
-        match self {
-            Self::Dev(sandbox) => Ok(sandbox
-                .nodes()
-                .map(|node| NodeHandle {
-                    name: node.name(),
-                    address: node.local_address().into(),
-                    site: node.site().map(|site| {
-                        let [router, _] = sandbox.router_files(&site);
-                        SiteHandle { router, public_address: node.public_address().into() }
-                    }),
-                    namespace: node.namespace_file(),
-                    hooks: node.hooks(),
-                })
-                .collect()),
-            Self::Compose(compose) => compose.nodes(),
-        }
+        let sandbox = match self {
+            Self::Dev(sandbox) => sandbox,
+            Self::Compose(compose) => return compose.nodes(),
+        };
+
+        let handles = sandbox.nodes().map(|node| NodeHandle {
+            name: node.name(),
+            address: node.local_address().into(),
+            site: node.site().map(|site| {
+                let [router, _] = sandbox.router_files(&site);
+                SiteHandle { router, public_address: node.public_address().into() }
+            }),
+            namespace: node.namespace_file(),
+            hooks: node.hooks(),
+        });
+        Ok(handles.collect())
     }
 
     /// Returns a node's full name. A `mesh dev` node can also be given by number.
@@ -150,7 +150,7 @@ impl Target {
     /// Kills a node, or one of its processes.
     pub(super) fn power_off(&self, node: &str, only: Option<Component>) -> Result<()> {
         match (self, only) {
-            (Self::Dev(sandbox), Some(part)) => sandbox.node(node)?.kill(part).map(drop),
+            (Self::Dev(sandbox), Some(component)) => sandbox.node(node)?.kill(component).map(drop),
             (Self::Dev(sandbox), None) => sandbox.node(node)?.kill_all().map(drop),
             (Self::Compose(_), Some(_)) => self.signal(node, only, Signal::SIGKILL).map(drop),
             (Self::Compose(compose), None) => compose.kill(node),
@@ -218,14 +218,15 @@ impl Target {
 
     /// Returns the processes of a node, or of one of its components.
     pub(super) fn processes(&self, node: &str, only: Option<Component>) -> Result<Vec<Process>> {
-        let found = match self {
+        let all = match self {
             Self::Dev(sandbox) => sandbox.node(node)?.processes()?,
             Self::Compose(compose) => {
                 let namespace = processes::namespace(&compose.machine(node)?.namespace);
                 processes::within(&BTreeSet::from_iter(namespace))?
             }
         };
-        Ok(found.into_iter().filter(|one| only.is_none_or(|part| part.is(one))).collect())
+
+        Ok(all.into_iter().filter(|process| only.is_none_or(|component| component.is(process))).collect())
     }
 
     /// Returns a node's health.
@@ -242,17 +243,23 @@ impl Target {
     pub(crate) async fn relay_of(&self, node: &str, peer: Option<&str>) -> Result<String> {
         let mut members = self.status(node).await?.members;
         members.retain(|member| member.name != node && member.reachable);
+
         for member in members.iter().filter(|member| peer.is_none_or(|peer| peer == member.name)) {
             let request = Request::Ping { node: member.name.clone(), limit_millis: PING_TIMEOUT_MILLIS };
             let ping: PingResult = self.call(node, &request).await?;
+
             let mut paths = [ping.pods_path, ping.control_path].into_iter().flatten();
-            if let Some(relay) = paths.find_map(|used| members.iter().find(|one| used.path.via == Via::Relay(one.id))) {
+            if let Some(relay) =
+                paths.find_map(|used| members.iter().find(|relay| used.path.via == Via::Relay(relay.id)))
+            {
                 return Ok(relay.name.clone());
             }
         }
+
         if let Some(peer) = peer {
             bail!("the path from {node} to {peer} is not relayed: see `mesh ping {peer}` on {node}");
         }
+
         let relay = members.into_iter().find(|member| member.relay);
         relay.map(|relay| relay.name).with_context(|| format!("{node} reaches no relay"))
     }
@@ -269,11 +276,13 @@ impl Target {
 
 fn degraded_reason(status: &Status) -> Option<String> {
     use cli_common::admin::status::DataplaneStatus::{Down, Up};
+
     let unreachable: Vec<_> =
         status.members.iter().filter(|member| !member.reachable).map(|member| member.name.as_str()).collect();
     if !unreachable.is_empty() {
         return Some(format!("cannot reach {}", unreachable.join(", ")));
     }
+
     match &status.dataplane {
         Some(Down(why)) => Some(format!("its data plane is down: {why}")),
         Some(Up(state)) if state.peers_reached < state.peers => {

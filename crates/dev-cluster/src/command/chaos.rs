@@ -50,13 +50,17 @@ async fn inject(kind: Kind, at: FaultTarget) -> Result<()> {
     let since = unix_now();
     let until = at.period.map(|period| since.saturating_add(i64::try_from(period.as_secs()).unwrap_or(i64::MAX)));
     let fault = Fault { node: chaos.target().name_of(&at.node)?, kind: with_full_names(kind, &chaos)?, since, until };
+
     // Install the signal handlers first, so that Ctrl-C always heals the fault.
     let interrupt = at.period.map(|period| Ok::<_, anyhow::Error>((period, interruption()?))).transpose()?;
+
     let injected = chaos.begin(&fault);
     if injected.is_err() {
-        let _ = chaos.heal(|one| same(one, &fault));
+        // The fault may have been recorded and partly applied.
+        let _ = chaos.heal(|active| same(active, &fault));
         return injected;
     }
+
     let output = at.cluster.output;
     let Some((period, interrupt)) = interrupt else {
         return output.print(
@@ -64,15 +68,18 @@ async fn inject(kind: Kind, at: FaultTarget) -> Result<()> {
             format_args!("{}: {} until `mesh chaos heal`", fault.node, fault.kind),
         );
     };
+
     output.print(
         &with_both_names(&fault, fields::CHAOS)?,
         format_args!("{}: {} for {period:?}; press Ctrl-C to heal it early", fault.node, fault.kind),
     )?;
+
     tokio::select! {
         () = sleep(period) => {}
         () = interrupt => {}
     }
-    chaos.heal(|one| same(one, &fault))?;
+
+    chaos.heal(|active| same(active, &fault))?;
     if output == Output::Table {
         println!("{}", healed(&fault));
     }
@@ -96,6 +103,7 @@ fn healed(fault: &Fault) -> String {
 fn heal(chaos: &Chaos, node: Option<&str>, output: Output) -> Result<()> {
     let node = node.map(|node| chaos.target().name_of(node)).transpose()?;
     let faults = chaos.heal(|fault| node.as_ref().is_none_or(|node| *node == fault.node))?;
+
     let message = match faults.as_slice() {
         [] => NO_FAULTS.to_owned(),
         faults => faults.iter().map(healed).collect::<Vec<_>>().join("\n"),
@@ -108,10 +116,11 @@ fn status(chaos: &Chaos, output: Output) -> Result<()> {
     if faults.is_empty() {
         return output.print(&faults, NO_FAULTS);
     }
+
     let now = unix_now();
     let rows = faults.iter().map(|fault| {
-        let left = fault.until.map_or("`mesh chaos heal`".into(), |until| age(until - now));
-        vec![fault.node.clone(), fault.kind.to_string(), age(now - fault.since), left]
+        let ends = fault.until.map_or("`mesh chaos heal`".into(), |until| age(until - now));
+        vec![fault.node.clone(), fault.kind.to_string(), age(now - fault.since), ends]
     });
     output.print(&with_both_names(&faults, fields::CHAOS)?, table(&["NODE", "FAULT", "AGE", "ENDS"], rows))
 }

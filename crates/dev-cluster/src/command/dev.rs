@@ -35,6 +35,7 @@ pub async fn run(command: DevCommand) -> Result<()> {
             if let Some(config) = config {
                 fs::copy(&config, sandbox.config()).with_context(|| config.display().to_string())?;
             }
+
             up(&sandbox, name.output).await
         }
         DevCommand::Status { name } => status(&Sandbox::open(&name.name)?, name.output).await,
@@ -54,14 +55,17 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     let started = Instant::now();
     sandbox.wire()?;
     chaos::delay_sites(sandbox)?;
+
     let mut nodes = sandbox.nodes();
     let first = nodes.next().context("the cluster has no nodes")?;
     first.start(None)?;
     // The first node of a new cluster becomes ready alone. After a restart it may need the others for a quorum.
     if !nodes.clone().any(|node| node.is_member()) {
-        ready(first).await?;
-        tick("node-1 created the cluster", started);
+        wait_until_ready(first).await?;
+        print_step("node-1 created the cluster", started);
     }
+
+    // After a restart, this may fail for lack of a quorum. That matters only if a node still has to join.
     let line = join_line(sandbox, first).await;
     for node in nodes.clone() {
         match (node.is_member(), &line) {
@@ -70,16 +74,18 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
             (false, Err(error)) => return Err(anyhow!("{error:#}")),
         }
     }
+
     for node in sandbox.nodes() {
-        if let Err(error) = ready(node).await {
+        if let Err(error) = wait_until_ready(node).await {
             // This node may only lack the quorum of others that could not start.
             sandbox.nodes().try_for_each(ensure_running)?;
             return Err(error);
         }
 
         let site = node.site().map(|site| format!(" in site {}", site.name)).unwrap_or_default();
-        tick(&format!("{} is ready at {}{site}", node.name(), node.address()), started);
+        print_step(&format!("{} is ready at {}{site}", node.name(), node.address()), started);
     }
+
     fs::write(sandbox.kubeconfig(), kubeconfig(sandbox, None).await?)?;
     let nodes = sandbox.nodes().map(describe);
     let json = json!({ "name": sandbox.name, "nodes": nodes.collect::<Vec<_>>(), "kubeconfig": sandbox.kubeconfig() });
@@ -111,22 +117,24 @@ async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
     if sandbox.nodes().all(|node| node.is_member()) {
         return Ok(String::new());
     }
-    ready(first).await?;
+    wait_until_ready(first).await?;
+
     let request = Request::CreateToken { ttl_seconds: READY_TIMEOUT.as_secs().try_into()?, once: false };
-    let mut last = anyhow!("{} has no members", sandbox.name);
+    let mut last_error = anyhow!("{} has no members", sandbox.name);
     // The first node may not reach a voter yet.
     for node in sandbox.nodes().filter(Node::is_member) {
         match client::call(&node.data_dir(), &request).await {
             Ok(line) => return Ok(line),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-async fn ready(node: Node<'_>) -> Result<Status> {
+async fn wait_until_ready(node: Node<'_>) -> Result<Status> {
     let request = Request::Status { wait_seconds: Some(READY_TIMEOUT.as_secs()) };
     let status: Result<Status> = client::call_when_running(&node.data_dir(), &request, READY_TIMEOUT).await;
+
     let outcome = match status {
         Ok(Status { why_not_ready: Some(why), .. }) => Err(anyhow!(why)),
         other => other,
@@ -146,28 +154,31 @@ fn log_tail(node: Node<'_>) -> String {
     lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
 }
 
-fn tick(what: &str, started: Instant) {
-    eprintln!("  [x] {what} ({:.1} s)", started.elapsed().as_secs_f32());
+fn print_step(step: &str, started: Instant) {
+    eprintln!("  [x] {step} ({:.1} s)", started.elapsed().as_secs_f32());
 }
 
 async fn status(sandbox: &Sandbox, output: Output) -> Result<()> {
     let mut rows = Vec::new();
     for node in sandbox.nodes() {
         let mut row = describe(node);
-        row["pids"] = parts(node)?;
+        row["pids"] = process_ids(node)?;
         row["state"] = state_of(node).await.into();
         rows.push(row);
     }
+
     if output == Output::Json {
         println!("{}", serde_json::to_string_pretty(&json!({ "name": sandbox.name, "nodes": rows }))?);
         return Ok(());
     }
+
     let mut columns = vec![("NAME", "/name"), ("ADDRESS", "/address")];
     if !sandbox.topology.is_empty() {
         columns.extend([("SITE", "/site"), ("LOCAL-IP", "/localAddress"), ("PUBLIC-IP", "/publicAddress")]);
     }
     columns.extend([("MESH", "/pids/mesh"), ("DATAPLANE", "/pids/dataplane"), ("CONTAINERD", "/pids/containerd")]);
     columns.push(("STATE", "/state"));
+
     let cell = |row: &Value, field: &str| match row.pointer(field) {
         Some(Value::String(text)) => text.clone(),
         Some(Value::Number(pid)) => pid.to_string(),
@@ -179,12 +190,13 @@ async fn status(sandbox: &Sandbox, output: Output) -> Result<()> {
     Ok(())
 }
 
-fn parts(node: Node<'_>) -> Result<Value> {
-    let mut parts = api_json::Map::new();
-    for part in Component::ALL {
-        parts.insert(part.name(), node.process(part)?.into());
+/// Returns the process ID of each component, or null if it is not running.
+fn process_ids(node: Node<'_>) -> Result<Value> {
+    let mut ids = api_json::Map::new();
+    for component in Component::ALL {
+        ids.insert(component.name(), node.process(component)?.into());
     }
-    Ok(Value::Object(parts))
+    Ok(Value::Object(ids))
 }
 
 async fn state_of(node: Node<'_>) -> String {
@@ -203,33 +215,36 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
         Some(name) => vec![sandbox.node(name)?],
         None => sandbox.nodes().collect(),
     };
-    let mut last = anyhow!("{} has no nodes", sandbox.name);
+
+    let mut last_error = anyhow!("{} has no nodes", sandbox.name);
     for node in &nodes {
         // Any voter can issue the kubeconfig. The server URL still points at the requested node.
         for issuer in std::iter::once(*node).chain(sandbox.nodes()) {
             let server = Some(format!("https://{}:6443", node.address()));
             if node.process(Component::Mesh)?.is_none() {
-                last = anyhow!("{} is not running: start it with `mesh dev start {}`", node.name(), node.name());
+                last_error = anyhow!("{} is not running: start it with `mesh dev start {}`", node.name(), node.name());
                 break;
             }
+
             match client::call::<String>(&issuer.data_dir(), &Request::Kubeconfig { server }).await {
                 // The serving certificate does not list the address at which the host reaches a node behind a router.
                 Ok(text) if node.site().is_some() => {
                     return Ok(text.replace("    server: ", "    tls-server-name: kubernetes\n    server: "));
                 }
                 Ok(text) => return Ok(text),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn kill(node: Node<'_>, only: Option<Component>, output: Output) -> Result<()> {
     let killed = match only {
-        Some(part) => node.kill(part)?,
+        Some(component) => node.kill(component)?,
         None => node.kill_all()?,
     };
+
     let json = json!({ "name": node.name(), "killed": killed });
     output.print(&json, format_args!("{}: {killed} processes killed", node.name()))
 }
@@ -243,25 +258,33 @@ async fn start(sandbox: &Sandbox, node: Node<'_>, output: Output) -> Result<()> 
     }
     ensure_running(node)?;
 
-    let waits = !mostly_up(sandbox)?;
-    let state = match waits {
-        true => "is running and waiting for a quorum, because most nodes are down",
-        false => ready(node).await.map(|_| "is ready")?,
+    let can_be_ready = is_majority_running(sandbox)?;
+    let state = if can_be_ready {
+        wait_until_ready(node).await?;
+        "is ready"
+    } else {
+        "is running and waiting for a quorum, because most nodes are down"
     };
+
     let message = format!("{} {state} ({}, {:.1} s)", node.name(), node.address(), started.elapsed().as_secs_f32());
-    output.print(&json!({ "name": node.name(), "address": node.address(), "ready": !waits }), message)
+    output.print(&json!({ "name": node.name(), "address": node.address(), "ready": can_be_ready }), message)
 }
 
 /// Returns whether more than half of the members are running. Otherwise there may be no quorum, and no node becomes
 /// ready.
-fn mostly_up(sandbox: &Sandbox) -> Result<bool> {
+fn is_majority_running(sandbox: &Sandbox) -> Result<bool> {
     let members: Vec<Node<'_>> = sandbox.nodes().filter(Node::is_member).collect();
-    let up = members.iter().map(|node| Ok(node.process(Component::Mesh)?.is_some())).collect::<Result<Vec<bool>>>()?;
-    Ok(up.iter().filter(|up| **up).count() * 2 > members.len())
+
+    let mut running = 0;
+    for member in &members {
+        running += usize::from(member.process(Component::Mesh)?.is_some());
+    }
+    Ok(running * 2 > members.len())
 }
 
 fn down(names: &[String], output: Output) -> Result<()> {
     let (mut removed, mut lines) = (Vec::new(), Vec::new());
+
     for name in names {
         match Sandbox::open(name) {
             Ok(sandbox) => {
@@ -273,5 +296,6 @@ fn down(names: &[String], output: Output) -> Result<()> {
             Err(_) => lines.push(format!("{name}: no such cluster")),
         }
     }
+
     output.print(&removed, lines.join("\n"))
 }

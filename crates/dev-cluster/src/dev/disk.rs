@@ -38,6 +38,7 @@ impl Disk {
             let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(self.next_image())?;
             file.set_len(DISK_BYTES)?;
             run(Command::new("mkfs.ext4").args(["-q", "-E", "lazy_journal_init"]).arg(self.next_image()))?;
+            // Only a complete file system gets the final name.
             fs::rename(self.next_image(), &self.image)?;
         }
 
@@ -55,6 +56,7 @@ impl Disk {
         ensure!(self.is_mounted()?, "{} is not mounted", self.mount_point.display());
         self.thaw()?;
 
+        // The marker comes first, so that an interrupted command never leaves a frozen disk without one.
         fs::write(self.frozen_marker(), "")?;
         run(Command::new("fsfreeze").arg("--freeze").arg(&self.mount_point))
     }

@@ -55,21 +55,26 @@ pub(super) fn flush_conntrack(namespace: &str) -> Result<()> {
     const DELETE: u16 = 0x0102;
     /// `NLM_F_REQUEST | NLM_F_ACK`.
     const FLAGS: u16 = 0x5;
+
     let flush = || {
         let protocol = SockProtocol::NetlinkNetFilter;
         let netlink = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
+
         // A `nlmsghdr` and a `nfgenmsg`, in which only the length, type and flags are set.
         let request = [&20_u32.to_ne_bytes()[..], &DELETE.to_ne_bytes(), &FLAGS.to_ne_bytes(), &[0; 12]].concat();
         send(netlink.as_raw_fd(), &request, MsgFlags::empty())?;
+
         // The acknowledgement is a `nlmsghdr` followed by a negative errno, or by 0.
         let mut reply = [0; 20];
         recv(netlink.as_raw_fd(), &mut reply, MsgFlags::empty())?;
+
         let [.., a, b, c, d] = reply;
         match i32::from_ne_bytes([a, b, c, d]) {
             0 => Ok(()),
             code => Err(std::io::Error::from_raw_os_error(-code).into()),
         }
     };
+
     within(namespace, flush).with_context(|| format!("cannot flush the conntrack table of {namespace}"))
 }
 
@@ -93,6 +98,7 @@ fn run_with_input(command: &mut Command, lines: &str) -> Result<()> {
         .stderr(Stdio::piped())
         .spawn()
         .with_context(|| format!("cannot run {program}"))?;
+
     child.stdin.take().context("stdin is piped")?.write_all(lines.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {

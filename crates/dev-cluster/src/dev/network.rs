@@ -51,23 +51,27 @@ pub(super) fn wire(sandbox: &Sandbox) -> Result<()> {
     } else if !namespace_path(&sandbox.switch()).exists() {
         join_host(sandbox)?;
     }
+
     for node in sandbox.nodes() {
         if !namespace_path(&node.namespace()).exists() {
             join_node(sandbox, &node)?;
         }
     }
+
     masquerade(sandbox)
 }
 
 fn join_host(sandbox: &Sandbox) -> Result<()> {
     let (switch, uplink, gateway) = (sandbox.switch(), sandbox.uplink(), subnet::gateway(sandbox.subnet));
     let ipv6 = sandbox.ipv6_command(gateway, &uplink);
+
     ip(&format!(
         "netns add {switch}\n\
          link add {uplink} type veth peer name host netns {switch}\n\
          address add {gateway}/24 dev {uplink}\n\
          {ipv6}link set {uplink} up\n"
     ))?;
+
     ip_in(&switch, "link set lo up\nlink add br0 type bridge\nlink set br0 up\nlink set host master br0 up\n")
 }
 
@@ -78,6 +82,7 @@ fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
     if sandbox.dual_stack {
         ipv6 += &format!("route add default via {}\n", subnet::ipv6_of(gateway));
     }
+
     ip(&format!("netns add {namespace}\n"))?;
     ip_in(
         &switch,
@@ -89,6 +94,7 @@ fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
 /// Sets up forwarding and masquerading, so that nodes can reach whatever the host can.
 fn masquerade(sandbox: &Sandbox) -> Result<()> {
     std::fs::write(FORWARDING, "1").context(FORWARDING)?;
+
     let (table, uplink, gateway) = (sandbox.table(), sandbox.uplink(), subnet::gateway(sandbox.subnet));
     nft(&format!(
         "table ip {table} {{}}\n\
@@ -100,19 +106,22 @@ fn masquerade(sandbox: &Sandbox) -> Result<()> {
            }}\n\
          }}\n"
     ))?;
+
     allow_in_docker(sandbox)
 }
 
 /// Allows the sandbox's traffic in the DOCKER-USER chain, because Docker drops other forwarded packets.
 fn allow_in_docker(sandbox: &Sandbox) -> Result<()> {
     let Some(rules) = docker_rules()? else { return Ok(()) };
-    let (mark, uplink) = (sandbox.table(), sandbox.uplink());
-    if rules.contains(&format!("\"{mark}\"")) {
+
+    let (comment, uplink) = (sandbox.table(), sandbox.uplink());
+    if rules.contains(&format!("\"{comment}\"")) {
         return Ok(());
     }
+
     nft(&format!(
-        "insert rule ip filter DOCKER-USER iifname \"{uplink}\" accept comment \"{mark}\"\n\
-         insert rule ip filter DOCKER-USER oifname \"{uplink}\" accept comment \"{mark}\"\n"
+        "insert rule ip filter DOCKER-USER iifname \"{uplink}\" accept comment \"{comment}\"\n\
+         insert rule ip filter DOCKER-USER oifname \"{uplink}\" accept comment \"{comment}\"\n"
     ))
 }
 
@@ -126,17 +135,22 @@ pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
     for node in sandbox.nodes() {
         delete_namespace(&node.namespace())?;
     }
+
     // Delete the link explicitly. Deleting its namespace removes it asynchronously, and it could collide with the next
     // link of the same name.
     if nix::net::if_::if_nametoindex(sandbox.uplink().as_str()).is_ok() {
         ip(&format!("link delete {}\n", sandbox.uplink()))?;
     }
+
     routers::remove(sandbox)?;
     delete_namespace(&sandbox.switch())?;
+
     let table = sandbox.table();
     nft(&format!("table ip {table} {{}}\ndelete table ip {table}\n"))?;
-    let mark = format!("comment \"{table}\"");
-    for rule in docker_rules()?.unwrap_or_default().lines().filter(|rule| rule.contains(&mark)) {
+
+    // nft deletes single rules only by their handles.
+    let comment = format!("comment \"{table}\"");
+    for rule in docker_rules()?.unwrap_or_default().lines().filter(|rule| rule.contains(&comment)) {
         if let Some((_, handle)) = rule.rsplit_once("# handle ") {
             nft(&format!("delete rule ip filter DOCKER-USER handle {handle}\n"))?;
         }
@@ -147,8 +161,10 @@ pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
 /// Gives a node's interface its current address. The kernel drops the default route along with the old one.
 pub(super) fn update_address(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
     ip_in(&node.namespace(), &format!("address flush dev eth0 scope global\n{}", ipv4_commands(sandbox, node)))?;
+
     let Some(site) = node.site() else { return Ok(()) };
     routers::configure(sandbox, &site)?;
+
     // Existing flows to the forwarded ports would still lead to the old address.
     if site.kind == SiteKind::Forwarded { routers::reset_nat(sandbox, &site) } else { Ok(()) }
 }
@@ -157,9 +173,12 @@ pub(super) fn update_address(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
 fn ipv4_commands(sandbox: &Sandbox, node: &Node<'_>) -> String {
     let (address, site) = (node.local_address(), node.site());
     let gateway = site.as_ref().map_or(subnet::gateway(sandbox.subnet), |site| site.gateway());
+
     // A public node has no LAN, like a rented server.
-    let (prefix, flag) =
-        if site.is_some_and(|site| site.kind == SiteKind::Public) { (32, " onlink") } else { (24, "") };
+    let is_public = site.is_some_and(|site| site.kind == SiteKind::Public);
+    let prefix = if is_public { 32 } else { 24 };
+    let flag = if is_public { " onlink" } else { "" };
+
     format!("address add {address}/{prefix} dev eth0\nroute replace default via {gateway} dev eth0{flag}\n")
 }
 

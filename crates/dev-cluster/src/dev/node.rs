@@ -57,6 +57,7 @@ impl Component {
     pub(crate) fn is(self, process: &Process) -> bool {
         let args: Vec<&str> = process.args.iter().map(String::as_str).collect();
         let program = args.first().and_then(|word| word.rsplit('/').next()).unwrap_or_default();
+
         match (self, args.get(1).copied()) {
             (Self::Mesh, Some("up" | "join")) => program == "mesh" || args.contains(&"--data-dir"),
             (Self::Dataplane, Some("dataplane")) => true,
@@ -113,6 +114,7 @@ impl Node<'_> {
         if let Some(site) = self.site() {
             return site.local_address(self.number, is_readdressed);
         }
+
         let spare = self.spare_address().ok().filter(|_| is_readdressed);
         spare.unwrap_or_else(|| subnet::address(self.sandbox.subnet, self.number))
     }
@@ -153,9 +155,11 @@ impl Node<'_> {
         if to_spare == marker.exists() {
             return Ok(());
         }
+
         self.spare_address()?;
-        if to_spare { fs::write(&marker, "") } else { fs::remove_file(&marker) }
-            .with_context(|| marker.display().to_string())?;
+        let result = if to_spare { fs::write(&marker, "") } else { fs::remove_file(&marker) };
+        result.with_context(|| marker.display().to_string())?;
+
         network::update_address(self.sandbox, self)
     }
 
@@ -185,8 +189,8 @@ impl Node<'_> {
     }
 
     /// Returns the path of a process's log file.
-    pub(crate) fn log(&self, part: &str) -> PathBuf {
-        self.persistent_dir().join(format!("{part}.log"))
+    pub(crate) fn log(&self, component: &str) -> PathBuf {
+        self.persistent_dir().join(format!("{component}.log"))
     }
 
     /// Returns whether the node has already joined the cluster.
@@ -195,8 +199,8 @@ impl Node<'_> {
     }
 
     /// Returns a component's process ID, if it is running.
-    pub(crate) fn process(&self, part: Component) -> Result<Option<i32>> {
-        Ok(self.processes()?.into_iter().find(|process| part.is(process)).map(|process| process.pid))
+    pub(crate) fn process(&self, component: Component) -> Result<Option<i32>> {
+        Ok(self.processes()?.into_iter().find(|process| component.is(process)).map(|process| process.pid))
     }
 
     /// Returns the network namespaces of the node and of its pods.
@@ -213,8 +217,10 @@ impl Node<'_> {
     }
 
     /// Kills one component. Returns how many processes were killed.
-    pub(crate) fn kill(&self, part: Component) -> Result<usize> {
-        processes::kill_until_gone(|| Ok(self.processes()?.into_iter().filter(|process| part.is(process)).collect()))
+    pub(crate) fn kill(&self, component: Component) -> Result<usize> {
+        processes::kill_until_gone(|| {
+            Ok(self.processes()?.into_iter().filter(|process| component.is(process)).collect())
+        })
     }
 
     /// Simulates a power failure: kills all processes and removes all runtime state. Returns how many were killed.
@@ -222,11 +228,15 @@ impl Node<'_> {
         // A process that waits for a frozen disk cannot exit.
         self.thaw_disk()?;
 
+        // Unplug first, so that peers are not told about the closed connections, as in a power failure.
         if namespace_path(&self.namespace()).exists() {
             network::plug(self.sandbox, self, false)?;
         }
+
         let namespaces = self.namespaces();
         let killed = processes::kill_until_gone(|| processes::within(&namespaces))?;
+
+        // The sockets' addresses are stored in the runtime directory, so they are removed before it.
         containerd::remove_shim_sockets(&self.containerd_state());
         mounts::remove_all(&self.run())?;
         match self.disk() {
@@ -247,6 +257,7 @@ impl Node<'_> {
         // Killing comes second, because unmounting a container's overlay syncs the whole disk.
         processes::signal(&self.processes()?, Signal::SIGSTOP);
         let captured = disk.capture();
+        // The stopped processes are killed even if the copy failed.
         self.kill_all()?;
 
         captured?;
@@ -304,9 +315,11 @@ impl Node<'_> {
     fn start_with(&self, binary: &Path, join: Option<&str>) -> Result<()> {
         self.mount_disk()?;
         network::plug(self.sandbox, self, true)?;
+
         for dir in [self.persistent_dir(), self.run()] {
             fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
         }
+
         if self.process(Component::Containerd)?.is_none() {
             self.start_containerd()?;
         }
@@ -319,8 +332,10 @@ impl Node<'_> {
     fn start_containerd(&self) -> Result<()> {
         let (config, socket) = (self.persistent_dir().join("containerd.toml"), self.socket());
         containerd::configure(&config, &self.persistent_dir().join("containerd"), &self.containerd_state(), &socket)?;
+
         let mut command = self.inside(Path::new("containerd"));
         self.spawn(command.arg("--config").arg(&config), Component::Containerd)?;
+
         let deadline = Instant::now() + START_TIMEOUT;
         while UnixStream::connect(&socket).is_err() {
             ensure!(
@@ -340,9 +355,11 @@ impl Node<'_> {
             None => command.arg("up"),
             Some(line) => command.args(line.split_whitespace().skip_while(|word| *word == "mesh")),
         };
+
         command.args(["--name", &self.name()]);
         command.arg("--data-dir").arg(self.data_dir()).arg("--state-dir").arg(self.state_dir());
         command.arg("--containerd-socket").arg(self.socket()).arg("--chaos-hooks").arg(self.hooks());
+
         // Otherwise the node detects its address, so that it follows `mesh chaos readdress`.
         if self.sandbox.dual_stack {
             command.args(["--advertise", &self.address().to_string()]);
@@ -350,12 +367,14 @@ impl Node<'_> {
             command.env("MESH_POD_RANGES", "[10.42.0.0/16, 'fd00:42::/48']");
             command.env("MESH_SERVICE_RANGES", "[10.43.0.0/16, 'fd00:43::/112']");
         }
+
         if self.sandbox.config().exists() {
             command.arg("--config").arg(self.sandbox.config());
         } else {
             // The default file belongs to this machine's real node.
             command.args(["--config", "/dev/null"]);
         }
+
         command.env("MESH_SHARED_DISK", "true");
         command.env("MESH_POD_LOGS", self.persistent_dir().join("var-log"));
         command.env("MESH_MANIFESTS", self.persistent_dir().join("manifests"));
@@ -393,6 +412,7 @@ impl Node<'_> {
         // The first node prints its join token.
         let log = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
         let log = log.with_context(|| path.display().to_string())?;
+
         let command = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = command.spawn().with_context(|| format!("cannot run {name}"))?;
 

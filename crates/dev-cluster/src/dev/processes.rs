@@ -36,17 +36,18 @@ pub(crate) fn namespace(path: &Path) -> Option<NamespaceId> {
 
 /// Returns all processes in these network namespaces.
 pub(crate) fn within(namespaces: &BTreeSet<NamespaceId>) -> Result<Vec<Process>> {
-    let mut found = Vec::new();
+    let mut processes = Vec::new();
     for entry in fs::read_dir("/proc")?.flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        let inside = namespace(&entry.path().join("ns/net")).is_some_and(|id| namespaces.contains(&id));
-        if inside && i64::from(pid) != i64::from(std::process::id()) {
+
+        let is_inside = namespace(&entry.path().join("ns/net")).is_some_and(|id| namespaces.contains(&id));
+        if is_inside && i64::from(pid) != i64::from(std::process::id()) {
             let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
             let args = line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned());
-            found.push(Process { pid, args: args.filter(|word| !word.is_empty()).collect() });
+            processes.push(Process { pid, args: args.filter(|word| !word.is_empty()).collect() });
         }
     }
-    Ok(found)
+    Ok(processes)
 }
 
 /// Sends a signal to each process, ignoring those that have already exited.
@@ -63,20 +64,25 @@ pub(crate) fn signal(processes: &[Process], signal: Signal) {
 pub(super) fn kill_until_gone(find: impl Fn() -> Result<Vec<Process>>) -> Result<usize> {
     let deadline = Instant::now() + EXIT_TIMEOUT;
     let mut killed = BTreeSet::new();
+
+    // Search again after each round, because a process may have forked before it was killed.
     loop {
         let alive = find()?;
         if alive.is_empty() {
             return Ok(killed.len());
         }
+
         // Signal all of them before waiting, so that they exit in parallel.
-        let pidfd = alive.iter().map(kill_process).collect::<Result<Vec<_>, _>>()?;
+        let pidfds = alive.iter().map(kill_process).collect::<Result<Vec<_>, _>>()?;
+
         // On cgroup v1 a frozen process does not die. runc freezes a container while it signals or updates it, and may
         // just have been killed.
         for process in &alive {
             let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", process.pid)).unwrap_or_default();
             container_runtime::freezer::thaw(&pod_freezers(&cgroups));
         }
-        for (process, pidfd) in alive.iter().zip(pidfd) {
+
+        for (process, pidfd) in alive.iter().zip(pidfds) {
             ensure!(pidfd.is_none_or(|pidfd| wait_for_exit(&pidfd, deadline)), "{process:?} did not exit");
             killed.insert(process.pid);
         }
@@ -107,10 +113,10 @@ fn kill_process(process: &Process) -> rustix::io::Result<Option<OwnedFd>> {
 /// Returns whether the process behind a pidfd exits before the deadline.
 fn wait_for_exit(process: &OwnedFd, deadline: Instant) -> bool {
     loop {
-        let left = Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok();
-        match poll(&mut [PollFd::new(process, PollFlags::IN)], left.as_ref()) {
+        let remaining = Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok();
+        match poll(&mut [PollFd::new(process, PollFlags::IN)], remaining.as_ref()) {
             Err(Errno::INTR) => {}
-            found => return found.is_ok_and(|found| found > 0),
+            result => return result.is_ok_and(|ready| ready > 0),
         }
     }
 }

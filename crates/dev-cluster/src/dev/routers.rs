@@ -60,6 +60,7 @@ pub(super) fn wire(sandbox: &Sandbox) -> Result<()> {
         create_internet(sandbox)?;
     }
     nft_in(&sandbox.switch(), &internet_rules(sandbox))?;
+
     for site in sandbox.sites() {
         if !namespace_path(&sandbox.router(&site)).exists() {
             create_site(sandbox, &site)?;
@@ -89,17 +90,19 @@ fn create_router(namespace: &str) -> Result<()> {
 }
 
 fn create_internet(sandbox: &Sandbox) -> Result<()> {
-    let (internet, uplink, x) = (sandbox.switch(), sandbox.uplink(), sandbox.subnet);
-    let (host, router) = (subnet::gateway(x), subnet::router(x));
+    let (internet, uplink, octet) = (sandbox.switch(), sandbox.uplink(), sandbox.subnet);
+    let (host, router) = (subnet::gateway(octet), subnet::router(octet));
     create_router(&internet)?;
+
     ip(&format!(
         "link add {uplink} type veth peer name host netns {internet}\n\
          address add {host} peer {router} dev {uplink}\n\
          link set {uplink} up\n\
-         route add 10.89.{x}.0/24 via {router}\n\
-         route add 198.18.{x}.0/24 via {router}\n\
-         route add 198.19.{x}.0/24 via {router}\n"
+         route add 10.89.{octet}.0/24 via {router}\n\
+         route add 198.18.{octet}.0/24 via {router}\n\
+         route add 198.19.{octet}.0/24 via {router}\n"
     ))?;
+
     // Nodes probe each other's private addresses. Those packets must not reach the host's real network.
     ip_in(
         &internet,
@@ -110,20 +113,23 @@ fn create_internet(sandbox: &Sandbox) -> Result<()> {
              route add blackhole {LAN}\n\
              route add blackhole 100.64.0.0/24\n\
              route add blackhole 198.18.0.0/15\n\
-             route add blackhole 10.89.{x}.0/24\n"
+             route add blackhole 10.89.{octet}.0/24\n"
         ),
     )
 }
 
 fn create_site(sandbox: &Sandbox, site: &Site) -> Result<()> {
     let (router, edge) = (sandbox.router(site), sandbox.edge_router(site));
+
     create_router(&edge)?;
     let link = (internet_address(sandbox.subnet), site.router_address());
     connect(&sandbox.switch(), &format!("site-{}", site.number), &edge, link)?;
+
     if router != edge {
         create_router(&router)?;
         connect(&edge, "customer", &router, CARRIER_LINK)?;
     }
+
     let gateway = site.gateway();
     // Without its own Ethernet address, a bridge takes that of a port. A real router's does not change when a node leaves.
     let mac = format!("02:00:00:00:01:{:02x}", site.number);
@@ -131,6 +137,7 @@ fn create_site(sandbox: &Sandbox, site: &Site) -> Result<()> {
         &router,
         &format!("link add br0 address {mac} type bridge\naddress add {gateway}/24 dev br0\nlink set br0 up\n"),
     )?;
+
     // The subnet of a public site's addresses spans all sites, so the router has a route for each node instead.
     if site.kind == SiteKind::Public {
         ip_in(&router, &format!("route delete 198.18.{}.0/24 dev br0\n", sandbox.subnet))?;
@@ -162,6 +169,7 @@ pub(super) fn configure(sandbox: &Sandbox, site: &Site) -> Result<()> {
         let addresses = nodes.iter().map(|node| node.from_host).chain(own_public);
         addresses.map(|address| format!("route replace {address} {next_hop}\n")).collect()
     };
+
     ip_in(&sandbox.switch(), &routes(&format!("via {}", site.router_address())))?;
     match site.kind {
         SiteKind::Public => return ip_in(&sandbox.router(site), &routes("dev br0")),
@@ -171,6 +179,7 @@ pub(super) fn configure(sandbox: &Sandbox, site: &Site) -> Result<()> {
         }
         _ => {}
     }
+
     nft_in(&sandbox.router(site), &router_rules(site.kind, host, &nodes))
 }
 
@@ -178,16 +187,19 @@ pub(super) fn configure(sandbox: &Sandbox, site: &Site) -> Result<()> {
 /// address, and reach whatever the host can.
 fn internet_rules(sandbox: &Sandbox) -> String {
     let (host, public) = (subnet::gateway(sandbox.subnet), internet_address(sandbox.subnet));
+
     let mut forward = format!("iifname != \"host\" oifname != \"host\" ip daddr 10.89.{}.0/24 drop\n", sandbox.subnet);
     let loss = sandbox.topology.loss_per_mille;
     if loss > 0 {
         forward += &format!("iifname != \"host\" oifname != \"host\" numgen random mod 1000 <= {} drop\n", loss - 1);
     }
+
     let snat = format!(
         "iifname \"host\" ip daddr 198.18.0.0/15 snat to {public}\noifname \"host\" ip daddr != {host} masquerade\n"
     );
     // Traffic between sites is not tracked, so that the internet has no state.
     let untracked = format!("ip saddr 198.18.0.0/15 ip daddr 198.18.0.0/15 ip daddr != {public} notrack\n");
+
     table(&[
         ("filter hook prerouting priority raw", untracked),
         ("filter hook forward priority filter", forward),
@@ -197,6 +209,7 @@ fn internet_rules(sandbox: &Sandbox) -> String {
 
 /// Renders the rules of a router that translates addresses. `eth0` leads to the internet.
 fn router_rules(kind: SiteKind, host: Ipv4Addr, nodes: &[NodeAddresses]) -> String {
+    // The host's traffic is rewritten without conntrack, so that a NAT reset does not affect it.
     let mut inbound = format!("ip saddr {host} notrack\nip daddr {host} notrack\n");
     let mut outbound = String::new();
     for NodeAddresses { local, public, from_host } in nodes {
@@ -207,26 +220,31 @@ fn router_rules(kind: SiteKind, host: Ipv4Addr, nodes: &[NodeAddresses]) -> Stri
             outbound += &format!("ip saddr {local} ip saddr set {public}\n");
         }
     }
+
     let mut chains =
         vec![("filter hook prerouting priority raw", inbound), ("filter hook postrouting priority mangle", outbound)];
     if kind.masquerades() {
         let flags = if kind == SiteKind::Strict { " fully-random" } else { "" };
         chains.push(("nat hook postrouting priority srcnat", format!("oifname \"eth0\" masquerade{flags}\n")));
     }
+
     if kind.masquerades() && kind != SiteKind::NoFirewall {
-        let udp = "udp sport != 53 udp dport != 53 ct state != untracked drop\n";
-        let udp = if kind == SiteKind::Blocked { udp } else { "" };
+        let is_blocked = kind == SiteKind::Blocked;
+        let udp = if is_blocked { "udp sport != 53 udp dport != 53 ct state != untracked drop\n" } else { "" };
         let unsolicited = "iifname \"eth0\" ct state new ct status & dnat == 0 drop\n";
         chains.push(("filter hook forward priority filter", format!("{udp}{unsolicited}")));
+
         // A dropped packet leaves no conntrack entry. This also drops packets from the LAN to the public address.
         let input = format!("iifname \"br0\" ip daddr {LAN} accept\nct state new,invalid drop\n");
         chains.push(("filter hook input priority filter", input));
     }
+
     if let (SiteKind::Forwarded, Some(NodeAddresses { local, .. })) = (kind, nodes.first()) {
         let ports = ["udp dport { 7443, 7444 }", "tcp dport { 6443, 7443, 7444 }"];
         let rules = ports.map(|ports| format!("iifname \"eth0\" {ports} dnat to {local}\n"));
         chains.push(("nat hook prerouting priority dstnat", rules.concat()));
     }
+
     table(&chains)
 }
 

@@ -76,6 +76,7 @@ impl SiteSpec {
             let kinds: Vec<_> = SiteKind::value_variants().iter().map(|kind| kind.name()).collect();
             anyhow!("expected KIND:NODES, where KIND is one of {}", kinds.join(", "))
         })?;
+
         let nodes = nodes.parse().ok().filter(|nodes| *nodes > 0);
         Ok(Self { kind, nodes: nodes.context("expected KIND:NODES with a positive number of nodes, such as home:2")? })
     }
@@ -120,6 +121,7 @@ impl Topology {
                 0 => spec.kind.name(),
                 earlier => format!("{}-{}", spec.kind.name(), earlier + 1),
             };
+
             let first_node = sites.last().map_or(1, |site| site.first_node + site.nodes);
             sites.push(Site { name, kind: spec.kind, number, first_node, nodes: spec.nodes.into(), subnet });
         }

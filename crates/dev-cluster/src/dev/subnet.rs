@@ -16,6 +16,7 @@ fn files(run: &Path) -> PathBuf {
 pub(super) fn take(run: &Path, name: &str) -> Result<u8> {
     let dir = files(run);
     for subnet in 1..=u8::MAX {
+        // This is repeated in each round, because removing the last other sandbox deletes the directory.
         fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
         let path = dir.join(subnet.to_string());
         match OpenOptions::new().write(true).create_new(true).open(&path) {
@@ -39,6 +40,7 @@ pub(super) fn free(run: &Path, subnet: u8) -> Result<()> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
+
     // This succeeds only after the last subnet is released.
     let _ = fs::remove_dir(files(run));
     Ok(())
