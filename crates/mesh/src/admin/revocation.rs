@@ -26,6 +26,9 @@ pub(crate) struct Report {
     /// The credentials that were issued directly or indirectly, and that the revocation itself left valid.
     pub(crate) issued: Vec<IssuedCredential>,
     pub(crate) warnings: Vec<String>,
+    /// Whether no certificate of the user is on record, which often means a mistyped name.
+    #[serde(default)]
+    pub(crate) is_unknown_user: bool,
 }
 
 /// One entry of [`Report::issued`].
@@ -71,6 +74,7 @@ pub(super) async fn user(node: &Node, user: &str, action: Option<IssuedAction>) 
     let mut report =
         follow_up(node, user, &|all| issued::descendants(all, |issuer| issuer.user == user), action).await?;
     if !is_known(&view, user) {
+        report.is_unknown_user = true;
         report.warnings.push(format!(
             "no certificate of {user:?} is on record: check the spelling. Certificates from 0.3.0 or earlier have no \
              record, and this command does not revoke ServiceAccount or single sign-on tokens"
@@ -131,7 +135,12 @@ async fn follow_up(node: &Node, user: &str, select: &Selector<'_>, action: Optio
     for voter in outdated_voters(&view) {
         warnings.push(format!("voter {voter} runs an older release, which does not record what it issues: upgrade it"));
     }
-    Ok(Report { user: user.into(), issued: issued.into_iter().map(Into::into).collect(), warnings })
+    Ok(Report {
+        user: user.into(),
+        issued: issued.into_iter().map(Into::into).collect(),
+        warnings,
+        is_unknown_user: false,
+    })
 }
 
 /// Revokes the selected credentials until none is valid, and returns them.

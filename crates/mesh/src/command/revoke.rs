@@ -35,8 +35,9 @@ pub(crate) async fn run(
     let mut lines = Vec::new();
     if let Some(user) = &user {
         let response = target.call(&Request::RevokeUser { user: user.clone(), issued: Some(action) }).await?;
-        reports.push(decode(response, user, action)?);
-        lines.push(format!("all certificates issued to {user} so far are revoked"));
+        let report = decode(response, user, action)?;
+        lines.push(user_outcome(&report));
+        reports.push(report);
     }
     if let Some(file) = file {
         for certificate in read(file).with_context(|| file.display().to_string())? {
@@ -61,12 +62,22 @@ pub(crate) async fn run(
         "issuedRevoked": revokes_issued,
         "warnings": warnings,
     });
-    client_args.output.print(&json, printable(&lines.join("\n")))?;
 
+    // The warnings come first, because they qualify the result.
     for warning in warnings {
         eprintln!("warning: {}", printable(warning));
     }
-    Ok(())
+    client_args.output.print(&json, printable(&lines.join("\n")))
+}
+
+/// Describes the revocation of a user. It goes by date, so it also covers certificates that are not on record.
+fn user_outcome(report: &Report) -> String {
+    let user = &report.user;
+    if report.is_unknown_user {
+        format!("no known certificate was revoked; if {user} has unrecorded ones, they are now rejected")
+    } else {
+        format!("all certificates issued to {user} so far are revoked")
+    }
 }
 
 /// Release 0.3.0 ignores `action`, and responds with null or the certificate's user.
@@ -79,7 +90,12 @@ fn decode(response: Value, user: &str, action: IssuedAction) -> Result<Report> {
     }
 
     ensure!(action == IssuedAction::List, "the revocation is incomplete, because {OUTDATED}");
-    Ok(Report { user: response.as_str().unwrap_or(user).into(), issued: Vec::new(), warnings: vec![OUTDATED.into()] })
+    Ok(Report {
+        user: response.as_str().unwrap_or(user).into(),
+        issued: Vec::new(),
+        warnings: vec![OUTDATED.into()],
+        is_unknown_user: false,
+    })
 }
 
 fn render(issued: &[&IssuedCredential], action: IssuedAction) -> String {
@@ -131,6 +147,17 @@ pub(crate) fn certificates(text: &str) -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mistyped_name_is_not_reported_as_revoked() {
+        let outcome = |response| user_outcome(&decode(response, "anne", IssuedAction::List).unwrap());
+
+        let mut response = json!({ "user": "anne", "issued": [], "warnings": [] });
+        assert_eq!(outcome(response.clone()), "all certificates issued to anne so far are revoked");
+
+        response["isUnknownUser"] = true.into();
+        assert!(outcome(response).starts_with("no known certificate was revoked"));
+    }
 
     #[test]
     fn older_node_does_not_pass_for_a_complete_revocation() {
