@@ -132,6 +132,7 @@ fn respond(request: &Request<Incoming>) -> io::Result<Vec<u8>> {
 fn append(id: u64) -> io::Result<()> {
     let mut ledger = File::options().create(true).append(true).open(LEDGER_PATH)?;
     if ledger.metadata()?.len() == 0 {
+        // The file is new, and its directory entry must be as durable as the writes.
         File::open(VOLUME_PATH)?.sync_all()?;
     }
 

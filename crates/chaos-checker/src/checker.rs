@@ -45,6 +45,7 @@ impl Checker {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let recorder = Recorder::new(settings.timeline.as_deref())?;
         let api = Api::open(&settings, runtime.handle().clone())?;
+        // An earlier run may have been killed before its cleanup.
         setup::clean_up(&api, &settings)?;
 
         let old_problems = settings.nodes.iter().filter_map(|node| settings.cluster.problems(node)).flatten().collect();
@@ -172,10 +173,12 @@ impl Checker {
     /// Waits for the cluster to recover from a healed fault, audits the writes, and evaluates the promises.
     pub fn assess(&self, incident: &Incident) -> Result<Assessment, Error> {
         let healed = self.now();
+        // Only results from after the repair may count as a recovery.
         self.wait_until(STEADY_PERIOD, || false)?;
 
         let remaining = self.wait_for_none(RECOVERY_LIMIT, || {
             self.accept_volume_loss();
+            // `now` may lock the observations itself, so it comes before the lock.
             let since = self.now().saturating_sub(STEADY_PERIOD);
             let observations = self.clients.recorder.observations.lock();
             [observations.failing_clients(since, |_| true), observations.unhealthy_nodes(since)].concat()

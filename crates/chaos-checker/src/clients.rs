@@ -132,6 +132,7 @@ impl Clients {
         }
 
         let result = limited(self.request(&client.target, &pod)).await;
+        // A result says nothing about the cluster if the client's own pod died meanwhile.
         self.recorder.record_attempt(client, sent, if pod.is_running() { result } else { Attempt::NotRunning });
     }
 
@@ -148,11 +149,11 @@ impl Clients {
     async fn watch_pods(self: Arc<Self>) {
         loop {
             let run = self.deployed.run.clone();
-            let found = spawn_blocking(move || pods::scan(&run)).await.unwrap_or_default();
+            let running = spawn_blocking(move || pods::scan(&run)).await.unwrap_or_default();
             let now = self.recorder.now();
-            let known = std::mem::replace(&mut *self.pods.lock(), found.clone());
+            let known = std::mem::replace(&mut *self.pods.lock(), running.clone());
 
-            for pod in found.into_iter().filter(|pod| !known.contains(pod)) {
+            for pod in running.into_iter().filter(|pod| !known.contains(pod)) {
                 self.recorder.log(format_args!("{} started on {}", pod.app, pod.node));
                 if pod.app == MOVABLE {
                     let start = Sample { sent: now, finished: now, value: pod.node };

@@ -214,7 +214,8 @@ impl Observations {
     pub fn failing_clients(&self, since: Duration, selected: impl Fn(&Client) -> bool) -> Vec<String> {
         let mut failing = Vec::new();
         for (client, attempts) in self.attempts.iter().filter(|(client, _)| selected(client)) {
-            let recent: Vec<_> = after(attempts, since).iter().filter(|one| one.value != Attempt::Starved).collect();
+            let recent: Vec<_> =
+                after(attempts, since).iter().filter(|sample| sample.value != Attempt::Starved).collect();
             if recent.is_empty() {
                 failing.push(format!("{client}: no result"));
             } else if let Some(failure) = recent.iter().rfind(|sample| sample.value != Attempt::Succeeded) {

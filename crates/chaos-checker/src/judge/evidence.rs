@@ -30,6 +30,7 @@ pub(super) fn all(parts: impl IntoIterator<Item = Outcome>) -> Outcome {
         return Outcome::from_violations(&violations);
     }
 
+    // `NotChecked` sorts before `Kept`, so one unchecked part leaves the whole promise unchecked.
     parts.into_iter().min().unwrap_or_else(|| Outcome::not_checked("no client could observe it"))
 }
 
@@ -95,7 +96,8 @@ impl Evidence<'_> {
         all(self.open_connections().map(|(client, samples)| {
             let end =
                 samples.iter().find(|sample| sample.value.ends_connection() || sample.value == Attempt::NotRunning);
-            let has_resumed = after(samples, self.incident.ended).iter().any(|one| one.value == Attempt::Succeeded);
+            let has_resumed =
+                after(samples, self.incident.ended).iter().any(|sample| sample.value == Attempt::Succeeded);
 
             match end {
                 Some(end) => Outcome::Broken(format!("{client}: {}", end.value)),
