@@ -92,8 +92,7 @@ pub(crate) fn running(diagnostics: &Diagnostics) -> Vec<Finding> {
 
 /// Runs these checks.
 pub(crate) fn evaluate_all<F>(checks: &[Check<F>], input: &F) -> Vec<Finding> {
-    let found = checks.iter().filter_map(|check| Some(Finding { name: check.name, result: (check.evaluate)(input)? }));
-    found.collect()
+    checks.iter().filter_map(|check| Some(Finding { name: check.name, result: (check.evaluate)(input)? })).collect()
 }
 
 fn ok(message: impl Into<String>) -> Option<CheckResult> {
@@ -108,20 +107,27 @@ fn fail(message: impl Into<String>, fix: impl Into<String>) -> Option<CheckResul
     Some(CheckResult { state: State::Fail, message: message.into(), suggested_fix: fix.into() })
 }
 
-/// Grades a value for which higher is worse. `limits` holds the warning and failure thresholds.
-fn high(value: u64, limits: (u64, u64), message: String, fix: &str) -> Option<CheckResult> {
+/// The values at which a check starts to warn and to fail.
+#[derive(Clone, Copy)]
+struct Limits {
+    warning: u64,
+    failure: u64,
+}
+
+/// Grades a value for which higher is worse.
+fn high(value: u64, limits: Limits, message: String, fix: &str) -> Option<CheckResult> {
     match value {
-        value if value >= limits.1 => fail(message, fix),
-        value if value >= limits.0 => warn(message, fix),
+        value if value >= limits.failure => fail(message, fix),
+        value if value >= limits.warning => warn(message, fix),
         _ => ok(message),
     }
 }
 
-/// Grades a value for which lower is worse. `limits` holds the warning and failure thresholds.
-fn low(value: u64, limits: (u64, u64), message: String, fix: &str) -> Option<CheckResult> {
+/// Grades a value for which lower is worse.
+fn low(value: u64, limits: Limits, message: String, fix: &str) -> Option<CheckResult> {
     match value {
-        value if value < limits.1 => fail(message, fix),
-        value if value < limits.0 => warn(message, fix),
+        value if value < limits.failure => fail(message, fix),
+        value if value < limits.warning => warn(message, fix),
         _ => ok(message),
     }
 }

@@ -26,12 +26,14 @@ const SHOWN_LIMIT: usize = 200;
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     let defaults = api_json::to_value(Config::default())?;
     let mut figment = Figment::from(Serialized::defaults(&defaults));
+
     if let Some(path) = args.config.as_deref().or_else(|| find_default(Path::new(DEFAULT_FILE))) {
         let mut file = read(path).with_context(|| format!("configuration file {}", path.display()))?;
         drop_empty_sections(&mut file, &defaults);
         known_fields(&file).with_context(|| format!("configuration file {}", path.display()))?;
         figment = figment.merge(Serialized::defaults(file));
     }
+
     // Other software also sets `MESH_*` variables (Kubernetes does, for a Service named `mesh`), so read only those
     // that name a setting.
     let current = defaults.as_object().into_iter().flatten().map(|(name, default)| (name.as_str(), default));
@@ -46,6 +48,7 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
         }
     }
     legacy::settings::translate(&mut environment, variable)?;
+
     let figment = figment.merge(Serialized::defaults(environment)).merge(Serialized::defaults(flags(args)?));
     let config: Config = figment.extract().map_err(|error| describe_error(&figment, &error))?;
     config.check()?;
@@ -86,7 +89,9 @@ fn drop_empty_sections(settings: &mut Value, defaults: &Value) {
 
 fn read(path: &Path) -> Result<Value> {
     use std::io::Read;
+
     let mut bytes = Vec::new();
+    // One byte more than the limit shows that the file is too large.
     std::fs::File::open(path)?.take(FILE_LIMIT + 1).read_to_end(&mut bytes)?;
     anyhow::ensure!(bytes.len() as u64 <= FILE_LIMIT, "larger than {FILE_LIMIT} bytes");
     let text = api::encoding::decode(&bytes).map_err(anyhow::Error::msg)?;
@@ -134,7 +139,7 @@ pub(crate) fn variables_in_use() -> Result<Vec<String>> {
 
 /// Returns the settings that were given as flags.
 fn flags(args: &NodeArgs) -> Result<Value> {
-    let all = json!({
+    let given = json!({
         "dataDir": args.data_dir,
         "raftDir": legacy::either(("--raft-dir", args.log_dir.as_ref()), ("--log-dir", args.legacy_log_dir.as_ref()))?,
         "name": args.name,
@@ -153,11 +158,11 @@ fn flags(args: &NodeArgs) -> Result<Value> {
         "providerId": args.provider_id,
         "chaosHooks": args.chaos_hooks,
     });
-    let given = |all: Map| all.into_iter().filter(|(_, value)| !value.is_null()).collect::<Map>();
-    Ok(match all {
-        Value::Object(all) => Value::Object(given(all)),
-        other => other,
-    })
+
+    let Value::Object(given) = given else { return Ok(given) };
+
+    // A null would override the value from the file or the environment.
+    Ok(Value::Object(given.into_iter().filter(|(_, value)| !value.is_null()).collect::<Map>()))
 }
 
 #[cfg(test)]

@@ -31,12 +31,13 @@ pub(crate) fn reset_umask(data_dir: &Path) -> Result<()> {
     if !inherited.contains(Mode::S_IROTH) {
         return Ok(());
     }
+
     restrict(data_dir, inherited.bits()).with_context(|| format!("cannot make {} private", data_dir.display()))
 }
 
 /// Removes the permissions in `mask` from the group and others. A missing directory is later created as private.
 fn restrict(dir: &Path, mask: u32) -> std::io::Result<()> {
-    let Ok(mode) = fs::metadata(dir).map(|found| found.permissions().mode()) else { return Ok(()) };
+    let Ok(mode) = fs::metadata(dir).map(|metadata| metadata.permissions().mode()) else { return Ok(()) };
     match mode & mask & NOT_OWNER {
         0 => Ok(()),
         excess => fs::set_permissions(dir, Permissions::from_mode(mode & !excess)),

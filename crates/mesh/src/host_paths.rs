@@ -94,22 +94,32 @@ fn forwards(family: &str) -> bool {
 /// Disables IP forwarding again, unless it was enabled before or other software's links may need it. Returns whether it
 /// changed anything.
 pub(crate) fn stop_forwarding(paths: &HostPaths) -> std::io::Result<bool> {
-    let families = FORWARDING.into_iter().zip([paths.forwarded, paths.forwarded_v6]);
-    let ours: Vec<&str> =
-        families.filter(|(family, before)| !before && forwards(family)).map(|(family, _)| family).collect();
+    let ours: Vec<&str> = FORWARDING
+        .into_iter()
+        .zip([paths.forwarded, paths.forwarded_v6])
+        .filter(|(family, was_enabled)| !was_enabled && forwards(family))
+        .map(|(family, _)| family)
+        .collect();
     if ours.is_empty() || others_have_links() {
         return Ok(false);
     }
-    ours.into_iter().try_for_each(|family| fs::write(family, "0")).map(|()| true)
+
+    for family in ours {
+        fs::write(family, "0")?;
+    }
+    Ok(true)
 }
 
 /// Returns whether there is a virtual link other than loopback and the default route's, such as that of a container
 /// engine, VM or tunnel.
 fn others_have_links() -> bool {
     let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
-    let own = |name: &str| name == "lo" || routes.lines().any(|line| line.starts_with(&format!("{name}\t00000000\t")));
+    // A default route has the destination 00000000.
+    let is_expected =
+        |name: &str| name == "lo" || routes.lines().any(|line| line.starts_with(&format!("{name}\t00000000\t")));
+
     let links = fs::read_dir("/sys/devices/virtual/net").into_iter().flatten().flatten();
-    links.map(|link| link.file_name()).any(|name| !own(&name.to_string_lossy()))
+    links.map(|link| link.file_name()).any(|name| !is_expected(&name.to_string_lossy()))
 }
 
 #[cfg(test)]
@@ -122,6 +132,7 @@ mod tests {
         let config = Config { data_dir: dir.path().into(), name: "n1".into(), ..Config::default() };
         let first = HostPaths { forwarded: false, ..HostPaths::before(&config) };
         first.save(dir.path()).expect("written");
+
         let other = Config { state_dir: "/run/other".into(), pods: false, ..config };
         let again = HostPaths::before(&other);
         assert_eq!((again.forwarded, again.state_dir.as_path()), (false, Path::new("/run/other")));
@@ -132,6 +143,7 @@ mod tests {
     fn reads_record_from_another_release() {
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join(FILE), r#"{"name": "n1", "later": 1}"#).expect("written");
+
         let found = HostPaths::find(dir.path()).expect("found");
         assert_eq!((found.name.as_str(), found.namespace.as_str()), ("n1", "mesh"));
     }

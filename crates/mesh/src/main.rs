@@ -21,10 +21,13 @@ mod throwaway;
 
 use cli_common::{out, text};
 
+use crate::cli::{Cli, Command};
+
 #[global_allocator]
 static ALLOCATOR: malloc_tuning::Allocator = malloc_tuning::Allocator;
 
 fn main() -> std::process::ExitCode {
+    // Mesh starts its helper processes from this binary. They skip the command line parser and the log setup below.
     if let Some(code) = container_runtime::helper_main()
         .or_else(import::agent_main)
         .or_else(chaos_checker::agent_main)
@@ -32,15 +35,18 @@ fn main() -> std::process::ExitCode {
     {
         return code;
     }
+
     malloc_tuning::tune_allocator();
-    let cli = cli::Cli::from_arguments();
-    if matches!(cli.command, cli::Command::Up { .. } | cli::Command::Join { .. } | cli::Command::Dataplane { .. }) {
+    let cli = Cli::from_arguments();
+
+    let is_daemon = matches!(cli.command, Command::Up { .. } | Command::Join { .. } | Command::Dataplane { .. });
+    if is_daemon {
         telemetry::start_queue();
     }
-    telemetry::install(&cli.log, matches!(cli.command, cli::Command::Test(_) | cli::Command::Check { .. }));
-    let written =
-        || out::failure().map_or(Ok(()), |error| Err(anyhow::anyhow!("failed to write to standard output: {error}")));
-    let result = command::run(cli).and_then(|()| written());
+    let is_quiet = matches!(cli.command, Command::Test(_) | Command::Check { .. });
+    telemetry::install(&cli.log, is_quiet);
+
+    let result = command::run(cli).and_then(|()| ensure_output_written());
 
     telemetry::flush();
     match result {
@@ -50,4 +56,16 @@ fn main() -> std::process::ExitCode {
             systemd::exit_code(&error)
         }
     }
+}
+
+fn ensure_output_written() -> anyhow::Result<()> {
+    match out::failure() {
+        Some(error) => anyhow::bail!("failed to write to standard output: {error}"),
+        None => Ok(()),
+    }
+}
+
+fn install_crypto_provider() {
+    // This is the only provider in the binary, so an error only means that it is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
 }

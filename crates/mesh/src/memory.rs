@@ -21,18 +21,22 @@ const SIZE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Switches to mimalloc once the process is large (ADR 111).
 pub(crate) async fn switch_allocator_when_large() {
-    let mut checked = Duration::ZERO;
+    let mut cpu_time = Duration::ZERO;
     loop {
         clock::tick(SIZE_PERIOD).await;
+
         // An idle process gains nothing from the switch.
-        let before = std::mem::replace(&mut checked, busy());
-        if checked.saturating_sub(before) >= SIZE_PERIOD / 20 && anonymous_kib() >= Some(LARGE_KIB) {
-            // mimalloc maps 128 MiB or more at once, which an rlimit counts as used.
-            if connection_budget::address_space_limit().is_none() {
-                malloc_tuning::use_mimalloc();
-            }
-            return;
+        let earlier = std::mem::replace(&mut cpu_time, busy());
+        let is_active = cpu_time.saturating_sub(earlier) >= SIZE_PERIOD / 20;
+        if !is_active || anonymous_kib() < Some(LARGE_KIB) {
+            continue;
         }
+
+        // mimalloc maps 128 MiB or more at once, which an rlimit counts as used.
+        if connection_budget::address_space_limit().is_none() {
+            malloc_tuning::use_mimalloc();
+        }
+        return;
     }
 }
 
@@ -45,6 +49,7 @@ fn anonymous_kib() -> Option<u64> {
 pub(crate) async fn release_when_idle() {
     sleep(PERIOD).await;
     malloc_tuning::release_binary_pages();
+
     loop {
         let before = busy();
         sleep(PERIOD).await;

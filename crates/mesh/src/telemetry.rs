@@ -58,10 +58,12 @@ pub(crate) fn install(filter: &str, is_quiet: bool) {
         "" => DEFAULT,
         filter => filter,
     };
+
     let parsed = EnvFilter::try_new(log_filter::translate(chosen));
     if let Err(error) = &parsed {
         eprintln!("warning: invalid --log filter {filter:?} ({error}); using {DEFAULT:?}");
     }
+
     let filter = parsed.unwrap_or_else(|_| EnvFilter::new(log_filter::translate(DEFAULT)));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(writer()).init();
 }

@@ -24,35 +24,39 @@ pub(crate) struct Throwaway {
 impl Throwaway {
     /// Starts the cluster on free loopback ports, and waits until it has its default objects.
     pub(crate) async fn start(system: &ActorSystem, disabled_controllers: Vec<&'static str>) -> Result<Self> {
-        // This is the only provider in the binary, so an error only means that it is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        crate::install_crypto_provider();
+
         let mut builder = tempfile::Builder::new();
         builder.prefix("mesh-test-").permissions(std::fs::Permissions::from_mode(0o700));
+
         // In memory, the log's syncs take no time. Containers often have only 64 MiB there.
-        let is_roomy = nix::sys::statvfs::statvfs("/dev/shm")
+        let has_space = nix::sys::statvfs::statvfs("/dev/shm")
             .is_ok_and(|shm| shm.blocks_available() * shm.fragment_size() > 1 << 30);
-        let in_memory = is_roomy.then(|| builder.tempdir_in("/dev/shm").ok()).flatten();
+        let in_memory = has_space.then(|| builder.tempdir_in("/dev/shm").ok()).flatten();
         let directory =
             in_memory.map_or_else(|| builder.tempdir(), Ok).context("failed to create a temporary directory")?;
-        let any = (Ipv4Addr::LOCALHOST, 0);
+
+        let any_port = (Ipv4Addr::LOCALHOST, 0);
         let config = Config {
             name: "test".into(),
             data_dir: directory.path().join("data"),
             state_dir: directory.path().join("state"),
             manifests: directory.path().join("manifests"),
-            listen: UdpSocket::bind(any)?.local_addr()?,
-            api_listen: TcpListener::bind(any)?.local_addr()?,
+            listen: UdpSocket::bind(any_port)?.local_addr()?,
+            api_listen: TcpListener::bind(any_port)?.local_addr()?,
             advertise: vec![Ipv4Addr::LOCALHOST.into()],
             pods: false,
             disabled_controllers,
             api: apiserver::Config { drain_timeout_seconds: 1, ..apiserver::Config::default() },
             ..Config::default()
         };
+
         let data_dir = config.data_dir.clone();
         let started = Node::start(system, config, StartMode::Up).await;
         // The marker is outside the directory, and nothing will ever start there again.
         NodeMarker::remove(&data_dir);
         let node = started?;
+
         let server = tokio::time::timeout(START_TIMEOUT, node.bootstrapped_api()).await;
         Ok(Self { server: server.context("the API server did not start in time")?, node, directory })
     }

@@ -39,7 +39,9 @@ pub(crate) async fn run(namespace: &Path, links: &Path) -> Result<()> {
     let device = open_tap(namespace)?;
     println!("ready");
 
-    let (mut shaper, mut reload, mut buffer) = (Shaper::default(), interval(RELOAD_INTERVAL), vec![0; FRAME_MAX]);
+    let mut shaper = Shaper::default();
+    let mut reload = interval(RELOAD_INTERVAL);
+    let mut buffer = vec![0; FRAME_MAX];
 
     loop {
         let due = shaper.next_due();

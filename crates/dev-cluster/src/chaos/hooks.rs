@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn hooks_contain_only_the_nodes_own_faults() {
-        let (disk, clock) = (Kind::SlowDisk { delay_millis: 20 }, Kind::Clock { ahead_millis: -600_000 });
+        let disk = Kind::SlowDisk { delay_millis: 20 };
+        let clock = Kind::Clock { ahead_millis: -600_000 };
         check(
             &[("b", disk.clone()), ("b", clock.clone()), ("a", Kind::Kill { only: None })],
             r#"{"diskDelayMillis":0}"#,

@@ -283,7 +283,8 @@ fn is_majority_running(sandbox: &Sandbox) -> Result<bool> {
 }
 
 fn down(names: &[String], output: Output) -> Result<()> {
-    let (mut removed, mut lines) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut lines = Vec::new();
 
     for name in names {
         match Sandbox::open(name) {

@@ -62,7 +62,9 @@ pub(super) fn wire(sandbox: &Sandbox) -> Result<()> {
 }
 
 fn join_host(sandbox: &Sandbox) -> Result<()> {
-    let (switch, uplink, gateway) = (sandbox.switch(), sandbox.uplink(), subnet::gateway(sandbox.subnet));
+    let switch = sandbox.switch();
+    let uplink = sandbox.uplink();
+    let gateway = subnet::gateway(sandbox.subnet);
     let ipv6 = sandbox.ipv6_command(gateway, &uplink);
 
     ip(&format!(
@@ -76,8 +78,11 @@ fn join_host(sandbox: &Sandbox) -> Result<()> {
 }
 
 fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
-    let (switch, namespace, port) = (sandbox.switch_of(node), node.namespace(), node.name());
-    let (address, gateway) = (node.address(), subnet::gateway(sandbox.subnet));
+    let switch = sandbox.switch_of(node);
+    let namespace = node.namespace();
+    let port = node.name();
+    let address = node.address();
+    let gateway = subnet::gateway(sandbox.subnet);
     let mut ipv6 = sandbox.ipv6_command(address, "eth0");
     if sandbox.dual_stack {
         ipv6 += &format!("route add default via {}\n", subnet::ipv6_of(gateway));
@@ -95,7 +100,9 @@ fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
 fn masquerade(sandbox: &Sandbox) -> Result<()> {
     std::fs::write(FORWARDING, "1").context(FORWARDING)?;
 
-    let (table, uplink, gateway) = (sandbox.table(), sandbox.uplink(), subnet::gateway(sandbox.subnet));
+    let table = sandbox.table();
+    let uplink = sandbox.uplink();
+    let gateway = subnet::gateway(sandbox.subnet);
     nft(&format!(
         "table ip {table} {{}}\n\
          delete table ip {table}\n\
@@ -114,7 +121,8 @@ fn masquerade(sandbox: &Sandbox) -> Result<()> {
 fn allow_in_docker(sandbox: &Sandbox) -> Result<()> {
     let Some(rules) = docker_rules()? else { return Ok(()) };
 
-    let (comment, uplink) = (sandbox.table(), sandbox.uplink());
+    let comment = sandbox.table();
+    let uplink = sandbox.uplink();
     if rules.contains(&format!("\"{comment}\"")) {
         return Ok(());
     }
@@ -171,7 +179,8 @@ pub(super) fn update_address(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
 
 /// Returns the `ip` commands that set a node's IPv4 address and default route.
 fn ipv4_commands(sandbox: &Sandbox, node: &Node<'_>) -> String {
-    let (address, site) = (node.local_address(), node.site());
+    let address = node.local_address();
+    let site = node.site();
     let gateway = site.as_ref().map_or(subnet::gateway(sandbox.subnet), |site| site.gateway());
 
     // A public node has no LAN, like a rented server.

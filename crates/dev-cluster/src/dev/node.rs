@@ -330,7 +330,8 @@ impl Node<'_> {
     }
 
     fn start_containerd(&self) -> Result<()> {
-        let (config, socket) = (self.persistent_dir().join("containerd.toml"), self.socket());
+        let config = self.persistent_dir().join("containerd.toml");
+        let socket = self.socket();
         containerd::configure(&config, &self.persistent_dir().join("containerd"), &self.containerd_state(), &socket)?;
 
         let mut command = self.inside(Path::new("containerd"));

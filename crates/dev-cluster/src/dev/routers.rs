@@ -90,8 +90,11 @@ fn create_router(namespace: &str) -> Result<()> {
 }
 
 fn create_internet(sandbox: &Sandbox) -> Result<()> {
-    let (internet, uplink, octet) = (sandbox.switch(), sandbox.uplink(), sandbox.subnet);
-    let (host, router) = (subnet::gateway(octet), subnet::router(octet));
+    let internet = sandbox.switch();
+    let uplink = sandbox.uplink();
+    let octet = sandbox.subnet;
+    let host = subnet::gateway(octet);
+    let router = subnet::router(octet);
     create_router(&internet)?;
 
     ip(&format!(
@@ -119,7 +122,8 @@ fn create_internet(sandbox: &Sandbox) -> Result<()> {
 }
 
 fn create_site(sandbox: &Sandbox, site: &Site) -> Result<()> {
-    let (router, edge) = (sandbox.router(site), sandbox.edge_router(site));
+    let router = sandbox.router(site);
+    let edge = sandbox.edge_router(site);
 
     create_router(&edge)?;
     let link = (internet_address(sandbox.subnet), site.router_address());
@@ -163,7 +167,8 @@ fn connect(upper: &str, port: &str, lower: &str, (gateway, address): (Ipv4Addr, 
 
 /// Sets the routes and rules for the current addresses of a site's nodes.
 pub(super) fn configure(sandbox: &Sandbox, site: &Site) -> Result<()> {
-    let (nodes, host) = (sandbox.addresses_at(site), subnet::gateway(sandbox.subnet));
+    let nodes = sandbox.addresses_at(site);
+    let host = subnet::gateway(sandbox.subnet);
     let routes = |next_hop: &str| -> String {
         let own_public = nodes.iter().filter(|_| !site.kind.masquerades()).map(|node| node.public);
         let addresses = nodes.iter().map(|node| node.from_host).chain(own_public);
@@ -186,7 +191,8 @@ pub(super) fn configure(sandbox: &Sandbox, site: &Site) -> Result<()> {
 /// Renders the internet router's rules. Sites see the host's connections to their public addresses come from a public
 /// address, and reach whatever the host can.
 fn internet_rules(sandbox: &Sandbox) -> String {
-    let (host, public) = (subnet::gateway(sandbox.subnet), internet_address(sandbox.subnet));
+    let host = subnet::gateway(sandbox.subnet);
+    let public = internet_address(sandbox.subnet);
 
     let mut forward = format!("iifname != \"host\" oifname != \"host\" ip daddr 10.89.{}.0/24 drop\n", sandbox.subnet);
     let loss = sandbox.topology.loss_per_mille;

@@ -25,14 +25,17 @@ impl<'a> AddressView<'a> {
         let is_private = is_private(address.ip());
         let works_everywhere = !member.is_closed() && (self.layout != Layout::Internet || !is_private);
         let is_on_same_network = is_private && self.layout.hides(self.own) && self.own.site() == member.site();
+
         member.id == self.own.id || works_everywhere || is_on_same_network
     }
 
     /// Returns whether this node's traffic to a member needs neither a relay nor hole punching.
     pub(super) fn dials_plainly(&self, member: &Member) -> bool {
-        let is_neighbor =
-            || self.own.site() == member.site() && member.addresses.iter().any(|one| self.reaches(member, *one));
-        !self.own.is_closed() && !member.is_closed() || is_neighbor()
+        if !self.own.is_closed() && !member.is_closed() {
+            return true;
+        }
+
+        self.own.site() == member.site() && member.addresses.iter().any(|address| self.reaches(member, *address))
     }
 
     /// Returns the first of a member's API addresses that this node can dial.
@@ -66,6 +69,7 @@ impl<'a> AddressView<'a> {
             };
             Some((rank, member.role != Role::Voter, member.name.as_str(), address))
         };
+
         let mut servers: Vec<_> = self.others().filter_map(ranked).collect();
         servers.sort_unstable();
         servers.into_iter().map(|(_, _, name, address)| (name, address)).collect()
@@ -73,14 +77,17 @@ impl<'a> AddressView<'a> {
 
     /// Returns an address that a machine at any site can join through, if this node's own address is not one.
     pub(super) fn join_address(&self, is_live: impl Fn(NodeId) -> bool) -> Option<SocketAddr> {
+        if self.layout != Layout::Internet && !self.own.is_closed() {
+            return None;
+        }
+
         let from_outside = |member: &Member| match self.layout {
             Layout::Internet => member.public_addresses().first().copied(),
             Layout::Flat | Layout::Private => member.addresses.first().copied().filter(|_| !member.is_closed()),
         };
-        if self.layout != Layout::Internet && !self.own.is_closed() {
-            return None;
-        }
+
         let mut others: Vec<_> = self.others().collect();
+        // `false` sorts first, so reachable members come first, and among them relays and then voters.
         others.sort_by_key(|member| (!is_live(member.id), !member.is_relay(), member.role != Role::Voter));
         std::iter::once(self.own).chain(others).find_map(from_outside)
     }
@@ -130,6 +137,7 @@ mod tests {
         assert_eq!(dialed(3, &sites()), "b1 server");
         assert_eq!(dialed(4, &sites()), "cloud server");
         assert_eq!(dialed(1, &lan()), "n1 n2");
+
         // A member is in the default site until it has measured its own.
         let mut unmeasured = sites();
         unmeasured[0].reachability.site.clear();

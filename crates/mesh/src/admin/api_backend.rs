@@ -26,6 +26,7 @@ pub(super) async fn install(node: Arc<Node>) {
     });
 
     let mut api = node.api.subscribe();
+    // The API server may have started before this subscription.
     api.mark_changed();
     while api.changed().await.is_ok() {
         if let Some(serving) = &*api.borrow_and_update() {
@@ -90,6 +91,7 @@ async fn execute(node: Arc<Node>, request: Request, caller: Caller, permit: Owne
         if let Err(error) = reply.send(&mut Channel::new(tokio::io::empty(), writer)).await {
             debug!(%error, "failed to send a backup");
         }
+        // The backup counts against the limit until it has been sent.
         drop(permit);
     });
     AdminReply::Stream(reader)

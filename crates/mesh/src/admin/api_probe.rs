@@ -106,6 +106,7 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
     let client = new_client(node).await;
 
     let mut members = ping::members(node);
+    // This node and the voters come first, because the deadline may cut off the rest.
     members.sort_by_key(|member| (member.id != node.local.id(), member.role != Role::Voter));
     let Some(view) = AddressView::of(node.local.id(), &members) else { return ApiProbes::default() };
 
@@ -128,6 +129,7 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
     results.failing.retain(|failure| is_needed(&failure.name));
 
     let mut problems = node.problems.of(SOURCE);
+    // The problems of members that were not probed this time stay.
     problems.retain(|problem| !is_selected(&problem.node));
     problems.extend(results.failing.iter().map(|failure| failure.to_problem(&node.local.name)));
     problems.sort_by(|left, right| left.node.cmp(&right.node));
@@ -139,6 +141,7 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
 async fn collect(probes: Vec<BoxFuture<'static, (String, Result<StatusCode>)>>, deadline: Instant) -> ApiProbes {
     let mut results = ApiProbes { unfinished: probes.len(), ..ApiProbes::default() };
     let mut running = futures::stream::iter(probes).buffer_unordered(CONCURRENCY);
+
     while let Ok(Some((name, outcome))) = timeout_at(deadline, running.next()).await {
         results.unfinished -= 1;
         match outcome {
@@ -147,13 +150,14 @@ async fn collect(probes: Vec<BoxFuture<'static, (String, Result<StatusCode>)>>, 
             Err(error) => results.failing.push(ApiFailure { name, error: chain(&error) }),
         }
     }
-    results.failing.sort_by(|one, other| one.name.cmp(&other.name));
+
+    results.failing.sort_by(|left, right| left.name.cmp(&right.name));
     results
 }
 
 /// Whether the member's API listens only on the loopback interface of another machine.
 fn has_private_api(member: &Member) -> bool {
-    let on_loopback = |addresses: &[SocketAddr]| addresses.first().is_some_and(|one| one.ip().is_loopback());
+    let on_loopback = |addresses: &[SocketAddr]| addresses.first().is_some_and(|address| address.ip().is_loopback());
     on_loopback(&member.api_addresses) && !on_loopback(&member.addresses)
 }
 

@@ -55,21 +55,25 @@ pub(super) async fn take(node: &Node) -> Result<(Value, Backup)> {
 /// Sends the archive. On failure the final empty frame is missing.
 pub(super) async fn send(backup: Backup, sink: &mut impl FrameSink) -> Result<()> {
     info!(revision = backup.header().revision, "taking a backup");
-    let (sender, mut pieces) = mpsc::channel(BUFFERED_CHUNKS);
+
+    let (sender, mut chunks) = mpsc::channel(BUFFERED_CHUNKS);
     // Encoding is CPU-bound, so keep it off the threads that serve clients.
     let encoder = tokio::task::spawn_blocking(move || {
-        for piece in backup.chunks() {
+        for chunk in backup.chunks() {
             // The client may have disconnected.
-            if sender.blocking_send(piece).is_err() {
+            if sender.blocking_send(chunk).is_err() {
                 return;
             }
         }
     });
-    while let Some(piece) = pieces.recv().await {
-        for frame in piece?.chunks(FRAME_BYTES) {
+
+    while let Some(chunk) = chunks.recv().await {
+        for frame in chunk?.chunks(FRAME_BYTES) {
             timeout(FRAME_TIMEOUT, sink.send_frame(frame)).await??;
         }
     }
+
+    // The channel also closes if the encoder panics, and a truncated archive must not get its final frame.
     encoder.await.map_err(|error| anyhow!(error))?;
     sink.send_frame(b"").await
 }

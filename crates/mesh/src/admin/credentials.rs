@@ -27,6 +27,7 @@ pub(super) fn holder(user: Option<String>, groups: Vec<String>, ttl_seconds: Opt
         None => CERTIFICATE_VALIDITY,
     };
     ensure!(validity <= CERTIFICATE_VALIDITY, "--ttl must be at most 365d");
+
     Ok(match user {
         Some(user) => KubeconfigUser { user, groups, validity },
         None => KubeconfigUser { validity, ..administrator },

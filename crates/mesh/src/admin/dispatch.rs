@@ -50,6 +50,7 @@ impl Reply {
 pub(super) async fn execute(node: &Node, request: &Request, caller: &Caller) -> Reply {
     let mut archive = None;
     let outcome = Box::pin(handle_while_valid(node, request, caller, &mut archive)).await;
+    // A caller whose credential ended during the request must not receive the backup.
     let archive = archive.filter(|_| outcome.is_ok());
 
     if let Some(action) = audit::describe(request, outcome.as_ref().unwrap_or(&Value::Null), &node.local.name) {
@@ -121,6 +122,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::Leave => leave(node, false).await,
         Request::LeaveDeletingVolumes => leave(node, true).await,
         Request::Evacuate { request, options } => {
+            // The node must be able to leave before its volumes are moved.
             Departure::plan(node)?;
             volumes::evacuate(node, request, options).await
         }
@@ -133,6 +135,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::RecoveryKey => volumes::recovery_key(node).await,
         Request::BackupKey(request) => super::backup_key::handle(node, request).await,
         Request::Drain { options } => {
+            // The node must be able to leave before its pods are evicted.
             Departure::plan(node)?;
             Ok(api_json::to_value(node.drain(options).await?)?)
         }
@@ -153,9 +156,10 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
             *archive = Some(backup);
             Ok(response)
         }
-        Request::Ping { node: member, limit_millis } => Ok(api_json::to_value(
-            ping::ping(node, &member, Duration::from_millis(limit_millis).min(PING_TIMEOUT_MAX)).await?,
-        )?),
+        Request::Ping { node: member, limit_millis } => {
+            let limit = Duration::from_millis(limit_millis).min(PING_TIMEOUT_MAX);
+            Ok(api_json::to_value(ping::ping(node, &member, limit).await?)?)
+        }
         Request::Inspect { from, to, protocol } => {
             let inspected = actors::dataplane::inspect::inspect(
                 &node.client(),

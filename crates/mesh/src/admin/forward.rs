@@ -165,6 +165,7 @@ impl Service {
             return deny(&node, &member.name, reason, sender).await;
         }
 
+        // The permit is taken before the verdict, so that the member can still turn to another voter.
         let _permit = self.permits.try_acquire()?;
         let sender = sender.send(&Verdict::Accepted).await?;
 

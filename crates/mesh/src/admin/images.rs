@@ -25,15 +25,12 @@ pub(super) async fn list(node: &Node) -> Result<Value> {
 /// Removes an image and returns its fully qualified reference.
 pub(super) async fn remove(node: &Node, reference: &str) -> Result<Value> {
     let runtime = container_runtime(node)?;
-    match runtime.image(reference).await? {
-        None => {
-            bail!("image {reference:?} not found on node {}: run `mesh image list` to see its images", node.local.name)
-        }
-        Some(image) => {
-            runtime.remove_image(&image.reference).await?;
-            Ok(image.reference.into())
-        }
-    }
+    let Some(image) = runtime.image(reference).await? else {
+        bail!("image {reference:?} not found on node {}: run `mesh image list` to see its images", node.local.name)
+    };
+
+    runtime.remove_image(&image.reference).await?;
+    Ok(image.reference.into())
 }
 
 fn to_json(images: Vec<container_runtime::Image>) -> Result<Value> {

@@ -70,16 +70,17 @@ pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
     volumes::prepare_leave(node, deletes_volumes).await?;
 
     node.leaving.store(true, Ordering::Relaxed);
-    let mut last = anyhow!("no other voter is known");
+    let mut last_error = anyhow!("no other voter is known");
     for voter in recipients {
         // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to
         // another member.
         if is_last {
             node.endpoint.trust_successor(voter.id);
         }
+
         // The confirmation comes either from the voter's response or from any member that now rejects this node.
         let mut dismissed = node.endpoint.removed_by();
-        let gone = async {
+        let removed = async {
             let outcome = tokio::select! {
                 outcome = async {
                     if is_last {
@@ -91,6 +92,7 @@ pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
                 } => outcome,
                 Ok(_) = dismissed.wait_for(Option::is_some) => return Ok(()),
             };
+
             match outcome {
                 // The removal closes this node's connections, which can abort the response. The removal notice then
                 // follows immediately.
@@ -98,14 +100,16 @@ pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
                 outcome => outcome,
             }
         };
-        match timeout(LEAVE_TIMEOUT, gone).await {
+
+        match timeout(LEAVE_TIMEOUT, removed).await {
             Ok(Ok(())) => return Ok(json!(node.local.name)),
-            Ok(Err(error)) => last = error,
-            Err(_) => last = anyhow!("{} did not respond", voter.name),
+            Ok(Err(error)) => last_error = error,
+            Err(_) => last_error = anyhow!("{} did not respond", voter.name),
         }
     }
+
     node.leaving.store(false, Ordering::Relaxed);
-    Err(last.context("failed to leave the cluster"))
+    Err(last_error.context("failed to leave the cluster"))
 }
 
 async fn request_leave(node: &Node, voter: net_cluster::NodeId) -> Result<()> {

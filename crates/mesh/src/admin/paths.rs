@@ -26,8 +26,9 @@ pub(super) fn summarize(
     members: &[Member],
     entries: &BTreeMap<NodeId, Path>,
 ) -> BTreeMap<NodeId, PathSummary> {
-    let find = |id| members.binary_search_by_key(&id, |member| member.id).ok().map(|at| &members[at]);
+    let find = |id| members.binary_search_by_key(&id, |member| member.id).ok().map(|index| &members[index]);
     let (Some(own), Some(view)) = (find(own), AddressView::of(own, members)) else { return BTreeMap::new() };
+
     let summary = |peer: &Member| match entries.get(&peer.id) {
         Some(path) => Some(PathSummary::of(own, peer, path, find)),
         None => view.dials_plainly(peer).then(PathSummary::default),
@@ -39,15 +40,19 @@ pub(super) fn summarize(
 pub(super) async fn probe(node: &Node) -> BTreeMap<String, PathSummary> {
     let members = ping::members(node);
     let live = node.members.liveness.live().borrow().clone();
+
     let mut peers: Vec<_> =
         members.iter().filter(|peer| peer.id != node.local.id() && live.contains(&peer.id)).collect();
+    // Voters come first, so that the limit does not leave them out.
     peers.sort_by_key(|peer| peer.role != Role::Voter);
     peers.truncate(PINGS_MAX);
+
     let mut pings = Vec::new();
     for peer in &peers {
         pings.push(round_trip(node, peer.id));
     }
     let round_trips = join_all(pings).await;
+
     let mut summaries = summarize(node.local.id(), &members, &paths::control(&node.endpoint));
     let measured = peers.iter().zip(round_trips).filter_map(|(peer, round_trip)| {
         let summary = summaries.remove(&peer.id).unwrap_or_default();

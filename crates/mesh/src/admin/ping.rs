@@ -19,9 +19,11 @@ pub(crate) async fn ping(node: &Node, name: &str, limit: Duration) -> Result<Pin
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         bail!("member {name:?} not found; the members are {}", names.join(", "));
     };
+
     let result = ping_member(node, member, limit).await;
     let find = |id| members.iter().find(|member| member.id == id);
     let Some(own) = find(node.local.id()) else { return Ok(result) };
+
     // The pings have created the entries, if the member needs any.
     let describe = |mut entries: BTreeMap<NodeId, Path>| {
         let path = entries.remove(&member.id)?;
@@ -50,18 +52,21 @@ pub(crate) fn members(node: &Node) -> Vec<Member> {
 pub(crate) async fn ping_member(node: &Node, member: &Member, limit: Duration) -> PingResult {
     let inner = member.pod_ranges.iter().find_map(|range| overlay_address(*range));
     let pods_address = member.pod_addresses.first().copied().zip(inner).filter(|_| node.local.config.pods);
+
     let through_tunnel = async {
         let (_, inner) = pods_address?;
         let echoed = tokio::task::spawn_blocking(move || net_cluster::icmp::echo(inner, limit));
         Some(match echoed.await {
-            Ok(Ok(took)) => Ok(micros(took)),
+            Ok(Ok(round_trip)) => Ok(micros(round_trip)),
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::TimedOut => Err("no response".into()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(error) => Err(error.to_string()),
         })
     };
+
     let (reply, pods) = tokio::join!(ping::ping(&node.endpoint, member.id, limit), through_tunnel);
     let reply = reply.map_err(|error| crate::telemetry::chain(&anyhow!(error)));
+
     PingResult {
         name: member.name.clone(),
         control_address: member.addresses.first().copied(),
@@ -76,7 +81,7 @@ pub(crate) async fn ping_member(node: &Node, member: &Member, limit: Duration) -
     }
 }
 
-/// Converts a duration for [`RoundTrip`].
+/// Converts a duration for [`RoundTrip`](cli_common::admin::ping::RoundTrip).
 pub(super) fn micros(period: Duration) -> u64 {
     u64::try_from(period.as_micros()).unwrap_or(u64::MAX)
 }

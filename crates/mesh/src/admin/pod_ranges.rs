@@ -13,9 +13,10 @@ use super::secrets::voter_secrets;
 pub(super) async fn list(node: &Node) -> Result<Value> {
     voter_secrets(node).await?;
     let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
-    let parts: Vec<IpNet> = member::members(&view).into_iter().flat_map(|member| member.pod_ranges).collect();
+    let node_ranges: Vec<IpNet> = member::members(&view).into_iter().flat_map(|member| member.pod_ranges).collect();
+
     let rows = ranges::pools(&view).into_iter().map(|pool| {
-        let nodes = parts.iter().filter(|part| pool.range.contains(*part)).count();
+        let nodes = node_ranges.iter().filter(|node_range| pool.range.contains(*node_range)).count();
         json!({ "range": pool.range, "nodePrefix": pool.node_prefix, "nodes": nodes, "nodesMax": pool.nodes_max() })
     });
     Ok(rows.collect())
@@ -25,6 +26,7 @@ pub(super) async fn list(node: &Node) -> Result<Value> {
 pub(super) async fn add(node: &Node, range: IpNet, node_prefix: Option<u8>) -> Result<Value> {
     voter_secrets(node).await?;
     let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
+
     let services = Feed::of(&view).map(|feed| feed.more_service_ranges).unwrap_or_default();
     let (preconditions, ops) = ranges::add(&view, range, node_prefix, &services)?;
     if let Some(conflict) = ranges::host::conflict_of_new(range, &net_pod::host_networks::all()?) {

@@ -12,23 +12,19 @@ use crate::command::snapshot::SnapshotInfo;
 pub(crate) async fn move_leader(node: &Node, member: Option<&str>) -> Result<LeaderTransfer> {
     let peers = node.members.peers.load();
     let name = |id: NodeId| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone());
+
     let to = match member {
         None => None,
         Some(requested) => {
-            let found = peers.iter().find(|peer| peer.name == requested || peer.id.to_string() == requested);
-            Some(
-                found
-                    .with_context(|| format!("member {requested:?} not found: run `mesh status` to list the members"))?
-                    .id,
-            )
+            let peer = peers.iter().find(|peer| peer.name == requested || peer.id.to_string() == requested);
+            let missing = || format!("member {requested:?} not found: run `mesh status` to list the members");
+            Some(peer.with_context(missing)?.id)
         }
     };
-    let former = node
-        .store
-        .raft
-        .status()
-        .leader
-        .context("there is no leader; check that a majority of the voters is running")?;
+
+    let leader = node.store.raft.status().leader;
+    let former = leader.context("there is no leader; check that a majority of the voters is running")?;
+
     let moved = node.store.raft.move_leader(to).await;
     let target = member.map_or("another node".into(), |member| format!("node {member}"));
     match moved {
@@ -55,5 +51,6 @@ pub(crate) async fn snapshot(node: &Node) -> Result<SnapshotInfo> {
     if !status.voters.contains(&node.local.id()) && !status.learners.contains(&node.local.id()) {
         bail!("node {} is a worker and stores no cluster state, so it has no log to compact", node.local.name);
     }
+
     Ok(SnapshotInfo { node: node.local.name.clone(), entry: node.store.raft.snapshot_now().await? })
 }

@@ -20,14 +20,16 @@ pub(super) async fn voter_secrets(node: &Node) -> Result<Secrets> {
 
 /// Like [`voter_secrets`], with the view that they were read from.
 pub(super) async fn view_and_secrets(node: &Node) -> Result<(View, Secrets)> {
-    // A voter that was down may hold an outdated key. It receives the current one shortly after it starts.
     let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
     let is_voter = member::member(&view, node.local.id()).is_some_and(|member| member.role == Role::Voter);
-    let mut key = node.cluster_key.subscribe();
-    let opens = |key: &Option<SealKey>| key.as_ref().is_none_or(|key| Secrets::key_of(&view, key).is_some());
-    let _ = timeout(KEY_TIMEOUT, key.wait_for(opens)).await;
+
+    // A voter that was down may hold an outdated key. It receives the current one shortly after it starts.
+    let mut keys = node.cluster_key.subscribe();
+    let is_settled = |key: &Option<SealKey>| key.as_ref().is_none_or(|key| Secrets::key_of(&view, key).is_some());
+    let _ = timeout(KEY_TIMEOUT, keys.wait_for(is_settled)).await;
+
     let key = node.cluster_key.borrow().clone();
-    if let (true, Some(key)) = (is_voter, key) {
+    if is_voter && let Some(key) = key {
         let secrets = Secrets::open(&view, &key)?;
         return Ok((view, secrets));
     }

@@ -42,7 +42,9 @@ impl Server {
 
     /// Serves requests until one of them shuts the node down.
     pub(crate) async fn run(self, node: Arc<Node>) -> ShutdownReason {
-        let (left, mut leaves) = tokio::sync::mpsc::channel(1);
+        let (shutdown_sender, mut shutdowns) = tokio::sync::mpsc::channel(1);
+
+        // Dropping the set on return stops these tasks.
         let mut background = tokio::task::JoinSet::new();
         background.spawn(super::api_probe::repeat_failed(node.clone()));
         background.spawn(api_backend::install(node.clone()));
@@ -54,12 +56,14 @@ impl Server {
                     Ok((stream, _)) => stream,
                     Err(error) => { debug!(%error, "failed to accept an admin connection"); continue }
                 },
-                Some(shutdown) = leaves.recv() => return shutdown,
+                Some(shutdown) = shutdowns.recv() => return shutdown,
             };
-            let (node, left) = (node.clone(), left.clone());
+
+            let node = node.clone();
+            let shutdown_sender = shutdown_sender.clone();
             tokio::spawn(async move {
                 match serve_connection(&node, stream).await {
-                    Ok(Some(shutdown)) => drop(left.send(shutdown).await),
+                    Ok(Some(shutdown)) => drop(shutdown_sender.send(shutdown).await),
                     Ok(None) => {}
                     Err(error) => debug!(%error, "failed to serve an admin request"),
                 }

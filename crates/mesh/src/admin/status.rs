@@ -30,15 +30,19 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Returns the current status. With `wait_seconds`, first waits up to that long for the node to become ready.
 pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status> {
     let deadline = Instant::now() + Duration::from_secs(wait_seconds.unwrap_or(0));
+
+    // Subscribe before the first check, so that a change in between is not missed.
     let mut leadership = node.store.raft.leadership();
     let mut api = node.api.subscribe();
     let mut peers = node.members.peers.changes();
     let mut live = node.live();
+
     loop {
-        let status = now(node).await?;
+        let status = collect(node).await?;
         if Instant::now() >= deadline {
             return Ok(status);
         }
+
         if status.why_not_ready.is_none() {
             let _ = timeout_at(deadline.min(Instant::now() + FIRST_OBJECTS_TIMEOUT), first_objects(node)).await;
             return Ok(status);
@@ -71,18 +75,21 @@ pub(crate) async fn probe_api(node: &Node, only_here: bool) -> ApiProbes {
     probe_members(node, only_here, PROBE_TIMEOUT).await
 }
 
-async fn now(node: &Node) -> Result<Status> {
+async fn collect(node: &Node) -> Result<Status> {
     let raft = node.store.raft.status();
     let live = node.live().borrow().clone();
     let membership = node.local.data_dir.membership()?.ok_or_else(|| anyhow!("this node has left its cluster"))?;
     let view = node.store.view().await.map_err(|error| anyhow!(error))?;
     let ranges = |id| member::member(&view, id).map(|member| member.pod_ranges).unwrap_or_default();
+
     let peers = node.members.peers.load();
     let mut members: Vec<_> = peers.iter().collect();
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members.sort_by(|left, right| left.name.cmp(&right.name));
+
     let records = ping::members(node);
-    let record = |id| records.binary_search_by_key(&id, |member| member.id).ok().map(|at| &records[at]);
+    let record = |id| records.binary_search_by_key(&id, |member| member.id).ok().map(|index| &records[index]);
     let mut paths = paths::summarize(node.local.id(), &records, &actors::membership::paths::control(&node.endpoint));
+
     let members = members.into_iter().map(|peer| MemberStatus {
         name: peer.name.clone(),
         id: peer.id,
@@ -96,6 +103,7 @@ async fn now(node: &Node) -> Result<Status> {
         relay: record(peer.id).is_some_and(Member::is_relay),
         path: paths.remove(&peer.id).filter(|_| live.contains(&peer.id)),
     });
+
     let observe = |observation: &Observation| api_json::to_value(observation).unwrap_or_default();
     let routes = node.api.borrow().is_some().then(|| node.route_problems.borrow().shortened());
     Ok(Status {
@@ -137,7 +145,11 @@ async fn containerd_down(node: &Node) -> Option<String> {
 }
 
 async fn dataplane(node: &Node) -> Option<DataplaneStatus> {
-    let config = node.local.config.pods.then_some(&node.local.config)?;
+    let config = &node.local.config;
+    if !config.pods {
+        return None;
+    }
+
     let query = async {
         let mut link = net_pod::dataplane::connect(&config.state_dir, actors::dataplane::build()).await?;
         link.request(DataplaneCommand::Observe).await

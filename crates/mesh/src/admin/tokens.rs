@@ -25,12 +25,14 @@ pub(super) async fn create(node: &Node, caller: &Caller, ttl_seconds: i64, once:
         !worker || features::level(&view) >= features::TRUST,
         "some members do not support worker tokens: upgrade every member to this release first"
     );
+
     let membership = node.local.data_dir.membership()?;
+    let authority = membership.and_then(|membership| net_cluster::key::of_certificate(&membership.authority));
     ensure!(
-        membership.and_then(|membership| net_cluster::key::of_certificate(&membership.authority))
-            == Some(secrets.node.fingerprint()),
+        authority == Some(secrets.node.fingerprint()),
         "the node CA was rotated and this node is still renewing its certificate: try again in a moment"
     );
+
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
     let record = TokenRecord { worker, ..token_record(&token, unix_now(), ttl_seconds, once) };
     let credential = Credential {
@@ -67,11 +69,13 @@ pub(super) async fn list(node: &Node) -> Result<Value> {
 /// Revokes a join token.
 pub(super) async fn revoke(node: &Node, id: &str) -> Result<Value> {
     voter_secrets(node).await?;
+
     let key = keys::token(id);
     let view = node.store.view().await.map_err(|error| anyhow!(error))?;
     if view.get(&key).is_none() {
         bail!("token {id:?} not found: run `mesh token list` to list the tokens");
     }
+
     node.store.write(Vec::new(), vec![Op::Delete(key)]).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)
 }

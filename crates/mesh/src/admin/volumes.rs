@@ -12,13 +12,13 @@ use volume::erase::Disposal;
 use volume_core::Action;
 
 pub(super) async fn list(node: &Node) -> Result<Value> {
-    Ok(api_json::to_value(requests::list(&node.inventory, &node.surveys).await.map_err(|error| anyhow!(error))?)?)
+    let listing = requests::list(&node.inventory, &node.surveys).await.map_err(|error| anyhow!(error))?;
+    Ok(api_json::to_value(listing)?)
 }
 
 pub(super) async fn adopt_data(node: &Node, request: &Adoption) -> Result<Value> {
-    Ok(api_json::to_value(
-        adoption::adopt(&node.inventory, &node.surveys, request).await.map_err(|error| anyhow!(error))?,
-    )?)
+    let adopted = adoption::adopt(&node.inventory, &node.surveys, request).await.map_err(|error| anyhow!(error))?;
+    Ok(api_json::to_value(adopted)?)
 }
 
 pub(super) async fn adopt_reported_data(node: &Node, request: ReportedAdoption) -> Result<Value> {
@@ -37,7 +37,8 @@ pub(super) async fn adopt_backups(node: &Node) -> Result<Value> {
 }
 
 pub(super) async fn handle(node: &Node, selector: &Selector, action: &Action) -> Result<Value> {
-    Ok(api_json::to_value(requests::handle(&node.inventory, selector, action).await.map_err(|error| anyhow!(error))?)?)
+    let volumes = requests::handle(&node.inventory, selector, action).await.map_err(|error| anyhow!(error))?;
+    Ok(api_json::to_value(volumes)?)
 }
 
 pub(super) async fn unfence(node: &Node, namespace: String, name: String) -> Result<Value> {
@@ -54,6 +55,7 @@ pub(super) async fn evacuate(node: &Node, request: evacuation::Request, options:
     if request.move_since.is_some() {
         node.cordon(options).await?;
     }
+
     Ok(api_json::to_value(node.evacuator.pass(request).await.map_err(|error| anyhow!(error))?)?)
 }
 
@@ -64,14 +66,14 @@ pub(super) async fn prepare_leave(node: &Node, deletes_volumes: bool) -> Result<
         return Ok(());
     }
 
-    let left = node.evacuator.pass(evacuation::Request::default()).await.map_err(|error| anyhow!(error))?;
+    let progress = node.evacuator.pass(evacuation::Request::default()).await.map_err(|error| anyhow!(error))?;
     ensure!(
-        left.remaining().is_empty(),
+        progress.remaining().is_empty(),
         "leaving would destroy the only copy of data ({}); leave without --no-drain to move it, or pass \
          --delete-volume-data to delete all volumes and backups on this node",
-        if left.volumes.is_empty() { left.remaining().join("; ") } else { left.volumes.join("; ") }
+        if progress.volumes.is_empty() { progress.remaining().join("; ") } else { progress.volumes.join("; ") }
     );
 
-    node.evacuator.set_disposal(Disposal::Discarded(left.discarded));
+    node.evacuator.set_disposal(Disposal::Discarded(progress.discarded));
     Ok(())
 }

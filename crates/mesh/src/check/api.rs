@@ -17,6 +17,7 @@ fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
             "restart mesh on this node, so that it runs the installed release",
         );
     };
+
     let total = serving + unauthorized + failing.len() + unfinished;
     let summary = match unauthorized {
         0 => format!("{serving} of {total} probed members serve a confirmed read"),
@@ -25,6 +26,7 @@ fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
             serving + unauthorized
         ),
     };
+
     let Some(first) = failing.first() else {
         return match unfinished {
             0 => ok(summary),
@@ -34,7 +36,9 @@ fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
             ),
         };
     };
-    let named: Vec<_> = failing.iter().take(NAMED_MAX).map(|one| format!("{} ({})", one.name, one.error)).collect();
+
+    let named: Vec<_> =
+        failing.iter().take(NAMED_MAX).map(|failure| format!("{} ({})", failure.name, failure.error)).collect();
     let more =
         if failing.len() > NAMED_MAX { format!(" and {} more", failing.len() - NAMED_MAX) } else { String::new() };
     fail(format!("{summary}; failing: {}{more}", named.join(", ")), suggest_fix(diagnostics, &first.name))

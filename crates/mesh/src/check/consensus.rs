@@ -6,22 +6,22 @@ use cli_common::text::age;
 use membership_core::Role;
 
 use super::diagnostics::Diagnostics;
-use super::{Check, CheckResult, bytes, fail, high, ok, warn};
+use super::{Check, CheckResult, Limits, bytes, fail, high, ok, warn};
 
 /// Thresholds for a linearizable read, in milliseconds. A read takes one round trip and one sync; an election takes
 /// about a second.
-const READ_LIMITS: (u64, u64) = (1_000, 5_000);
+const READ_LIMITS: Limits = Limits { warning: 1_000, failure: 5_000 };
 
 /// Thresholds for replication lag, in entries. A busy cluster writes 5,000 entries per second, so ten times that means
 /// the follower cannot keep up.
-const LAG_LIMITS: (u64, u64) = (5_000, 50_000);
+const LAG_LIMITS: Limits = Limits { warning: 5_000, failure: 50_000 };
 
 /// Thresholds for stored data, in percent of the limit. At the limit, creating objects is rejected.
-const STORED_LIMITS: (u64, u64) = (80, 100);
+const STORED_LIMITS: Limits = Limits { warning: 80, failure: 100 };
 
 /// Thresholds for clock skew, in milliseconds. Raft does not use wall clocks, but tokens, certificates and log
 /// timestamps do. kube-apiserver allows a few seconds of skew for tokens.
-const SKEW_LIMITS: (u64, u64) = (1_000, 60_000);
+const SKEW_LIMITS: Limits = Limits { warning: 1_000, failure: 60_000 };
 
 /// How long before a certificate expires to start warning, in seconds.
 const EXPIRY_WARNING_SECONDS: i64 = 30 * 86_400;
@@ -67,6 +67,7 @@ fn quorum(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let leader = diagnostics.status.leader.as_deref().unwrap_or("no node");
     let fix = "a majority of the voters must be running and able to reach each other: start the voters that `mesh \
      status` shows as unreachable";
+
     match diagnostics.quorum_read.as_ref()? {
         Ok(millis) => {
             high(*millis, READ_LIMITS, format!("{leader} is the leader; a linearizable read took {millis} ms"), fix)
@@ -78,6 +79,7 @@ fn quorum(diagnostics: &Diagnostics) -> Option<CheckResult> {
 fn voters(status: &Status) -> Option<CheckResult> {
     let voters: Vec<_> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
     let unreachable: Vec<_> = voters.iter().filter(|voter| !voter.reachable).map(|voter| voter.name.as_str()).collect();
+    // A majority of n voters survives the loss of (n - 1) / 2.
     let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(unreachable.len());
     let margin = if lacks_quorum(status) {
         "too few for a quorum".to_owned()
@@ -147,6 +149,7 @@ fn state(diagnostics: &Diagnostics) -> Option<CheckResult> {
     if audit.others.is_empty() {
         return ok(format!("{} voters have identical state at revision {}", audit.same, audit.revision));
     }
+
     let others = audit.others.join(", ");
     fail(
         format!(
@@ -172,14 +175,17 @@ fn members(diagnostics: &Diagnostics) -> Option<CheckResult> {
     if diagnostics.peers.is_empty() {
         return ok("no other members");
     }
+
     let unreachable: Vec<_> =
         diagnostics.peers.iter().filter(|peer| peer.control.is_err()).map(|peer| peer.name.as_str()).collect();
     let slowest = diagnostics.peers.iter().filter_map(|peer| peer.control.as_ref().ok()).max().copied().unwrap_or(0);
     let message =
         format!("{} of {} other members respond", diagnostics.peers.len() - unreachable.len(), diagnostics.peers.len());
+
     if unreachable.is_empty() {
         return ok(format!("{message}, slowest in {:.1} ms", slowest as f64 / 1000.0));
     }
+
     let fix = "check that mesh is running on those nodes and that UDP port 7443 is open in both directions; test with \
      `mesh ping NODE`";
     fail(format!("{message}; unreachable: {}", unreachable.join(", ")), fix)
@@ -188,6 +194,7 @@ fn members(diagnostics: &Diagnostics) -> Option<CheckResult> {
 fn clock(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let farthest = diagnostics.peers.iter().filter_map(|peer| Some((peer.ahead_millis?, peer)));
     let (ahead, peer) = farthest.max_by_key(|(ahead, _)| ahead.unsigned_abs())?;
+
     // The measured offset is only accurate to half the round-trip time.
     let uncertainty = peer.control.as_ref().map_or(0, |micros| micros / 2000);
     let message = format!("{} is {ahead:+} ms from this node, the largest offset", peer.name);
@@ -202,11 +209,12 @@ fn certificates(diagnostics: &Diagnostics) -> Option<CheckResult> {
         return ok("this node has no certificate that needs manual renewal".to_owned());
     };
 
-    let left = end - diagnostics.now;
-    let message = format!("{name} is the first to expire, in {}", age(left));
-    match left {
+    let remaining = end - diagnostics.now;
+    let message = format!("{name} is the first to expire, in {}", age(remaining));
+
+    match remaining {
         ..0 => fail(
-            format!("{name} expired {} ago", age(-left)),
+            format!("{name} expired {} ago", age(-remaining)),
             "check this machine's clock; if it is correct, the leader renews the CA, or `mesh rotate begin` and \
              `mesh rotate finish --force` replace it; then run `mesh kubeconfig`",
         ),

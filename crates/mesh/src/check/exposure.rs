@@ -83,6 +83,7 @@ pub(super) fn gather(node: &Node, published: &[PublishedPort]) -> Vec<PublicAddr
     }
 
     let mut seen = BTreeSet::new();
+    // A member's entry comes before a load balancer's, so a shared address is listed under its node.
     addresses.retain(|(ip, _)| !is_private(*ip) && seen.insert(*ip));
     addresses.truncate(ADDRESSES_MAX);
 

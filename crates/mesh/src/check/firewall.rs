@@ -222,6 +222,7 @@ fn open_ports(zone: &str) -> String {
     if field("target:").trim() == "ACCEPT" {
         return ALL_PORTS.to_owned();
     }
+
     let enabled =
         SERVICES.iter().filter(|(name, _)| field("services:").split_whitespace().any(|service| service == *name));
     field("ports:").split_whitespace().chain(enabled.map(|(_, port)| *port)).collect::<Vec<_>>().join(" ")

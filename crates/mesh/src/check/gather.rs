@@ -42,15 +42,17 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     }
 
     let status = status::of(node, None).await?;
-    let votes = status.members.iter().any(|member| member.id == status.id && member.role == Role::Voter);
+    let is_voter = status.members.iter().any(|member| member.id == status.id && member.role == Role::Voter);
     let members = ping::members(node);
+
     let pending = futures::stream::iter(pings(node, &members));
     let peers = pending.buffer_unordered(PING_CONCURRENCY).collect::<Vec<_>>();
     let api = api_probe::probe_members(node, false, API_PROBES_TIMEOUT);
     let api_address = api_address::gather(node, &members);
     let (api, api_address, quorum_read, mut peers, dns, containerd, syncs) =
-        tokio::join!(api, api_address, quorum_read(node, votes), peers, dns(node), containerd(node), syncs(node));
-    peers.sort_by(|a, b| a.name.cmp(&b.name));
+        tokio::join!(api, api_address, quorum_read(node, is_voter), peers, dns(node), containerd(node), syncs(node));
+    peers.sort_by(|left, right| left.name.cmp(&right.name));
+
     let machine = Machine::read(&node.local.config.data_dir);
     let certificates = certificates(node).await;
     let published = published::list(node).await;
@@ -59,6 +61,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     let now = unix_now();
     let audit = audit(node).await;
     let stored = Some(node.store.raft.usage());
+
     Ok(Diagnostics {
         status,
         quorum_read,
@@ -99,6 +102,7 @@ fn relay_ports(node: &Node) -> Vec<u16> {
     if !is_relay || !members.iter().any(Member::is_closed) {
         return Vec::new();
     }
+
     std::iter::once(config.listen.port()).chain(config.pods.then_some(config.pods_listen.port())).collect()
 }
 
@@ -109,10 +113,11 @@ fn pings<'a>(node: &'a Node, members: &'a [Member]) -> Vec<BoxFuture<'a, PingRes
     others.map(|member| ping::ping_member(node, member, PROBE_TIMEOUT).boxed()).collect()
 }
 
-async fn quorum_read(node: &Node, votes: bool) -> Option<Result<u64, String>> {
-    if !votes {
+async fn quorum_read(node: &Node, is_voter: bool) -> Option<Result<u64, String>> {
+    if !is_voter {
         return None;
     }
+
     let sent = Instant::now();
     let read = timeout(PROBE_TIMEOUT, node.store.raft.read(Freshness::Linearizable)).await;
     Some(match read {
@@ -125,6 +130,7 @@ async fn quorum_read(node: &Node, votes: bool) -> Option<Result<u64, String>> {
 async fn audit(node: &Node) -> Option<ConsistencyCheck> {
     let comparison =
         membership_core::consistency_check::compare(&node.store.view().await.ok()?, &node.store.raft.status().voters)?;
+
     let peers = node.members.peers.load();
     let name = |id: &membership_core::NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
     let others = comparison.others.iter().map(name).collect();
@@ -133,9 +139,9 @@ async fn audit(node: &Node) -> Option<ConsistencyCheck> {
 
 async fn certificates(node: &Node) -> Vec<(String, i64)> {
     let view = node.store.view().await.ok();
-    let mut found = Vec::new();
+    let mut expiries = Vec::new();
     let mut add = |name: &str, der: &[u8]| {
-        found.extend(net_cluster::key::certificate_validity(der).map(|validity| (name.into(), validity.end)));
+        expiries.extend(net_cluster::key::certificate_validity(der).map(|validity| (name.into(), validity.end)));
     };
 
     let key = node.cluster_key.borrow().clone();
@@ -143,7 +149,7 @@ async fn certificates(node: &Node) -> Vec<(String, i64)> {
         add("the API server CA", secrets.api.certificate());
         add("the front proxy CA", secrets.front_proxy.certificate());
     }
-    found
+    expiries
 }
 
 async fn containerd(node: &Node) -> Option<Result<String, String>> {

@@ -32,6 +32,7 @@ impl Machine {
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let own = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+
         Self {
             disk_free: disk.map_or(0, |disk| disk.blocks_available() * disk.fragment_size()),
             disk_total: disk.map_or(0, |disk| disk.blocks() * disk.fragment_size()),

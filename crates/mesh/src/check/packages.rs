@@ -18,11 +18,13 @@ const NAMES: [(&str, &str); 2] = [("linux-image-amd64", "kernel"), ("iproute2", 
 /// Rewrites a suggested fix for this machine's package manager.
 pub(super) fn native(fix: String) -> String {
     let exists = |program: &str| Path::new(program).exists();
-    match exists("/usr/bin/apt-get") {
-        true => fix,
-        false => {
-            OTHERS.iter().find(|(program, _)| exists(program)).map_or(fix.clone(), |(_, install)| rewrite(install, fix))
-        }
+    if exists("/usr/bin/apt-get") {
+        return fix;
+    }
+
+    match OTHERS.iter().find(|(program, _)| exists(program)) {
+        Some((_, install)) => rewrite(install, fix),
+        None => fix,
     }
 }
 

@@ -4,10 +4,10 @@ use cli_common::admin::status::DataplaneStatus::{Down, Up};
 use cli_common::admin::status::Status;
 
 use super::diagnostics::Diagnostics;
-use super::{Check, CheckResult, fail, high, ok, warn};
+use super::{Check, CheckResult, Limits, fail, high, ok, warn};
 
 /// Thresholds for a DNS query, in microseconds. It is served from memory over loopback.
-const DNS_LIMITS: (u64, u64) = (50_000, 2_000_000);
+const DNS_LIMITS: Limits = Limits { warning: 50_000, failure: 2_000_000 };
 
 /// The checks, in output order.
 pub(super) const CHECKS: &[Check<Diagnostics>] = &[
@@ -27,6 +27,7 @@ fn dataplane(status: &Status) -> Option<CheckResult> {
             return fail(format!("not responding: {why}"), fix);
         }
     };
+
     let message = format!(
         "up for {}, {} Services",
         cli_common::text::age(state.uptime_seconds.try_into().unwrap_or(i64::MAX)),
@@ -50,14 +51,17 @@ fn paths(diagnostics: &Diagnostics) -> Option<CheckResult> {
     if probed.is_empty() {
         return None;
     }
+
     let unreachable: Vec<_> =
         probed.iter().filter(|(_, pods)| pods.is_err()).map(|(peer, _)| peer.name.as_str()).collect();
     let slowest = probed.iter().filter_map(|(_, pods)| pods.as_ref().ok()).max().copied().unwrap_or(0);
     let message =
         format!("{} of {} nodes reachable over the pod network", probed.len() - unreachable.len(), probed.len());
+
     if unreachable.is_empty() {
         return ok(format!("{message}, slowest in {:.1} ms", slowest as f64 / 1000.0));
     }
+
     let fix = "check that `mesh dataplane` is running on those nodes and that UDP port 7444 is open in both directions; \
      test with `mesh ping NODE`";
     fail(format!("{message}; unreachable: {}", unreachable.join(", ")), fix)

@@ -72,15 +72,15 @@ const GROUPS: &[&[Check<Host>]] = &[kernel::CHECKS, programs::CHECKS, environmen
 
 /// Runs all preflight checks on this machine.
 pub(crate) async fn run(config: &Config) -> Vec<Finding> {
-    let mut found = all(&Host::inspect(config, trial::run(config).await));
-    for Finding { result, .. } in &mut found {
+    let mut findings = all(&Host::inspect(config, trial::run(config).await));
+    for Finding { result, .. } in &mut findings {
         result.suggested_fix = native(std::mem::take(&mut result.suggested_fix));
     }
-    found
+    findings
 }
 
 fn all(host: &Host) -> Vec<Finding> {
-    GROUPS.iter().flat_map(|rows| evaluate_all(rows, host)).collect()
+    GROUPS.iter().flat_map(|checks| evaluate_all(checks, host)).collect()
 }
 
 #[cfg(test)]

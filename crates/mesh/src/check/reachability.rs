@@ -25,6 +25,7 @@ fn nat(status: &Status) -> Option<CheckResult> {
             None => None,
         };
     };
+
     let relays = status.members.iter().filter(|member| member.relay).count();
     match barrier {
         Barrier::Nat if relays < 2 => ok("behind a NAT; detecting whether it is strict needs two relays"),
@@ -45,11 +46,14 @@ fn relays(status: &Status) -> Option<CheckResult> {
     if closed == 0 {
         return None;
     }
+
     let names = |is_reachable: bool| -> Vec<&str> {
         let relays = status.members.iter().filter(|member| member.relay && member.reachable == is_reachable);
         relays.map(|member| member.name.as_str()).collect()
     };
-    let (up, down) = (names(true), names(false));
+    let up = names(true);
+    let down = names(false);
+
     let fix = match down.first() {
         Some(relay) => format!("start mesh on {relay}, and open its UDP and TCP ports 7443 and 7444"),
         None => match status.members.iter().find(|member| !member.is_closed() && !member.relay) {
@@ -57,6 +61,7 @@ fn relays(status: &Status) -> Option<CheckResult> {
             None => ADD_RELAY_FIX.to_owned(),
         },
     };
+
     let needing = format!("{closed} of {} members are behind a NAT or firewall", status.members.len());
     match up.as_slice() {
         [] if closed == status.members.len() => fail("no member can be dialed from outside its own network", fix),

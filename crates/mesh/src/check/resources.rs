@@ -2,16 +2,16 @@
 
 use super::diagnostics::Diagnostics;
 use super::machine::Machine;
-use super::{Check, CheckResult, bytes, high, low, sync};
+use super::{Check, CheckResult, Limits, bytes, high, low, sync};
 
 /// Thresholds for free space on the data directory's file system, in percent. The kubelet evicts pods below 10%.
-const DISK_LIMITS: (u64, u64) = (10, 3);
+const DISK_LIMITS: Limits = Limits { warning: 10, failure: 3 };
 
 /// Thresholds for available memory, in percent.
-const MEMORY_LIMITS: (u64, u64) = (10, 3);
+const MEMORY_LIMITS: Limits = Limits { warning: 10, failure: 3 };
 
 /// Thresholds for open files, in percent of the limit.
-const FILES_LIMITS: (u64, u64) = (70, 95);
+const FILES_LIMITS: Limits = Limits { warning: 70, failure: 95 };
 
 /// The checks, in output order.
 pub(super) const CHECKS: &[Check<Diagnostics>] = &[

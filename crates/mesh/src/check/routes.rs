@@ -14,6 +14,7 @@ pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
     // A voter knows more problems than fit into the cluster's list.
     for problem in diagnostics.status.routes.iter().flat_map(|routes| &routes.problems) {
         let line = format!("{}: {}", problem.object, problem.message);
+        // The cluster's list may have a shortened form of the same line.
         lines.retain(|listed| !line.starts_with(listed));
         lines.insert(line);
     }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{CheckResult, fail, high};
+use super::{CheckResult, Limits, fail, high};
 
 /// The number of samples. Enough that one slow sync does not move the median.
 const SYNCS: usize = 9;
@@ -18,7 +18,7 @@ const SYNC_BYTES: usize = 4096;
 
 /// Thresholds for the median sync latency, in microseconds. Every write waits for a sync. Typical disks take 1 to 10
 /// ms.
-const LIMITS: (u64, u64) = (50_000, 500_000);
+const LIMITS: Limits = Limits { warning: 50_000, failure: 500_000 };
 
 /// Writes and syncs a temporary file in `dir` several times. Returns each duration in microseconds.
 pub(super) fn measure(dir: &Path) -> Result<Vec<u64>, String> {
@@ -30,15 +30,16 @@ pub(super) fn measure(dir: &Path) -> Result<Vec<u64>, String> {
 
 fn write(path: &Path) -> std::io::Result<Vec<u64>> {
     let mut file = File::create(path)?;
-    let mut took = Vec::with_capacity(SYNCS);
+    let mut durations = Vec::with_capacity(SYNCS);
+
     let started = Instant::now();
-    while took.len() < SYNCS && started.elapsed() < SAMPLING_TIME {
+    while durations.len() < SYNCS && started.elapsed() < SAMPLING_TIME {
         let began = Instant::now();
         file.write_all(&[0; SYNC_BYTES])?;
         file.sync_data()?;
-        took.push(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
+        durations.push(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
     }
-    Ok(took)
+    Ok(durations)
 }
 
 /// Evaluates the `disk latency` check by the median.
@@ -51,8 +52,10 @@ pub(super) fn evaluate(syncs: &Result<Vec<u64>, String>) -> Option<CheckResult> 
             return fail(format!("cannot write 4 KiB: {why}"), "free space on the data directory's disk, or repair it");
         }
     };
+
     syncs.sort_unstable();
-    let (median, slowest) = (syncs.get(syncs.len() / 2)?, syncs.last()?);
+    let median = syncs.get(syncs.len() / 2)?;
+    let slowest = syncs.last()?;
     let millis = |micros: u64| micros as f64 / 1000.0;
     let message = format!(
         "4 KiB synced in {:.1} ms (median), {:.1} ms (slowest of {})",

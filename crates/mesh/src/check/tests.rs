@@ -46,15 +46,20 @@ fn check(path: &str, value: Value, expect: &[(&str, State)]) {
     if !path.is_empty() {
         *diagnostics.pointer_mut(path).expect("the path exists") = value;
     }
+
     let diagnostics: Diagnostics = api_json::from_value(diagnostics).expect("facts");
-    let found = running(&diagnostics);
-    for Finding { name, result } in &found {
+    let findings = running(&diagnostics);
+    for Finding { name, result } in &findings {
         assert_eq!(result.suggested_fix.is_empty(), result.state == State::Ok, "{name}: {result:?}");
         assert!(!result.message.is_empty(), "{name}");
     }
-    let found: Vec<_> =
-        found.iter().map(|one| (one.name, one.result.state)).filter(|(_, state)| *state != State::Ok).collect();
-    assert_eq!(found, expect, "{path}");
+
+    let findings: Vec<_> = findings
+        .iter()
+        .map(|finding| (finding.name, finding.result.state))
+        .filter(|(_, state)| *state != State::Ok)
+        .collect();
+    assert_eq!(findings, expect, "{path}");
 }
 
 #[test]
@@ -162,6 +167,7 @@ fn names_the_kind_of_nat_and_counts_relays() {
         evaluate_all(reachability::CHECKS, &api_json::from_value(diagnostics).expect("diagnostics"))
     };
     assert_eq!(evaluate(["relay"; 3]), [], "a plain network needs neither check");
+
     for (kinds, name, state, text) in [
         (["nat", "relay", "relay"], "nat", Ok, "behind a NAT; direct"),
         (["nat", "nat", "relay"], "nat", Ok, "whether it is strict"),
@@ -177,7 +183,7 @@ fn names_the_kind_of_nat_and_counts_relays() {
         (["nat", "nat", "disabled"], "relays", Fail, "relay.enabled to true on node-3"),
         (["nat", "nat", "strictNat"], "relays", Fail, "no member can be dialed"),
     ] {
-        let result = evaluate(kinds).into_iter().find(|one| one.name == name).expect("a result").result;
+        let result = evaluate(kinds).into_iter().find(|finding| finding.name == name).expect("a result").result;
         let printed = format!("{} {}", result.message, result.suggested_fix);
         assert!(result.state == state && printed.contains(text), "{kinds:?}: {result:?}");
     }
@@ -189,8 +195,9 @@ fn skips_checks_that_do_not_apply_to_the_node() {
     for absent in ["/status/dataplane", "/dns", "/containerd", "/quorumRead", "/peers/0/pods", "/peers/1/pods"] {
         *diagnostics.pointer_mut(absent).expect("the path exists") = Value::Null;
     }
+
     let diagnostics: Diagnostics = api_json::from_value(diagnostics).expect("facts");
-    let names: Vec<_> = running(&diagnostics).iter().map(|one| one.name).collect();
+    let names: Vec<_> = running(&diagnostics).iter().map(|finding| finding.name).collect();
     for absent in ["dataplane", "paths", "dns", "containerd", "quorum"] {
         assert!(!names.contains(&absent), "{absent}");
     }

@@ -19,29 +19,33 @@ const EXEMPT: &[(&str, &str)] = &[
 ];
 
 /// Collects the full name of each runnable command, and whether it supports `-o json`.
-fn leaves(command: &Command, before: &str, found: &mut Vec<(String, bool)>) {
-    let name = format!("{before}{}", command.get_name());
-    if !command.has_subcommands() || !command.is_subcommand_required_set() && !before.is_empty() {
+fn leaves(command: &Command, prefix: &str, commands: &mut Vec<(String, bool)>) {
+    let name = format!("{prefix}{}", command.get_name());
+    if !command.has_subcommands() || !command.is_subcommand_required_set() && !prefix.is_empty() {
         let output = command.get_arguments().find(|argument| argument.get_long() == Some("output"));
         let values = output.map(clap::Arg::get_possible_values).unwrap_or_default();
-        found.push((name.clone(), values.iter().any(|value| value.get_name() == "json")));
+        commands.push((name.clone(), values.iter().any(|value| value.get_name() == "json")));
     }
+
     command
         .get_subcommands()
-        .filter(|one| one.get_name() != "help")
-        .for_each(|one| leaves(one, &format!("{name} "), found));
+        .filter(|subcommand| subcommand.get_name() != "help")
+        .for_each(|subcommand| leaves(subcommand, &format!("{name} "), commands));
 }
 
 #[test]
 fn every_command_supports_json_or_is_exempt() {
-    let (mut found, mut cli) = (Vec::new(), Cli::command());
+    let mut commands = Vec::new();
+    let mut cli = Cli::command();
     cli.build();
-    leaves(&cli, "", &mut found);
-    assert!(found.len() > 40, "only {} commands: {found:?}", found.len());
-    for (name, has_json) in &found {
+    leaves(&cli, "", &mut commands);
+    assert!(commands.len() > 40, "only {} commands: {commands:?}", commands.len());
+
+    for (name, has_json) in &commands {
         let reason = EXEMPT.iter().find(|(other, _)| other == name);
         assert_eq!(*has_json, reason.is_none(), "{name}: add -o json, or add an exemption to the table");
     }
-    let gone = EXEMPT.iter().find(|(other, _)| found.iter().all(|(name, _)| name != other));
+
+    let gone = EXEMPT.iter().find(|(other, _)| commands.iter().all(|(name, _)| name != other));
     assert_eq!(gone, None, "no such command");
 }

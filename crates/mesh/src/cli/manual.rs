@@ -15,6 +15,7 @@ fn pages(path: &Path, found: &mut Vec<PathBuf>) {
     if !path.is_dir() {
         return found.push(path.to_owned());
     }
+
     for entry in fs::read_dir(path).expect("a directory").flatten() {
         // ADRs are historical and may name commands that no longer exist.
         if entry.file_name() != "adr" && entry.file_name() != "internals" {
@@ -37,6 +38,7 @@ fn commands(text: &str) -> Vec<String> {
             found.extend(line.split('`').skip(1).step_by(2).map(|code| code.replace("\\|", "|")));
         }
     }
+
     found.retain(|code| {
         code.starts_with("mesh ") && !["mesh ...", "mesh does "].iter().any(|prefix| code.starts_with(prefix))
     });
@@ -45,7 +47,9 @@ fn commands(text: &str) -> Vec<String> {
 
 /// Returns the first unknown command or flag in a command line.
 fn first_unknown(root: &Command, line: &str) -> Option<String> {
-    let (mut command, mut all) = (root.clone(), Vec::new());
+    let mut command = root.clone();
+    let mut alternatives = Vec::new();
+
     for word in line.split_whitespace().skip(1).map(|word| word.trim_matches(&['[', ']', ',', '.', '\''][..])) {
         let flag = word.split('=').next().unwrap_or_default();
         if let Some(name) = flag.strip_prefix("--").filter(|name| !name.is_empty()) {
@@ -53,38 +57,45 @@ fn first_unknown(root: &Command, line: &str) -> Option<String> {
                 argument.get_long() == Some(name)
                     || argument.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
             };
-            let known = |one: &Command| one.get_arguments().any(has_name);
+            let known = |command: &Command| command.get_arguments().any(has_name);
             let general = ["help", "version", "log"].contains(&name);
-            if !general && !known(&command) && !all.iter().any(known) {
+            if !general && !known(&command) && !alternatives.iter().any(known) {
                 return Some(format!("{word} of {}", command.get_name()));
             }
             continue;
         }
+
         if !command.has_subcommands() || word.starts_with('-') || word.chars().any(char::is_uppercase) {
             continue;
         }
+
         // The documentation writes alternatives as `a|b`.
-        all = word.split('|').filter_map(|name| command.find_subcommand(name).cloned()).collect();
-        if all.len() != word.split('|').count() {
-            let optional = command.get_name() == "backup" && all.is_empty();
+        alternatives = word.split('|').filter_map(|name| command.find_subcommand(name).cloned()).collect();
+        if alternatives.len() != word.split('|').count() {
+            let optional = command.get_name() == "backup" && alternatives.is_empty();
             return (!optional).then(|| word.to_owned());
         }
-        command = all[0].clone();
+        command = alternatives[0].clone();
     }
     None
 }
 
 #[test]
 fn documented_commands_exist() {
-    let (root, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), Vec::new());
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut files = Vec::new();
     PAGES.iter().for_each(|page| pages(&root.join(page), &mut files));
-    let (cli, mut seen, mut errors) = (Cli::command(), 0, Vec::new());
+
+    let cli = Cli::command();
+    let mut seen = 0;
+    let mut errors = Vec::new();
     for file in files.iter().filter(|file| file.extension().is_some_and(|ending| ending == "md")) {
         for line in commands(&fs::read_to_string(file).expect("a page")) {
             seen += 1;
             errors.extend(first_unknown(&cli, &line).map(|what| format!("{}: `{line}`: {what}", file.display())));
         }
     }
+
     assert!(seen > 100, "only {seen} commands were found");
     assert!(errors.is_empty(), "unknown commands or flags:\n{}", errors.join("\n"));
 }

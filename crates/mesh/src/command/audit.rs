@@ -59,9 +59,11 @@ pub(crate) struct AuditArgs {
 /// Prints the matching events, oldest first.
 pub(crate) async fn run(args: AuditArgs) -> Result<()> {
     let server = server(&args.reader).await?;
+
     let mut events = Vec::new();
-    lines(&server, &path(&args), |lines: &[&[u8]]| events.extend(lines.iter().filter_map(|line| parse_line(line))))
-        .await?;
+    let collect = |lines: &[&[u8]]| events.extend(lines.iter().filter_map(|line| parse_line(line)));
+    lines(&server, &path(&args), collect).await?;
+
     match args.reader.output {
         Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
         Output::Table if events.is_empty() => eprintln!("No audit events found."),

@@ -41,15 +41,18 @@ pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &TargetArgs) -
         !to_stdout || !io::stdout().is_terminal(),
         "a backup is binary and cannot be written to a terminal: redirect it to a file or a pipe"
     );
+    // Fail before the node does the work. `write` checks again when it renames the file.
     if let Some(path) = output.as_deref().filter(|_| !to_stdout && !force) {
         ensure!(!path.exists(), "{} exists: choose another name, or overwrite it with --force", path.display());
     }
+
     let (info, mut channel) = Target::select(at).await?.stream::<BackupInfo>(&Request::Backup).await?;
     if to_stdout {
         let length = copy(&mut channel, &mut io::stdout().lock()).await?;
         print_summary(&info, "standard output", length);
         return Ok(());
     }
+
     let path = output.unwrap_or_else(|| format!("mesh-{}-{}.backup", info.cluster, info.revision).into());
     let length = write(&mut channel, &path, force).await.with_context(|| path.display().to_string())?;
     print_summary(&info, &path.display().to_string(), length);
@@ -73,20 +76,23 @@ async fn write(channel: &mut Channel, path: &Path, force: bool) -> Result<u64> {
 async fn copy(channel: &mut Channel, to: &mut impl Write) -> Result<u64> {
     let progress: ProgressBar = spinner("writing the backup".into());
     let mut length = 0;
+
     loop {
         let frame =
             timeout(FRAME_TIMEOUT, channel.receive()).await.context("the node stopped sending the backup")??;
-        match frame.context("the node closed the connection before the backup was complete")? {
-            piece if piece.is_empty() => break,
-            piece => {
-                to.write_all(&piece)?;
-                length += piece.len() as u64;
-                progress.set_message(format!("writing the backup, {}", HumanBytes(length)));
-            }
+        let frame = frame.context("the node closed the connection before the backup was complete")?;
+        if frame.is_empty() {
+            break;
         }
+
+        to.write_all(&frame)?;
+        length += frame.len() as u64;
+        progress.set_message(format!("writing the backup, {}", HumanBytes(length)));
     }
+
     to.flush()?;
     progress.finish_and_clear();
+
     if length == 0 {
         bail!("the node sent an empty backup");
     }

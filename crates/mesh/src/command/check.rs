@@ -95,7 +95,7 @@ async fn find_target(api: KubeconfigArgs, node: &NodeArgs, data_dir: &Path) -> R
             eprintln!("warning: {}", printable(&format!("{error:#}")));
             Ok(None)
         }
-        found => found,
+        result => result,
     }
 }
 
@@ -115,6 +115,7 @@ fn render(findings: &[Finding]) -> String {
         let fix = (!result.suggested_fix.is_empty()).then(|| format!("-> {}", result.suggested_fix));
         rows.extend(lines.chain(fix).map(|line| vec![String::new(), String::new(), line]));
     }
+
     paint_states(table(&["STATE", "CHECK", "RESULT"], rows.into_iter()))
 }
 
@@ -128,6 +129,7 @@ fn paint_states(text: String) -> String {
     if !colours() {
         return text;
     }
+
     let lines = text.lines().map(|line| {
         let (word, rest) = line.split_at(line.find(' ').unwrap_or(line.len()));
         let colour = COLOURS.iter().find(|(state, _)| *state == word);

@@ -33,9 +33,10 @@ mod tests {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "mesh", &mut script);
             let script = String::from_utf8(script).expect("text");
+
             let missing = Cli::command()
                 .get_subcommands()
-                .find(|one| !one.is_hide_set() && !script.contains(one.get_name()))
+                .find(|command| !command.is_hide_set() && !script.contains(command.get_name()))
                 .cloned();
             assert!(missing.is_none(), "{shell}: {missing:?}");
         }

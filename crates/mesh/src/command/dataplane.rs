@@ -57,9 +57,10 @@ impl OverlayMode {
 
     /// Returns the mode given under either name of the flag, if any.
     pub(crate) fn choose(current: Option<Self>, legacy: Option<Self>) -> Result<Option<Self>> {
-        let (current, legacy) =
-            (("--overlay-mode (MESH_OVERLAY_MODE)", current), ("--packets (MESH_PODS_PACKETS)", legacy));
-        crate::legacy::either(current, legacy)
+        crate::legacy::either(
+            ("--overlay-mode (MESH_OVERLAY_MODE)", current),
+            ("--packets (MESH_PODS_PACKETS)", legacy),
+        )
     }
 }
 
@@ -80,17 +81,19 @@ pub(crate) fn run(
     chaos_hooks: Option<PathBuf>,
     packets: Option<OverlayMode>,
 ) -> Result<()> {
-    // This is the only provider in the binary, so an error only means that it is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    crate::install_crypto_provider();
+
     // Start a new session, so that signals for the terminal or the parent process do not reach the data plane.
     match nix::unistd::setsid() {
         Ok(_) => raise_priority(),
         Err(error) => debug!(%error, "cannot start a new session; the process already leads its process group"),
     }
+
     let runtime = super::daemon_runtime("dataplane", Some(THREADS))?;
     let system = ActorSystem::open(&runtime)?;
     let removed = runtime.block_on(serve(&system, here, by_node, chaos_hooks, packets.map(Into::into)))?;
     if removed {
+        // `exit` bypasses the flush in `main`.
         crate::telemetry::flush();
         std::process::exit(REMOVED);
     }
@@ -110,9 +113,11 @@ async fn serve(
     here: DirArgs,
     by_node: bool,
     chaos_hooks: Option<PathBuf>,
-    carriage: Option<TransportMode>,
+    transport_mode: Option<TransportMode>,
 ) -> Result<bool> {
-    let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+
     // Both directories may be relative to the working directory.
     let settings = Settings {
         data_dir: std::path::absolute(here.data_dir)?,
@@ -126,11 +131,12 @@ async fn serve(
         warn!(%error, "cannot send heartbeats; the data plane will not be replaced if it hangs");
     }
 
-    let process = Process::start(system, settings, by_node, carriage).await?;
+    let process = Process::start(system, settings, by_node, transport_mode).await?;
     tokio::select! {
         () = process.stop_requested() => {}
-        _ = signals.0.recv() => {}
-        _ = signals.1.recv() => {}
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
     }
+
     Ok(process.stop().await)
 }

@@ -28,6 +28,7 @@ pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {
     let mut state_dir = here.state_dir;
     // If this node runs no pods, a data plane on this machine belongs to another node.
     let runs_pods = HostPaths::find(&here.data_dir).is_none_or(|paths| paths.containerd.is_some());
+
     let mut name = None;
     let mut message = match halt(&here.data_dir).await? {
         Some(down) => {
@@ -41,14 +42,15 @@ pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {
         }
         None => format!("mesh is not running at {}", here.data_dir.display()),
     };
-    let dataplane = runs_pods && stop_dataplane(&state_dir).await?;
-    if dataplane {
+
+    let was_dataplane_running = runs_pods && stop_dataplane(&state_dir).await?;
+    if was_dataplane_running {
         message += "\nits data plane is down";
     } else if runs_pods && let Some(node) = persist::node(&here.data_dir) {
         cleanup::remove_abandoned(&node).await.context("failed to remove the data plane's routes and rules")?;
     }
 
-    output.print(&json!({ "name": name, "dataplane": dataplane }), message)
+    output.print(&json!({ "name": name, "dataplane": was_dataplane_running }), message)
 }
 
 /// Stops the control process, if it is running.
@@ -56,6 +58,7 @@ pub(super) async fn halt(data_dir: &Path) -> Result<Option<Down>> {
     if !client::running(data_dir).await? {
         return Ok(None);
     }
+
     let down: Down = client::call(data_dir, &Request::Down).await?;
     wait_for_exit(down.pid).await?;
     Ok(Some(down))
@@ -87,11 +90,13 @@ fn is_running(pid: u32) -> bool {
 fn has_threads(stat: &str) -> bool {
     /// The fields between the state and the number of threads.
     const BETWEEN: usize = 16;
+
     // The command name comes before the state and may contain any character.
     let Some((_, rest)) = stat.rsplit_once(") ") else { return false };
     let mut fields = rest.split(' ');
     let is_zombie = matches!(fields.next(), Some("Z" | "X"));
-    !is_zombie || fields.nth(BETWEEN).and_then(|threads| threads.parse::<u32>().ok()).is_some_and(|threads| threads > 1)
+    let threads = fields.nth(BETWEEN).and_then(|threads| threads.parse::<u32>().ok());
+    !is_zombie || threads.is_some_and(|threads| threads > 1)
 }
 
 /// Waits for a process to exit.

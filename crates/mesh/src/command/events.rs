@@ -51,7 +51,9 @@ pub(crate) struct EventsArgs {
 pub(crate) async fn run(args: EventsArgs) -> Result<()> {
     let server = server(&args.reader).await?;
     let path = path(&args, &server.namespace)?;
-    let (mut buffered, mut has_header): (Vec<Value>, bool) = (Vec::new(), false);
+
+    let mut buffered: Vec<Value> = Vec::new();
+    let mut has_header = false;
     let take = |lines: &[&[u8]]| {
         let events: Vec<Value> = lines.iter().filter_map(|line| parse_line(line)).collect();
         match args.reader.output {
@@ -66,10 +68,12 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
         }
     };
     lines(&server, &path, take).await?;
+
     if args.reader.output == Output::Table && !args.follow {
-        match buffered.is_empty() {
-            true => eprintln!("No events found."),
-            false => print(&buffered, args.all_namespaces),
+        if buffered.is_empty() {
+            eprintln!("No events found.");
+        } else {
+            print(&buffered, args.all_namespaces);
         }
     }
     Ok(())
@@ -92,8 +96,10 @@ fn path(args: &EventsArgs, namespace: &str) -> Result<String> {
         Some(_) => bail!("expected an object as KIND/NAME, such as pod/web-1"),
     };
     let namespace = args.namespace.as_deref().unwrap_or(namespace);
-    let (tail, follow) = (args.tail.map(|tail| tail.to_string()), args.follow.then_some("true"));
-    let named = [
+    let tail = args.tail.map(|tail| tail.to_string());
+    let follow = args.follow.then_some("true");
+
+    let parameters = [
         ("namespace", Some(namespace).filter(|_| !args.all_namespaces)),
         ("kind", object.map(|(kind, _)| kind)),
         ("name", object.map(|(_, name)| name)),
@@ -104,7 +110,8 @@ fn path(args: &EventsArgs, namespace: &str) -> Result<String> {
         ("limit", tail.as_deref()),
         ("follow", follow),
     ];
-    let query = named.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", escape(value?))));
+
+    let query = parameters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", escape(value?))));
     Ok(format!("/mesh/v1/events?{}", query.collect::<Vec<_>>().join("&")))
 }
 
@@ -116,22 +123,26 @@ fn print(events: &[Value], namespaces: bool) {
 
 /// Formats a row with fixed column widths that fit most events.
 fn fixed(row: &[String]) -> String {
-    let width = |left: usize| [0, 40, 18, 8, 22, 16][left.min(5)];
-    let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}", width(row.len() - 1 - at)));
+    // The widths count from the right, because the first column is optional.
+    let width = |from_right: usize| [0, 40, 18, 8, 22, 16][from_right.min(5)];
+    let cells = row.iter().enumerate().map(|(index, cell)| format!("{cell:0$}", width(row.len() - 1 - index)));
     cells.collect::<Vec<_>>().join("  ")
 }
 
 fn row(event: &Value, now: Timestamp) -> [String; 6] {
-    let text = |at: &str| event.pointer(at).and_then(Value::as_str).unwrap_or_default();
-    let ago = |all: &[&str]| {
-        let time = all.iter().find_map(|at| text(at).parse::<Timestamp>().ok())?;
+    let text = |pointer: &str| event.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+    let ago = |pointers: &[&str]| {
+        let time = pointers.iter().find_map(|pointer| text(pointer).parse::<Timestamp>().ok())?;
         Some(age(now.duration_since(time).as_secs()))
     };
+
+    // Each list is in order of preference, because the two Event APIs record their times in different fields.
     let last = ["/series/lastObservedTime", "/lastTimestamp", "/eventTime", "/metadata/creationTimestamp"];
     let first = ["/firstTimestamp", "/eventTime", "/metadata/creationTimestamp"];
     let [last, first] = [ago(&last), ago(&first)].map(|age| age.unwrap_or_else(|| "<unknown>".to_owned()));
     let count = event.pointer("/series/count").or(event.get("count")).and_then(Value::as_i64).unwrap_or(1);
     let seen = if count > 1 { format!("{last} (x{count} over {first})") } else { last };
+
     let object = format!("{}/{}", text("/involvedObject/kind"), text("/involvedObject/name"));
     [
         text("/metadata/namespace").to_owned(),

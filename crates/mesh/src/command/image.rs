@@ -50,6 +50,7 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
                     removed.push(client::call(at.data_dir(), &Request::RemoveImage { reference }).await?);
                 }
             }
+
             let lines: Vec<_> = removed.iter().map(|name| format!("image {name} removed")).collect();
             output.print(&json!({ "removed": removed }), lines.join("\n"))
         }
@@ -60,6 +61,7 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
 async fn import(file: &Path, at: &DataDirArgs) -> Result<Vec<Image>> {
     let path = file.canonicalize().with_context(|| file.display().to_string())?;
     let size = path.metadata().with_context(|| file.display().to_string())?.len();
+
     let progress = spinner(format!("importing {} ({})", file.display(), HumanBytes(size)));
     let imported = client::call_with_timeout(&at.data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await;
     progress.finish_and_clear();

@@ -36,21 +36,22 @@ pub(crate) struct InspectArgs {
 pub(crate) async fn run(args: InspectArgs) -> Result<()> {
     let InspectArgs { pod, to, protocol, client_args: ClusterArgs { output, at } } = args;
     let request = Request::Inspect { from: pod, to, protocol };
-    let found: ConnectionTrace = Target::select(&at).await?.call_with_timeout(&request, RESPONSE_TIMEOUT).await?;
-    output.print(&with_both_names(&found, fields::INSPECT)?, render(&found))?;
-    if !found.reached {
-        bail!("{} cannot reach {}", found.from, found.to);
+    let trace: ConnectionTrace = Target::select(&at).await?.call_with_timeout(&request, RESPONSE_TIMEOUT).await?;
+
+    output.print(&with_both_names(&trace, fields::INSPECT)?, render(&trace))?;
+    if !trace.reached {
+        bail!("{} cannot reach {}", trace.from, trace.to);
     }
     Ok(())
 }
 
-fn render(found: &ConnectionTrace) -> String {
-    let rows = found.paths.iter().flat_map(|path| {
+fn render(trace: &ConnectionTrace) -> String {
+    let rows = trace.paths.iter().flat_map(|path| {
         path.steps.iter().enumerate().map(|(index, step)| {
             let end = if index == 0 { path.destination.clone() } else { String::new() };
             let word = if step.passes { "ok" } else { "DROP" };
             vec![end, word.to_owned(), step.at.clone(), step.why.clone()]
         })
     });
-    table(&["TO", "STATE", "AT", "REASON"], rows) + &super::verdicts::render(&found.applications)
+    table(&["TO", "STATE", "AT", "REASON"], rows) + &super::verdicts::render(&trace.applications)
 }

@@ -48,11 +48,13 @@ fn read(path: &Path) -> Result<Token> {
     if path == Path::new("-") {
         return token_in(std::io::stdin().lock());
     }
+
     let token = token_in(BufReader::new(File::open(path)?));
     // This is the pipe from before the re-exec. Close it, so that child processes do not inherit it.
-    if let Some(open) = path.to_str().and_then(|path| path.strip_prefix(OPEN_FILES)).and_then(|open| open.parse().ok())
-    {
-        nix::unistd::close::<std::os::fd::RawFd>(open)?;
+    let descriptor =
+        path.to_str().and_then(|path| path.strip_prefix(OPEN_FILES)).and_then(|number| number.parse().ok());
+    if let Some(descriptor) = descriptor {
+        nix::unistd::close::<std::os::fd::RawFd>(descriptor)?;
     }
     token
 }
@@ -68,9 +70,8 @@ fn token_in(input: impl BufRead) -> Result<Token> {
         let line = String::from_utf8_lossy(&line);
 
         let uncommented = line.split('\r').filter_map(|line| line.split('#').next());
-        for word in
-            uncommented.flat_map(|text| text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.'))
-        {
+        let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && letter != '.';
+        for word in uncommented.flat_map(|text| text.split(is_separator)) {
             match word.parse() {
                 Ok(token) => return Ok(token),
                 Err(TokenError::Prefix) => {}
@@ -88,30 +89,36 @@ fn conceal(token: &Token) -> Result<Infallible> {
     let (reader, mut writer) = std::io::pipe()?;
     writeln!(writer, "{token}")?;
     drop(writer);
+
+    // Clear FD_CLOEXEC, so that the new process inherits the read end.
     fcntl(&reader, FcntlArg::F_SETFD(FdFlag::empty()))?;
+
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
-    let instead = format!("{FLAG}-file={OPEN_FILES}{}", reader.as_raw_fd());
-    let mut again = std::process::Command::new(std::env::current_exe()?);
-    Err(again.arg0(name).args(without_token(args, instead.into())).env_remove(VARIABLE).exec().into())
+    let replacement = format!("{FLAG}-file={OPEN_FILES}{}", reader.as_raw_fd());
+    let mut command = std::process::Command::new(std::env::current_exe()?);
+    Err(command.arg0(name).args(without_token(args, replacement.into())).env_remove(VARIABLE).exec().into())
 }
 
-/// Returns the arguments without `--token`, and with `instead` inserted after `join`.
-fn without_token(args: impl Iterator<Item = OsString>, instead: OsString) -> Vec<OsString> {
-    let (mut retained, mut args) = (Vec::new(), args);
+/// Returns the arguments without `--token`, and with `replacement` inserted after `join`.
+fn without_token(mut args: impl Iterator<Item = OsString>, replacement: OsString) -> Vec<OsString> {
+    let mut retained = Vec::new();
     let mut behind_command = 0;
+
     while let Some(word) = args.next() {
-        let assigned = word.as_encoded_bytes().strip_prefix(FLAG.as_bytes()).is_some_and(|rest| rest.starts_with(b"="));
+        let has_value =
+            word.as_encoded_bytes().strip_prefix(FLAG.as_bytes()).is_some_and(|rest| rest.starts_with(b"="));
         if word == OsStr::new(FLAG) {
             args.next();
-        } else if !assigned {
+        } else if !has_value {
             retained.push(word);
             if behind_command == 0 && retained.last().is_some_and(|word| word == OsStr::new("join")) {
                 behind_command = retained.len();
             }
         }
     }
-    retained.insert(behind_command, instead);
+
+    retained.insert(behind_command, replacement);
     retained
 }
 

@@ -21,9 +21,11 @@ pub(crate) struct LeaderTransfer {
 pub(crate) async fn run(command: LeaderCommand) -> Result<()> {
     let LeaderCommand::Move { node, client_args } = command;
     let transfer: LeaderTransfer = Target::select(&client_args.at).await?.call(&Request::MoveLeader { node }).await?;
-    let message = match transfer.leader == transfer.former {
-        true => format!("node {} is already the leader", transfer.leader),
-        false => format!("node {} is now the leader (previously {})", transfer.leader, transfer.former),
+
+    let message = if transfer.leader == transfer.former {
+        format!("node {} is already the leader", transfer.leader)
+    } else {
+        format!("node {} is now the leader (previously {})", transfer.leader, transfer.former)
     };
     client_args.output.print(&with_both_names(&transfer, fields::LEADER)?, message)
 }

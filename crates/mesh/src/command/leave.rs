@@ -124,6 +124,7 @@ pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>)
         Some(node) => Request::DrainMember { node: node.to_owned(), options },
         None => Request::Drain { options },
     };
+
     let mut progress = Progress::default();
     loop {
         let response = target.call_with_timeout(&request, PASS_TIMEOUT).await;
@@ -132,6 +133,7 @@ pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>)
         if pass.left.is_empty() {
             return Ok(());
         }
+
         let pause = if pass.refused.is_empty() { POLL_INTERVAL } else { RETRY_PERIOD };
         if deadline.is_some_and(|deadline| Instant::now() + pause > deadline) {
             bail!(
@@ -161,8 +163,10 @@ impl Progress {
             skipped.map(|(pod, why)| format!("pod {pod} will stop with the node: {why}")).collect();
         lines.extend(self.terminating.difference(&left).map(|pod| format!("pod {pod} evicted")));
         lines.extend(pass.evicted.iter().map(|pod| format!("evicting pod {pod}")));
+
         let refused = pass.refused.iter();
         lines.extend(refused.map(|(pod, why)| format!("cannot evict pod {pod}, retrying in {RETRY_PERIOD:?}: {why}")));
+
         self.terminating = left;
         lines
     }
@@ -177,11 +181,13 @@ mod tests {
         let text = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let pair = |pod: &str| vec![(pod.to_owned(), "why".to_owned())];
         let mut progress = Progress::default();
+
         let first =
             Pass { evicted: text(&["n/a"]), refused: pair("n/b"), left: text(&["n/a", "n/b"]), skipped: pair("n/c") };
         let lines =
             ["pod n/c will stop with the node: why", "evicting pod n/a", "cannot evict pod n/b, retrying in 5s: why"];
         assert_eq!(progress.update(&first), lines);
+
         let second = Pass { evicted: text(&["n/b"]), left: text(&["n/b"]), skipped: pair("n/c"), ..Pass::default() };
         assert_eq!(progress.update(&second), ["pod n/a evicted", "evicting pod n/b"]);
         assert_eq!(progress.update(&Pass { skipped: pair("n/c"), ..Pass::default() }), ["pod n/b evicted"]);

@@ -97,6 +97,8 @@ pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[
     {
         let Ok(bytes) = frame.context("the response was interrupted")?.into_data() else { continue };
         buffer.extend_from_slice(&bytes);
+
+        // A frame can end in the middle of a line, whose start then stays in the buffer.
         let complete = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         take(&buffer[..complete].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect::<Vec<_>>());
         buffer.drain(..complete);
@@ -122,7 +124,8 @@ fn path(args: &LogsArgs, namespace: &str) -> String {
     if let Some(namespace) = args.searched_namespace(namespace) {
         add("namespace", namespace);
     }
-    let named = [
+
+    let optional = [
         ("labelSelector", &args.selector),
         ("pod", &args.pod),
         ("container", &args.container),
@@ -130,17 +133,19 @@ fn path(args: &LogsArgs, namespace: &str) -> String {
         ("since", &args.since),
         ("until", &args.until),
     ];
-    named
+    optional
         .into_iter()
         .filter_map(|(name, value)| Some((name, value.as_deref()?)))
         .for_each(|(name, value)| add(name, value));
     args.grep.iter().for_each(|pattern| add("grep", pattern));
+
     if let Some(tail) = args.tail {
         add("limit", &tail.to_string());
     }
     if args.follow {
         add("follow", "true");
     }
+
     format!("/mesh/v1/logs?{}", query.join("&"))
 }
 
@@ -168,9 +173,11 @@ impl Style {
             source = format!("{}/{source}", text("namespace"));
         }
         if self.colours {
-            let number = text("pod").bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31) + usize::from(byte));
-            source = painted(COLOURS[number % COLOURS.len()], &source);
+            // A pod has the same color in every run.
+            let hash = text("pod").bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31) + usize::from(byte));
+            source = painted(COLOURS[hash % COLOURS.len()], &source);
         }
+
         let time = if self.timestamps { format!("{} ", text("time")) } else { String::new() };
         Some(format!("{time}{source} {}\n", text("text")))
     }

@@ -49,10 +49,11 @@ impl Tally {
         let received = self.micros.len();
         let lost = f64::from(self.sent) - received as f64;
         let loss = if self.sent == 0 { 0.0 } else { 100.0 * lost / f64::from(self.sent) };
-        let head = format!("{endpoint:7}  {} sent, {received} received, {loss:.0} % lost", self.sent);
-        let (Some(min), Some(max)) = (self.micros.iter().min(), self.micros.iter().max()) else { return head };
+        let header = format!("{endpoint:7}  {} sent, {received} received, {loss:.0} % lost", self.sent);
+
+        let (Some(min), Some(max)) = (self.micros.iter().min(), self.micros.iter().max()) else { return header };
         let mean = self.micros.iter().sum::<u64>() / received as u64;
-        format!("{head}, min/avg/max {}/{}/{} ms", millis(*min), millis(mean), millis(*max))
+        format!("{header}, min/avg/max {}/{}/{} ms", millis(*min), millis(mean), millis(*max))
     }
 }
 
@@ -75,32 +76,41 @@ pub(super) fn path_name(path: &PathSummary) -> String {
 pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, client_args: &ClusterArgs) -> Result<()> {
     let target = Target::select(&client_args.at).await?;
 
-    let (mut control, mut pods) = (Tally::default(), Tally::default());
+    let mut control = Tally::default();
+    let mut pods = Tally::default();
     let is_table = client_args.output == Output::Table;
     let rounds = async {
-        let (started, mut round) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut round = 0;
         while count.is_none_or(|count| round < count) && !cli_common::out::is_broken() {
+            // Rounds start at fixed times, so that a slow reply does not shift the later ones.
             sleep_until(started + interval * round).await;
             round += 1;
+
             let limit_millis = u64::try_from(REPLY_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
             let request = Request::Ping { node: node.to_owned(), limit_millis };
             let result: PingResult = target.call(&request).await?;
+
             if round == 1 && is_table {
-                println!("{}", head(&result));
+                println!("{}", header(&result));
             }
+
             control.count(&result.control);
             result.pods.iter().for_each(|round_trip| pods.count(round_trip));
             if is_table {
                 println!("{}", line(round, &result));
             }
-            (control.path, pods.path) = (result.control_path, result.pods_path);
+            control.path = result.control_path;
+            pods.path = result.pods_path;
         }
         anyhow::Ok(())
     };
+
     tokio::select! {
         done = rounds => done?,
         () = interruption()? => eprintln!(),
     }
+
     print_summary(node, &control, &pods, client_args.output)
 }
 
@@ -109,14 +119,16 @@ fn is_routed(result: &PingResult) -> bool {
     result.control_path.is_some() || result.pods_path.is_some()
 }
 
-fn head(result: &PingResult) -> String {
+fn header(result: &PingResult) -> String {
     let site = result.other_site.as_ref().map_or(String::new(), |site| format!(" at site {site}"));
+
     // The recorded addresses say nothing about a routed path, and each line names it.
     if is_routed(result) {
         let pods =
             result.pods_address.map_or("no pod endpoint".into(), |(_, inner)| format!("overlay address {inner}"));
         return format!("PING {}{site}: {pods}", result.name);
     }
+
     let control = result.control_address.map_or("an unknown address".into(), |address| address.to_string());
     let pods = result
         .pods_address
@@ -125,7 +137,7 @@ fn head(result: &PingResult) -> String {
 }
 
 fn line(round: u32, result: &PingResult) -> String {
-    let word = |round_trip: &RoundTrip, path: &Option<PingPath>| {
+    let describe = |round_trip: &RoundTrip, path: &Option<PingPath>| {
         let time = round_trip.as_ref().map_or_else(String::clone, |micros| format!("{} ms", millis(*micros)));
         match path {
             Some(path) => format!("{time} ({})", path_name(&path.summary)),
@@ -133,8 +145,10 @@ fn line(round: u32, result: &PingResult) -> String {
             None => time,
         }
     };
-    let pods = result.pods.as_ref().map_or(String::new(), |pods| format!("   pods {}", word(pods, &result.pods_path)));
-    format!("seq={round}   control {}{pods}", word(&result.control, &result.control_path))
+
+    let pods =
+        result.pods.as_ref().map_or(String::new(), |pods| format!("   pods {}", describe(pods, &result.pods_path)));
+    format!("seq={round}   control {}{pods}", describe(&result.control, &result.control_path))
 }
 
 fn print_summary(node: &str, control: &Tally, pods: &Tally, output: Output) -> Result<()> {
@@ -142,6 +156,7 @@ fn print_summary(node: &str, control: &Tally, pods: &Tally, output: Output) -> R
         [("control", control), ("pods", pods)].into_iter().filter(|(_, tally)| tally.sent > 0).collect();
     let mut lines: Vec<_> = probed.iter().map(|(endpoint, tally)| tally.line(endpoint)).collect();
     lines.extend(probed.iter().filter_map(|(endpoint, tally)| tally.reason(endpoint)));
+
     let json = json!({
         "name": node,
         "control": control,
@@ -150,16 +165,16 @@ fn print_summary(node: &str, control: &Tally, pods: &Tally, output: Output) -> R
         "podsPath": pods.router_path(),
     });
     output.print(&json, format_args!("--- {node} ---\n{}", lines.join("\n")))?;
+
     let unreachable: Vec<_> =
         probed.iter().filter(|(_, tally)| tally.micros.is_empty()).map(|(name, _)| *name).collect();
-    if !unreachable.is_empty() {
-        let cause = match control.path.is_some() || pods.path.is_some() {
-            true => "that `mesh check` finds a relay",
-            false => "that UDP ports 7443 and 7444 are open",
-        };
-        bail!("no reply from {node} ({}): check that it is running and {cause}", unreachable.join(", "));
+    if unreachable.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    let is_routed = control.path.is_some() || pods.path.is_some();
+    let cause = if is_routed { "that `mesh check` finds a relay" } else { "that UDP ports 7443 and 7444 are open" };
+    bail!("no reply from {node} ({}): check that it is running and {cause}", unreachable.join(", "))
 }
 
 #[cfg(test)]
@@ -173,14 +188,18 @@ mod tests {
         let plain =
             json!({ "name": "n", "controlAddress": "10.0.0.2:7443", "control": { "Ok": 300 }, "pods": { "Ok": 400 } });
         let mut result: PingResult = api_json::from_value(plain).unwrap();
-        assert_eq!(head(&result), "PING n: control at 10.0.0.2:7443, no pod endpoint; both direct");
+        assert_eq!(header(&result), "PING n: control at 10.0.0.2:7443, no pod endpoint; both direct");
         assert_eq!(line(1, &result), "seq=1   control 0.30 ms   pods 0.40 ms");
+
         let path = Path { via: Via::Relay(membership_core::NodeId(1)), round_trip: None, punch_failed: true };
-        let (relay, reason) = (Some("r".to_owned()), Some("why".to_owned()));
+        let relay = Some("r".to_owned());
+        let reason = Some("why".to_owned());
         let summary = PathSummary { via: PathKind::Relay, relay, reason, round_trip_micros: None };
-        (result.pods_path, result.other_site) = (Some(PingPath { path, summary }), Some("home".to_owned()));
-        assert_eq!(head(&result), "PING n at site home: no pod endpoint");
+        result.pods_path = Some(PingPath { path, summary });
+        result.other_site = Some("home".to_owned());
+        assert_eq!(header(&result), "PING n at site home: no pod endpoint");
         assert_eq!(line(1, &result), "seq=1   control 0.30 ms (direct)   pods 0.40 ms (via r)");
+
         let tally = Tally { path: result.pods_path, ..Tally::default() };
         assert_eq!(tally.reason("pods").unwrap(), "pods     not direct: why");
     }

@@ -16,8 +16,8 @@ const INPUT_MAX: u64 = 1024;
 
 /// Asks for confirmation, then recovers.
 pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
-    // This is the only provider in the binary, so an error only means that it is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    crate::install_crypto_provider();
+
     let mut survivor = Survivor::open(&client_args.at.data_dir)?;
     eprint!("{}", warning(&survivor));
     if !confirmed {
@@ -29,19 +29,15 @@ pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
 
     let name = survivor.name().to_owned();
     let recovered = survivor.recover()?;
+
     let message = format!(
         "node {name} is now the only voter of its cluster, at revision {}\nstart it with `mesh up`; once the \
          cluster is healthy, delete the old Raft log, {}",
         recovered.revision,
         recovered.old.display()
     );
-    client_args.output.print(
-        &with_both_names(
-            &json!({ "name": name, "revision": recovered.revision, "old": recovered.old }),
-            fields::RECOVER,
-        )?,
-        message,
-    )
+    let json = json!({ "name": name, "revision": recovered.revision, "old": recovered.old });
+    client_args.output.print(&with_both_names(&json, fields::RECOVER)?, message)
 }
 
 /// Describes the consequences of the recovery.
@@ -55,6 +51,7 @@ fn warning(survivor: &Survivor) -> String {
         survivor.name(),
         survivor.revision(),
     );
+
     let mut add = |line: std::fmt::Arguments<'_>| {
         let _ = writeln!(text, "- {line}"); // Writing to a `String` cannot fail.
     };
@@ -102,10 +99,12 @@ fn warning(survivor: &Survivor) -> String {
 /// Asks the user to confirm by typing the node's name.
 fn confirm(name: &str) -> Result<()> {
     ensure!(std::io::stdin().is_terminal(), "nothing was changed: pass --yes-lose-data to confirm");
+
     eprint!("To continue, type the name of this node: ");
     std::io::stderr().flush()?;
     let mut input = String::new();
     std::io::Read::take(std::io::stdin().lock(), INPUT_MAX).read_line(&mut input)?;
+
     if input.trim() != name {
         bail!("nothing was changed: {:?} is not {name:?}", input.trim());
     }

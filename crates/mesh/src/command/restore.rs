@@ -18,15 +18,18 @@ use crate::config;
 
 /// Verifies the backup, prints a summary and writes the data directory.
 pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, args: &NodeArgs) -> Result<()> {
-    // This is the only provider in the binary, so an error only means that it is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    crate::install_crypto_provider();
+
     let mut config = config::load(args)?;
     actors::boot::ip_family::adapt(&mut config, &[]);
 
     let fetched =
         source.fetch(&config.data_dir).with_context(|| format!("cannot restore from {}", source.file.display()))?;
+    // A fetched archive exists only in memory, and `Restore` opens it by path.
     let in_memory = fetched.as_ref().map(|file| format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)));
-    let (file, shown) = (in_memory.as_ref().map_or(&*source.file, Path::new), source.file.display());
+    let file = in_memory.as_ref().map_or(&*source.file, Path::new);
+    let shown = source.file.display();
+
     // The file is read twice: once to verify it and once to load it.
     let total = file.metadata().with_context(|| file.display().to_string())?.len().saturating_mul(2);
     let progress = spinner(format!("reading {shown}"));
@@ -53,6 +56,7 @@ pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, ar
              progress. If the URL or the credentials have changed, update the Secret kube-system/mesh-backup."
         );
     }
+
     progress.set_message("writing the restored state");
     let name = restore.recovery().voter.name.clone();
     let revision = restore.restore(new_authorities)?;
@@ -80,12 +84,10 @@ fn summary(restore: &Restore, new_authorities: bool, is_drill: bool) -> String {
     }
 
     let forgotten: Vec<_> = restore.recovery().forgotten.iter().map(|member| member.name.as_str()).collect();
-    let credentials = match new_authorities {
-        true => {
-            "New CAs and keys are created: every existing kubeconfig, ServiceAccount token and join token becomes \
-         INVALID."
-        }
-        false => "Kubeconfigs, ServiceAccount tokens and join tokens stay valid.",
+    let credentials = if new_authorities {
+        "New CAs and keys are created: every existing kubeconfig, ServiceAccount token and join token becomes INVALID."
+    } else {
+        "Kubeconfigs, ServiceAccount tokens and join tokens stay valid."
     };
     format!(
         "Restoring cluster {} as it was {} ago, at revision {} (taken on node {}, mesh {}).\n- Later writes \

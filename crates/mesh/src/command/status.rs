@@ -150,7 +150,8 @@ fn render(
         0 => "healthy".to_owned(),
         _ => format!("{}, see below", problems::count(problems)),
     };
-    let mut head = vec![
+
+    let mut summary = vec![
         format!("Node     {} ({}), {ready}", status.name, status.id),
         format!(
             "Cluster  {}, {} of {} members reachable",
@@ -166,14 +167,14 @@ fn render(
         format!("Health   {health}; run `mesh check` for details"),
     ];
     if let Some(backups) = crate::check::backups::describe(status) {
-        head.insert(head.len() - 1, format!("Backups  {backups}"));
+        summary.insert(summary.len() - 1, format!("Backups  {backups}"));
     }
     if !only_here {
-        head.push(format!("Apps     {}", verdicts::summarize(applications)));
+        summary.push(format!("Apps     {}", verdicts::summarize(applications)));
     }
 
     let below = super::check::render_problems(problems) + &verdicts::render(applications.unwrap_or_default());
-    format!("{}\n\n{}{}{below}", head.join("\n"), render_members(status), render_reasons(&status.members))
+    format!("{}\n\n{}{}{below}", summary.join("\n"), render_members(status), render_reasons(&status.members))
 }
 
 fn describe_leader(status: &Status) -> String {
@@ -193,6 +194,7 @@ fn render_members(status: &Status) -> String {
         let address = member.addresses.first().map(ToString::to_string).unwrap_or_default();
         let pods: Vec<_> = member.pod_ranges.iter().map(ToString::to_string).collect();
         let role = format!("{:?}", member.role).to_lowercase();
+
         let mut row =
             vec![member.name.clone(), role, reachable.into(), lag, address, pods.join(","), member.id.to_string()];
         if spans_sites {
@@ -204,6 +206,7 @@ fn render_members(status: &Status) -> String {
         }
         row
     });
+
     let mut header = vec!["NAME", "ROLE", "REACHABLE", "LAG", "ADDRESS", "PODS", "ID"];
     header.extend(["SITE", "PATH", "RTT"].into_iter().filter(|_| spans_sites));
     table(&header, rows)
@@ -214,9 +217,14 @@ fn render_reasons(members: &[MemberStatus]) -> String {
     let reason =
         |member: &MemberStatus| Some(format!("\n  {}: {}", member.name, member.path.as_ref()?.reason.as_ref()?));
     let reasons: Vec<_> = members.iter().filter_map(reason).collect();
+
     let (shown, rest) = reasons.split_at(reasons.len().min(REASONS_MAX));
+    if shown.is_empty() {
+        return String::new();
+    }
+
     let more = if rest.is_empty() { String::new() } else { format!("\n  and {} more; see `-o json`", rest.len()) };
-    if shown.is_empty() { String::new() } else { format!("\n\nNot direct:{}{more}", shown.concat()) }
+    format!("\n\nNot direct:{}{more}", shown.concat())
 }
 
 fn describe_dataplane(dataplane: &DataplaneStatus) -> String {
@@ -224,6 +232,7 @@ fn describe_dataplane(dataplane: &DataplaneStatus) -> String {
         DataplaneStatus::Up(state) => state,
         DataplaneStatus::Down(why) => return format!("data plane down: {why}"),
     };
+
     let stale = if state.fed { "" } else { ", not receiving updates" };
     let errors = state.errors.iter().map(|error| format!("; {error}")).collect::<String>();
     format!(

@@ -33,6 +33,7 @@ pub(crate) fn run(args: &TestArgs) -> Result<()> {
     let disabled = disabled(&args.controllers)?;
     let runtime = std::sync::Arc::new(tokio::runtime::Builder::new_multi_thread().enable_all().build()?);
     let system = ActorSystem::open(&runtime)?;
+
     match runtime.block_on(serve(&system, disabled, &args.command))? {
         0 => Ok(()),
         code => std::process::exit(code),
@@ -48,6 +49,7 @@ fn disabled(list: &[String]) -> Result<Vec<&'static str>> {
             actors::controllers::names().collect::<Vec<_>>().join(", ")
         );
     }
+
     let has = |entry: &str| list.iter().any(|listed| listed == entry);
     let is_on_by_default = has("*") || list.iter().all(|entry| entry.starts_with('-'));
     Ok(actors::controllers::names()
@@ -61,8 +63,11 @@ async fn serve(system: &ActorSystem, disabled: Vec<&'static str>, command: &[OsS
     let parent = getppid()
         .map(|parent| anyhow::Ok(register_fd(pidfd_open(parent, PidfdFlags::empty())?, Interest::READABLE)?))
         .transpose()?;
-    let [mut interrupt, mut terminate, mut hangup] =
-        [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
+
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+
     let cluster = Throwaway::start(system, disabled).await?;
     let orphaned = async {
         match &parent {
@@ -70,14 +75,16 @@ async fn serve(system: &ActorSystem, disabled: Vec<&'static str>, command: &[OsS
             None => std::future::pending().await,
         }
     };
-    let interrupted = if command.is_empty() { 0 } else { 1 };
+
+    // Without a command, a signal is the normal way to stop.
+    let interrupted_code = if command.is_empty() { 0 } else { 1 };
     let code = tokio::select! {
         code = hand_over(&cluster, command) => code,
         error = cluster.node.broken() => Err(anyhow!(error)),
-        () = orphaned => Ok(interrupted),
-        _ = interrupt.recv() => Ok(interrupted),
-        _ = terminate.recv() => Ok(interrupted),
-        _ = hangup.recv() => Ok(interrupted),
+        () = orphaned => Ok(interrupted_code),
+        _ = interrupt.recv() => Ok(interrupted_code),
+        _ = terminate.recv() => Ok(interrupted_code),
+        _ = hangup.recv() => Ok(interrupted_code),
     };
     cluster.stop().await.and(code)
 }
@@ -92,11 +99,14 @@ async fn hand_over(cluster: &Throwaway, command: &[OsString]) -> Result<i32> {
         nix::unistd::dup2_stdout(std::fs::File::create("/dev/null")?)?;
         return std::future::pending().await;
     };
+
     let path = cluster.directory.path().join("kubeconfig");
     std::fs::write(&path, kubeconfig)?;
+
     let mut child = tokio::process::Command::new(program);
     child.args(arguments).env("KUBECONFIG", path).env("USE_EXISTING_CLUSTER", "true").kill_on_drop(true);
     let status = child.status().await.with_context(|| format!("failed to run {}", program.display()))?;
+    // As in a shell, death by a signal is reported as 128 plus its number.
     Ok(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1))
 }
 

@@ -44,9 +44,10 @@ pub(crate) enum TokenCommand {
 pub(crate) async fn run(command: TokenCommand) -> Result<()> {
     match command {
         TokenCommand::Create { ttl, once, worker, client_args: ClusterArgs { output, at } } => {
-            let request = match worker {
-                true => Request::CreateWorkerToken { ttl_seconds: ttl, once },
-                false => Request::CreateToken { ttl_seconds: ttl, once },
+            let request = if worker {
+                Request::CreateWorkerToken { ttl_seconds: ttl, once }
+            } else {
+                Request::CreateToken { ttl_seconds: ttl, once }
             };
             let line: String = Target::select(&at).await?.call(&request).await?;
             output.print(&join_command_json(&line), &line)

@@ -23,9 +23,8 @@ pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &
     };
 
     let address: String = target.call(&Request::Ui { server, ttl_seconds }).await?;
-    client_args
-        .output
-        .print(&with_both_names(&json!({ "address": address, "ttlSeconds": ttl_seconds }), fields::UI)?, &address)?;
+    let json = json!({ "address": address, "ttlSeconds": ttl_seconds });
+    client_args.output.print(&with_both_names(&json, fields::UI)?, &address)?;
 
     let revocation = if address.contains(session_token::PREFIX) {
         "It acts as you, and ends when your credential expires or `mesh revoke` revokes it."

@@ -72,6 +72,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         nix::unistd::geteuid().is_root() || paths.containerd.is_none(),
         "removing containers and networks needs root: run `sudo mesh uninstall`"
     );
+
     let resources = NodeResources::find(&data_dir, paths);
     if state == MemberState::NotMember && !resources.any() && machine::known_units(&data_dir).is_empty() {
         return args.output.print(&UninstallReport::default(), "there is nothing to uninstall on this machine");
@@ -87,21 +88,24 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     if !args.yes {
         confirm()?;
     }
+
     let mut report = UninstallReport::new(args.output);
-    match &state {
-        MemberState::Running { others: 1.., .. } if !keeps_member => {
-            let pid = client::process(&data_dir).await?;
-            let left = leave::leave(&args.drain, args.delete_volume_data, &data_dir).await;
-            let name = left
-                .context("nothing was removed (--keep-member uninstalls without leaving, and keeps the volume data)")?;
-            report.note(format!("node {name} has left the cluster"));
-            if let Some(pid) = pid {
-                down::wait_for_exit(pid).await?;
-            }
-            machine::stop_units(&data_dir, &mut report)?;
+    if matches!(state, MemberState::Running { others: 1.., .. }) && !keeps_member {
+        // The process ID comes from the admin socket, which the node closes once it has left.
+        let pid = client::process(&data_dir).await?;
+        let name = leave::leave(&args.drain, args.delete_volume_data, &data_dir)
+            .await
+            .context("nothing was removed (--keep-member uninstalls without leaving, and keeps the volume data)")?;
+        report.note(format!("node {name} has left the cluster"));
+
+        if let Some(pid) = pid {
+            down::wait_for_exit(pid).await?;
         }
-        _ => machine::stop_units(&data_dir, &mut report)?,
     }
+
+    // The units stop first, so that systemd does not start the processes again.
+    machine::stop_units(&data_dir, &mut report)?;
+
     down::halt(&data_dir).await?;
     if let Some(dir) = resources.state_dir() {
         down::stop_dataplane(dir).await?;
@@ -109,6 +113,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
 
     let failed = resources.remove(&disposal, &mut report).await;
     machine::remove_units(&data_dir, &mut report)?;
+
     if let MemberState::Running { name, others: 1.. } | MemberState::Stopped { name, others: 1.. } = &state
         && (keeps_member || matches!(state, MemberState::Stopped { .. }))
     {
@@ -118,6 +123,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     if let Some(message) = machine::leftovers_note() {
         report.note(message);
     }
+
     report.finish()?;
     ensure!(
         failed.is_empty(),
@@ -170,7 +176,7 @@ fn find_host_paths(data_dir: &Path, state_dir: std::path::PathBuf, state: &Membe
 }
 
 /// Describes what will be removed.
-fn warning(state: &MemberState, data_dir: &Path, keep: bool) -> String {
+fn warning(state: &MemberState, data_dir: &Path, keeps_member: bool) -> String {
     let mut text = format!(
         "This permanently removes mesh's pods, images and network from this machine, and the node's state in {}.\n",
         data_dir.display()
@@ -181,7 +187,7 @@ fn warning(state: &MemberState, data_dir: &Path, keep: bool) -> String {
             "Node {name} is the ONLY member, so the cluster and all of its objects will be LOST. Run `mesh \
              backup` first to save its state.\n"
         ),
-        MemberState::Running { name, others } if !keep => {
+        MemberState::Running { name, others } if !keeps_member => {
             format!("Node {name} will first be drained and leave the cluster. {others} other members remain.\n")
         }
         MemberState::Running { name, .. } => {
@@ -200,10 +206,12 @@ fn warning(state: &MemberState, data_dir: &Path, keep: bool) -> String {
 
 fn confirm() -> Result<()> {
     ensure!(std::io::stdin().is_terminal(), "nothing was changed: pass --yes to confirm");
+
     eprint!("Type yes to continue: ");
     std::io::stderr().flush()?;
     let mut input = String::new();
     std::io::Read::take(std::io::stdin().lock(), INPUT_MAX).read_line(&mut input)?;
+
     if input.trim() != "yes" {
         bail!("nothing was changed");
     }

@@ -110,14 +110,12 @@ async fn ensure_pod_port_is_free(config: &Config) -> Result<()> {
 
 /// Fails with a suggested fix if the data directory is not writable.
 fn ensure_writable(data_dir: &Path) -> Result<()> {
-    let may = access(nearest(data_dir), AccessFlags::W_OK);
-    let hint = || {
+    access(nearest(data_dir), AccessFlags::W_OK).with_context(|| {
         format!(
             "cannot write to {} (run mesh as root, or set --data-dir to a directory that you own)",
             data_dir.display()
         )
-    };
-    may.with_context(hint)
+    })
 }
 
 /// Fails if a node is already running in this data directory.
@@ -125,19 +123,20 @@ async fn ensure_not_running(data_dir: &Path) -> Result<()> {
     if !client::running(data_dir).await? {
         return Ok(());
     }
+
     let response: Result<Status> =
         client::call_with_timeout(data_dir, &Request::Status { wait_seconds: None }, STATUS_TIMEOUT).await;
-    let who = response.map_or_else(|_| "a node".into(), |status| format!("node {}", status.name));
+    let holder = response.map_or_else(|_| "a node".into(), |status| format!("node {}", status.name));
     bail!(
-        "{} is in use: {who} is already running there. Check it with `mesh status`, or stop it with `mesh \
+        "{} is in use: {holder} is already running there. Check it with `mesh status`, or stop it with `mesh \
          down`, each with the same --data-dir",
         data_dir.display()
     )
 }
 
 fn serve(config: Config, start_mode: StartMode, output: Output, reporter: &Reporter) -> Result<()> {
-    // This is the only provider in the binary, so an error only means that it is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    crate::install_crypto_provider();
+
     let runtime = super::daemon_runtime("mesh", None)?;
     let system = ActorSystem::open(&runtime)?;
     runtime.block_on(run(&system, config, start_mode, output, reporter))
@@ -170,15 +169,19 @@ async fn run(
     ensure_writable(&config.data_dir)?;
     ensure_pod_port_is_free(&config).await?;
     crate::daemon::reset_umask(&config.data_dir)?;
-    let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let socket = config.data_dir.join(SOCKET);
+    // This reads the state of IP forwarding, so it must come before the node starts.
     let paths = HostPaths::before(&config);
     let guard = Guard::start(&config);
     let tunes_kernel = config.pods && config.tune_kernel;
+
     let node = tokio::select! {
         node = start(system, config, start_mode) => Arc::new(node?),
-        _ = signals.0.recv() => bail!("interrupted while the node was starting"),
-        _ = signals.1.recv() => bail!("terminated while the node was starting"),
+        _ = interrupt.recv() => bail!("interrupted while the node was starting"),
+        _ = terminate.recv() => bail!("terminated while the node was starting"),
     };
 
     // Only now, because a failed start has a better message, and loading a large state may occupy the runtime for long.
@@ -202,7 +205,8 @@ async fn run(
     // main thread each time.
     let watched = node.clone();
     let broken = tokio::spawn(async move { watched.broken().await });
-    let end = tokio::select! {
+
+    let stop_reason = tokio::select! {
         broken = broken => StopReason::Broken(broken.map_or_else(Into::into, Into::into)),
         error = removed(&node) => StopReason::Removed(error),
         error = duplicate::wait_for_rejection(&node.local, &node.duplicate) => {
@@ -211,21 +215,25 @@ async fn run(
             StopReason::Removed(error.into())
         }
         error = rolled_back(&node) => StopReason::Broken(error),
-        _ = signals.0.recv() => StopReason::Signal,
-        _ = signals.1.recv() => StopReason::Signal,
+        _ = interrupt.recv() => StopReason::Signal,
+        _ = terminate.recv() => StopReason::Signal,
         reason = serving => match reason.context("the admin server stopped unexpectedly")? {
             ShutdownReason::Left => StopReason::Left,
             ShutdownReason::Down => StopReason::Down,
         },
     };
+
+    // From here on the stop is deliberate, so the guard must not start the node again.
     drop(guard);
     let _ = std::fs::remove_file(&socket);
     info!("stopping");
-    if matches!(end, StopReason::Signal | StopReason::Down) {
+
+    if matches!(stop_reason, StopReason::Signal | StopReason::Down) {
         node.leases.suspend().await;
     }
-    let is_permanent = matches!(end, StopReason::Removed(_) | StopReason::Left);
-    if is_permanent || matches!(end, StopReason::Down) {
+
+    let is_permanent = matches!(stop_reason, StopReason::Removed(_) | StopReason::Left);
+    if is_permanent || matches!(stop_reason, StopReason::Down) {
         node.close_port().await;
     }
     if is_permanent {
@@ -233,6 +241,7 @@ async fn run(
         node.stop_pods().await;
     }
     node.stop().await;
+
     let config = &node.local.config;
     if is_permanent
         && config.pods
@@ -240,7 +249,8 @@ async fn run(
     {
         warn!(%error, "failed to stop the data plane");
     }
-    match end {
+
+    match stop_reason {
         StopReason::Broken(error) => Err(error),
         StopReason::Removed(error) => Err(Permanent(error).into()),
         StopReason::Signal | StopReason::Down => Ok(()),
@@ -273,6 +283,7 @@ async fn removed(node: &Node) -> anyhow::Error {
     if by.is_none() || node.leaving.load(Ordering::Relaxed) {
         std::future::pending::<()>().await;
     }
+
     let by = by.map(|id| node.members.peers.load().get(id).map_or(id.to_string(), |peer| peer.name.clone()));
     anyhow!(
         "node {} ({}) was removed from this cluster permanently, according to {}: to join as a new node and \
@@ -300,8 +311,8 @@ fn is_journal() -> bool {
 
 /// Logs a warning if the host firewall blocks cluster traffic, which would otherwise look like a broken node.
 async fn warn_about_firewall(node: Arc<Node>) {
-    let firewall_result = firewall(&node).await.and_then(|firewall| firewall.evaluate());
-    if let Some(firewall_result) = firewall_result.filter(|firewall_result| firewall_result.state != State::Ok) {
-        warn!(run = firewall_result.suggested_fix, "{}", firewall_result.message);
+    let Some(result) = firewall(&node).await.and_then(|firewall| firewall.evaluate()) else { return };
+    if result.state != State::Ok {
+        warn!(run = result.suggested_fix, "{}", result.message);
     }
 }

@@ -90,21 +90,24 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
         Target::Local(_) => Some(serving_node(&target).await?),
         Target::Remote(_) => None,
     };
+
     let plan = plan(&members(&target).await?, &args.nodes, &new_release)?;
     if plan.is_empty() {
         let message = format!("all nodes run {new_release}; to reinstall it, name the nodes: mesh upgrade NODE...");
         return args.client_args.output.print(&json!({ "release": new_release, "nodes": [] }), message);
     }
+
     eprintln!("upgrading to {new_release}, one node at a time: {}", plan.join(", "));
-    for (at, node) in plan.iter().enumerate() {
+    for (index, node) in plan.iter().enumerate() {
         if let Err(error) = upgrade(&args, &target, node, here.as_deref(), &new_release).await {
-            let left = plan[at..].join(" ");
+            let remaining = plan[index..].join(" ");
             let error = error.context(format!("node {node} was not upgraded, and later nodes were not changed"));
             return Err(error.context(format!(
-                "upgrade stopped; once the node is healthy, repeat the command (remaining nodes: {left})"
+                "upgrade stopped; once the node is healthy, repeat the command (remaining nodes: {remaining})"
             )));
         }
     }
+
     let message = format!("{} nodes run {new_release}", plan.len());
     args.client_args.output.print(&json!({ "release": new_release, "nodes": plan }), message)
 }
@@ -114,6 +117,7 @@ fn release(binary: Option<&Path>) -> Result<String> {
     let Some(binary) = binary else { return Ok(env!("CARGO_PKG_VERSION").to_owned()) };
     let path = std::path::absolute(binary)?;
     let output = Command::new(&path).arg("--version").output().with_context(|| path.display().to_string())?;
+
     let output = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     let release = output.strip_prefix("mesh ").with_context(|| format!("{} is not a mesh binary", path.display()))?;
     Ok(release.to_owned())
@@ -135,11 +139,12 @@ fn plan(members: &[MemberState], named: &[String], new_release: &str) -> Result<
     if let Some(unknown) = named.iter().find(|name| members.iter().all(|member| member.name != **name)) {
         bail!("member {unknown:?} not found: run `mesh status` to list the members");
     }
-    let old = |member: &&MemberState| match named.is_empty() {
-        true => member.release.as_deref() != Some(new_release),
-        false => named.contains(&member.name),
+
+    let needs_upgrade = |member: &&MemberState| {
+        if named.is_empty() { member.release.as_deref() != Some(new_release) } else { named.contains(&member.name) }
     };
-    let mut pending: Vec<&MemberState> = members.iter().filter(old).collect();
+
+    let mut pending: Vec<&MemberState> = members.iter().filter(needs_upgrade).collect();
     pending.sort_by_key(|member| (member.is_leader, member.role == Role::Voter));
     Ok(pending.into_iter().map(|member| member.name.clone()).collect())
 }
@@ -148,16 +153,23 @@ async fn upgrade(args: &UpgradeArgs, target: &Target, name: &str, here: Option<&
     let began = Instant::now();
     let members = members(target).await?;
     let node = members.iter().find(|member| member.name == name).context("it is no longer a member")?;
+
     let voters = members.iter().filter(|member| member.role == Role::Voter);
-    let (all, others) = (voters.clone().count(), voters.filter(|one| one.is_reachable && one.name != name).count());
-    if node.role == Role::Voter && others * 2 <= all {
-        ensure!(all <= 2, "restarting it would lose quorum: only {others} of {all} voters would be reachable");
+    let voter_count = voters.clone().count();
+    let other_voters = voters.filter(|voter| voter.is_reachable && voter.name != name).count();
+    if node.role == Role::Voter && other_voters * 2 <= voter_count {
+        // One or two voters never survive a restart, so waiting for a better moment would not help.
+        ensure!(
+            voter_count <= 2,
+            "restarting it would lose quorum: only {other_voters} of {voter_count} voters would be reachable"
+        );
         eprintln!(
-            "{name}: the API is unavailable during the restart: the cluster has {all} voters, and needs three \
+            "{name}: the API is unavailable during the restart: the cluster has {voter_count} voters, and needs three \
              to tolerate losing one"
         );
     }
-    if node.is_leader && others > 0 {
+
+    if node.is_leader && other_voters > 0 {
         eprintln!("{name}: transferring leadership");
         let _: api_json::Value = target.call(&Request::MoveLeader { node: None }).await?;
     }
@@ -165,6 +177,7 @@ async fn upgrade(args: &UpgradeArgs, target: &Target, name: &str, here: Option<&
         eprintln!("{name}: draining");
         leave::drain(&args.draining, target, Some(name)).await?;
     }
+
     install(args, node, here)?;
     eprintln!("{name}: installed, waiting for it to start");
     let state = wait_until_back(args, target, name, new_release).await?;
@@ -190,10 +203,12 @@ fn install(args: &UpgradeArgs, node: &MemberState, here: Option<&str>) -> Result
             ssh
         }
     };
+
     let input = match &args.binary {
         Some(binary) => File::open(binary).with_context(|| binary.display().to_string())?.into(),
         None => Stdio::null(),
     };
+
     let status = command.env("NODE", &node.name).env("ADDRESS", &node.address).stdin(input).status();
     let program = command.get_program().to_string_lossy().into_owned();
     let status = status.with_context(|| format!("cannot run {program}"))?;
@@ -247,16 +262,17 @@ async fn ping_node(target: &Target, name: &str) -> Result<()> {
 }
 
 /// Returns why a node does not yet count as upgraded.
-fn pending_reason(now: &MemberState, new_release: &str) -> Option<String> {
-    let release = now.release.as_deref();
-    match now {
-        _ if !now.is_reachable => Some("it is unreachable".into()),
-        _ if now.ready == Some(false) => Some("it is not ready".into()),
-        _ if release.is_some_and(|release| release != new_release) => {
-            Some(format!("it runs {}, not {new_release}", release.unwrap_or_default()))
-        }
-        _ => None,
+fn pending_reason(state: &MemberState, new_release: &str) -> Option<String> {
+    if !state.is_reachable {
+        return Some("it is unreachable".into());
     }
+    if state.ready == Some(false) {
+        return Some("it is not ready".into());
+    }
+
+    // An unknown release does not hold up the upgrade.
+    let release = state.release.as_deref()?;
+    (release != new_release).then(|| format!("it runs {release}, not {new_release}"))
 }
 
 #[cfg(test)]
@@ -264,7 +280,8 @@ mod tests {
     use super::*;
 
     fn member(name: &str, role: Role, release: &str) -> MemberState {
-        let (release, address) = (Some(release.to_owned()), "10.0.0.1".to_owned());
+        let release = Some(release.to_owned());
+        let address = "10.0.0.1".to_owned();
         MemberState {
             name: name.into(),
             address,

@@ -13,8 +13,8 @@ use super::image::spinner;
 
 /// Reads the whole backup and prints a summary.
 pub(crate) fn run(file: &Path, output: Output) -> Result<()> {
-    // This is the only provider in the binary, so an error only means that it is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    crate::install_crypto_provider();
+
     let length = file.metadata().with_context(|| file.display().to_string())?.len();
     // The file is read twice: once to verify it and once to load it.
     let total = length.saturating_mul(2);
@@ -25,6 +25,7 @@ pub(crate) fn run(file: &Path, output: Output) -> Result<()> {
         progress.set_message(format!("reading {}, {} of {}", file.display(), HumanBytes(done), HumanBytes(total)));
     });
     progress.finish_and_clear();
+
     let restore::Verified { header, objects, members } = verified?;
     if output == Output::Json {
         let json = json!({
@@ -35,6 +36,7 @@ pub(crate) fn run(file: &Path, output: Output) -> Result<()> {
         println!("{}", serde_json::to_string_pretty(&json)?);
         return Ok(());
     }
+
     let created = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(header.created).unwrap_or(0));
     let age = clock::system().duration_since(created).unwrap_or_default();
     println!(

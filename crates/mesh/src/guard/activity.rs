@@ -50,6 +50,7 @@ fn sample(task: &Path) -> Option<Sample> {
     const BETWEEN: usize = 10;
 
     let stat = fs::read_to_string(task.join("stat")).ok()?;
+    // The state follows the thread's name in parentheses, which may itself contain spaces and parentheses.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
 
     let state = fields.next()?.chars().next()?;
@@ -82,6 +83,7 @@ pub(super) fn has_pending_exit(pid: i32) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("ShdPnd:")).unwrap_or_default();
     let pending = u64::from_str_radix(mask.trim(), 16).unwrap_or_default();
 
+    // Bit 0 of the mask stands for signal 1.
     [Signal::SIGTERM, Signal::SIGINT, Signal::SIGKILL].iter().any(|signal| pending & (1 << (*signal as u32 - 1)) != 0)
 }
 

@@ -76,6 +76,7 @@ impl State {
 
 fn supervise(state: &Mutex<State>, settings: &str, mut watcher: Watcher<'_>) {
     loop {
+        // In the `match` itself, the lock would be held until the guard exits, and dropping `Guard` would wait for it.
         let spawned = state.lock().spawn(settings);
         match spawned {
             Ok(Some(link)) => watch_until_exit(&link, &mut watcher),

@@ -77,6 +77,7 @@ pub(crate) fn guard_main() -> Option<ExitCode> {
     if env::args_os().nth(1)? != SUBCOMMAND {
         return None;
     }
+
     let settings = serde_json::from_str(&env::var(SETTINGS_VARIABLE).ok()?).ok()?;
 
     // Otherwise `top` would show the name of the link `/proc/self/exe`.
@@ -91,6 +92,7 @@ pub(crate) fn guard_main() -> Option<ExitCode> {
 fn run(settings: &Settings) -> Result<()> {
     let link = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let file = progress::shared_file().context("cannot open the heartbeat file")?;
+    // Read it now, because it is gone once the process has been killed.
     let command_line = fs::read(format!("/proc/{}/cmdline", settings.pid))?;
 
     let control = Process { role: Role::Control, pid: settings.pid };

@@ -84,9 +84,11 @@ pub(crate) fn translate(settings: &mut Value, label: impl Fn(&str) -> String) ->
 fn rename(settings: &mut Value, renames: &[Rename], label: &dyn Fn(&str) -> String) -> Result<()> {
     // Anything but a mapping is rejected later, when the settings are decoded.
     let Some(settings) = settings.as_object_mut() else { return Ok(()) };
+
     for &(old, new, format) in renames {
         let Some(given) = settings.remove(old) else { continue };
         let value = format.convert(&given).with_context(|| format!("{}: {given}", label(old)))?;
+
         match settings.get(new).filter(|current| !current.is_null()) {
             Some(current) => {
                 ensure!(value.is_null() || format.equal(current, &value), super::conflict(&label(new), &label(old)));
@@ -108,11 +110,11 @@ impl Format {
     }
 
     /// Compares two values in the current format, so that `60s` equals `1m`.
-    fn equal(self, one: &Value, other: &Value) -> bool {
+    fn equal(self, left: &Value, right: &Value) -> bool {
         match self {
-            Self::Same => one == other,
-            Self::Seconds | Self::SecsNanos => duration::deserialize(one).ok() == duration::deserialize(other).ok(),
-            Self::SecsNanosPair => duration::pair::deserialize(one).ok() == duration::pair::deserialize(other).ok(),
+            Self::Same => left == right,
+            Self::Seconds | Self::SecsNanos => duration::deserialize(left).ok() == duration::deserialize(right).ok(),
+            Self::SecsNanosPair => duration::pair::deserialize(left).ok() == duration::pair::deserialize(right).ok(),
         }
     }
 }

@@ -46,6 +46,7 @@ pub(super) fn is_open_to_all(status: &str, port: &str) -> bool {
     };
 
     let matching = rules(status, "IN").filter(|rule| lists_port(rule.to, port));
+    // ufw applies the first rule that matches, so a rule after a denial opens nothing.
     matching.take_while(|rule| rule.allows).any(|rule| is_unlimited(&rule))
 }
 

@@ -5,9 +5,11 @@ use cli_common::text::age;
 use super::{Check, Host};
 use crate::check::{CheckResult, State, bytes, fail, ok, resources, sync, warn};
 
-/// Recommended free disk space in bytes: with pods, enough for some images; without, enough for the Raft log and two
-/// snapshots.
-const DISK_RECOMMENDED: (u64, u64) = (4 << 30, 512 << 20);
+/// Recommended free disk space of a node with pods, in bytes: enough for some images.
+const DISK_RECOMMENDED: u64 = 4 << 30;
+
+/// The same for a node without pods: enough for the Raft log and two snapshots.
+const DISK_RECOMMENDED_WITHOUT_PODS: u64 = 512 << 20;
 
 /// How far in the future the binary's build time may be, in seconds. Build machines' clocks differ.
 const CLOCK_LEEWAY: i64 = 600;
@@ -33,6 +35,7 @@ fn ports(host: &Host) -> Option<CheckResult> {
         let ports: Vec<_> = host.ports.iter().map(|(port, _)| port.as_str()).collect();
         return ok(format!("{} are free; they must be open between all nodes", ports.join(", ")));
     }
+
     fail(
         taken.join("; "),
         "a node may already be running here (see `mesh status`); find the listener with `ss -lntup`, or \
@@ -55,6 +58,7 @@ fn clock(host: &Host) -> Option<CheckResult> {
         let message = format!("the clock is {} earlier than this binary's build time", age(-host.program_age));
         return fail(message, "set the clock with `date -s`, and keep it synchronized: apt-get install -y chrony");
     }
+
     match host.clock_synced {
         Some(true) => ok("synchronized"),
         Some(false) => warn("not synchronized", fix),
@@ -73,8 +77,9 @@ fn latency(host: &Host) -> Option<CheckResult> {
 
 /// Also requires an absolute amount of free space, because a small empty disk fills quickly.
 fn space(host: &Host) -> Option<CheckResult> {
-    let (result, least) =
-        (resources::space(&host.machine)?, if host.runs_pods { DISK_RECOMMENDED.0 } else { DISK_RECOMMENDED.1 });
+    let result = resources::space(&host.machine)?;
+    let least = if host.runs_pods { DISK_RECOMMENDED } else { DISK_RECOMMENDED_WITHOUT_PODS };
+
     match result.state {
         State::Ok if host.machine.disk_free < least => warn(
             result.message,
@@ -86,13 +91,12 @@ fn space(host: &Host) -> Option<CheckResult> {
 
 fn files(host: &Host) -> Option<CheckResult> {
     let limit = host.machine.files_limit;
-    match limit >= FILES_RECOMMENDED {
-        true => ok(format!("the limit is {limit}")),
-        false => warn(
-            format!("the limit is {limit}"),
-            format!(
-                "pods and watches need more: run `ulimit -n {FILES_RECOMMENDED}`, or set LimitNOFILE in mesh.service"
-            ),
-        ),
+    let message = format!("the limit is {limit}");
+    if limit >= FILES_RECOMMENDED {
+        return ok(message);
     }
+
+    let fix =
+        format!("pods and watches need more: run `ulimit -n {FILES_RECOMMENDED}`, or set LimitNOFILE in mesh.service");
+    warn(message, fix)
 }

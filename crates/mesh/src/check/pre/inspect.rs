@@ -68,11 +68,11 @@ fn has_sys_resource(status: &str) -> bool {
 
 /// Returns the interface and MTU of the default route, whose destination in `/proc/net/route` is all zeros.
 fn device(routes: &str) -> Option<(String, u32)> {
-    let found = routes.lines().skip(1).find_map(|line| {
+    let route = routes.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace();
         Some((fields.next()?, fields.next()?)).filter(|(_, destination)| *destination == "00000000")
     });
-    with_mtu(found?.0)
+    with_mtu(route?.0)
 }
 
 /// Returns the interface that has this address, and its MTU.
@@ -115,8 +115,8 @@ fn clock_synced() -> Option<bool> {
 /// Returns the binary's age from its modification time, which packages set to the release date.
 fn program_age() -> Option<i64> {
     let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).ok()?.as_secs().try_into().ok();
-    let made: i64 = seconds(fs::metadata(std::env::current_exe().ok()?).ok()?.modified().ok()?)?;
-    Some(seconds(clock::system())? - made)
+    let built: i64 = seconds(fs::metadata(std::env::current_exe().ok()?).ok()?.modified().ok()?)?;
+    Some(seconds(clock::system())? - built)
 }
 
 /// Parses the first major and minor version in a text, such as `1.6` from `containerd github.com/... 1.6.20~ds1`.

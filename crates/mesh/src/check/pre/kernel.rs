@@ -45,7 +45,7 @@ fn user(host: &Host) -> Option<CheckResult> {
 
 fn kernel(host: &Host) -> Option<CheckResult> {
     match version(&host.kernel) {
-        Some(found) if found >= KERNEL_OLDEST => ok(host.kernel.clone()),
+        Some(version) if version >= KERNEL_OLDEST => ok(host.kernel.clone()),
         _ => warn(host.kernel.clone(), "Mesh is tested on Linux 5.10 and later: apt-get install -y linux-image-amd64"),
     }
 }
@@ -54,64 +54,80 @@ fn kernel(host: &Host) -> Option<CheckResult> {
 fn needs_trial(host: &Host, part: HostPart) -> Option<CheckResult> {
     let fix = if host.root { "run this check again" } else { "run this check again as root" };
 
+    if !host.runs_pods {
+        return None;
+    }
+
     match &host.trial {
-        _ if !host.runs_pods => None,
         Ok(_) => host.tried(part).or_else(|| fail("not checked: timed out", fix)),
         Err(error) => fail(format!("not checked: {error:#}"), fix),
     }
 }
 
 fn overlay(host: &Host) -> Option<CheckResult> {
-    match host.overlay {
-        _ if !host.runs_pods => None,
-        true => ok("overlayfs is available"),
-        false => fail("the kernel does not support overlayfs", "container images need overlayfs: modprobe overlay"),
+    if !host.runs_pods {
+        return None;
     }
+    if host.overlay {
+        return ok("overlayfs is available");
+    }
+
+    fail("the kernel does not support overlayfs", "container images need overlayfs: modprobe overlay")
 }
 
 fn capabilities(host: &Host) -> Option<CheckResult> {
     if !host.runs_pods {
         return None;
     }
-    match host.sys_resource {
-        true => ok("CAP_SYS_RESOURCE is available"),
-        false => warn(
-            "CAP_SYS_RESOURCE is missing",
-            "without it, mesh cannot raise resource limits or protect pods from the OOM killer; in Docker, \
-             add --cap-add SYS_RESOURCE",
-        ),
+    if host.sys_resource {
+        return ok("CAP_SYS_RESOURCE is available");
     }
+
+    warn(
+        "CAP_SYS_RESOURCE is missing",
+        "without it, mesh cannot raise resource limits or protect pods from the OOM killer; in Docker, \
+         add --cap-add SYS_RESOURCE",
+    )
 }
 
 fn inotify(host: &Host) -> Option<CheckResult> {
-    let message = format!("{} instances per user", host.inotify);
-    match host.inotify >= INOTIFY_RECOMMENDED {
-        _ if !host.runs_pods => None,
-        true => ok(message),
-        false => warn(message, "all pods share this limit: sysctl -w fs.inotify.max_user_instances=8192"),
+    if !host.runs_pods {
+        return None;
     }
+
+    let message = format!("{} instances per user", host.inotify);
+    if host.inotify >= INOTIFY_RECOMMENDED {
+        return ok(message);
+    }
+    warn(message, "all pods share this limit: sysctl -w fs.inotify.max_user_instances=8192")
 }
 
 fn forwarding(host: &Host) -> Option<CheckResult> {
+    // The `firewall` check covers the rules of ufw and firewalld.
+    if !host.runs_pods || host.firewall.is_some() {
+        return None;
+    }
+
     let pods = host.ranges.as_ref().ok()?.pods.iter().find(|range| range.addr().is_ipv4())?;
-    match host.forward_drops {
-        _ if !host.runs_pods || host.firewall.is_some() => None,
-        false => ok("forwarded packets are allowed"),
-        true => warn(
-            "the FORWARD chain drops packets by default (dockerd sets this policy)",
-            format!(
-                "with Docker, mesh allows pod traffic in the DOCKER-USER chain; with another firewall, run `nft \
+    if !host.forward_drops {
+        return ok("forwarded packets are allowed");
+    }
+
+    warn(
+        "the FORWARD chain drops packets by default (dockerd sets this policy)",
+        format!(
+            "with Docker, mesh allows pod traffic in the DOCKER-USER chain; with another firewall, run `nft \
              insert rule ip filter FORWARD ip saddr {pods} accept` and `nft insert rule ip filter FORWARD ip \
              daddr {pods} ct state established,related accept`"
-            ),
         ),
-    }
+    )
 }
 
 fn mtu(host: &Host) -> Option<CheckResult> {
     let Some((device, mtu)) = host.device.as_ref() else {
         return warn("no default route", "set the address that other nodes can reach with --advertise IP");
     };
+
     let message = format!("{device} has an MTU of {mtu}");
     let fix =
         format!("pod traffic needs an MTU of at least {MTU_RECOMMENDED} between nodes: ip link set {device} mtu 1500");

@@ -19,6 +19,7 @@ fn containerd(host: &Host) -> Option<CheckResult> {
     if !host.runs_pods {
         return None;
     }
+
     let program = host.program("containerd");
     match (program, program.and_then(version), &host.containerd) {
         (Some(text), Some(found), _) if found < CONTAINERD_OLDEST => {
@@ -36,8 +37,11 @@ fn containerd(host: &Host) -> Option<CheckResult> {
 }
 
 fn runc(host: &Host) -> Option<CheckResult> {
+    if !host.runs_pods {
+        return None;
+    }
+
     match host.program("runc") {
-        _ if !host.runs_pods => None,
         Some(text) => ok(text),
         None => fail("not installed", "apt-get install -y runc (crun does not support hybrid cgroup v1 and v2 setups)"),
     }

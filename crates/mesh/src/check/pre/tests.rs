@@ -47,10 +47,12 @@ fn healthy() -> Host {
 fn check(change: impl FnOnce(&mut Host), expect: &[(&str, State, &str)]) {
     let mut host = healthy();
     change(&mut host);
-    let found: Vec<_> = all(&host).into_iter().filter(|one| one.result.state != State::Ok).collect();
-    let states: Vec<_> = found.iter().map(|one| (one.name, one.result.state)).collect();
+
+    let findings: Vec<_> = all(&host).into_iter().filter(|finding| finding.result.state != State::Ok).collect();
+    let states: Vec<_> = findings.iter().map(|finding| (finding.name, finding.result.state)).collect();
     assert_eq!(states, expect.iter().map(|(name, state, _)| (*name, *state)).collect::<Vec<_>>());
-    for (finding, (_, _, fix)) in found.iter().zip(expect) {
+
+    for (finding, (_, _, fix)) in findings.iter().zip(expect) {
         assert!(finding.result.suggested_fix.contains(fix), "{finding:?}");
     }
 }
@@ -145,9 +147,9 @@ async fn inspects_this_machine() {
     let mut config = Config { data_dir: "/none/such".into(), ..Config::default() };
     config.containerd.socket = "/none/such/containerd.sock".into();
 
-    let found = run(&config).await;
-    assert!(found.len() >= 15, "{found:?}");
-    for finding in found {
+    let findings = run(&config).await;
+    assert!(findings.len() >= 15, "{findings:?}");
+    for finding in findings {
         assert_eq!(finding.result.suggested_fix.is_empty(), finding.result.state == State::Ok, "{finding:?}");
     }
 }

@@ -139,6 +139,7 @@ impl Kustomization {
             bail!("{} does not exist", missing.display());
         }
 
+        // Files take the place of pipes, which kubectl would fill while this process only waits for its exit.
         let mut output = tempfile::tempfile()?;
         let mut errors = tempfile::tempfile()?;
         let mut command = tokio::process::Command::new("kubectl");

@@ -77,13 +77,17 @@ pub(super) async fn push(args: PushArgs) -> Result<()> {
     let source = if args.file == Path::new("-") { "standard input".into() } else { args.file.display().to_string() };
     let archive = open(&args.file).with_context(|| source.clone())?;
     let images = read_archive(&archive).with_context(|| source.clone())?;
-    let (archive, mut summary) = (Arc::new(archive), Summary::default());
+
+    let archive = Arc::new(archive);
+    let mut summary = Summary::default();
     for (name, platforms) in rename(images, args.name.as_deref(), args.namespace.as_deref(), &server.namespace)? {
         let pushed = push_image(&server, &archive, &name, &platforms, &mut summary).await;
         pushed.with_context(|| format!("failed to push {name}"))?;
     }
+
     let Summary { images, uploaded_layers, existing_layers, .. } = &summary;
-    let (total, bytes) = (uploaded_layers + existing_layers, HumanBytes(summary.uploaded_bytes));
+    let total = uploaded_layers + existing_layers;
+    let bytes = HumanBytes(summary.uploaded_bytes);
     let text = format!("{}\n\nuploaded {uploaded_layers} of {total} layers ({bytes})", render(images).trim_end());
     args.reader.output.print(&summary, text)
 }
@@ -98,7 +102,8 @@ pub(super) async fn list(scope: &ScopeArgs) -> Result<()> {
 
 /// Removes pushed images and returns their full names.
 pub(super) async fn remove(references: &[String], scope: &ScopeArgs) -> Result<Vec<String>> {
-    let (server, mut removed) = (server(&scope.reader).await?, Vec::new());
+    let server = server(&scope.reader).await?;
+    let mut removed = Vec::new();
     for reference in references {
         let name = pushed_name(reference, scope.namespace.as_deref(), &server.namespace)?;
         server.send(Method::DELETE, &name_path(&name), 0, Full::<Bytes>::default()).await?;
@@ -122,10 +127,11 @@ fn open(path: &Path) -> Result<File> {
             _ => Box::new(file),
         }
     };
-    let failed =
+
+    let advice =
         || format!("cannot copy the archive to {}; set TMPDIR to another directory", std::env::temp_dir().display());
-    let mut copy = tempfile::tempfile().with_context(failed)?;
-    io::copy(&mut pipe, &mut copy).with_context(failed)?;
+    let mut copy = tempfile::tempfile().with_context(advice)?;
+    io::copy(&mut pipe, &mut copy).with_context(advice)?;
     Ok(copy)
 }
 
@@ -147,7 +153,8 @@ fn rename(
     let mut renamed: Vec<(PushedName, Vec<PlatformImage>)> = Vec::new();
     for (local, platforms) in images {
         let local = chosen.or(local.as_deref()).context("an image in the archive has no name; give one with --name")?;
-        let (name, platforms) = (pushed_name(local, namespace, default_namespace)?, platforms.into_values().collect());
+        let name = pushed_name(local, namespace, default_namespace)?;
+        let platforms = platforms.into_values().collect();
         match renamed.iter().find(|(other, _)| *other == name) {
             Some((_, other)) => ensure!(*other == platforms, "several images in the archive would be named {name}"),
             None => renamed.push((name, platforms)),
@@ -169,8 +176,10 @@ async fn push_image(
         contents.extend([&image.manifest, &image.config].map(|json| (blob(json), Content::Json(json))));
         contents.extend(image.layers.iter().map(|(layer, offset)| (layer.clone(), Content::Layer { offset: *offset })));
     }
+
     let query = json!({ "blobs": contents.keys().collect::<Vec<_>>() });
     let missing: BlobList = call(server, Method::POST, &path(&name.namespace, "/missing"), &query).await?;
+
     let style = ProgressStyle::with_template("uploading {wide_bar} {bytes}/{total_bytes} {bytes_per_sec}")?;
     let progress = ProgressBar::new(missing.blobs.iter().map(|blob| blob.size).sum()).with_style(style);
     for (blob, content) in &contents {
@@ -189,6 +198,7 @@ async fn push_image(
             }
         }
     }
+
     progress.finish_and_clear();
     let progress = spinner(format!("copying {name} to the voters"));
     let manifests: Vec<Blob> = platforms.iter().map(|image| blob(&image.manifest)).collect();
@@ -233,7 +243,8 @@ async fn decode<T: DeserializeOwned>(response: http::Response<http_client::Body>
 
 fn render(images: &[PushedImage]) -> String {
     let rows = images.iter().map(|image| {
-        let (digest, size) = (image.digest.chars().take(SHORT_DIGEST).collect(), HumanBytes(image.size_bytes));
+        let digest = image.digest.chars().take(SHORT_DIGEST).collect();
+        let size = HumanBytes(image.size_bytes);
         vec![image.reference.clone(), image.architecture.clone(), digest, size.to_string(), image.pushed_by.clone()]
     });
     table(&["IMAGE", "ARCH", "DIGEST", "SIZE", "PUSHED BY"], rows)
@@ -248,7 +259,8 @@ mod tests {
         // Each image is a name, which may be empty, and a manifest.
         let check = |images: &[(&str, &str)], chosen: Option<&str>, namespace: Option<&str>, expect: &str| {
             let entry = |(name, manifest): &(&str, &str)| {
-                let (digest, manifest) = (Digest::of(manifest.as_bytes()), manifest.as_bytes().to_vec());
+                let digest = Digest::of(manifest.as_bytes());
+                let manifest = manifest.as_bytes().to_vec();
                 let image = PlatformImage { digest, manifest, config: Vec::new(), layers: Vec::new() };
                 ((!name.is_empty()).then(|| (*name).to_owned()), [("amd64".to_owned(), image)].into())
             };

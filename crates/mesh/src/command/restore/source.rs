@@ -55,13 +55,15 @@ impl SourceArgs {
                 return Ok(None);
             }
         };
+
         let path = self.recovery_key_file.clone().unwrap_or_else(|| data_dir.join(recovery_key::FILE));
         let key = read_text(&path).and_then(|text| Ok(text.parse::<RecoveryKey>()?));
         let key = key.with_context(|| {
             format!("cannot read the recovery key from {}; see --recovery-key-file", path.display())
         })?;
-        let (runtime, file) =
-            (tokio::runtime::Runtime::new()?, File::from(memfd_create("backup", MFdFlags::MFD_CLOEXEC)?));
+
+        let runtime = tokio::runtime::Runtime::new()?;
+        let file = File::from(memfd_create("backup", MFdFlags::MFD_CLOEXEC)?);
         recovery::fetch(&source, &key, self.backup.as_deref().unwrap_or_default(), &file, runtime.handle().clone())?;
         Ok(Some(file))
     }

@@ -43,6 +43,7 @@ pub(super) fn remove_units(data_dir: &Path, report: &mut UninstallReport) -> Res
             removed = true;
         }
     }
+
     if removed && systemd::manages(data_dir) {
         Command::new("systemctl").arg("daemon-reload").status().context("cannot run systemctl")?;
     }
@@ -61,14 +62,12 @@ pub(super) fn leftovers_note() -> Option<String> {
     if program.starts_with(PURGING) {
         return None;
     }
-    let settings = match Path::new("/etc/mesh").exists() {
-        true => "your settings in /etc/mesh, ",
-        false => "",
-    };
-    let how = match (program == Path::new(PACKAGED), Path::new(DPKG).exists()) {
+
+    let settings = if Path::new("/etc/mesh").exists() { "your settings in /etc/mesh, " } else { "" };
+    let command = match (program == Path::new(PACKAGED), Path::new(DPKG).exists()) {
         (true, true) => "apt-get purge mesh".to_owned(),
         (true, false) => "rpm -e mesh".to_owned(),
         (false, _) => format!("rm {}", program.display()),
     };
-    Some(format!("done; not removed: {settings}the mesh binary ({how})"))
+    Some(format!("done; not removed: {settings}the mesh binary ({command})"))
 }

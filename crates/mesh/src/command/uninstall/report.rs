@@ -23,17 +23,17 @@ pub(super) struct UninstallReport {
     kept: Vec<String>,
     notes: Vec<String>,
     #[serde(skip)]
-    for_programs: bool,
+    is_json: bool,
 }
 
 impl UninstallReport {
     pub(super) fn new(output: Output) -> Self {
-        Self { for_programs: output == Output::Json, ..Self::default() }
+        Self { is_json: output == Output::Json, ..Self::default() }
     }
 
     /// Records that a resource was removed.
     pub(super) fn removed(&mut self, what: &str, detail: String) {
-        if !self.for_programs {
+        if !self.is_json {
             println!("removed {what}: {detail}");
         }
         self.removed.push(RemovedResource { what: what.to_owned(), detail });
@@ -47,7 +47,7 @@ impl UninstallReport {
 
     /// Records a note for the user.
     pub(super) fn note(&mut self, message: String) {
-        if !self.for_programs {
+        if !self.is_json {
             println!("{message}");
         }
         self.notes.push(message);
@@ -55,6 +55,6 @@ impl UninstallReport {
 
     /// Prints the JSON document, if JSON was requested.
     pub(super) fn finish(&self) -> Result<()> {
-        if self.for_programs { Output::Json.print(&with_both_names(self, fields::UNINSTALL)?, "") } else { Ok(()) }
+        if self.is_json { Output::Json.print(&with_both_names(self, fields::UNINSTALL)?, "") } else { Ok(()) }
     }
 }

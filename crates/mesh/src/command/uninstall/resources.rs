@@ -108,14 +108,18 @@ impl NodeResources {
 
     /// Returns whether there is anything to remove.
     pub(super) fn any(&self) -> bool {
-        let filled = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
-        filled(&self.data_dir) || self.state_dir().is_some_and(filled) || NodeMarker::find(&self.data_dir).is_some()
+        let has_entries = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
+        has_entries(&self.data_dir)
+            || self.state_dir().is_some_and(has_entries)
+            || NodeMarker::find(&self.data_dir).is_some()
     }
 
     /// Rejects directories that do not belong to a node, because they would be emptied and another node's containers
     /// removed. The default directories are always accepted.
     pub(super) fn check(&self) -> Result<()> {
-        let (defaults, data, state) = (Config::default(), &self.data_dir, &self.host_paths.state_dir);
+        let defaults = Config::default();
+        let data = &self.data_dir;
+        let state = &self.host_paths.state_dir;
         let is_data = DATA_MARKERS.iter().any(|name| data.join(name).exists()) || self.is_only_kept_data;
         ensure!(
             *data == defaults.data_dir || is_data,
@@ -123,6 +127,7 @@ impl NodeResources {
              directory",
             data.display()
         );
+
         ensure!(
             self.state_dir().is_none()
                 || *state == defaults.state_dir
@@ -143,6 +148,7 @@ impl NodeResources {
             Ok(None) => {}
             Err(error) => failed.push(format!("{what} ({})", chain(&error))),
         };
+
         if !self.is_only_kept_data {
             note("containers", self.containers().await);
             note("network", self.network().await);
@@ -163,6 +169,7 @@ impl NodeResources {
         let Some(socket) = self.host_paths.containerd.as_ref().filter(|socket| socket.exists()) else {
             return Ok(None);
         };
+
         let containerd = Containerd::open(ContainerdConfig {
             socket: socket.clone(),
             namespace: self.host_paths.namespace.clone(),
@@ -180,11 +187,9 @@ impl NodeResources {
         if self.host_paths.containerd.is_none() {
             return Ok(None);
         }
+
         cleanup::remove(self.node.clone(), self.ranges.clone(), &self.host_paths.state_dir).await?;
-        let forwarding = match stop_forwarding(&self.host_paths)? {
-            true => "; IP forwarding is disabled again",
-            false => "",
-        };
+        let forwarding = if stop_forwarding(&self.host_paths)? { "; IP forwarding is disabled again" } else { "" };
         Ok(Some(format!("links, routes, addresses, nftables tables{forwarding}")))
     }
 
@@ -202,27 +207,30 @@ impl NodeResources {
 
         // The data directory may itself be a mount point, which must stay mounted. So must the disks with volume data.
         let has_volume_data = |path: &Path| PROTECTED.iter().any(|name| path.starts_with(self.data_dir.join(name)));
-        let mut found = mounts::below(&self.data_dir)?;
-        found.retain(|path| *path != self.data_dir && !has_volume_data(path));
+        let mut mount_points = mounts::below(&self.data_dir)?;
+        mount_points.retain(|path| *path != self.data_dir && !has_volume_data(path));
         if let Some(dir) = self.state_dir() {
-            found.extend(mounts::below(dir)?);
+            mount_points.extend(mounts::below(dir)?);
         }
-        found.extend(self.volumes()?);
-        found.iter().rev().try_for_each(|path| mounts::unmount(path))?;
+        mount_points.extend(self.volumes()?);
+        mount_points.iter().rev().try_for_each(|path| mounts::unmount(path))?;
 
         pods_removed?;
-        Ok((!found.is_empty()).then(|| found.len().to_string()))
+        Ok((!mount_points.is_empty()).then(|| mount_points.len().to_string()))
     }
 
     /// Returns the mounts that drivers made for pods. Excludes the kubelet directory itself, which may be a mounted
     /// disk.
     fn volumes(&self) -> Result<Vec<PathBuf>> {
         let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(Vec::new()) };
-        let ours = |path: &Path| VOLUMES.iter().any(|part| path.starts_with(dir.join(part)));
-        let below = mounts::below(dir)?.into_iter().filter(|path| ours(path));
+        let is_volume = |path: &PathBuf| VOLUMES.iter().any(|part| path.starts_with(dir.join(part)));
+        let volumes = mounts::below(dir)?.into_iter().filter(is_volume);
+
         // Another kubelet may be using the same directory.
-        let is_free = std::os::unix::net::UnixStream::connect(dir.join(SOCKETS[0])).is_err();
-        Ok(below.filter(|_| is_free).collect())
+        if std::os::unix::net::UnixStream::connect(dir.join(SOCKETS[0])).is_ok() {
+            return Ok(Vec::new());
+        }
+        Ok(volumes.collect())
     }
 
     /// Removes this node's container logs. They live under `podLogs`, and the data directory links to the ones that
@@ -237,16 +245,19 @@ impl NodeResources {
                 removed += usize::from(remove_tree(&dir)?.is_some());
             }
         }
+
         // Remove the links that now dangle.
         for link in entries(&containers).into_iter().filter(|link| link.is_symlink() && !link.exists()) {
             fs::remove_file(&link).with_context(|| link.display().to_string())?;
         }
+
         [containers, pods].iter().for_each(|dir| remove_if_empty(dir));
         Ok((removed > 0).then(|| format!("{removed} directories in {}", self.host_paths.pod_logs.display())))
     }
 
     fn sockets(&self) -> Result<Option<String>> {
         let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(None) };
+
         let mut removed = Vec::new();
         for socket in SOCKETS.map(|name| dir.join(name)) {
             // A socket that accepts connections belongs to another kubelet.
@@ -256,6 +267,7 @@ impl NodeResources {
             }
             socket.parent().into_iter().for_each(remove_if_empty);
         }
+
         DIRS.iter().for_each(|name| remove_if_empty(&dir.join(name)));
         if entries(dir).is_empty() {
             unshare(dir)?;
@@ -272,11 +284,13 @@ impl NodeResources {
             let _ = fs::remove_file(LOGIND);
             return remove_tree(dir);
         }
+
         let (ours, others): (Vec<_>, Vec<_>) = entries(dir).into_iter().partition(|entry| is_state(entry));
         for path in &ours {
             remove(path)?;
         }
         remove_if_empty(dir);
+
         let names: Vec<_> = others.iter().filter_map(|path| Some(path.file_name()?.to_string_lossy())).collect();
         Ok(match (ours.is_empty(), names.is_empty()) {
             (true, _) => None,

@@ -42,7 +42,7 @@ pub(super) struct Welcome {
     #[serde(rename = "came")]
     pub(super) origin: MemberOrigin,
     /// The `mesh join` command for a new cluster. Omitted if the output goes to the journal.
-    #[serde(serialize_with = "parts")]
+    #[serde(serialize_with = "serialize_join_command")]
     pub(super) join: Option<String>,
     /// Whether the node runs pods.
     pub(super) pods: bool,
@@ -54,7 +54,7 @@ pub(super) struct Welcome {
     pub(super) end: &'static str,
 }
 
-fn parts<S: serde::Serializer>(line: &Option<String>, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_join_command<S: serde::Serializer>(line: &Option<String>, to: S) -> Result<S::Ok, S::Error> {
     line.as_deref().map_or(Value::Null, join_command_json).serialize(to)
 }
 
@@ -70,28 +70,26 @@ impl Welcome {
             Origin::AlreadyMember => (MemberOrigin::Member, None),
             Origin::Resumed => (MemberOrigin::Resumed, None),
         };
-        let pods = node.local.config.pods;
-        Self {
-            name: node.local.name.clone(),
-            origin,
-            join: join.filter(|_| !is_journal()),
-            pods,
-            data_dir_flag: match node.local.config.data_dir == Config::default().data_dir {
-                true => String::new(),
-                false => format!(" --data-dir {}", node.local.config.data_dir.display()),
-            },
-            end: match (std::io::stdout().is_terminal(), pods) {
-                (false, _) => "",
-                (true, true) => {
-                    "Press Ctrl-C to stop the node; its pods keep running. To run it in the background and at \
-                     boot, stop it and run `mesh up --service`."
-                }
-                (true, false) => {
-                    "Press Ctrl-C to stop the node. To run it in the background and at boot, stop it and run \
-                     `mesh up --service --no-pods`."
-                }
-            },
-        }
+
+        let config = &node.local.config;
+        let data_dir_flag = if config.data_dir == Config::default().data_dir {
+            String::new()
+        } else {
+            format!(" --data-dir {}", config.data_dir.display())
+        };
+
+        let end = if !std::io::stdout().is_terminal() {
+            ""
+        } else if config.pods {
+            "Press Ctrl-C to stop the node; its pods keep running. To run it in the background and at boot, stop it \
+             and run `mesh up --service`."
+        } else {
+            "Press Ctrl-C to stop the node. To run it in the background and at boot, stop it and run \
+             `mesh up --service --no-pods`."
+        };
+
+        let join = join.filter(|_| !is_journal());
+        Self { name: node.local.name.clone(), origin, join, pods: config.pods, data_dir_flag, end }
     }
 
     /// Prints the message.
@@ -120,6 +118,7 @@ impl Welcome {
                 format!("Node {name} restarted as a member of its cluster.")
             }
         };
+
         if !self.pods {
             text += "\n\nThis node runs no pods (--no-pods), so it appears in `mesh status` but not in `kubectl get \
              nodes`.";
@@ -145,13 +144,16 @@ mod tests {
             data_dir_flag: " --data-dir d".into(),
             end: "",
         };
+
         let text = welcome.text();
         for part in ["  mesh join 10.0.0.1:7443 --token T\n", "mesh kubeconfig --data-dir d >", "runs no pods"] {
             assert!(text.contains(part), "{text}");
         }
+
         let json = api_json::to_value(&welcome).expect("JSON");
         assert_eq!((&json["came"], &json["join"]["token"]), (&"founded".into(), &"T".into()));
         assert_eq!(json["join"]["addresses"][0], "10.0.0.1:7443");
+
         let journal = Welcome { join: None, ..welcome };
         assert!(journal.text().contains("the command that `mesh token create` prints"));
     }

@@ -21,10 +21,8 @@ pub(super) fn volumes(all: &[VolumeStatus]) -> String {
     let mut rows: Vec<Vec<String>> = volumes.map(|volume| volume_row(volume, shows_replicas)).collect();
     rows.sort();
 
-    let mut text = match rows.is_empty() {
-        true => "There are no local volumes.".to_owned(),
-        false => table(&header, rows.into_iter()),
-    };
+    let mut text =
+        if rows.is_empty() { "There are no local volumes.".to_owned() } else { table(&header, rows.into_iter()) };
 
     let unclaimed: Vec<Vec<String>> =
         all.iter().filter_map(|volume| Some(unclaimed_row(&volume.name, volume.unclaimed.as_ref()?))).collect();
@@ -117,9 +115,10 @@ pub(super) fn backups(volume: &VolumeStatus) -> String {
     backups.sort_by_key(|(_, backup)| backup.order());
 
     let rows = backups.iter().map(|(target, backup)| backup_row(target, backup));
-    let mut lines = vec![match backups.is_empty() {
-        true => "There are no backups.".to_owned(),
-        false => table(&["ID", "TIME", "AGE", "SIZE", "LOCATION"], rows),
+    let mut lines = vec![if backups.is_empty() {
+        "There are no backups.".to_owned()
+    } else {
+        table(&["ID", "TIME", "AGE", "SIZE", "LOCATION"], rows)
     }];
 
     for (index, (target, path)) in volume.record.targets.iter().zip(&volume.repositories).enumerate() {

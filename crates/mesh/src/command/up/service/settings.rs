@@ -77,9 +77,9 @@ fn flags(args: &NodeArgs) -> Vec<String> {
         // Write the old name of `--raft-dir`, so that the unit still starts after a rollback to 0.1.0.
         ("--log-dir", path(&args.log_dir).or(path(&args.legacy_log_dir))),
         ("--name", args.name.clone()),
-        ("--listen", text(args.listen.as_ref().map(|one| one as _))),
-        ("--api-listen", text(args.api_listen.as_ref().map(|one| one as _))),
-        ("--pods-listen", text(args.pods_listen.as_ref().map(|one| one as _))),
+        ("--listen", text(args.listen.as_ref().map(|address| address as _))),
+        ("--api-listen", text(args.api_listen.as_ref().map(|address| address as _))),
+        ("--pods-listen", text(args.pods_listen.as_ref().map(|address| address as _))),
         ("--state-dir", path(&args.state_dir)),
         ("--containerd-socket", path(&args.containerd_socket)),
         ("--zone", args.zone.clone()),
@@ -88,6 +88,7 @@ fn flags(args: &NodeArgs) -> Vec<String> {
         ("--provider-id", args.provider_id.clone()),
         ("--chaos-hooks", path(&args.chaos_hooks)),
     ];
+
     let given = with_value.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
     let mut flags: Vec<String> = given.flatten().collect();
     flags.extend(args.advertise.iter().flat_map(|address| ["--advertise".to_owned(), address.to_string()]));
