@@ -12,6 +12,3 @@ mod takeover;
 mod tests;
 
 pub use process::Process;
-
-#[doc(hidden)]
-pub use crate::former_paths::dataplane::*;

@@ -6,6 +6,3 @@ pub mod failure_detector;
 pub(crate) mod feed_server;
 pub mod peers;
 pub mod voters;
-
-#[doc(hidden)]
-pub use crate::former_paths::membership::*;

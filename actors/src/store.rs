@@ -4,6 +4,3 @@
 
 pub(crate) mod consistency_check;
 pub(crate) mod lifecycle;
-
-#[doc(hidden)]
-pub use crate::former_paths::store::*;

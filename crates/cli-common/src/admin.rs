@@ -9,11 +9,11 @@ pub mod status;
 
 use std::path::PathBuf;
 
-use actors::membership::drain;
-use actors::volumes::requests::adoption::Adoption;
-use actors::volumes::requests::{Selector, evacuation};
 use container_runtime::pushed::Digest;
+use membership::drain;
 use serde::{Deserialize, Serialize};
+use volume_manager::requests::adoption::Adoption;
+use volume_manager::requests::{Selector, evacuation};
 
 /// File name of the admin socket in the data directory.
 pub const SOCKET: &str = "mesh.sock";

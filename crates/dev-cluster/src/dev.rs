@@ -17,10 +17,10 @@ mod subnet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use actors::data_dir::marker::NodeMarker;
 use anyhow::{Context, Result, bail, ensure};
 use cli_common::cleanup::mounts;
 pub(crate) use node::{Component, Node};
+use node_base::data_dir::marker::NodeMarker;
 use serde::{Deserialize, Serialize};
 use sites::{Site, Topology};
 

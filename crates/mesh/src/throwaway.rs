@@ -4,10 +4,10 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use actors::data_dir::marker::NodeMarker;
 use actors::{Config, Node, StartMode};
 use anyhow::{Context, Result};
 use apiserver::ApiServer;
+use node_base::data_dir::marker::NodeMarker;
 use supervisor::ActorSystem;
 use tempfile::TempDir;
 

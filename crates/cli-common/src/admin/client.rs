@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, anyhow, bail};
 use net_cluster::Channel;
+use node_base::data_dir::state::MachineState;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};

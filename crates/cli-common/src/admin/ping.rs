@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use actors::monitoring::network_map::PathSummary;
+use monitoring::network_map::PathSummary;
 use net_cluster::router::Path;
 use serde::{Deserialize, Serialize};
 

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use actors::handles::RouteProblems;
-use actors::monitoring::network_map::PathSummary;
-use actors::volumes::requests::Summary;
 use container_runtime::HostReport;
 use membership_core::reachability::Reachability;
 use membership_core::{NodeId, Role};
+use monitoring::network_map::PathSummary;
+use node_base::handles::RouteProblems;
 use serde::{Deserialize, Serialize};
+use volume_manager::requests::Summary;
 
 /// The status of one node and its view of the cluster.
 #[derive(Debug, Serialize, Deserialize)]

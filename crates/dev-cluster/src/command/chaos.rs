@@ -1,11 +1,11 @@
 //! `mesh chaos`: injects, lists and heals faults.
 
-use actors::handles::unix_now;
 use anyhow::Result;
 use api_json::json;
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::signal::interruption;
 use cli_common::text::{Output, age, table};
+use node_base::handles::unix_now;
 use tokio::time::sleep;
 
 use crate::chaos::flags::{ChaosCommand, Cluster, FaultTarget};

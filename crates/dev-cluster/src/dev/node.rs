@@ -10,10 +10,10 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail, ensure};
 use cli_common::cleanup::{cgroups, mounts};
 use nix::sys::signal::Signal;
+use node_base::data_dir::state::MachineState;
 use serde::{Deserialize, Serialize};
 
 use super::disk::Disk;

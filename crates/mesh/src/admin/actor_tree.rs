@@ -37,7 +37,7 @@ pub(super) async fn of(node: &Node) -> ActorTree {
 }
 
 async fn query_dataplane(state_dir: &Path) -> Result<Vec<Observation>> {
-    let mut link = net_pod::dataplane::connect(state_dir, actors::dataplane::build()).await?;
+    let mut link = net_pod::dataplane::connect(state_dir, dataplane::build()).await?;
 
     let response = link.request(DataplaneCommand::ObserveActors).await;
     match response.with_context(|| format!("the data plane of build {} did not list its actors", link.build))? {

@@ -7,9 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::handles::problems::Problem;
-use actors::pki::secrets::Secrets;
-use actors::{Node, health};
+use actors::Node;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -18,6 +16,8 @@ use http::{Request, StatusCode};
 use http_body_util::Empty;
 use http_client::{Client, Route, Trust};
 use membership_core::{Member, Role};
+use node_base::handles::problems::Problem;
+use pki::secrets::Secrets;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 

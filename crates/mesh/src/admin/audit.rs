@@ -5,12 +5,12 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use actors::volumes::requests::Selector;
 use api_json::Value;
 use apiserver::AuditAction;
 use cli_common::admin::{IssuedAction, KeyRequest, Request};
 use net_cluster::{Token, TokenId};
 use volume_core::Action;
+use volume_manager::requests::Selector;
 
 use crate::command::revoke::certificates;
 

@@ -1,13 +1,13 @@
 //! The server side of `mesh backup`. Streams the archive in frames and ends with an empty frame.
-//! See `actors::store::backup`.
+//! See `cluster_backup::backup`.
 
 use std::time::Duration;
 
 use actors::Node;
-use actors::store::backup::Backup;
 use anyhow::{Result, anyhow};
 use api_json::Value;
 use bytes::Bytes;
+use cluster_backup::backup::Backup;
 use net_cluster::Channel;
 use net_cluster::rpc::{Many, Raw, Sender};
 use tokio::sync::mpsc;

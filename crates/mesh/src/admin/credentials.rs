@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use actors::Node;
 use actors::api::names;
-use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigCluster, KubeconfigUser};
-use actors::pki::{revocation, rotation};
 use anyhow::{Result, anyhow, ensure};
 use api_json::{Value, json};
 use membership_core::Member;
+use pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigCluster, KubeconfigUser};
+use pki::{revocation, rotation};
 
 use super::addresses::AddressView;
 use super::caller::Caller;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use actors::Node;
-use actors::membership::{removal, upgrade};
-use actors::pki::secrets::KubeconfigUser;
-use actors::store::backup::Backup;
 use anyhow::{Result, anyhow};
 use api_json::{Value, json};
 use cli_common::admin::{AdminResponse, Down, NodeInfo, Request};
+use cluster_backup::backup::Backup;
+use membership::{removal, upgrade};
 use net_cluster::Channel;
+use pki::secrets::KubeconfigUser;
 
 use super::access::{Access, Effect};
 use super::caller::Caller;
@@ -89,7 +89,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(node, caller, ttl_seconds, once, true).await,
         Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
         Request::ProbePaths => Ok(json!(paths::probe(node).await)),
-        Request::Problems => Ok(json!(*actors::health::problems(&node.scanner).await)),
+        Request::Problems => Ok(json!(*health::problems(&node.scanner).await)),
         Request::Applications => Ok(api_json::to_value(node.applications.failing().await)?),
         Request::Actors => Ok(json!(super::actor_tree::of(node).await)),
         Request::NodeInfo => Ok(api_json::to_value(NodeInfo {
@@ -161,15 +161,9 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
             Ok(api_json::to_value(ping::ping(node, &member, limit).await?)?)
         }
         Request::Inspect { from, to, protocol } => {
-            let inspected = actors::dataplane::inspect::inspect(
-                &node.client(),
-                &node.applications,
-                &node.routes,
-                &from,
-                &to,
-                &protocol,
-            )
-            .await;
+            let inspected =
+                diagnosis::inspect::inspect(&node.client(), &node.applications, &node.routes, &from, &to, &protocol)
+                    .await;
             Ok(api_json::to_value(inspected.map_err(|error| anyhow!("{error}"))?)?)
         }
         Request::ImportImages { path } => images::import(node, &path).await,

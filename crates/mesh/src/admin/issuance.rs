@@ -1,9 +1,6 @@
 //! Ties each new credential to the caller who requested it (ADR 168).
 
 use actors::Node;
-use actors::handles::unix_now;
-use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser, Secrets};
-use actors::pki::{issuance, revocation};
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
 use apiserver::credentials::issued::{Credential, CredentialKind, SessionOwner};
@@ -11,6 +8,9 @@ use apiserver::credentials::session_token::SessionToken;
 use auth::certificate::{Certificate, key_id};
 use auth::user::{AUTHENTICATED, MASTERS};
 use membership_core::{Role, features, member};
+use node_base::handles::unix_now;
+use pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser, Secrets};
+use pki::{issuance, revocation};
 use store::View;
 use tracing::warn;
 

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::Node;
-use actors::membership::removal;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::{Value, json};
+use membership::removal;
 use membership_core::{Member, Role};
 use net_cluster::rpc::CallError;
 use tokio::time::timeout;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actors::Node;
-use actors::membership::paths;
-use actors::monitoring::network_map::PathSummary;
 use futures::future::join_all;
 use membership_core::{Member, NodeId, Role};
+use monitoring::network_map::PathSummary;
+use monitoring::paths;
 use net_cluster::router::Path;
 
 use super::addresses::AddressView;
@@ -63,7 +63,7 @@ pub(super) async fn probe(node: &Node) -> BTreeMap<String, PathSummary> {
 
 /// Pings twice, because the first ping may include a handshake.
 async fn round_trip(node: &Node, peer: NodeId) -> Option<Duration> {
-    let ping = || actors::membership::ping::ping(&node.endpoint, peer, PING_TIMEOUT);
+    let ping = || membership::ping::ping(&node.endpoint, peer, PING_TIMEOUT);
     let first = ping().await.ok()?.round_trip;
     Some(ping().await.map_or(first, |second| second.round_trip.min(first)))
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actors::Node;
-use actors::membership::{paths, ping};
-use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow, bail};
 use cli_common::admin::ping::{PingPath, PingResult};
+use membership::ping;
 use membership_core::{Member, NodeId};
+use monitoring::network_map::PathSummary;
+use monitoring::paths;
 use net_cluster::router::Path;
 use net_pod::pod::overlay_address;
 

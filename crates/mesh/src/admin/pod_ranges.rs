@@ -1,11 +1,11 @@
 //! The server side of `mesh pod-range`.
 
 use actors::Node;
-use actors::handles::feed::Feed;
 use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use ipnet::IpNet;
 use membership_core::{member, ranges};
+use node_base::handles::feed::Feed;
 
 use super::secrets::voter_secrets;
 

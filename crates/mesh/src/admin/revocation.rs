@@ -1,14 +1,14 @@
 //! The server side of `mesh revoke`.
 
 use actors::Node;
-use actors::audit::LOCAL_USER_PREFIX;
-use actors::handles::unix_now;
-use actors::pki::revocation;
 use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use apiserver::credentials::issued::{self, Credential, CredentialKind};
 use auth::certificate::Certificate;
 use cli_common::admin::IssuedAction;
+use node_base::audit::LOCAL_USER_PREFIX;
+use node_base::handles::unix_now;
+use pki::revocation;
 use serde::{Deserialize, Serialize};
 use store::View;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use actors::Node;
-use actors::pki::secrets::Secrets;
 use anyhow::{Result, anyhow, bail};
 use membership_core::{Role, member};
 use net_cluster::seal::SealKey;
+use pki::secrets::Secrets;
 use store::View;
 use tokio::time::timeout;
 

@@ -91,7 +91,7 @@ async fn serve_connection(node: &Node, stream: UnixStream) -> Result<Option<Shut
     let mut caller = Caller::default();
     if audit::describe(&request, &api_json::Value::Null, &node.local.name).is_some() {
         caller.user =
-            tokio::task::spawn_blocking(move || actors::audit::local_user(client.uid(), client.pid())).await?;
+            tokio::task::spawn_blocking(move || node_base::audit::local_user(client.uid(), client.pid())).await?;
     }
 
     let remote_request = request.clone().without_paths();

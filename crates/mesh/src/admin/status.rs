@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use actors::Node;
-use actors::health::readiness::why_not_ready;
 use anyhow::{Result, anyhow};
 use cli_common::admin::status::{DataplaneStatus, MemberStatus, Status};
+use health::readiness::why_not_ready;
 use membership_core::{Member, features, member, sites};
 use net_pod::dataplane::{DataplaneCommand, Report};
 use supervisor::Observation;
@@ -88,7 +88,7 @@ async fn collect(node: &Node) -> Result<Status> {
 
     let records = ping::members(node);
     let record = |id| records.binary_search_by_key(&id, |member| member.id).ok().map(|index| &records[index]);
-    let mut paths = paths::summarize(node.local.id(), &records, &actors::membership::paths::control(&node.endpoint));
+    let mut paths = paths::summarize(node.local.id(), &records, &monitoring::paths::control(&node.endpoint));
 
     let members = members.into_iter().map(|peer| MemberStatus {
         name: peer.name.clone(),
@@ -120,11 +120,11 @@ async fn collect(node: &Node) -> Result<Status> {
         applied: raft.last_applied,
         members: members.collect(),
         dataplane: dataplane(node).await,
-        has_dead_path: actors::health::has_dead_path(&node.health, &node.paths),
+        has_dead_path: health::has_dead_path(&node.health, &node.paths),
         containerd_down: containerd_down(node).await,
         host: node.host_checks().and_then(|checks| checks.report()),
-        backups: actors::volumes::requests::summary(&node.inventory).await.unwrap_or_else(|error| {
-            Some(actors::volumes::requests::Summary { problems: vec![error.to_string()], ..Default::default() })
+        backups: volume_manager::requests::summary(&node.inventory).await.unwrap_or_else(|error| {
+            Some(volume_manager::requests::Summary { problems: vec![error.to_string()], ..Default::default() })
         }),
         routes,
         actors: node.observe().await.iter().map(observe).collect(),
@@ -151,7 +151,7 @@ async fn dataplane(node: &Node) -> Option<DataplaneStatus> {
     }
 
     let query = async {
-        let mut link = net_pod::dataplane::connect(&config.state_dir, actors::dataplane::build()).await?;
+        let mut link = net_pod::dataplane::connect(&config.state_dir, dataplane::build()).await?;
         link.request(DataplaneCommand::Observe).await
     };
     Some(match query.await {

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail};
 use cli_common::admin::{NodeInfo, Request, client};
 use cli_common::text::printable;
 use kubeconfig_client::Server;
 use net_cluster::Channel;
+use node_base::data_dir::state::MachineState;
 use serde::de::DeserializeOwned;
 
 use super::remote::Remote;

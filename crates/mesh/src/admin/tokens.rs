@@ -2,8 +2,6 @@
 
 use actors::Node;
 use actors::boot::token_record;
-use actors::handles::unix_now;
-use actors::pki::issuance;
 use anyhow::{Result, anyhow, bail, ensure};
 use api_json::{Value, json};
 use apiserver::credentials::issued::{Credential, CredentialKind};
@@ -11,6 +9,8 @@ use auth::certificate::key_id;
 use membership_core::token::TokenRecord;
 use membership_core::{features, keys, member, token};
 use net_cluster::Token;
+use node_base::handles::unix_now;
+use pki::issuance;
 use store::{Guard, Op};
 
 use super::addresses::AddressView;

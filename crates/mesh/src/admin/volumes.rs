@@ -1,15 +1,15 @@
 //! The server side of the commands about volumes and scheduled backups.
 
 use actors::Node;
-use actors::membership::drain::Options;
-use actors::pki::recovery_key;
-use actors::volumes::requests::adoption::{self, Adoption};
-use actors::volumes::requests::{self, Selector, evacuation};
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
 use cli_common::admin::{ReportedAdoption, path_digest};
+use membership::drain::Options;
+use pki::recovery_key;
 use volume::erase::Disposal;
 use volume_core::Action;
+use volume_manager::requests::adoption::{self, Adoption};
+use volume_manager::requests::{self, Selector, evacuation};
 
 pub(super) async fn list(node: &Node) -> Result<Value> {
     let listing = requests::list(&node.inventory, &node.surveys).await.map_err(|error| anyhow!(error))?;

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use actors::Node;
-use actors::handles::api_address;
 use ipnet::IpNet;
 use membership_core::{Member, Role};
+use node_base::handles::api_address;
 
 use super::diagnostics::{AddressState, Diagnostics, StableAddress};
 use super::{Check, CheckResult, fail, ok, warn};

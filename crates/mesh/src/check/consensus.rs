@@ -1,8 +1,8 @@
 //! Checks of consensus: quorum, replication, member reachability, clocks and certificates.
 
-use actors::membership::removal::NO_QUORUM_FIX;
 use cli_common::admin::status::Status;
 use cli_common::text::age;
+use membership::removal::NO_QUORUM_FIX;
 use membership_core::Role;
 
 use super::diagnostics::Diagnostics;

@@ -1,8 +1,8 @@
 //! The state that a running node sends over the admin socket for `mesh check`.
 
-use actors::handles::problems::Problem;
 use cli_common::admin::ping::PingResult;
 use cli_common::admin::status::Status;
+use node_base::handles::problems::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::exposure::PublicAddress;

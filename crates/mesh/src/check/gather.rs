@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use actors::Node;
-use actors::handles::unix_now;
-use actors::health::dns_probe;
-use actors::pki::secrets::Secrets;
 use anyhow::Result;
 use cli_common::admin::ping::PingResult;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use health::dns_probe;
 use membership_core::{Member, Role};
+use node_base::handles::unix_now;
+use pki::secrets::Secrets;
 use store::{Freshness, Storage};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -78,7 +78,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
         exposure,
         machine,
         audit,
-        problems: Some(actors::health::problems(&node.scanner).await.to_vec()),
+        problems: Some(health::problems(&node.scanner).await.to_vec()),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Turns the kubelet's host checks into results, so that `mesh check` agrees with the Node's Ready condition.
 
-use actors::health::host::CHECK_NAMES;
 use container_runtime::{HostPart, HostProblem, HostReport};
+use health::host::CHECK_NAMES;
 
 use super::packages::native;
 use super::{CheckResult, Finding, fail, ok, warn};

@@ -1,7 +1,7 @@
 //! Presents the cluster's list of problems in `mesh status` and `mesh check`.
 
-use actors::handles::problems::{CLUSTER, Problem, Severity};
 use cli_common::text::{printable, table};
+use node_base::handles::problems::{CLUSTER, Problem, Severity};
 use serde::Serialize;
 
 use super::diagnostics::Diagnostics;

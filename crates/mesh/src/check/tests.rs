@@ -1,7 +1,7 @@
 //! Tests each check of a running node on diagnostics that have exactly one defect.
 
-use actors::handles::problems::{CLUSTER, Problem};
 use api_json::{Value, json};
+use node_base::handles::problems::{CLUSTER, Problem};
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! `mesh backup`: writes the running cluster's state to a file. See `actors::store::backup` for the format.
+//! `mesh backup`: writes the running cluster's state to a file. See `cluster_backup::backup` for the format.
 
 pub(crate) mod key;
 

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use actors::data_dir::state::MachineState;
-use actors::handles::problems::Problem;
 use anyhow::{Result, bail};
 use cli_common::admin::{Request, client};
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::{Output, colours, painted, printable, table};
+use node_base::data_dir::state::MachineState;
+use node_base::handles::problems::Problem;
 use serde::Serialize;
 
 use crate::admin::target::Target;

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-use actors::dataplane::{Process, Settings};
+use actors::dataplane::Process;
 use anyhow::Result;
+use dataplane::Settings;
 use net_pod::overlay::TransportMode;
 use progress::{HeartbeatFile, Role};
 use supervisor::ActorSystem;

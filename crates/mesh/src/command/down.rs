@@ -4,11 +4,11 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::dataplane::{build, launch, persist};
 use anyhow::{Context, Result, bail};
 use api_json::json;
 use cli_common::admin::{Down, Request, client};
 use cli_common::text::Output;
+use dataplane::{build, launch, persist};
 use net_pod::cleanup;
 use net_pod::dataplane::{LinkError, connect};
 use tokio::time::{Instant, sleep};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use actors::dataplane::inspect::ConnectionTrace;
 use anyhow::{Result, bail};
 use clap::Args;
 use cli_common::admin::Request;
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::table;
+use diagnosis::inspect::ConnectionTrace;
 
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;

@@ -1,21 +1,21 @@
 //! `mesh leave`: moves this node's volumes, drains it, and then removes it from the cluster.
 //!
-//! The flags and the order of steps follow `kubectl drain`. `actors::membership::drain` decides what happens to each
+//! The flags and the order of steps follow `kubectl drain`. `membership::drain` decides what happens to each
 //! pod.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::data_dir::state::MachineState;
-use actors::membership::drain::{Options, Pass};
-use actors::volumes::requests::evacuation;
 use anyhow::{Context, Result, bail, ensure};
 use api_json::json;
 use cli_common::admin::{Request, client};
 use cli_common::text::printable;
+use membership::drain::{Options, Pass};
+use node_base::data_dir::state::MachineState;
 use tokio::time::{Instant, sleep};
 use volume_core::evacuation::Evacuation;
+use volume_manager::requests::evacuation;
 
 use crate::admin::target::Target;
 use crate::cli::{ClientArgs, DrainArgs};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use actors::data_dir::state::MachineState;
 use anyhow::Result;
+use node_base::data_dir::state::MachineState;
 
 pub(crate) fn run(data_dir: &Path) -> Result<()> {
     println!("{}", MachineState::read(data_dir)?.name());

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use actors::monitoring::network_map::{PathKind, PathSummary};
 use anyhow::{Result, bail};
 use api_json::json;
 use cli_common::admin::Request;
 use cli_common::admin::ping::{PingPath, PingResult, RoundTrip};
 use cli_common::signal::interruption;
 use cli_common::text::Output;
+use monitoring::network_map::{PathKind, PathSummary};
 use net_cluster::router::Path;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};

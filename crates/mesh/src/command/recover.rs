@@ -4,10 +4,10 @@
 use std::fmt::Write as _;
 use std::io::{BufRead, IsTerminal, Write as _};
 
-use actors::store::recover::Survivor;
 use anyhow::{Result, bail, ensure};
 use api_json::json;
 use cli_common::legacy_json::{self as fields, with_both_names};
+use cluster_backup::recover::Survivor;
 
 use crate::cli::ClientArgs;
 
@@ -25,7 +25,7 @@ pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
     }
 
     // The other voters may still be running, and writing to the existing repositories.
-    survivor.add(actors::volumes::recovery::start_incarnation(survivor.recovery().cluster.incarnation, false));
+    survivor.add(volume_manager::recovery::start_incarnation(survivor.recovery().cluster.incarnation, false));
 
     let name = survivor.name().to_owned();
     let recovered = survivor.recover()?;

@@ -1,14 +1,14 @@
-//! `mesh restore`: restores a backup with this machine as the cluster's only member. See `actors::store::restore`.
+//! `mesh restore`: restores a backup with this machine as the cluster's only member. See `cluster_backup::restore`.
 
 mod source;
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use actors::store::restore::Restore;
 use anyhow::{Context, Result};
 use api_json::json;
 use cli_common::text::Output;
+use cluster_backup::restore::Restore;
 use indicatif::{HumanBytes, HumanDuration};
 
 pub(crate) use self::source::SourceArgs;
@@ -40,7 +40,7 @@ pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, ar
     })?;
     eprint!("{}", summary(&restore, new_authorities, source.drill));
 
-    restore.add(actors::volumes::recovery::start_incarnation(restore.recovery().cluster.incarnation, source.drill));
+    restore.add(volume_manager::recovery::start_incarnation(restore.recovery().cluster.incarnation, source.drill));
     if source.drill {
         eprintln!(
             "- This is a drill: it reads the existing backups, and takes none. Its pods run with their real Secrets."
@@ -50,7 +50,7 @@ pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, ar
     }
 
     if source.restores_volumes() {
-        restore.add(actors::volumes::recovery::restore_volumes());
+        restore.add(volume_manager::recovery::restore_volumes());
         eprintln!(
             "- Once the node runs, it restores the volumes that have backups in S3. `mesh volume list` shows the \
              progress. If the URL or the credentials have changed, update the Secret kube-system/mesh-backup."

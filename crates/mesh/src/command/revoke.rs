@@ -99,7 +99,7 @@ fn decode(response: Value, user: &str, action: IssuedAction) -> Result<Report> {
 }
 
 fn render(issued: &[&IssuedCredential], action: IssuedAction) -> String {
-    let now = actors::handles::unix_now();
+    let now = node_base::handles::unix_now();
     let rows = issued.iter().map(|credential| {
         vec![
             credential.kind.clone(),

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::applications::Verdict;
-use actors::handles::problems::Problem;
-use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
 use cli_common::admin::status::{DataplaneStatus, MemberStatus, Status};
 use cli_common::admin::{Request, client};
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::{printable, table};
+use diagnosis::applications::Verdict;
 use membership_core::Role;
+use monitoring::network_map::PathSummary;
+use node_base::handles::problems::Problem;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 
-use actors::pki::secrets::KubeconfigUser;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use net_cluster::socket::udp::register_fd;
+use pki::secrets::KubeconfigUser;
 use rustix::process::{PidfdFlags, getppid, pidfd_open};
 use supervisor::ActorSystem;
 use tokio::io::Interest;

@@ -72,7 +72,7 @@ pub(super) fn join_command_json(line: &str) -> Value {
 }
 
 fn render(tokens: &[TokenRecord]) -> String {
-    let now = actors::handles::unix_now();
+    let now = node_base::handles::unix_now();
     let rows = tokens.iter().map(|token| {
         let state = match &token.used_by {
             Some(name) => format!("used by {name}"),

@@ -12,14 +12,14 @@ mod volumes;
 use std::io::{BufRead, IsTerminal, Write as _};
 use std::path::Path;
 
-use actors::data_dir::DataDir;
-use actors::data_dir::marker::NodeMarker;
-use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use cli_common::admin::status::Status;
 use cli_common::admin::{Request, client};
 use cli_common::text::Output;
+use node_base::data_dir::DataDir;
+use node_base::data_dir::marker::NodeMarker;
+use node_base::data_dir::state::MachineState;
 use report::UninstallReport;
 use resources::NodeResources;
 use volume::erase::Disposal;

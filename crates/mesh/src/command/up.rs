@@ -11,15 +11,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::boot::rollback;
-use actors::data_dir::state::MachineState;
-use actors::membership::duplicate;
 use actors::{Config, Node, StartError, StartMode};
 use anyhow::{Context, Result, anyhow, bail};
 use cli_common::admin::status::Status;
 use cli_common::admin::{Request, SOCKET, client};
 use cli_common::text::Output;
+use membership::duplicate;
 use net_pod::dataplane::LinkError;
 use nix::unistd::{AccessFlags, access};
+use node_base::data_dir::state::MachineState;
 use supervisor::ActorSystem;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
@@ -101,7 +101,7 @@ async fn ensure_pod_port_is_free(config: &Config) -> Result<()> {
     }
 
     // A running data plane holds the port itself.
-    let dataplane = net_pod::dataplane::connect(&config.state_dir, actors::dataplane::build()).await;
+    let dataplane = net_pod::dataplane::connect(&config.state_dir, dataplane::build()).await;
     if matches!(dataplane, Err(LinkError::Absent(_))) {
         net_cluster::bind(config.pods_listen, "--pods-listen")?;
     }
@@ -291,7 +291,7 @@ async fn removed(node: &Node) -> anyhow::Error {
         node.local.name,
         node.local.id(),
         by.unwrap_or_default(),
-        node.local.data_dir.path(actors::data_dir::MEMBERSHIP).display()
+        node.local.data_dir.path(node_base::data_dir::MEMBERSHIP).display()
     )
 }
 

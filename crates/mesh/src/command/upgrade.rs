@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use actors::membership::upgrade::MemberState;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::json;
 use clap::Args;
 use cli_common::admin::Request;
 use cli_common::admin::ping::PingResult;
 use cli_common::admin::status::Status;
+use membership::upgrade::MemberState;
 use membership_core::Role;
 use tokio::time::{Instant, sleep};
 

@@ -1,7 +1,7 @@
 //! Presents the workloads that are down or degraded in `mesh status` and `mesh inspect`.
 
-use actors::applications::{State, Verdict};
 use cli_common::text::{printable, table};
+use diagnosis::applications::{State, Verdict};
 
 /// Maximum number of workloads in the table.
 const ROWS_MAX: usize = 50;

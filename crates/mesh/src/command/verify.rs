@@ -1,12 +1,12 @@
-//! `mesh backup verify`: checks a backup by reading it as `mesh restore` would. See `actors::store::restore`.
+//! `mesh backup verify`: checks a backup by reading it as `mesh restore` would. See `cluster_backup::restore`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use actors::store::restore;
 use anyhow::{Context, Result};
 use api_json::json;
 use cli_common::text::Output;
+use cluster_backup::restore;
 use indicatif::{HumanBytes, HumanDuration};
 
 use super::image::spinner;

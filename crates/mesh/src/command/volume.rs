@@ -5,14 +5,14 @@
 mod progress;
 mod render;
 
-use actors::volumes::requests::adoption::Adoption;
-use actors::volumes::requests::{Listing, Selector, VolumeStatus};
 use anyhow::{Context, Result, bail};
 use api_json::json;
 use clap::{Args, Subcommand};
 use cli_common::admin::{Request, client};
 use cli_common::text::printable;
 use volume_core::{Action, RestoreOptions};
+use volume_manager::requests::adoption::Adoption;
+use volume_manager::requests::{Listing, Selector, VolumeStatus};
 
 use crate::admin::target::Target;
 use crate::cli::{ClientArgs, ClusterArgs};

@@ -11,9 +11,9 @@ use std::time::Duration;
 use std::{env, fs, io, thread};
 
 use actors::Config;
-use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result};
 use cli_common::admin;
+use node_base::data_dir::state::MachineState;
 use progress::{HeartbeatFile, PERIOD, Process, Role};
 use serde::{Deserialize, Serialize};
 use tracing::warn;

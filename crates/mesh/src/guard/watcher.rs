@@ -27,7 +27,7 @@ impl<'a> Watcher<'a> {
 
     /// Runs one round. Rounds must be at least [`progress::PERIOD`] apart.
     pub(super) fn find_hung(&mut self, is_watched: impl Fn(&Process) -> bool) -> Vec<Process> {
-        if self.chaos_hooks.as_deref().is_some_and(actors::chaos::is_paused) {
+        if self.chaos_hooks.as_deref().is_some_and(node_base::chaos::is_paused) {
             self.history = History::default();
             return Vec::new();
         }

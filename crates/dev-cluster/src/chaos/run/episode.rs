@@ -3,9 +3,9 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-use actors::handles::unix_now;
 use anyhow::{Result, anyhow};
 use chaos_checker::{Checker, Impact, Incident};
+use node_base::handles::unix_now;
 
 use super::access::Access;
 use super::repertoire::Plan;

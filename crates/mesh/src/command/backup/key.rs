@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use actors::pki::recovery_key::Generations;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use cli_common::admin::{KeyRequest, Request};
+use pki::recovery_key::Generations;
 use serde::de::DeserializeOwned;
 use volume_data::key::{ParseKeyError, RecoveryKey};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::manifests;
+use actors::api::manifests;
 use anyhow::Result;
 use api::kinds::ingress_class::{BUILT_IN_CLASS, INGRESS_CLASS};
 use api::kinds::namespace::NAMESPACE;

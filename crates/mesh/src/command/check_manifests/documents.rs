@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use actors::manifests::files::{self, Item, ReadError};
+use actors::api::manifests::files::{self, Item, ReadError};
 use api::catalog::Catalog;
 use api::meta;
 use api_json::Value;

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use actors::manifests::files::{self, ReadError};
+use actors::api::manifests::files::{self, ReadError};
 use anyhow::{Context, Result, ensure};
 
 use super::documents::Contents;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use actors::manifests::files;
+use actors::api::manifests::files;
 use anyhow::{Context, Result, bail, ensure};
 use api::meta;
 use api_json::Value;

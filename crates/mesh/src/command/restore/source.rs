@@ -3,11 +3,11 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use actors::pki::recovery_key;
-use actors::volumes::recovery::{self, Source};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
+use cluster_backup::scheduled::{self, Source};
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use pki::recovery_key;
 use volume_core::settings::S3;
 use volume_data::key::RecoveryKey;
 
@@ -64,7 +64,7 @@ impl SourceArgs {
 
         let runtime = tokio::runtime::Runtime::new()?;
         let file = File::from(memfd_create("backup", MFdFlags::MFD_CLOEXEC)?);
-        recovery::fetch(&source, &key, self.backup.as_deref().unwrap_or_default(), &file, runtime.handle().clone())?;
+        scheduled::fetch(&source, &key, self.backup.as_deref().unwrap_or_default(), &file, runtime.handle().clone())?;
         Ok(Some(file))
     }
 }

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use actors::data_dir::state::MachineState;
 use anyhow::{Context, Result};
 use http::Uri;
+use node_base::data_dir::state::MachineState;
 
 /// The default control port, used for addresses without a port.
 const CONTROL_PORT: u16 = 7443;
@@ -113,7 +113,7 @@ mod tests {
         let arguments = ["gone.invalid:port".to_owned()];
         assert!(join_addresses(&arguments, data_dir.path()).is_err());
 
-        std::fs::write(data_dir.path().join(actors::data_dir::MEMBERSHIP), "").unwrap();
+        std::fs::write(data_dir.path().join(node_base::data_dir::MEMBERSHIP), "").unwrap();
         assert!(join_addresses(&arguments, data_dir.path()).unwrap().is_empty());
     }
 }

@@ -8,14 +8,14 @@ mod settings;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::data_dir::DataDir;
-use actors::data_dir::state::{MachineState, Transition};
 use actors::{Config, StartMode};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use cli_common::admin::status::Status;
 use cli_common::admin::{Request, client};
 use cli_common::text::Output;
 use membership_core::token::DEFAULT_TTL_SECONDS;
+use node_base::data_dir::DataDir;
+use node_base::data_dir::state::{MachineState, Transition};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 

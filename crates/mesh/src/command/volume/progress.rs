@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use actors::volumes::requests::{Selector, VolumeStatus};
 use anyhow::{Result, ensure};
 use cli_common::text::{Output, printable};
 use tokio::time::{Instant, sleep};
 use volume_core::{Action, Target, describe};
+use volume_manager::requests::{Selector, VolumeStatus};
 
 use super::render::ID_DIGITS;
 use crate::admin;

@@ -1,10 +1,10 @@
 //! The tables of `mesh volume`.
 
-use actors::volumes::requests::VolumeStatus;
 use cli_common::text::{age, printable, table};
 use indicatif::HumanBytes;
 use volume_core::survey::{Item, Kind};
 use volume_core::{Backup, Target, describe};
+use volume_manager::requests::VolumeStatus;
 
 /// restic also abbreviates IDs to this many digits.
 pub(super) const ID_DIGITS: usize = 8;
