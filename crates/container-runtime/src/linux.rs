@@ -6,6 +6,7 @@ pub(crate) mod host;
 pub(crate) mod id_map;
 pub(crate) mod pinned_namespaces;
 pub(crate) mod selinux;
+mod sysctl;
 pub(crate) mod usage;
 pub(crate) mod user_namespace;
 pub mod watchdog;

@@ -3,7 +3,6 @@
 //! `<root>/<sandbox>/` contains a mount for each namespace, and the pod's `/dev/shm`. The network namespace is created
 //! and pinned elsewhere. A shared PID namespace is the exception, because it needs a process ([`pause`]).
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,6 +13,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::sethostname;
 
+use crate::linux::sysctl;
 use crate::linux::user_namespace::{self, NamespaceHolder, UserNamespace};
 use crate::pause::{self, LOCK_FILE, PID};
 use crate::{ContainerId, SandboxId, SandboxSpec, UserNamespaceSpec};
@@ -184,7 +184,7 @@ fn create_and_pin(dir: &Path, spec: &SandboxSpec, held: Option<&NamespaceHolder>
         mount(Some("shm"), &shm, Some("tmpfs"), flags, Some(options.as_str()))?;
     }
 
-    set_sysctls(&spec.sysctls)
+    sysctl::set_all(&spec.sysctls)
 }
 
 fn pin(dir: &Path, name: &str) -> io::Result<()> {
@@ -192,25 +192,6 @@ fn pin(dir: &Path, name: &str) -> io::Result<()> {
     File::create(&file)?;
     let namespace = PathBuf::from("/proc/thread-self/ns").join(name);
     Ok(mount(Some(&namespace), &file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
-}
-
-/// Sets sysctls in this thread's namespaces. [`crate::oci::check_sysctls`] has rejected all others.
-fn set_sysctls(settings: &BTreeMap<String, String>) -> io::Result<()> {
-    for (name, value) in settings {
-        let path = Path::new("/proc/sys").join(file_of(name));
-        fs::write(&path, value).map_err(|error| io::Error::new(error.kind(), format!("sysctl {name}: {error}")))?;
-    }
-    Ok(())
-}
-
-/// Returns a sysctl's path. Dots become slashes and slashes become dots, as in `net.ipv4.conf.eth0/100.forwarding`.
-fn file_of(name: &str) -> String {
-    let swap = |letter| match letter {
-        '.' => '/',
-        '/' => '.',
-        other => other,
-    };
-    name.chars().map(swap).collect()
 }
 
 fn boot_id() -> io::Result<String> {
