@@ -101,6 +101,14 @@ pub enum HandlerError {
     /// One of containerd's configuration files is not valid TOML.
     #[error("cannot parse {0}")]
     Config(PathBuf),
+    /// One of containerd's configuration files exists, but cannot be read.
+    #[error("cannot read {path}: {reason}")]
+    UnreadableConfig {
+        /// The file.
+        path: PathBuf,
+        /// The operating system's error message.
+        reason: String,
+    },
     /// The handler is neither configured nor installed.
     #[error(
         "no runtime for {handler:?} is configured: install {install_hint} on this node, or configure it in {config}"

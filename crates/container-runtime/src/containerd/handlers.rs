@@ -140,6 +140,7 @@ pub(super) fn all(config: &Path, installed: &InstalledHandlers) -> BTreeMap<Stri
         handlers.insert(name.to_owned(), RuntimeHandler::runc_compatible(None));
     }
 
+    // `find` reports a broken configuration, to the host check and to each new pod.
     let documents = read(config).unwrap_or_default();
     for (name, section) in settings(&documents, "runtimes").filter_map(Item::as_table_like).flat_map(TableLike::iter) {
         handlers.insert(name.to_owned(), configured(section));
@@ -168,13 +169,24 @@ fn read(config: &Path) -> Result<Vec<DocumentMut>, HandlerError> {
     while documents.len() < FILES_MAX
         && let Some(path) = files.get(documents.len())
     {
-        let text = fs::read_to_string(path).unwrap_or_default();
+        let text = read_file(path)?;
         let document: DocumentMut = text.parse().map_err(|_| HandlerError::Config(path.clone()))?;
         files.extend(imports(&document, config));
         documents.push(document);
     }
 
     Ok(documents)
+}
+
+/// Reads one configuration file. A missing file counts as empty, because containerd also runs without one.
+///
+/// Any other failure is an error. The file may select a sandboxed runtime or SELinux, and pods must not run without
+/// them.
+fn read_file(path: &Path) -> Result<String, HandlerError> {
+    match host_fs::if_exists(fs::read_to_string(path)) {
+        Ok(text) => Ok(text.unwrap_or_default()),
+        Err(error) => Err(HandlerError::UnreadableConfig { path: path.to_owned(), reason: error.to_string() }),
+    }
 }
 
 /// Returns each value of a setting in the CRI plugin's `containerd` section. The last one applies, because imported

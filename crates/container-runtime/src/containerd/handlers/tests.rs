@@ -78,6 +78,26 @@ fn pods_without_runtime_class_get_the_default_runtime() {
 }
 
 #[test]
+fn unreadable_configuration_is_an_error() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = dir.path().join("config.toml");
+    let installed = InstalledHandlers::within(Vec::new(), false);
+    assert!(find(&config, &installed, "").is_ok(), "a missing file counts as empty");
+
+    // Root can read a file of any mode, so a directory stands in for an unreadable file.
+    let import = dir.path().join("import.toml");
+    fs::create_dir(&import).expect("a directory");
+    fs::write(&config, "imports = ['import.toml']").expect("writes");
+    let cause = fs::read(&import).expect_err("a directory cannot be read");
+    let expected = format!("cannot read {}: {cause}", import.display());
+
+    for main_file in [&import, &config] {
+        assert_eq!(find(main_file, &installed, "").expect_err("is unreadable").to_string(), expected);
+        assert_eq!(enable_selinux(main_file).expect_err("is unreadable").to_string(), expected);
+    }
+}
+
+#[test]
 fn crun_is_the_default_only_where_it_is_suitable() {
     use std::os::unix::fs::PermissionsExt;
     const ALL: &str = "+SYSTEMD +SELINUX +APPARMOR +CAP +SECCOMP +EBPF";
