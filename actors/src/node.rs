@@ -178,7 +178,7 @@ impl Node {
 
     /// Returns the checks of whether this host can run a pod, or `None` if the node runs no pods.
     pub fn host_checks(&self) -> Option<&kubelet::HostChecks> {
-        Some(&self.kubelet.as_ref()?.context.host_checks)
+        Some(&self.kubelet.as_ref()?.context.node.host_checks)
     }
 
     /// Waits until this node's Node object has a status. Returns at once if the node runs no pods.
@@ -190,13 +190,13 @@ impl Node {
             |node: &api_json::Value| !api_views::Node::of(node).status().node_info().kubelet_version().is_empty();
 
         // The kubelet owns the sender, so this cannot fail.
-        let _ = kubelet.context.node.subscribe().wait_for(|node| node.as_deref().is_some_and(has_status)).await;
+        let _ = kubelet.context.node.object.subscribe().wait_for(|node| node.as_deref().is_some_and(has_status)).await;
     }
 
     /// Returns the cluster's Services as this node knows them, or `None` if it does not know them.
     pub async fn services(&self) -> Option<Vec<Arc<api_json::Value>>> {
         if let Some(kubelet) = &self.kubelet {
-            let services = kubelet.context.references.services();
+            let services = kubelet.context.pods.references.services();
             return if services.synced() { Some(services.list()) } else { None };
         }
 
@@ -212,7 +212,7 @@ impl Node {
 
     /// Returns the pods that are bound to this node.
     pub fn pods(&self) -> Vec<Arc<api_json::Value>> {
-        self.kubelet.as_ref().map(|kubelet| kubelet.context.pods.bound().list()).unwrap_or_default()
+        self.kubelet.as_ref().map(|kubelet| kubelet.context.pods.manager.bound().list()).unwrap_or_default()
     }
 
     /// Waits until this node, as the leader, has created the cluster's default objects and can serve the API.

@@ -123,14 +123,14 @@ impl KubeletServer {
             certificates,
             listener,
             stats: StatsCollector::new(kubelet.clone()),
-            pods: kubelet.pods.clone(),
-            runtime: kubelet.runtime.clone(),
-            cache: kubelet.cache.clone(),
-            probes: kubelet.probes.clone(),
-            node_info: kubelet.node_info.clone(),
-            membership: kubelet.membership.clone(),
+            pods: kubelet.pods.manager.clone(),
+            runtime: kubelet.runtime.client.clone(),
+            cache: kubelet.runtime.cache.clone(),
+            probes: kubelet.counters.probes.clone(),
+            node_info: kubelet.node.info.clone(),
+            membership: kubelet.node.membership.clone(),
             paths: kubelet.paths.clone(),
-            port: kubelet.port,
+            port: kubelet.node.port,
         });
 
         server.node_streams.streams.set_kubelet_server(&(server.clone() as Arc<dyn NodeEndpoint>));

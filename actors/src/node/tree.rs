@@ -433,11 +433,9 @@ fn start_volumes(
     branch.service("volume-leases", renewer, Renewer::run);
     volume_manager::lease::server::register(wiring.node.clone(), wiring.store.clone(), wiring.endpoint.handlers());
 
-    let volume_leases = Leases {
-        table: wiring.lease_table.clone(),
-        client: wiring.lease_client(),
-        pods: kubelet.map(|kubelet| wire!(kubelet, LocalPods { pods, node_info })),
-    };
+    let pods =
+        kubelet.map(|kubelet| LocalPods { pods: kubelet.pods.manager.clone(), node_info: kubelet.node.info.clone() });
+    let volume_leases = Leases { table: wiring.lease_table.clone(), client: wiring.lease_client(), pods };
     let pods = kubelet.map(|kubelet| volume_manager::node::KubeletHandles::of(kubelet));
     let task_runner =
         wire!(wiring, TaskRunner { node, store, endpoint, cluster_key, volumes, kubelet: pods, leases: volume_leases });
@@ -564,8 +562,8 @@ fn start_monitoring(
             members,
             metric_history,
             stats: StatsCollector::new(kubelet.clone()),
-            pods: kubelet.pods.clone(),
-            node_info: kubelet.node_info.clone()
+            pods: kubelet.pods.manager.clone(),
+            node_info: kubelet.node.info.clone()
         }
     );
     branch.service("metric-history", recorder, history::record_metrics);

@@ -39,11 +39,11 @@ impl KubeletHandles {
     /// Clones the handles from the kubelet.
     pub fn of(kubelet: &KubeletContext) -> Self {
         Self {
-            name: kubelet.name.clone(),
-            runtime: kubelet.runtime.clone(),
-            host_checks: kubelet.host_checks.clone(),
-            node: kubelet.node.subscribe(),
-            images_dir: kubelet.images_dir.clone(),
+            name: kubelet.node.name.clone(),
+            runtime: kubelet.runtime.client.clone(),
+            host_checks: kubelet.node.host_checks.clone(),
+            node: kubelet.node.object.subscribe(),
+            images_dir: kubelet.images.dir.clone(),
         }
     }
 }

@@ -10,7 +10,7 @@ use net_pod::pod::AddressHistory;
 use supervisor::{ActorSystem, Handle};
 use tokio::sync::watch;
 
-use crate::context::KubeletContext;
+use crate::context::{KubeletContext, KubeletPaths, NetworkContext, PluginContext, PodContext};
 use crate::images::image_gc;
 use crate::logs::log_archive::{LabelRecorder, LogArchive};
 use crate::node::host_monitor::HostMonitor;
@@ -47,9 +47,9 @@ pub(crate) fn start(system: &ActorSystem, kubelet: &Arc<KubeletContext>, setting
     system.service("pod-events", pod_events(kubelet), PodEvents::run);
     system.service("runtime-events", runtime_events(kubelet), RuntimeEvents::run);
     system.service("pod-resync", resync(kubelet), Resync::run);
-    system.service("pod-checkpoint", checkpoint(kubelet), reboot::keep_checkpoint);
+    system.service("pod-checkpoint", checkpoint(&kubelet.pods, &kubelet.network), reboot::keep_checkpoint);
     system.service("static-pods", static_pods(kubelet, settings), static_pods::run);
-    system.service("log-labels", label_recorder(kubelet), LabelRecorder::run);
+    system.service("log-labels", label_recorder(&kubelet.pods, &kubelet.paths), LabelRecorder::run);
 
     // The node and its resources.
     let (registration_sender, registration) = watch::channel(None);
@@ -61,14 +61,14 @@ pub(crate) fn start(system: &ActorSystem, kubelet: &Arc<KubeletContext>, setting
     let evictor = start_evictor(system, kubelet);
 
     // Plugins.
-    system.service("device-plugins", kubelet.devices.clone(), devices::serve);
+    system.service("device-plugins", kubelet.plugins.devices.clone(), devices::serve);
     system.service("plugin-watcher", plugin_watcher(kubelet), plugin_watcher::run);
-    system.service("csi-node", kubelet.csi.clone(), csi::csi_node::run);
+    system.service("csi-node", kubelet.plugins.csi.clone(), csi::csi_node::run);
     system.service("csi-republish", csi_republish(kubelet), csi::republish::run);
-    system.service("csi-unstage", kubelet.csi.clone(), csi::unmount::retry_unstage);
-    system.service("csi-limits", kubelet.csi.clone(), csi::limits::run);
-    system.service("csi-stats", kubelet.csi.clone(), csi::volume_stats::run);
-    system.service("dra-health", dra_health(kubelet), dra::health::follow);
+    system.service("csi-unstage", kubelet.plugins.csi.clone(), csi::unmount::retry_unstage);
+    system.service("csi-limits", kubelet.plugins.csi.clone(), csi::limits::run);
+    system.service("csi-stats", kubelet.plugins.csi.clone(), csi::volume_stats::run);
+    system.service("dra-health", dra_health(&kubelet.plugins, &kubelet.pods), dra::health::follow);
     system.service("dra-slices", dra_slices(kubelet), dra::resource_slices::run);
 
     // Sockets for node agents.
@@ -83,7 +83,7 @@ fn start_pod_sync(system: &ActorSystem, kubelet: &Arc<KubeletContext>) -> Handle
     let context = kubelet.clone();
     let actor = system.host(RULES, move || Kubelet::new(context.clone()));
 
-    kubelet.queue.connect(actor.clone());
+    kubelet.pods.queue.connect(actor.clone());
     actor
 }
 
@@ -93,23 +93,23 @@ fn start_node_status(
     kubelet: &KubeletContext,
     registration: watch::Receiver<Option<Registration>>,
 ) -> Handle<()> {
-    let selector = format!("metadata.name={}", kubelet.name);
+    let selector = format!("metadata.name={}", kubelet.node.name);
     let informer = Informer::start(kubelet.api.clone(), &NODE, "", &[("fieldSelector", &selector)]);
 
     let handles = node_status::Handles {
-        name: kubelet.name.clone(),
+        name: kubelet.node.name.clone(),
         api: kubelet.api.clone(),
         recorder: kubelet.recorder.clone(),
-        membership: kubelet.membership.clone(),
-        node_info: kubelet.node_info.clone(),
-        runtime: kubelet.runtime.clone(),
-        features: kubelet.features.clone(),
-        host_checks: kubelet.host_checks.clone(),
-        devices: kubelet.devices.clone(),
-        csi: kubelet.csi.clone(),
-        port: kubelet.port,
+        membership: kubelet.node.membership.clone(),
+        node_info: kubelet.node.info.clone(),
+        runtime: kubelet.runtime.client.clone(),
+        features: kubelet.runtime.features.clone(),
+        host_checks: kubelet.node.host_checks.clone(),
+        devices: kubelet.plugins.devices.clone(),
+        csi: kubelet.plugins.csi.clone(),
+        port: kubelet.node.port,
         host: HostMonitor::new(kubelet),
-        node_sender: kubelet.node.clone(),
+        node_sender: kubelet.node.object.clone(),
     };
     let node_informer = informer.clone();
     let actor = system.host(node_status::rules(), move || {
@@ -119,13 +119,13 @@ fn start_node_status(
     let triggers = StatusTriggers {
         node_status: actor.clone(),
         informer,
-        network: kubelet.network.subscribe(),
-        runtime_outage: kubelet.cache.watch_outage(),
-        host_checks: kubelet.host_checks.changes(),
-        devices: kubelet.devices.changes(),
-        volumes: kubelet.csi.changes(),
-        pressure: kubelet.pressure.subscribe(),
-        shutting_down: kubelet.shutting_down.subscribe(),
+        network: kubelet.network.current.subscribe(),
+        runtime_outage: kubelet.runtime.cache.watch_outage(),
+        host_checks: kubelet.node.host_checks.changes(),
+        devices: kubelet.plugins.devices.changes(),
+        volumes: kubelet.plugins.csi.changes(),
+        pressure: kubelet.node.pressure.subscribe(),
+        shutting_down: kubelet.node.shutting_down.subscribe(),
     };
     system.service("node-events", triggers, StatusTriggers::run);
     actor
@@ -136,34 +136,34 @@ fn start_evictor(system: &ActorSystem, kubelet: &KubeletContext) -> Handle<()> {
     let handles = evictor(kubelet);
     let actor = system.host(eviction::rules(), move || EvictionManager::new(handles.clone()));
 
-    kubelet.pulls.connect(actor.clone());
+    kubelet.images.pulls.connect(actor.clone());
     actor
 }
 
 pub(crate) fn evictor(kubelet: &KubeletContext) -> eviction::Handles {
     let images = image_gc::Handles {
         host: HostMonitor::new(kubelet),
-        pods: kubelet.pods.clone(),
-        node_info: kubelet.node_info.clone(),
-        runtime: kubelet.runtime.clone(),
-        cache: kubelet.cache.clone(),
-        pulled: kubelet.pulled.clone(),
+        pods: kubelet.pods.manager.clone(),
+        node_info: kubelet.node.info.clone(),
+        runtime: kubelet.runtime.client.clone(),
+        cache: kubelet.runtime.cache.clone(),
+        pulled: kubelet.images.records.clone(),
         recorder: kubelet.recorder.clone(),
     };
 
     eviction::Handles {
         paths: kubelet.paths.clone(),
-        node_info: kubelet.node_info.clone(),
-        runtime: kubelet.runtime.clone(),
-        cache: kubelet.cache.clone(),
-        pods: kubelet.pods.clone(),
-        evictions: kubelet.evictions.clone(),
-        counters: kubelet.counters.clone(),
-        queue: kubelet.queue.clone(),
+        node_info: kubelet.node.info.clone(),
+        runtime: kubelet.runtime.client.clone(),
+        cache: kubelet.runtime.cache.clone(),
+        pods: kubelet.pods.manager.clone(),
+        evictions: kubelet.pods.evictions.clone(),
+        counters: kubelet.counters.lifecycle.clone(),
+        queue: kubelet.pods.queue.clone(),
         network: kubelet.network_handle(),
         host: HostMonitor::new(kubelet),
         log_archive: LogArchive::new(&kubelet.paths),
-        pulls: kubelet.pulls.clone(),
+        pulls: kubelet.images.pulls.clone(),
         recorder: kubelet.recorder.clone(),
         images,
     }
@@ -171,34 +171,34 @@ pub(crate) fn evictor(kubelet: &KubeletContext) -> eviction::Handles {
 
 fn host_checks(kubelet: &KubeletContext, settings: &ActorSettings) -> host_checks::Handles {
     host_checks::Handles {
-        name: kubelet.name.clone(),
-        host_checks: kubelet.host_checks.clone(),
-        runtime: kubelet.runtime.clone(),
+        name: kubelet.node.name.clone(),
+        host_checks: kubelet.node.host_checks.clone(),
+        runtime: kubelet.runtime.client.clone(),
         recorder: kubelet.recorder.clone(),
-        runtime_outage: kubelet.cache.watch_outage(),
-        node: kubelet.node.subscribe(),
+        runtime_outage: kubelet.runtime.cache.watch_outage(),
+        node: kubelet.node.object.subscribe(),
         uses_host_network: settings.uses_host_network,
     }
 }
 
 pub(crate) fn pod_events(kubelet: &KubeletContext) -> PodEvents {
     PodEvents {
-        pods: kubelet.pods.clone(),
-        cache: kubelet.cache.clone(),
-        queue: kubelet.queue.clone(),
+        pods: kubelet.pods.manager.clone(),
+        cache: kubelet.runtime.cache.clone(),
+        queue: kubelet.pods.queue.clone(),
         inventory: PodInventory::new(kubelet),
-        services: kubelet.references.services().clone(),
-        devices: kubelet.devices.changes(),
+        services: kubelet.pods.references.services().clone(),
+        devices: kubelet.plugins.devices.changes(),
         network: kubelet.network_handle(),
     }
 }
 
 pub(crate) fn runtime_events(kubelet: &KubeletContext) -> RuntimeEvents {
     RuntimeEvents {
-        runtime: kubelet.runtime.clone(),
-        cache: kubelet.cache.clone(),
-        pulled: kubelet.pulled.clone(),
-        queue: kubelet.queue.clone(),
+        runtime: kubelet.runtime.client.clone(),
+        cache: kubelet.runtime.cache.clone(),
+        pulled: kubelet.images.records.clone(),
+        queue: kubelet.pods.queue.clone(),
         inventory: PodInventory::new(kubelet),
     }
 }
@@ -206,36 +206,36 @@ pub(crate) fn runtime_events(kubelet: &KubeletContext) -> RuntimeEvents {
 pub(crate) fn resync(kubelet: &KubeletContext) -> Resync {
     Resync {
         paths: kubelet.paths.clone(),
-        node_info: kubelet.node_info.clone(),
-        runtime: kubelet.runtime.clone(),
-        cache: kubelet.cache.clone(),
-        pods: kubelet.pods.clone(),
-        queue: kubelet.queue.clone(),
+        node_info: kubelet.node.info.clone(),
+        runtime: kubelet.runtime.client.clone(),
+        cache: kubelet.runtime.cache.clone(),
+        pods: kubelet.pods.manager.clone(),
+        queue: kubelet.pods.queue.clone(),
         inventory: PodInventory::new(kubelet),
     }
 }
 
-pub(crate) fn checkpoint(kubelet: &KubeletContext) -> reboot::Handles {
+pub(crate) fn checkpoint(pods: &PodContext, network: &NetworkContext) -> reboot::Handles {
     reboot::Handles {
-        pods: kubelet.pods.clone(),
-        references: kubelet.references.clone(),
-        last_known: kubelet.last_known.clone(),
-        network: kubelet.network_handle(),
+        pods: pods.manager.clone(),
+        references: pods.references.clone(),
+        last_known: pods.last_known.clone(),
+        network: network.handle(),
     }
 }
 
 fn static_pods(kubelet: &KubeletContext, settings: &ActorSettings) -> static_pods::Handles {
     static_pods::Handles {
-        name: kubelet.name.clone(),
+        name: kubelet.node.name.clone(),
         api: kubelet.api.clone(),
-        pods: kubelet.pods.clone(),
-        node: kubelet.node.subscribe(),
+        pods: kubelet.pods.manager.clone(),
+        node: kubelet.node.object.subscribe(),
         dir: settings.static_pods_dir.clone(),
     }
 }
 
-pub(crate) fn label_recorder(kubelet: &KubeletContext) -> LabelRecorder {
-    LabelRecorder { pods: kubelet.pods.clone(), archive: LogArchive::new(&kubelet.paths) }
+pub(crate) fn label_recorder(pods: &PodContext, paths: &KubeletPaths) -> LabelRecorder {
+    LabelRecorder { pods: pods.manager.clone(), archive: LogArchive::new(paths) }
 }
 
 fn membership_follower(
@@ -245,16 +245,16 @@ fn membership_follower(
     node_status: Handle<()>,
 ) -> MembershipFollower {
     MembershipFollower {
-        name: kubelet.name.clone(),
-        membership: kubelet.membership.clone(),
-        node_info: kubelet.node_info.clone(),
-        pods: kubelet.pods.clone(),
-        queue: kubelet.queue.clone(),
+        name: kubelet.node.name.clone(),
+        membership: kubelet.node.membership.clone(),
+        node_info: kubelet.node.info.clone(),
+        pods: kubelet.pods.manager.clone(),
+        queue: kubelet.pods.queue.clone(),
         recorder: kubelet.recorder.clone(),
         node_status,
         registration_sender,
-        network_sender: kubelet.network.clone(),
-        network_error_sender: kubelet.network_error.clone(),
+        network_sender: kubelet.network.current.clone(),
+        network_error_sender: kubelet.network.error.clone(),
         uses_host_network: settings.uses_host_network,
         default_config: settings.default_config.clone(),
         state_dir: settings.state_dir.clone(),
@@ -265,36 +265,36 @@ fn membership_follower(
 
 pub(crate) fn node_shutdown(kubelet: &KubeletContext) -> node_shutdown::Handles {
     node_shutdown::Handles {
-        name: kubelet.name.clone(),
+        name: kubelet.node.name.clone(),
         api: kubelet.api.clone(),
         recorder: kubelet.recorder.clone(),
-        membership: kubelet.membership.clone(),
-        pods: kubelet.pods.clone(),
-        cache: kubelet.cache.clone(),
-        csi: kubelet.csi.clone(),
-        evictions: kubelet.evictions.clone(),
-        queue: kubelet.queue.clone(),
-        planned: kubelet.planned.clone(),
+        membership: kubelet.node.membership.clone(),
+        pods: kubelet.pods.manager.clone(),
+        cache: kubelet.runtime.cache.clone(),
+        csi: kubelet.plugins.csi.clone(),
+        evictions: kubelet.pods.evictions.clone(),
+        queue: kubelet.pods.queue.clone(),
+        planned: kubelet.pods.planned.clone(),
         network: kubelet.network_handle(),
-        volume_gate: kubelet.volume_gate.clone(),
-        shutting_down_sender: kubelet.shutting_down.clone(),
+        volume_gate: kubelet.volumes.gate.clone(),
+        shutting_down_sender: kubelet.node.shutting_down.clone(),
     }
 }
 
 pub(crate) fn qos_cgroups(kubelet: &KubeletContext) -> qos_cgroups::Handles {
     qos_cgroups::Handles {
-        node_info: kubelet.node_info.clone(),
-        runtime: kubelet.runtime.clone(),
-        pods: kubelet.pods.clone(),
+        node_info: kubelet.node.info.clone(),
+        runtime: kubelet.runtime.client.clone(),
+        pods: kubelet.pods.manager.clone(),
         host: HostMonitor::new(kubelet),
     }
 }
 
 fn plugin_watcher(kubelet: &KubeletContext) -> plugin_watcher::Handles {
     plugin_watcher::Handles {
-        csi: kubelet.csi.clone(),
-        claims: kubelet.claims.clone(),
-        queue: kubelet.queue.clone(),
+        csi: kubelet.plugins.csi.clone(),
+        claims: kubelet.plugins.claims.clone(),
+        queue: kubelet.pods.queue.clone(),
         root: kubelet.node_info().root.clone(),
         sockets: Arc::default(),
     }
@@ -302,38 +302,38 @@ fn plugin_watcher(kubelet: &KubeletContext) -> plugin_watcher::Handles {
 
 fn csi_republish(kubelet: &KubeletContext) -> csi::republish::Handles {
     csi::republish::Handles {
-        csi: kubelet.csi.clone(),
-        references: kubelet.references.clone(),
-        node_info: kubelet.node_info.clone(),
+        csi: kubelet.plugins.csi.clone(),
+        references: kubelet.pods.references.clone(),
+        node_info: kubelet.node.info.clone(),
     }
 }
 
-pub(crate) fn dra_health(kubelet: &KubeletContext) -> dra::health::Handles {
-    dra::health::Handles { claims: kubelet.claims.clone(), queue: kubelet.queue.clone() }
+pub(crate) fn dra_health(plugins: &PluginContext, pods: &PodContext) -> dra::health::Handles {
+    dra::health::Handles { claims: plugins.claims.clone(), queue: pods.queue.clone() }
 }
 
 pub(crate) fn dra_slices(kubelet: &KubeletContext) -> dra::resource_slices::Handles {
     dra::resource_slices::Handles {
-        name: kubelet.name.clone(),
+        name: kubelet.node.name.clone(),
         api: kubelet.api.clone(),
-        claims: kubelet.claims.clone(),
+        claims: kubelet.plugins.claims.clone(),
     }
 }
 
 pub(crate) fn pod_resources(kubelet: &KubeletContext, root_dir: PathBuf) -> pod_resources::Handles {
     pod_resources::Handles {
-        pods: kubelet.pods.clone(),
-        cache: kubelet.cache.clone(),
-        devices: kubelet.devices.clone(),
-        claims: kubelet.claims.clone(),
+        pods: kubelet.pods.manager.clone(),
+        cache: kubelet.runtime.cache.clone(),
+        devices: kubelet.plugins.devices.clone(),
+        claims: kubelet.plugins.claims.clone(),
         root_dir,
     }
 }
 
 pub(crate) fn cri(kubelet: &Arc<KubeletContext>, state_dir: PathBuf) -> Arc<cri::Service> {
     Arc::new(cri::Service {
-        runtime: kubelet.runtime.clone(),
-        pods: kubelet.pods.clone(),
+        runtime: kubelet.runtime.client.clone(),
+        pods: kubelet.pods.manager.clone(),
         network: kubelet.network_handle(),
         stats: StatsCollector::new(kubelet.clone()),
         logs_dir: kubelet.paths.logs.clone(),

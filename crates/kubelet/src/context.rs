@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api_client::Api;
+use api_client::{Api, Informer};
 use api_json::Value;
 use container_runtime::{ContainerRuntime, Features, RuntimeError};
 use kubelet_core::observed::{NodeInfo, Observed};
@@ -86,95 +86,94 @@ impl KubeletPaths {
     }
 }
 
-/// The components that pod syncs and their steps use.
+/// The components that pod syncs and their steps use, grouped by topic.
 pub struct KubeletContext {
-    /// Name of this node.
-    pub name: String,
-    /// This node's membership and the cluster-wide settings.
-    pub membership: watch::Receiver<Option<Arc<Membership>>>,
     /// The kubelet's directories.
     pub paths: KubeletPaths,
     /// An API client with this node's identity.
     pub api: Api,
-    /// The container runtime.
-    pub runtime: Arc<dyn ContainerRuntime>,
-    /// The pod network. `None` until it is opened.
-    pub network: watch::Sender<Option<Arc<dyn Network>>>,
-    /// Whether the kernel enforces the network policies. Until it does, no pod is attached.
-    pub policies_enforced: watch::Sender<bool>,
-    /// The pods' readiness, for the data plane.
-    pub readiness: Readiness,
-    /// Encrypts the saved tokens.
-    pub(crate) disk_key: SealKey,
-    /// The plugins that run after a pod is attached.
-    pub cni: Cni,
-    /// The error, if the pod network could not be opened.
-    pub network_error: watch::Sender<Option<String>>,
-    /// Whether the host can run a pod.
-    pub host_checks: Arc<HostChecks>,
-    /// The cached state of the runtime.
-    pub cache: Arc<RuntimeCache>,
-    /// Records of which credentials pulled each image.
-    pub pulled: Arc<PullRecords>,
-    /// Fetches images from other nodes. `None` if there are no peers.
-    pub peer_images: Option<Arc<dyn FetchImage>>,
-    /// The pods bound to this node.
-    pub pods: Arc<PodManager>,
-    /// The pods checkpointed by the previous run.
-    pub last_known: Arc<PodStore>,
-    /// The objects that pods reference.
-    pub references: Arc<ReferenceCache>,
     /// The Event recorder.
     pub recorder: Recorder,
-    /// The Node object, once it is known.
-    pub node: watch::Sender<Option<Arc<Value>>>,
-    /// Node settings for the planner.
-    pub node_info: SharedNodeInfo,
-    /// Image credential provider plugins.
-    pub providers: CredentialProviders,
-    /// The device plugin manager.
-    pub devices: Arc<DeviceManager>,
-    /// DRA drivers and prepared claims.
-    pub claims: Arc<DraManager>,
-    /// CSI drivers and mounted volumes.
-    pub csi: Arc<Csi>,
-    /// Decides whether pods may use their built-in local volumes.
-    pub volume_gate: Arc<dyn VolumeGate>,
-    /// The port of the kubelet API, if it is served.
-    pub port: Option<u16>,
-    /// The ID ranges allocated to pods with user namespaces.
-    pub users: UserRanges,
-    /// The runtime's features, queried once.
-    pub features: Arc<OnceCell<Features>>,
-    /// The runtime's image directory, queried once.
-    pub images_dir: Arc<OnceCell<Option<PathBuf>>>,
-    /// Pods that must be evicted.
-    pub evictions: Evictions,
-    /// The node pressure that the eviction manager has seen.
-    pub pressure: watch::Sender<PressureTimes>,
-    /// The image pulls that are in progress.
-    pub pulls: Arc<ActivePulls>,
-    /// Pod and container starts and terminations.
-    pub counters: Arc<Mutex<LifecycleCounters>>,
-    /// Probe results.
-    pub probes: Arc<Mutex<ProbeCounters>>,
-    /// The pods that a backup has frozen.
-    pub pauses: Pauses,
-    /// Whether the node is shutting down.
-    pub shutting_down: watch::Sender<bool>,
-    /// Notified after every pod sync, which follows every change to a pod.
-    pub planned: Arc<Notify>,
-    /// Queues pod syncs.
-    pub queue: PodQueue,
+    /// This node's identity, settings and health.
+    pub node: NodeContext,
+    /// The pods of this node.
+    pub pods: PodContext,
+    /// The container runtime.
+    pub runtime: RuntimeContext,
+    /// Image pulls.
+    pub images: ImageContext,
+    /// The pod network.
+    pub network: NetworkContext,
+    /// Built-in volumes.
+    pub volumes: VolumeContext,
+    /// Device plugins, DRA drivers and CSI drivers.
+    pub plugins: PluginContext,
+    /// The counters behind the kubelet's metrics.
+    pub counters: Counters,
 }
 
 impl std::fmt::Debug for KubeletContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KubeletContext").field("name", &self.name).field("paths", &self.paths).finish_non_exhaustive()
+        f.debug_struct("KubeletContext")
+            .field("name", &self.node.name)
+            .field("paths", &self.paths)
+            .finish_non_exhaustive()
     }
 }
 
 impl KubeletContext {
+    /// Returns whether pods can be synced: the runtime's state and the pod list are known, and the network is open.
+    pub fn is_ready(&self) -> bool {
+        self.runtime.cache.is_known() && self.network.current.borrow().is_some() && self.pods.manager.is_loaded()
+    }
+
+    /// Returns a pod by UID from the API, or from the checkpoint until the pod list has synced.
+    pub fn pod(&self, uid: &str) -> Option<Arc<Value>> {
+        self.pods.manager.desired(uid)
+    }
+
+    /// Returns the address management, once the host's pod network is open.
+    pub fn ipam(&self) -> Option<Arc<Ipam>> {
+        self.network_handle().ipam()
+    }
+
+    /// Returns the node settings for the planner.
+    pub fn node_info(&self) -> Arc<NodeInfo> {
+        self.node.info.get()
+    }
+
+    /// Returns a read-only handle to the pod network.
+    pub fn network_handle(&self) -> NetworkHandle {
+        self.network.handle()
+    }
+
+    /// Returns a pod's directory.
+    pub fn pod_dir(&self, uid: &str) -> PathBuf {
+        self.paths.pods.join(uid)
+    }
+}
+
+/// This node's identity, settings and health.
+pub struct NodeContext {
+    /// The node's name.
+    pub name: String,
+    /// The port of the kubelet API, if it is served.
+    pub port: Option<u16>,
+    /// This node's membership and the cluster-wide settings.
+    pub membership: watch::Receiver<Option<Arc<Membership>>>,
+    /// The Node object, once it is known.
+    pub object: watch::Sender<Option<Arc<Value>>>,
+    /// Node settings for the planner.
+    pub info: SharedNodeInfo,
+    /// Whether the host can run a pod.
+    pub host_checks: Arc<HostChecks>,
+    /// The node pressure that the eviction manager has seen.
+    pub pressure: watch::Sender<PressureTimes>,
+    /// Whether the node is shutting down.
+    pub shutting_down: watch::Sender<bool>,
+}
+
+impl NodeContext {
     /// Marks tokens signed by a rotated key as expired, so that they are renewed.
     pub fn expire_rotated_tokens(&self, observed: &mut Observed) {
         let since = self.membership.borrow().as_ref().and_then(|membership| membership.tokens_since);
@@ -187,20 +186,65 @@ impl KubeletContext {
             token.expires_at = token.issued_at;
         }
     }
+}
 
-    /// Returns whether pods can be synced: the runtime's state and the pod list are known, and the network is open.
-    pub fn is_ready(&self) -> bool {
-        self.cache.is_known() && self.network.borrow().is_some() && self.pods.is_loaded()
+/// The pods of this node, and the state that their syncs share with other actors.
+pub struct PodContext {
+    /// The pods bound to this node.
+    pub manager: Arc<PodManager>,
+    /// The pods checkpointed by the previous run.
+    pub last_known: Arc<PodStore>,
+    /// The objects that pods reference.
+    pub references: Arc<ReferenceCache>,
+    /// Queues pod syncs.
+    pub queue: PodQueue,
+    /// Notified after every pod sync, which follows every change to a pod.
+    pub planned: Arc<Notify>,
+    /// The pods' readiness, for the data plane.
+    pub readiness: Readiness,
+    /// Pods that must be evicted.
+    pub evictions: Evictions,
+    /// The pods that a backup has frozen.
+    pub pauses: Pauses,
+}
+
+impl PodContext {
+    pub(crate) fn new(api: Api, manager: Arc<PodManager>, last_known: Arc<PodStore>, services: Informer) -> Self {
+        let queue = PodQueue::default();
+
+        Self {
+            manager,
+            references: Arc::new(ReferenceCache::new(api, services, last_known.clone(), queue.clone())),
+            last_known,
+            queue,
+            planned: Arc::default(),
+            readiness: Readiness::default(),
+            evictions: Evictions::default(),
+            pauses: Pauses::default(),
+        }
     }
+}
 
-    /// Returns a pod by UID from the API, or from the checkpoint until the pod list has synced.
-    pub fn pod(&self, uid: &str) -> Option<Arc<Value>> {
-        self.pods.desired(uid)
-    }
+/// The container runtime, and what the kubelet knows about it.
+pub struct RuntimeContext {
+    /// The runtime's client.
+    pub client: Arc<dyn ContainerRuntime>,
+    /// The cached state of the runtime.
+    pub cache: Arc<RuntimeCache>,
+    /// The runtime's features, queried once.
+    pub features: Arc<OnceCell<Features>>,
+    /// The ID ranges allocated to pods with user namespaces.
+    pub users: UserRanges,
+}
 
-    /// Returns the address management, once the host's pod network is open.
-    pub fn ipam(&self) -> Option<Arc<Ipam>> {
-        self.network_handle().ipam()
+impl RuntimeContext {
+    pub(crate) fn new(client: Arc<dyn ContainerRuntime>, paths: &KubeletPaths) -> Self {
+        Self {
+            cache: Arc::new(RuntimeCache::new(client.clone())),
+            client,
+            features: Arc::default(),
+            users: UserRanges::new(paths.pods.clone()),
+        }
     }
 
     /// Returns the runtime's features.
@@ -208,21 +252,77 @@ impl KubeletContext {
     /// # Errors
     /// Fails if the runtime does not respond.
     pub async fn features(&self) -> Result<&Features, RuntimeError> {
-        self.features.get_or_try_init(|| self.runtime.features()).await
+        self.features.get_or_try_init(|| self.client.features()).await
     }
+}
 
-    /// Returns the node settings for the planner.
-    pub fn node_info(&self) -> Arc<NodeInfo> {
-        self.node_info.get()
+/// The sources, credentials and records of image pulls.
+pub struct ImageContext {
+    /// The runtime's image directory, queried once.
+    pub dir: Arc<OnceCell<Option<PathBuf>>>,
+    /// Records of which credentials pulled each image.
+    pub records: Arc<PullRecords>,
+    /// Fetches images from other nodes. `None` if there are no peers.
+    pub peers: Option<Arc<dyn FetchImage>>,
+    /// Image credential provider plugins.
+    pub providers: CredentialProviders,
+    /// The image pulls that are in progress.
+    pub pulls: Arc<ActivePulls>,
+}
+
+/// The pod network and its state.
+pub struct NetworkContext {
+    /// The pod network. `None` until it is opened.
+    pub current: watch::Sender<Option<Arc<dyn Network>>>,
+    /// The error, if the pod network could not be opened.
+    pub error: watch::Sender<Option<String>>,
+    /// Whether the kernel enforces the network policies. Until it does, no pod is attached.
+    pub policies_enforced: watch::Sender<bool>,
+    /// The plugins that run after a pod is attached.
+    pub cni: Cni,
+}
+
+impl NetworkContext {
+    /// `simulated` replaces the host's pod network, which is otherwise opened later.
+    pub(crate) fn new(simulated: Option<Arc<dyn Network>>, cni: Cni) -> Self {
+        Self {
+            // A simulated network has no policies.
+            policies_enforced: watch::Sender::new(simulated.is_some()),
+            current: watch::Sender::new(simulated),
+            error: watch::Sender::new(None),
+            cni,
+        }
     }
 
     /// Returns a read-only handle to the pod network.
-    pub fn network_handle(&self) -> NetworkHandle {
-        NetworkHandle::new(self.network.subscribe())
+    pub fn handle(&self) -> NetworkHandle {
+        NetworkHandle::new(self.current.subscribe())
     }
+}
 
-    /// Returns a pod's directory.
-    pub fn pod_dir(&self, uid: &str) -> PathBuf {
-        self.paths.pods.join(uid)
-    }
+/// What the steps for built-in volumes need.
+pub struct VolumeContext {
+    /// Decides whether pods may use their built-in local volumes.
+    pub gate: Arc<dyn VolumeGate>,
+    /// Encrypts the saved tokens.
+    pub(crate) token_key: SealKey,
+}
+
+/// The managers of the plugins that register with the kubelet.
+pub struct PluginContext {
+    /// The device plugin manager.
+    pub devices: Arc<DeviceManager>,
+    /// DRA drivers and prepared claims.
+    pub claims: Arc<DraManager>,
+    /// CSI drivers and mounted volumes.
+    pub csi: Arc<Csi>,
+}
+
+/// The counters behind the kubelet's metrics.
+#[derive(Default)]
+pub struct Counters {
+    /// Pod and container starts and terminations.
+    pub lifecycle: Arc<Mutex<LifecycleCounters>>,
+    /// Probe results.
+    pub probes: Arc<Mutex<ProbeCounters>>,
 }

@@ -101,7 +101,7 @@ impl Kubelet {
             }
             Some(object) => self.plan(&worker, object).await?,
             // A missing pod is an orphan only once the pod list has synced.
-            None if !self.kubelet.pods.is_authoritative() => return Ok(Next::Done),
+            None if !self.kubelet.pods.manager.is_authoritative() => return Ok(Next::Done),
             None => self.plan_removed(&worker),
         };
 
@@ -110,7 +110,7 @@ impl Kubelet {
             self.retry_deferred(&mut self.deferred.lock(), &uid);
         }
 
-        self.kubelet.planned.notify_waiters();
+        self.kubelet.pods.planned.notify_waiters();
         Ok(next)
     }
 
@@ -120,21 +120,21 @@ impl Kubelet {
     }
 
     async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Result<Plan, Error> {
-        let mut pod = self.kubelet.pods.read(object)?;
+        let mut pod = self.kubelet.pods.manager.read(object)?;
         let view = api_views::Pod::of(object);
         worker.set_pod_ref(view);
         self.remember(worker, object);
 
         // Observe afterwards, so that the observation includes the effects of every sequence that has finished.
         let PlanState { mut history, results, in_flight } = worker.begin_plan();
-        let references = self.kubelet.references.of(&pod);
+        let references = self.kubelet.pods.references.of(&pod);
         let mut observed = self.observe(worker);
         self.observe_images(&pod, &references, &mut observed).await;
-        self.kubelet.claims.observe(view, &mut observed);
+        self.kubelet.plugins.claims.observe(view, &mut observed);
 
         // A new sandbox gets the host's current `resolv.conf` and `hosts`.
         if !observed.sandboxes.iter().any(|sandbox| sandbox.ready) {
-            host_files::refresh(&self.kubelet.node_info);
+            host_files::refresh(&self.kubelet.node.info);
         }
         let node_info = self.kubelet.node_info();
         let now = follow_clock(&mut history);
@@ -142,10 +142,10 @@ impl Kubelet {
 
         let rejection = match history.first_seen {
             None => self.admit(&pod, &node_info).await.err(),
-            Some(_) => self.kubelet.csi.rejection(&worker.uid),
+            Some(_) => self.kubelet.plugins.csi.rejection(&worker.uid),
         };
         let pending = self.resize(worker, &mut pod, &history);
-        let evicted = self.kubelet.evictions.lock().get(&worker.uid).cloned();
+        let evicted = self.kubelet.pods.evictions.lock().get(&worker.uid).cloned();
 
         let input = Input {
             pod: &pod,
@@ -162,8 +162,8 @@ impl Kubelet {
         };
         let plan = pod::plan(&input);
 
-        self.kubelet.host_checks.observe(&results);
-        let mut counters = self.kubelet.counters.lock();
+        self.kubelet.node.host_checks.observe(&results);
+        let mut counters = self.kubelet.counters.lifecycle.lock();
         counters.count_starts(&pod, &results);
         if let Some(status) = &plan.history.last_status {
             let previous = history.last_status.as_ref().unwrap_or(&pod.status);
@@ -175,7 +175,7 @@ impl Kubelet {
 
     /// Runs admission for a pod that is seen for the first time.
     async fn admit(&self, pod: &Pod, node_info: &NodeInfo) -> Result<(), PodFailure> {
-        if *self.kubelet.shutting_down.borrow() {
+        if *self.kubelet.node.shutting_down.borrow() {
             return Err(kubelet_core::node::shutdown_rejection());
         }
 
@@ -196,7 +196,7 @@ impl Kubelet {
         }
 
         let admitted = AdmittedPod::new(pod.clone(), &history.allocated);
-        let node = self.kubelet.node.borrow().clone();
+        let node = self.kubelet.node.object.borrow().clone();
         let pending = resize::admit_resize(&admitted, &self.others(pod), node.as_deref().map(Node::of)).err();
 
         if pending.is_some() {
@@ -213,12 +213,12 @@ impl Kubelet {
     /// Queues a sync of the pods with a deferred resize, because the pod `uid` may have freed capacity.
     fn retry_deferred(&self, deferred: &mut BTreeSet<Uid>, uid: &str) {
         deferred.remove(uid);
-        self.kubelet.queue.wake_each(deferred.iter());
+        self.kubelet.pods.queue.wake_each(deferred.iter());
     }
 
     /// Checks the pod against the node's capacity and constraints.
     fn fits(&self, pod: &Pod) -> Result<(), PodFailure> {
-        let node = self.kubelet.node.borrow().clone();
+        let node = self.kubelet.node.object.borrow().clone();
         let others: Vec<Arc<Pod>> = self.others(pod).into_iter().map(|other| other.allocated).collect();
 
         let Some(node) = node else { return Ok(()) };
@@ -227,25 +227,26 @@ impl Kubelet {
 
     /// Returns the other active pods that this node has admitted.
     fn others(&self, pod: &Pod) -> Vec<AdmittedPod> {
-        let others = self.kubelet.pods.running().into_iter().filter(|other| other.metadata.uid != pod.metadata.uid);
+        let others =
+            self.kubelet.pods.manager.running().into_iter().filter(|other| other.metadata.uid != pod.metadata.uid);
         others.filter_map(|other| self.worker(&other.metadata.uid).admitted(other)).collect()
     }
 
     async fn observe_images(&self, pod: &Pod, references: &References, observed: &mut Observed) {
         let images = pod.all_containers().map(|(_, container)| container.image.clone()).collect();
-        observed.images = self.kubelet.cache.images(images).await;
-        self.kubelet.pulled.withhold(pod, references, &mut observed.images);
+        observed.images = self.kubelet.runtime.cache.images(images).await;
+        self.kubelet.images.records.withhold(pod, references, &mut observed.images);
     }
 
     /// Returns the pod's state on this node, except for its images.
     fn observe(&self, worker: &Arc<PodWorker>) -> Observed {
         let mut observed = Observed::default();
-        self.kubelet.cache.observe(&worker.uid, &mut observed);
+        self.kubelet.runtime.cache.observe(&worker.uid, &mut observed);
         worker.observe(&mut observed);
-        self.kubelet.expire_rotated_tokens(&mut observed);
-        self.kubelet.devices.observe(&mut observed);
-        observed.fence = self.kubelet.volume_gate.fence(&worker.uid);
-        observed.has_devices = self.kubelet.claims.has(&worker.uid);
+        self.kubelet.node.expire_rotated_tokens(&mut observed);
+        self.kubelet.plugins.devices.observe(&mut observed);
+        observed.fence = self.kubelet.volumes.gate.fence(&worker.uid);
+        observed.has_devices = self.kubelet.plugins.claims.has(&worker.uid);
         if observed.network.is_none() {
             observed.network = self.usable_attachment(&worker.uid);
         }
@@ -258,7 +259,7 @@ impl Kubelet {
         let attachment = self.kubelet.network_handle().attachment(uid)?;
 
         // If its CNI plugins were interrupted, a pod is attached again before it starts, or detached if it is deleted.
-        if self.kubelet.cni.is_interrupted(uid)
+        if self.kubelet.network.cni.is_interrupted(uid)
             && self.kubelet.pod(uid).is_some_and(|pod| !api::meta::is_being_deleted(&pod))
         {
             return None;
@@ -267,7 +268,7 @@ impl Kubelet {
     }
 
     fn execute(&self, worker: &Arc<PodWorker>, object: Option<&api_views::Pod>, plan: Plan) -> Next {
-        self.kubelet.readiness.update(&worker.uid, object, plan.history.last_status.as_ref().map(PodStatus::of));
+        self.kubelet.pods.readiness.update(&worker.uid, object, plan.history.last_status.as_ref().map(PodStatus::of));
 
         let status_delay = worker.status_delay(plan.status.as_ref().map(PodStatus::of));
         if let Err(error) = worker.store_history(&self.kubelet, plan.history, plan.persist) {
@@ -314,17 +315,17 @@ impl Kubelet {
 
     /// Drops the state of a pod that is cleaned up and gone from the API.
     fn forget(&self, uid: &str) {
-        self.kubelet.references.release(uid);
-        self.kubelet.pods.forget(uid);
+        self.kubelet.pods.references.release(uid);
+        self.kubelet.pods.manager.forget(uid);
         if let Err(error) = checkpoint::remove(&self.kubelet.pod_dir(uid)) {
             warn!(pod = %uid, %error, "cannot remove the pod directory");
         }
-        self.kubelet.probes.lock().remove(uid);
+        self.kubelet.counters.probes.lock().remove(uid);
         self.workers.lock().remove(uid);
 
         // A static pod's manifest may have come back during the cleanup.
         if self.kubelet.pod(uid).is_some() {
-            self.kubelet.queue.wake(uid);
+            self.kubelet.pods.queue.wake(uid);
         }
     }
 }

@@ -17,7 +17,10 @@ use tokio::sync::watch;
 
 use crate::Uid;
 use crate::actors::{self, ActorSettings};
-use crate::context::{KubeletContext, KubeletPaths, Membership};
+use crate::context::{
+    Counters, ImageContext, KubeletContext, KubeletPaths, Membership, NetworkContext, NodeContext, PluginContext,
+    PodContext, RuntimeContext, VolumeContext,
+};
 use crate::events::Recorder;
 use crate::images::credential_providers::CredentialProviders;
 use crate::images::pull_records::{FetchImage, PullRecords};
@@ -30,12 +33,8 @@ use crate::plugins::csi::{self, Csi};
 use crate::plugins::devices::DeviceManager;
 use crate::plugins::dra::DraManager;
 use crate::pods::pod_manager::PodManager;
-use crate::pods::pod_queue::PodQueue;
 use crate::pods::pod_store::PodStore;
 use crate::pods::reboot;
-use crate::pods::references::ReferenceCache;
-use crate::runtime::runtime_cache::RuntimeCache;
-use crate::runtime::user_namespaces::UserRanges;
 use crate::volumes::export;
 use crate::volumes::gate::VolumeGate;
 
@@ -127,7 +126,7 @@ impl Running {
 pub fn start(system: &ActorSystem, setup: Setup) -> Running {
     let kubelet = Arc::new(kubelet_context(&setup));
     let settings = ActorSettings {
-        address_history: reboot::address_history(&kubelet.last_known, &kubelet.paths.pods, &setup.data_dir),
+        address_history: reboot::address_history(&kubelet.pods.last_known, &kubelet.paths.pods, &setup.data_dir),
         root_dir: setup.root_dir().to_owned(),
         default_config: setup.default_config(),
         uses_host_network: setup.network.is_none(),
@@ -135,9 +134,9 @@ pub fn start(system: &ActorSystem, setup: Setup) -> Running {
         static_pods_dir: setup.static_pods,
     };
 
-    kubelet.cni.install();
+    kubelet.network.cni.install();
     export::adopt_pods(&kubelet.node_info());
-    host_files::refresh(&kubelet.node_info);
+    host_files::refresh(&kubelet.node.info);
     log_links::repair_modes(&kubelet.paths.collected, &kubelet.paths.logs);
 
     actors::start(system, &kubelet, &settings)
@@ -149,7 +148,6 @@ fn kubelet_context(setup: &Setup) -> KubeletContext {
     let node_info = node_info(setup, &paths);
     let disk_key = SealKey::from_bytes(setup.disk_key);
     let recorder = Recorder::start(api.clone(), name);
-    let queue = PodQueue::default();
     let node = watch::Sender::new(None);
 
     let selector = format!("spec.nodeName={name}");
@@ -168,51 +166,35 @@ fn kubelet_context(setup: &Setup) -> KubeletContext {
     };
 
     KubeletContext {
-        name: name.clone(),
-        port: setup.port,
+        runtime: RuntimeContext::new(runtime.clone(), &paths),
+        images: ImageContext {
+            dir: Arc::default(),
+            records: setup.pulled.clone(),
+            peers: Some(setup.peer_images.clone()),
+            providers: CredentialProviders::new(setup.providers.clone()),
+            pulls: Arc::default(),
+        },
+        network: NetworkContext::new(setup.network.clone(), Cni::new(setup.cni.clone(), data_dir)),
+        volumes: VolumeContext { gate: setup.volume_gate.clone(), token_key: disk_key },
+        plugins: PluginContext {
+            csi: Arc::new(Csi::new(node_info.root.clone(), csi_handles)),
+            claims: Arc::new(DraManager::new(data_dir.join("claims.json"))),
+            devices: Arc::new(DeviceManager::new(setup.device_plugins.clone(), data_dir.join("device-resources"))),
+        },
+        pods: PodContext::new(api.clone(), pods, last_known, services),
+        node: NodeContext {
+            name: name.clone(),
+            port: setup.port,
+            membership: setup.membership.clone(),
+            object: node,
+            info: SharedNodeInfo::new(node_info),
+            host_checks: Arc::default(),
+            pressure: watch::Sender::default(),
+            shutting_down: watch::Sender::new(false),
+        },
+        counters: Counters::default(),
         api: api.clone(),
-        membership: setup.membership.clone(),
-
-        runtime: runtime.clone(),
-        cache: Arc::new(RuntimeCache::new(runtime.clone())),
-        features: Arc::default(),
-        users: UserRanges::new(paths.pods.clone()),
-
-        images_dir: Arc::default(),
-        pulled: setup.pulled.clone(),
-        peer_images: Some(setup.peer_images.clone()),
-        providers: CredentialProviders::new(setup.providers.clone()),
-
-        network: watch::Sender::new(setup.network.clone()),
-        network_error: watch::Sender::new(None),
-        // A simulated network has no policies.
-        policies_enforced: watch::Sender::new(setup.network.is_some()),
-        cni: Cni::new(setup.cni.clone(), data_dir),
-
-        csi: Arc::new(Csi::new(node_info.root.clone(), csi_handles)),
-        volume_gate: setup.volume_gate.clone(),
-        claims: Arc::new(DraManager::new(data_dir.join("claims.json"))),
-        devices: Arc::new(DeviceManager::new(setup.device_plugins.clone(), data_dir.join("device-resources"))),
-
-        pods,
-        references: Arc::new(ReferenceCache::new(api.clone(), services, last_known.clone(), queue.clone())),
-        last_known,
-        queue,
-        planned: Arc::default(),
-        readiness: Default::default(),
-        evictions: Arc::default(),
-        pressure: watch::Sender::default(),
-        pulls: Arc::default(),
-        counters: Arc::default(),
-        probes: Arc::default(),
-        pauses: Default::default(),
-
-        node,
-        node_info: SharedNodeInfo::new(node_info),
-        host_checks: Arc::default(),
-        shutting_down: watch::Sender::new(false),
         recorder,
-        disk_key,
         paths,
     }
 }

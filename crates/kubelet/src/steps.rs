@@ -53,12 +53,12 @@ impl<'a> StepExecutor<'a> {
     }
 
     async fn try_run(&mut self, step: &Step) -> Result<Outcome, StepError> {
-        let runtime = &self.kubelet.runtime;
+        let runtime = &self.kubelet.runtime.client;
         match step {
             Step::PrepareVolume(volume) => self.prepare_volume(volume).await?,
             Step::RemoveVolumes => self.remove_volumes().await?,
             Step::PrepareClaims => self.prepare_claims().await?,
-            Step::ReleaseClaims => self.kubelet.claims.release(&self.worker.uid).await?,
+            Step::ReleaseClaims => self.kubelet.plugins.claims.release(&self.worker.uid).await?,
             Step::AttachNetwork => self.attach().await?,
             Step::DetachNetwork => self.detach().await?,
 
@@ -109,22 +109,23 @@ impl<'a> StepExecutor<'a> {
     }
 
     fn prober(&self, target: &Target) -> Prober<'_> {
-        Prober { runtime: &*self.kubelet.runtime, container: self.id(target).unwrap_or_default() }
+        Prober { runtime: &*self.kubelet.runtime.client, container: self.id(target).unwrap_or_default() }
     }
 
     async fn probe(&self, target: &Target, kind: ProbeKind, check: &Check, timeout: Duration) -> ProbeResult {
         let prober = self.prober(target);
         let is_success = |result: &ProbeResult| *result == ProbeResult::Success;
-        let result = self.kubelet.pauses.around(&self.worker.uid, || prober.probe(check, timeout), is_success).await;
+        let result =
+            self.kubelet.pods.pauses.around(&self.worker.uid, || prober.probe(check, timeout), is_success).await;
 
         let pod = self.worker.pod_ref();
-        self.kubelet.probes.lock().count(pod, &target.name, kind, &result);
+        self.kubelet.counters.probes.lock().count(pod, &target.name, kind, &result);
         result
     }
 
     async fn prepare_claims(&self) -> Result<(), StepError> {
         let pod = self.kubelet.pod(&self.worker.uid).ok_or(StepError::PodGone)?;
-        Ok(self.kubelet.claims.prepare(&self.kubelet.api, Pod::of(&pod)).await?)
+        Ok(self.kubelet.plugins.claims.prepare(&self.kubelet.api, Pod::of(&pod)).await?)
     }
 
     async fn confirm_deletion(&self, uid: &str) -> Result<(), StepError> {

@@ -16,22 +16,22 @@ use net_cluster::seal::SealKey;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::context::KubeletPaths;
+use super::context::{
+    Counters, ImageContext, KubeletPaths, NetworkContext, NodeContext, PluginContext, PodContext, RuntimeContext,
+    VolumeContext,
+};
 use super::events::Recorder;
 use super::images::credential_providers::CredentialProviders;
 use super::images::pull_records::PullRecords;
 use super::network::Network;
+use super::network::cni::{Cni, CniSettings};
 use super::network::twin::NoNetwork;
 use super::pods::pod_manager::PodManager;
 use super::pods::pod_store::PodStore;
-use super::pods::references::ReferenceCache;
-use super::runtime::runtime_cache::RuntimeCache;
-use super::runtime::user_namespaces::UserRanges;
 use super::*;
 use crate::node::node_info::SharedNodeInfo;
 use crate::plugins::devices::{DeviceCount, DeviceManager};
 use crate::plugins::{csi, dra, pod_resources};
-use crate::pods::pod_queue::PodQueue;
 
 mod cri_socket;
 mod pressure;
@@ -60,7 +60,7 @@ async fn node() -> Node {
     let dir = tempfile::tempdir().unwrap();
     let runtime = MemoryRuntime::default();
     runtime.add_image("busybox", ImageConfig { command: vec!["sh".into()], ..ImageConfig::default() });
-    let (api, shared) = (cluster.local_api(), Arc::new(runtime.clone()) as Arc<dyn ContainerRuntime>);
+    let api = cluster.local_api();
     let paths = KubeletPaths::within(dir.path(), &dir.path().join("var-log"));
     let services = Informer::start(api.clone(), &SERVICE, "", &[]);
     let node_info = NodeInfo {
@@ -90,56 +90,50 @@ async fn node() -> Node {
         pods_dir: paths.pods.clone(),
     };
     let gate = Arc::new(volume_gate::FakeGate::default());
+    let network: Arc<dyn Network> = Arc::new(NoNetwork::default());
+
     let kubelet = KubeletContext {
-        volume_gate: gate.clone(),
-        port: None,
-        cni: crate::network::cni::Cni::new(crate::network::cni::CniSettings::default(), dir.path()),
-        claims: Arc::new(dra::DraManager::new(dir.path().join("claims.json"))),
-        csi: Arc::new(csi::Csi::new(node_info.root.clone(), csi_handles)),
-        devices: Arc::new(DeviceManager::new(dir.path().join("plugins"), dir.path().join("devices"))),
-        name: "n1".into(),
-        membership: watch::Sender::new(None).subscribe(),
-        pods,
-        references: Arc::new(ReferenceCache::new(api.clone(), services, last_known.clone(), PodQueue::default())),
-        last_known,
-        recorder,
+        runtime: RuntimeContext::new(Arc::new(runtime.clone()), &paths),
+        images: ImageContext {
+            dir: Arc::default(),
+            records: Arc::new(PullRecords::open(dir.path().join("pulled.sealed"), SealKey::from_bytes([1; 32]))),
+            peers: None,
+            providers: CredentialProviders::new("/none/such".into()),
+            pulls: Arc::default(),
+        },
+        network: NetworkContext::new(Some(network), Cni::new(CniSettings::default(), dir.path())),
+        volumes: VolumeContext { gate: gate.clone(), token_key: SealKey::from_bytes([1; 32]) },
+        plugins: PluginContext {
+            claims: Arc::new(dra::DraManager::new(dir.path().join("claims.json"))),
+            csi: Arc::new(csi::Csi::new(node_info.root.clone(), csi_handles)),
+            devices: Arc::new(DeviceManager::new(dir.path().join("plugins"), dir.path().join("devices"))),
+        },
+        pods: PodContext::new(api.clone(), pods, last_known, services),
+        node: NodeContext {
+            name: "n1".into(),
+            port: None,
+            membership: watch::Sender::new(None).subscribe(),
+            object: node,
+            info: SharedNodeInfo::new(node_info),
+            host_checks: Arc::default(),
+            pressure: watch::Sender::default(),
+            shutting_down: watch::Sender::new(false),
+        },
+        counters: Counters::default(),
         api,
-        cache: Arc::new(RuntimeCache::new(shared.clone())),
-        pulled: Arc::new(PullRecords::open(dir.path().join("pulled.sealed"), SealKey::from_bytes([1; 32]))),
-        peer_images: None,
-        runtime: shared,
-        network: watch::Sender::new(Some(Arc::new(NoNetwork::default()) as Arc<dyn Network>)),
-        policies_enforced: watch::Sender::new(true),
-        readiness: Default::default(),
-        disk_key: SealKey::from_bytes([1; 32]),
-        network_error: watch::Sender::new(None),
-        host_checks: Default::default(),
-        node,
-        node_info: SharedNodeInfo::new(node_info),
-        users: UserRanges::new(paths.pods.clone()),
-        features: Arc::default(),
+        recorder,
         paths,
-        images_dir: Arc::default(),
-        providers: CredentialProviders::new("/none/such".into()),
-        evictions: Arc::default(),
-        pressure: watch::Sender::default(),
-        pulls: Arc::default(),
-        counters: Arc::default(),
-        probes: Arc::default(),
-        pauses: Default::default(),
-        shutting_down: watch::Sender::new(false),
-        planned: Arc::default(),
-        queue: PodQueue::default(),
     };
+
     let kubelet = Arc::new(kubelet);
     let mut feed = tokio::task::JoinSet::new();
     feed.spawn(actors::pod_events(&kubelet).run());
     feed.spawn(actors::runtime_events(&kubelet).run());
     feed.spawn(actors::resync(&kubelet).run());
-    feed.spawn(actors::label_recorder(&kubelet).run());
-    feed.spawn(pods::reboot::keep_checkpoint(actors::checkpoint(&kubelet)));
+    feed.spawn(actors::label_recorder(&kubelet.pods, &kubelet.paths).run());
+    feed.spawn(pods::reboot::keep_checkpoint(actors::checkpoint(&kubelet.pods, &kubelet.network)));
     feed.spawn(resources::qos_cgroups::run(actors::qos_cgroups(&kubelet)));
-    feed.spawn(dra::health::follow(actors::dra_health(&kubelet)));
+    feed.spawn(dra::health::follow(actors::dra_health(&kubelet.plugins, &kubelet.pods)));
     Node { cluster, runtime, kubelet: Kubelet::new(kubelet), gate, _feed: feed, _dir: dir }
 }
 
@@ -148,7 +142,7 @@ impl Node {
     async fn until(&self, name: &str, holds: impl Fn(Option<&Value>) -> bool) -> Option<Value> {
         let waited = async {
             loop {
-                for pod in self.kubelet.kubelet.pods.list() {
+                for pod in self.kubelet.kubelet.pods.manager.list() {
                     let _ = self.kubelet.run(meta::uid(&pod).to_owned()).await;
                 }
                 let found = self.cluster.admin.get(&POD, "default", name).await.ok();
@@ -237,7 +231,7 @@ async fn node_without_dra_drivers_watches_no_slices() {
 async fn device_is_exclusive_until_pod_ends() {
     const GPU: &str = "example.com/gpu";
     let node = node().await;
-    let devices = &node.kubelet.kubelet.devices;
+    let devices = &node.kubelet.kubelet.plugins.devices;
     let _serving = tokio::task::JoinSet::from_iter([crate::plugins::devices::serve(devices.clone())]);
     let dir = node._dir.path().join("plugins");
     let mut offered = devices.changes();

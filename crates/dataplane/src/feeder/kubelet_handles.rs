@@ -27,12 +27,12 @@ impl KubeletHandles {
     /// Clones the handles from the kubelet.
     pub fn of(kubelet: &KubeletContext) -> Self {
         Self {
-            pods: kubelet.pods.clone(),
-            services: kubelet.references.services().clone(),
+            pods: kubelet.pods.manager.clone(),
+            services: kubelet.pods.references.services().clone(),
             network: kubelet.network_handle(),
-            readiness: kubelet.readiness.clone(),
+            readiness: kubelet.pods.readiness.clone(),
             recorder: kubelet.recorder.clone(),
-            policies_enforced: kubelet.policies_enforced.clone(),
+            policies_enforced: kubelet.network.policies_enforced.clone(),
         }
     }
 }

@@ -46,9 +46,9 @@ impl KubeletHandles {
     /// Clones the handles from the kubelet.
     pub fn of(kubelet: &KubeletContext) -> Self {
         Self {
-            pods: kubelet.pods.clone(),
-            cache: kubelet.cache.clone(),
-            services: kubelet.references.services().clone(),
+            pods: kubelet.pods.manager.clone(),
+            cache: kubelet.runtime.cache.clone(),
+            services: kubelet.pods.references.services().clone(),
         }
     }
 

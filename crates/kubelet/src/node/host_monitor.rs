@@ -38,14 +38,14 @@ pub(crate) struct HostMonitor {
 impl HostMonitor {
     pub(crate) fn new(kubelet: &KubeletContext) -> Self {
         Self {
-            runtime: kubelet.runtime.clone(),
-            node_info: kubelet.node_info.clone(),
-            images_dir: kubelet.images_dir.clone(),
-            host_checks: kubelet.host_checks.clone(),
-            runtime_outage: kubelet.cache.watch_outage(),
-            network_error: kubelet.network_error.subscribe(),
-            shutting_down: kubelet.shutting_down.subscribe(),
-            pressure: kubelet.pressure.clone(),
+            runtime: kubelet.runtime.client.clone(),
+            node_info: kubelet.node.info.clone(),
+            images_dir: kubelet.images.dir.clone(),
+            host_checks: kubelet.node.host_checks.clone(),
+            runtime_outage: kubelet.runtime.cache.watch_outage(),
+            network_error: kubelet.network.error.subscribe(),
+            shutting_down: kubelet.node.shutting_down.subscribe(),
+            pressure: kubelet.node.pressure.clone(),
         }
     }
 

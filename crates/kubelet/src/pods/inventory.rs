@@ -31,14 +31,14 @@ pub(crate) struct PodInventory {
 impl PodInventory {
     pub(crate) fn new(kubelet: &KubeletContext) -> Self {
         Self {
-            pods: kubelet.pods.clone(),
-            last_known: kubelet.last_known.clone(),
-            cache: kubelet.cache.clone(),
+            pods: kubelet.pods.manager.clone(),
+            last_known: kubelet.pods.last_known.clone(),
+            cache: kubelet.runtime.cache.clone(),
             pods_dir: kubelet.paths.pods.clone(),
-            csi: kubelet.csi.clone(),
-            claims: kubelet.claims.clone(),
+            csi: kubelet.plugins.csi.clone(),
+            claims: kubelet.plugins.claims.clone(),
             network: kubelet.network_handle(),
-            queue: kubelet.queue.clone(),
+            queue: kubelet.pods.queue.clone(),
         }
     }
 

@@ -104,7 +104,7 @@ impl PodWorker {
     pub fn load(uid: &str, kubelet: &KubeletContext) -> Self {
         let history = checkpoint::load(&kubelet.pod_dir(uid));
         let tokens = crate::volumes::tokens::load(&kubelet.pod_dir(uid));
-        let pod = kubelet.cache.pods().into_iter().find(|pod| pod.uid == uid).unwrap_or_default();
+        let pod = kubelet.runtime.cache.pods().into_iter().find(|pod| pod.uid == uid).unwrap_or_default();
 
         let inner = Inner { history, tokens, pod, ..Inner::default() };
         Self { uid: uid.to_owned(), inner: Mutex::new(inner) }
@@ -255,7 +255,7 @@ impl PodWorker {
     /// Writes a status unless a write is in progress. The end of a write triggers another sync.
     pub fn write_status(self: Arc<Self>, kubelet: Arc<KubeletContext>, object: &api_views::Pod, status: PodStatus) {
         // A static pod without a mirror pod is synced again when the mirror appears.
-        let Some(version) = kubelet.pods.api_identity(object) else { return };
+        let Some(version) = kubelet.pods.manager.api_identity(object) else { return };
 
         let was_writing = std::mem::replace(&mut self.inner.lock().writing, true);
         if was_writing {
@@ -273,7 +273,7 @@ impl PodWorker {
         let write = async move {
             let pause = match kubelet.api.patch(&POD, &namespace, &name, "status", &patch, PatchType::JsonPatch).await {
                 Ok(written) => {
-                    self.inner.lock().written = kubelet.pods.resolve_mirror(written.into());
+                    self.inner.lock().written = kubelet.pods.manager.resolve_mirror(written.into());
                     Duration::ZERO
                 }
                 Err(error) => on_status_error(&namespace, &name, &error),
@@ -281,7 +281,7 @@ impl PodWorker {
             tokio::time::sleep(pause).await;
 
             self.inner.lock().writing = false;
-            kubelet.queue.wake(&self.uid);
+            kubelet.pods.queue.wake(&self.uid);
         };
         tokio::spawn(write.in_current_span());
     }

@@ -47,18 +47,18 @@ impl Kubelet {
     }
 
     fn is_static(&self, worker: &PodWorker) -> bool {
-        self.kubelet.pods.static_pods().values().any(|pod| meta::uid(pod) == worker.uid)
+        self.kubelet.pods.manager.static_pods().values().any(|pod| meta::uid(pod) == worker.uid)
     }
 
     /// Returns whether a new static pod must wait for its previous version, which uses the same ports and host paths.
     pub(crate) fn awaits_predecessor(&self, worker: &PodWorker, object: &Pod) -> bool {
         let is_new = worker.inner.lock().history.first_seen.is_none();
         // No pod is removed before the pod list has synced, so the wait would not end.
-        if !is_new || !self.is_static(worker) || !self.kubelet.pods.is_authoritative() {
+        if !is_new || !self.is_static(worker) || !self.kubelet.pods.manager.is_authoritative() {
             return false;
         }
 
-        self.kubelet.cache.containers().iter().any(|container| {
+        self.kubelet.runtime.cache.containers().iter().any(|container| {
             let pod = &container.pod;
             let has_same_name = pod.namespace == object.metadata().namespace() && pod.name == object.metadata().name();
             has_same_name
@@ -74,9 +74,9 @@ impl Kubelet {
         let now = crate::follow_clock(&mut history);
 
         if let Some(seen) = worker.mark_removed()
-            && !self.kubelet.pods.is_leaving()
+            && !self.kubelet.pods.manager.is_leaving()
             && has_running_container(&observed)
-            && let Ok(pod) = self.kubelet.pods.read(&seen.object)
+            && let Ok(pod) = self.kubelet.pods.manager.read(&seen.object)
         {
             let input = Input {
                 pod: &pod,

@@ -83,7 +83,7 @@ async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, sequence:
     }
 
     if worker.finish(&sequence.key, number, needs_sync) {
-        kubelet.queue.wake(&worker.uid);
+        kubelet.pods.queue.wake(&worker.uid);
     }
 }
 
@@ -100,7 +100,7 @@ async fn execute(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, sequenc
         // A hook's result must not reach a plan that has yet to see its container.
         if changes_runtime && matches!(step, Step::RunHook { .. }) {
             // If the runtime is down, planning waits until it recovers.
-            let _ = kubelet.cache.refresh_and_wake(Scope::Pod(&worker.uid), &kubelet.queue).await;
+            let _ = kubelet.runtime.cache.refresh_and_wake(Scope::Pod(&worker.uid), &kubelet.pods.queue).await;
         }
 
         changes_runtime |= changes_listing(&step);
@@ -119,9 +119,9 @@ async fn execute(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, sequenc
 
     if changes_runtime {
         // The next plan must see the effects of these steps. If the runtime is down, planning waits until it recovers.
-        let mut changed = kubelet.cache.refresh(Scope::Pod(&worker.uid)).await.unwrap_or_default();
+        let mut changed = kubelet.runtime.cache.refresh(Scope::Pod(&worker.uid)).await.unwrap_or_default();
         needs_sync |= changed.remove(&worker.uid);
-        kubelet.queue.wake_each(&changed);
+        kubelet.pods.queue.wake_each(&changed);
     }
 
     needs_sync

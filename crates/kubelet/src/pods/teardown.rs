@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Removes every pod on this node. Returns how many were left at the timeout.
 pub async fn remove_all_pods(kubelet: &KubeletContext) -> usize {
-    kubelet.pods.set_leaving();
+    kubelet.pods.manager.set_leaving();
     PodInventory::new(kubelet).wake_all();
 
     let deadline = Instant::now() + LIMIT;
@@ -35,5 +35,5 @@ fn count_remaining(kubelet: &KubeletContext) -> usize {
     let attached = kubelet.network_handle().attached_pods().len();
     let with_volumes = crate::volumes::export::pods(&kubelet.paths.pods).count();
 
-    kubelet.cache.pods().len().max(attached).max(with_volumes)
+    kubelet.runtime.cache.pods().len().max(attached).max(with_volumes)
 }

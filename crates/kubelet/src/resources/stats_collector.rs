@@ -90,14 +90,14 @@ impl StatsCollector {
     pub fn new(kubelet: Arc<KubeletContext>) -> Self {
         Self {
             host: HostMonitor::new(&kubelet),
-            node_info: kubelet.node_info.clone(),
-            runtime: kubelet.runtime.clone(),
-            cache: kubelet.cache.clone(),
-            pods: kubelet.pods.clone(),
-            references: kubelet.references.clone(),
-            csi: kubelet.csi.clone(),
-            counters: kubelet.counters.clone(),
-            queue: kubelet.queue.clone(),
+            node_info: kubelet.node.info.clone(),
+            runtime: kubelet.runtime.client.clone(),
+            cache: kubelet.runtime.cache.clone(),
+            pods: kubelet.pods.manager.clone(),
+            references: kubelet.pods.references.clone(),
+            csi: kubelet.plugins.csi.clone(),
+            counters: kubelet.counters.lifecycle.clone(),
+            queue: kubelet.pods.queue.clone(),
             snapshots: Arc::default(),
         }
     }

@@ -24,7 +24,7 @@ impl StepExecutor<'_> {
         spec.handler = self.handler(runtime_class).await?;
         spec.namespaces.users = self.users().await?;
 
-        self.kubelet.runtime.run_sandbox(&spec).await?;
+        self.kubelet.runtime.client.run_sandbox(&spec).await?;
         Ok(())
     }
 
@@ -33,7 +33,7 @@ impl StepExecutor<'_> {
         if name.is_empty() {
             return Ok(String::new());
         }
-        if let Some(cached) = self.kubelet.references.cached(&RUNTIME_CLASS, "", name) {
+        if let Some(cached) = self.kubelet.pods.references.cached(&RUNTIME_CLASS, "", name) {
             return Ok(RuntimeClass::of(&cached).handler().to_owned());
         }
 
@@ -58,9 +58,9 @@ impl StepExecutor<'_> {
             mounts::blocking(move || mounts::share(&root)).await?;
         }
 
-        let created = self.kubelet.runtime.create(&spec).await;
+        let created = self.kubelet.runtime.client.create(&spec).await;
         if matches!(created, Err(RuntimeError::ImageMissing(_))) {
-            self.kubelet.cache.forget_images();
+            self.kubelet.runtime.cache.forget_images();
         }
         let id = created?;
 
@@ -82,12 +82,12 @@ impl StepExecutor<'_> {
     }
 
     async fn add_devices(&self, spec: &mut ContainerSpec) -> Result<(), StepError> {
-        let KubeletContext { pods, cache, devices, claims, .. } = self.kubelet.as_ref();
-        let Some(object) = pods.desired(&self.worker.uid) else { return Ok(()) };
+        let KubeletContext { pods, runtime, plugins, .. } = self.kubelet.as_ref();
+        let Some(object) = pods.manager.desired(&self.worker.uid) else { return Ok(()) };
         let Ok(pod) = model::Pod::read(Pod::of(&object)) else { return Ok(()) };
 
-        devices.allocate(pods, cache, &pod, spec).await?;
-        claims.apply_devices(Pod::of(&object), spec)?;
+        plugins.devices.allocate(&pods.manager, &runtime.cache, &pod, spec).await?;
+        plugins.claims.apply_devices(Pod::of(&object), spec)?;
         Ok(())
     }
 
@@ -98,14 +98,14 @@ impl StepExecutor<'_> {
         label: Option<&(String, String)>,
     ) -> Result<(), StepError> {
         let labels = label.into_iter().cloned().collect();
-        self.kubelet.runtime.update(&self.id(target)?, resources, &labels).await?;
+        self.kubelet.runtime.client.update(&self.id(target)?, resources, &labels).await?;
 
         // A resize produces no runtime event, so relist explicitly.
-        Ok(self.kubelet.cache.refresh_and_wake(Scope::Pod(&self.worker.uid), &self.kubelet.queue).await?)
+        Ok(self.kubelet.runtime.cache.refresh_and_wake(Scope::Pod(&self.worker.uid), &self.kubelet.pods.queue).await?)
     }
 
     pub(super) async fn resize_pod(&self, cgroup: &Path, resources: &Resources) -> Result<(), StepError> {
-        let runtime = &self.kubelet.runtime;
+        let runtime = &self.kubelet.runtime.client;
 
         // On cgroup v2, a limit below the usage would invoke the OOM killer.
         let usages = runtime.usage(vec![cgroup.to_owned()]).await?;
@@ -120,7 +120,7 @@ impl StepExecutor<'_> {
     }
 
     pub(super) async fn remove_container(&self, target: &Target, log: Option<&Path>) -> Result<(), StepError> {
-        self.kubelet.runtime.remove(&self.id(target)?).await?;
+        self.kubelet.runtime.client.remove(&self.id(target)?).await?;
 
         if let Some(log) = log {
             LogArchive::new(&self.kubelet.paths).add_attempt(log).await;

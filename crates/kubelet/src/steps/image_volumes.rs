@@ -32,12 +32,12 @@ impl StepExecutor<'_> {
 
         let key = key(&self.worker.uid, &volume.name);
         let users = self.users().await?;
-        Ok(self.kubelet.runtime.mount_image(reference, &key, &volume.path, users.as_ref()).await?)
+        Ok(self.kubelet.runtime.client.mount_image(reference, &key, &volume.path, users.as_ref()).await?)
     }
 
     /// Returns whether the image is present and this pod may use it without a pull.
     async fn may_use(&self, reference: &str, policy: &str, secrets: &[String]) -> Result<bool, StepError> {
-        let Some(image) = self.kubelet.runtime.image(reference).await? else { return Ok(false) };
+        let Some(image) = self.kubelet.runtime.client.image(reference).await? else { return Ok(false) };
         Ok(policy != "Always" && self.has_access(reference, &image.into(), secrets).await)
     }
 
@@ -46,7 +46,7 @@ impl StepExecutor<'_> {
         let Ok(mut dirs) = tokio::fs::read_dir(pod.join(IMAGES)).await else { return Ok(()) };
         while let Some(dir) = dirs.next_entry().await? {
             let name = dir.file_name();
-            self.kubelet.runtime.release_image(&key(&self.worker.uid, &name.to_string_lossy())).await?;
+            self.kubelet.runtime.client.release_image(&key(&self.worker.uid, &name.to_string_lossy())).await?;
         }
 
         Ok(())

@@ -21,7 +21,7 @@ const POLICIES_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl StepExecutor<'_> {
     pub(super) async fn attach(&self) -> Result<(), StepError> {
-        let cni = &self.kubelet.cni;
+        let cni = &self.kubelet.network.cni;
         let uid = &self.worker.uid;
         self.wait_for_policies().await?;
 
@@ -46,7 +46,7 @@ impl StepExecutor<'_> {
 
     /// Waits for the data plane. After a reboot the kernel has no rules, and would let every packet through.
     async fn wait_for_policies(&self) -> Result<(), StepError> {
-        let mut enforced = self.kubelet.policies_enforced.subscribe();
+        let mut enforced = self.kubelet.network.policies_enforced.subscribe();
         if timeout(POLICIES_TIMEOUT, enforced.wait_for(|enforced| *enforced)).await.is_err() {
             warn!(pod = %self.worker.uid, reason = POLICIES_NOT_LOADED, "cannot attach a pod");
             return Err(StepError::PoliciesNotLoaded);
@@ -60,7 +60,7 @@ impl StepExecutor<'_> {
         let network = self.network()?;
         let Some(users) = self.users().await? else { return self.attach_in(&*network, chain, None).await };
 
-        let holder = self.kubelet.runtime.create_userns_network(&users).await?;
+        let holder = self.kubelet.runtime.client.create_userns_network(&users).await?;
         let attached = self.attach_in(&*network, chain, Some(&holder.namespace("net"))).await;
 
         // Dropping waits for a process to exit.
@@ -83,7 +83,7 @@ impl StepExecutor<'_> {
         let Some(chain) = chain else { return Ok(network.attach(uid, existing).await?) };
 
         let netns = network.create_namespace(uid, existing).await?;
-        Ok(self.kubelet.cni.add(uid, chain, netns, network.attach(uid, None)).await?)
+        Ok(self.kubelet.network.cni.add(uid, chain, netns, network.attach(uid, None)).await?)
     }
 
     /// Undoes the pod's CNI plugins, and removes its network.
@@ -91,15 +91,15 @@ impl StepExecutor<'_> {
         let network = self.network()?;
         let uid = &self.worker.uid;
 
-        self.kubelet.cni.delete(uid).await?;
+        self.kubelet.network.cni.delete(uid).await?;
         network.detach(uid).await?;
-        self.kubelet.cni.forget(uid)?;
+        self.kubelet.network.cni.forget(uid)?;
 
         self.worker.inner.lock().network = None;
         Ok(())
     }
 
     fn network(&self) -> Result<Arc<dyn Network>, NetworkError> {
-        self.kubelet.network.borrow().clone().ok_or(NetworkError::NotReady)
+        self.kubelet.network.current.borrow().clone().ok_or(NetworkError::NotReady)
     }
 }

@@ -29,14 +29,15 @@ impl StepExecutor<'_> {
     ) -> Result<Image, StepError> {
         // A node that is cut off probably has no registry either, and nothing would replace the pod.
         if let Some(image) = self.image_of_earlier_attempt(container, reference).await
-            && reboot::is_cut_off(&self.kubelet.api, &self.kubelet.name).await
+            && reboot::is_cut_off(&self.kubelet.api, &self.kubelet.node.name).await
         {
             warn!(image = reference, "no quorum is reachable; restarting a container without pulling its image");
             return Ok(image);
         }
 
         if self.accepts_local_image(container)
-            && let Ok(Some(image)) = self.kubelet.runtime.image(reference).await.map(|image| image.map(Image::from))
+            && let Ok(Some(image)) =
+                self.kubelet.runtime.client.image(reference).await.map(|image| image.map(Image::from))
             && self.has_access(reference, &image, secrets).await
         {
             return Ok(image);
@@ -48,16 +49,16 @@ impl StepExecutor<'_> {
     /// Returns the local image if this container has already run it, which proves that the pod has access to it.
     async fn image_of_earlier_attempt(&self, container: &str, reference: &str) -> Option<Image> {
         let mut observed = Observed::default();
-        self.kubelet.cache.observe(&self.worker.uid, &mut observed);
+        self.kubelet.runtime.cache.observe(&self.worker.uid, &mut observed);
         let attempts = observed.containers.iter().filter(|attempt| attempt.name == container);
         let latest = attempts.max_by_key(|attempt| attempt.attempt)?;
 
-        let image = self.kubelet.runtime.image(reference).await.ok()??;
+        let image = self.kubelet.runtime.client.image(reference).await.ok()??;
         (image.digest == latest.image_digest).then(|| image.into())
     }
 
     fn pulling_pod(&self) -> Option<Arc<model::Pod>> {
-        self.kubelet.pods.read(&self.kubelet.pod(&self.worker.uid)?).ok()
+        self.kubelet.pods.manager.read(&self.kubelet.pod(&self.worker.uid)?).ok()
     }
 
     fn accepts_local_image(&self, container: &str) -> bool {
@@ -68,7 +69,7 @@ impl StepExecutor<'_> {
 
     /// Returns whether the pod may use a local image without contacting its registry.
     pub(super) async fn has_access(&self, reference: &str, image: &Image, secrets: &[String]) -> bool {
-        let records = &self.kubelet.pulled;
+        let records = &self.kubelet.images.records;
         if records.may_use(reference, image, &[]) {
             return true;
         }
@@ -85,12 +86,12 @@ impl StepExecutor<'_> {
     pub(super) async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Result<Image, StepError> {
         let is_critical = self.pulling_pod().is_some_and(|pod| eviction::is_critical(&pod));
         let pull = Box::pin(self.pull_from_any_source(reference, secrets, any));
-        let Some(result) = self.kubelet.pulls.run(pull, is_critical).await else {
+        let Some(result) = self.kubelet.images.pulls.run(pull, is_critical).await else {
             return Err(StepError::NoSpaceForImage { reference: reference.to_owned() });
         };
 
         let image = result.map_err(StepError::Pull)?;
-        self.kubelet.cache.forget_images();
+        self.kubelet.runtime.cache.forget_images();
         Ok(image)
     }
 
@@ -101,7 +102,7 @@ impl StepExecutor<'_> {
         any: bool,
     ) -> Result<Image, Vec<PullError>> {
         if is_pushed(reference)
-            && let Some(peers) = &self.kubelet.peer_images
+            && let Some(peers) = &self.kubelet.images.peers
         {
             return peers.pull_pushed(reference).await.map(Image::from).map_err(|error| vec![error]);
         }
@@ -137,7 +138,7 @@ impl StepExecutor<'_> {
     }
 
     async fn copy_from_peer(&self, reference: &str, source: ImageSource) -> Option<Image> {
-        self.kubelet.peer_images.as_ref()?.fetch(reference, source).await.map(Image::from)
+        self.kubelet.images.peers.as_ref()?.fetch(reference, source).await.map(Image::from)
     }
 
     async fn pull_as(&self, reference: &str, login: Option<Login>) -> Result<Image, PullError> {
@@ -147,9 +148,9 @@ impl StepExecutor<'_> {
             self.record(reference, PullRecords::record_start).await?;
         }
 
-        let pulled = match (&login, &self.kubelet.peer_images) {
-            (None, Some(peers)) => self.kubelet.runtime.pull_shared(reference, peers.layers()).await,
-            _ => self.kubelet.runtime.pull(reference, credentials.as_ref()).await,
+        let pulled = match (&login, &self.kubelet.images.peers) {
+            (None, Some(peers)) => self.kubelet.runtime.client.pull_shared(reference, peers.layers()).await,
+            _ => self.kubelet.runtime.client.pull(reference, credentials.as_ref()).await,
         };
 
         let pulled = pulled.map(Image::from);
@@ -167,7 +168,7 @@ impl StepExecutor<'_> {
     /// It keeps the image from other nodes.
     fn node_login(&self, reference: &str) -> Option<Login> {
         let login = Login { credentials: Credentials::default(), owner: Owner::Node };
-        self.kubelet.runtime.has_node_credentials(reference).then_some(login)
+        self.kubelet.runtime.client.has_node_credentials(reference).then_some(login)
     }
 
     async fn record_pull(&self, reference: &str, image: &Image, login: Option<Login>) -> Result<(), PullError> {
@@ -181,7 +182,7 @@ impl StepExecutor<'_> {
         reference: &str,
         change: impl FnOnce(&PullRecords, &str) -> io::Result<()> + Send + 'static,
     ) -> Result<(), PullError> {
-        let records = self.kubelet.pulled.clone();
+        let records = self.kubelet.images.records.clone();
         let name = reference.to_owned();
 
         let written = tokio::task::spawn_blocking(move || change(&records, &name)).await;
@@ -203,7 +204,7 @@ impl StepExecutor<'_> {
 
         let service_account = &self.service_account_name();
         let identity = PullIdentity { api: &self.kubelet.api, pod: &pod, service_account };
-        logins.extend(self.kubelet.providers.credentials(reference, &identity).await);
+        logins.extend(self.kubelet.images.providers.credentials(reference, &identity).await);
         logins
     }
 
@@ -212,9 +213,13 @@ impl StepExecutor<'_> {
         match self.kubelet.api.get(&SECRET, namespace, name).await {
             Ok(secret) => Some(secret.into()),
             Err(error) if [403, 404].contains(&error.code()) => None,
-            Err(_) => {
-                self.kubelet.references.cached(&SECRET, namespace, name).map(Arc::unwrap_or_clone).map(Secret::from)
-            }
+            Err(_) => self
+                .kubelet
+                .pods
+                .references
+                .cached(&SECRET, namespace, name)
+                .map(Arc::unwrap_or_clone)
+                .map(Secret::from),
         }
     }
 

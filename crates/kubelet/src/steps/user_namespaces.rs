@@ -14,13 +14,13 @@ impl StepExecutor<'_> {
         if pod.is_none_or(|pod| pod.spec.host_users != Some(false)) {
             return Ok(None);
         }
-        if let Some(reason) = &self.kubelet.features().await?.userns_error {
+        if let Some(reason) = &self.kubelet.runtime.features().await?.userns_error {
             return Err(StepError::NoUserNamespaces { reason: reason.clone() });
         }
 
         let kubelet = self.kubelet.clone();
         let uid = self.worker.uid.clone();
         let count = kubelet.node_info().config.ids_per_pod;
-        Ok(Some(blocking(move || kubelet.users.get_or_allocate(&uid, count)).await?))
+        Ok(Some(blocking(move || kubelet.runtime.users.get_or_allocate(&uid, count)).await?))
     }
 }

@@ -67,7 +67,9 @@ impl StepExecutor<'_> {
                 prepared.await?;
             }
             Source::Nfs { from, options } => nfs::mount(from, options, &path).await?,
-            Source::Csi(csi) => self.kubelet.csi.mount(&self.worker.pod_ref(), volume, csi, MountMode::Ensure).await?,
+            Source::Csi(csi) => {
+                self.kubelet.plugins.csi.mount(&self.worker.pod_ref(), volume, csi, MountMode::Ensure).await?
+            }
             Source::Image { reference, policy, secrets } => {
                 self.mount_image_volume(volume, reference, policy, secrets).await?;
             }
@@ -80,12 +82,12 @@ impl StepExecutor<'_> {
     pub(super) async fn pass_volume_gate(&self) -> Result<(), StepError> {
         let user = self.worker.inner.lock().volume_user.clone();
         if let Some(user) = user {
-            let gate = self.kubelet.volume_gate.clone();
+            let gate = self.kubelet.volumes.gate.clone();
             blocking(move || gate.admit(&user)).await?;
         }
 
         // The admission may have been slow, and it omits a volume whose claim the latest plan could not resolve.
-        match self.kubelet.volume_gate.fence(&self.worker.uid) {
+        match self.kubelet.volumes.gate.fence(&self.worker.uid) {
             Some(reason) => Err(StepError::Fenced { reason }),
             None => Ok(()),
         }
@@ -109,7 +111,7 @@ impl StepExecutor<'_> {
                 Content::Token(request) => {
                     let path = volume.path.join(atomic_writer::DATA).join(&file.path);
                     let validity = self.worker.inner.lock().tokens.get(&request.key).copied();
-                    let key = self.kubelet.disk_key.clone();
+                    let key = self.kubelet.volumes.token_key.clone();
                     let saved = SavedToken::new(&self.kubelet.paths.pods, &pod.uid, &request.key, key);
 
                     let token = tokens::get(&self.kubelet.api, &pod, request, validity, &path, saved).await?;
@@ -172,7 +174,7 @@ impl StepExecutor<'_> {
         self.release_images(&pods_dir.join(&uid)).await?;
         // A subPath mount would keep a driver's volume busy, so the drivers come last.
         blocking(move || cleanup::remove_volumes(&pods_dir, &uid)).await?;
-        self.kubelet.csi.unmount(&self.worker.uid).await?;
+        self.kubelet.plugins.csi.unmount(&self.worker.uid).await?;
 
         self.worker.inner.lock().volumes.clear();
         Ok(())

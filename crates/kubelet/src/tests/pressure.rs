@@ -8,7 +8,7 @@ use crate::resources::eviction::EvictionManager;
 
 fn starve_disk(kubelet: &KubeletContext) -> EvictionManager {
     let thresholds = EvictionThresholds::read(&json!({"nodefs.available": "1Ei"})).unwrap();
-    Arc::make_mut(&mut kubelet.node_info.write()).config.eviction_thresholds = thresholds;
+    Arc::make_mut(&mut kubelet.node.info.write()).config.eviction_thresholds = thresholds;
 
     EvictionManager::new(actors::evictor(kubelet))
 }
@@ -23,7 +23,8 @@ async fn first_check_removes_finished_containers_and_their_images() {
 
         let containers = json!([{"name": "c", "image": image, "command": [name]}]);
         node.create(name, "", json!({"restartPolicy": "Never", "containers": containers})).await;
-        node.until(name, |pod| phase(pod) == expected && node.kubelet.kubelet.pods.finished_uids().len() == 1).await;
+        node.until(name, |pod| phase(pod) == expected && node.kubelet.kubelet.pods.manager.finished_uids().len() == 1)
+            .await;
     }
 
     starve_disk(&node.kubelet.kubelet).run(()).await.unwrap();
@@ -46,7 +47,7 @@ async fn evicts_one_pod_at_a_time_and_reports_the_pressure() {
     let evictor = starve_disk(kubelet);
     for _ in 0..3 {
         evictor.run(()).await.unwrap();
-        assert_eq!(kubelet.evictions.lock().len(), 1);
+        assert_eq!(kubelet.pods.evictions.lock().len(), 1);
     }
     assert_eq!(HostMonitor::new(kubelet).info().await.recent_pressure, [Signal::Disk]);
 }

@@ -12,7 +12,7 @@ fn set_manifest(node: &Node, command: &str) -> Uid {
     let pod = Arc::new(kubelet_core::node::static_pod(&manifest.to_string(), "n1").unwrap().to_value());
 
     let key = (meta::namespace(&pod).to_owned(), meta::name(&pod).to_owned());
-    node.kubelet.kubelet.pods.set_static_pods([(key, pod.clone())].into());
+    node.kubelet.kubelet.pods.manager.set_static_pods([(key, pod.clone())].into());
     meta::uid(&pod).to_owned()
 }
 
@@ -23,7 +23,7 @@ async fn run_last(node: &Node, uids: &[&Uid], after: Timestamp) -> Timestamp {
             node.kubelet.run((*uid).clone()).await.unwrap();
         }
 
-        let mut running = node.kubelet.kubelet.cache.containers();
+        let mut running = node.kubelet.kubelet.runtime.cache.containers();
         running.retain(|container| matches!(container.state, ContainerState::Running { .. }));
         assert!(running.len() <= 1, "{running:#?}");
         if let [container] = &running[..]
@@ -40,7 +40,7 @@ async fn run_last(node: &Node, uids: &[&Uid], after: Timestamp) -> Timestamp {
 #[tokio::test]
 async fn static_pod_starts_after_its_previous_version_has_stopped() {
     let node = node().await;
-    node.kubelet.kubelet.pods.wait_synced().await;
+    node.kubelet.kubelet.pods.manager.wait_synced().await;
     let old = set_manifest(&node, "old");
     let first_start = timeout(TIMEOUT, run_last(&node, &[&old], Timestamp::MIN)).await.unwrap();
 
@@ -49,7 +49,7 @@ async fn static_pod_starts_after_its_previous_version_has_stopped() {
     assert!(second_start.duration_since(first_start).as_secs() >= 1, "the preStop hook ran");
 
     // The manifest comes back while the pod is stopping.
-    node.kubelet.kubelet.pods.set_static_pods(BTreeMap::new());
+    node.kubelet.kubelet.pods.manager.set_static_pods(BTreeMap::new());
     node.kubelet.run(new.clone()).await.unwrap();
     set_manifest(&node, "new");
     timeout(TIMEOUT, run_last(&node, &[&new], second_start)).await.unwrap();

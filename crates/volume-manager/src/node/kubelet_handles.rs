@@ -32,12 +32,12 @@ impl KubeletHandles {
     pub fn of(kubelet: &KubeletContext) -> Self {
         Self {
             api: kubelet.api.clone(),
-            runtime: kubelet.runtime.clone(),
-            pods: kubelet.pods.clone(),
-            pauses: kubelet.pauses.clone(),
-            node_info: kubelet.node_info.clone(),
+            runtime: kubelet.runtime.client.clone(),
+            pods: kubelet.pods.manager.clone(),
+            pauses: kubelet.pods.pauses.clone(),
+            node_info: kubelet.node.info.clone(),
             pods_dir: kubelet.paths.pods.clone(),
-            images_dir: kubelet.images_dir.clone(),
+            images_dir: kubelet.images.dir.clone(),
         }
     }
 
