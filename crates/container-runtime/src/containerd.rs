@@ -204,6 +204,7 @@ impl Containerd {
     async fn create_namespace(&self) -> Result<(), RuntimeError> {
         let namespace = Namespace { name: self.shared.config.namespace.clone(), labels: HashMap::new() };
         let request = self.request(CreateNamespaceRequest { namespace: Some(namespace) });
+
         match NamespacesClient::new(self.channel()).create(request).await {
             Err(status) if status.code() != Code::AlreadyExists => Err(self.call_error("create a namespace")(status)),
             _ => Ok(()),
@@ -249,6 +250,7 @@ impl Containerd {
         let filters = topics.iter().map(|topic| format!("namespace=={namespace},{topic}")).collect();
 
         let mut client = EventsClient::new(self.channel());
+        // The call does not return before its first event, so publish markers until one arrives.
         let mut subscribing = pin!(client.subscribe(self.request_without_timeout(SubscribeRequest { filters })));
         for _ in 0..SUBSCRIBE_TRIES {
             self.publish_subscribed().await?;
@@ -265,6 +267,7 @@ impl Containerd {
     async fn publish_subscribed(&self) -> Result<(), RuntimeError> {
         let event = prost_types::Any { type_url: SUBSCRIBED_TYPE.to_owned(), value: Vec::new() };
         let request = self.request(PublishRequest { topic: SUBSCRIBED.to_owned(), event: Some(event) });
+
         let published = EventsClient::new(self.channel()).publish(request).await;
         published.map(|_| ()).map_err(self.call_error("publish"))
     }
@@ -283,6 +286,8 @@ impl Containerd {
         let selectors = [(labels::KIND, kind)].into_iter().chain(label);
         let selectors: Vec<_> =
             selectors.map(|(key, value)| format!("labels.{}=={}", quoted(key), quoted(value))).collect();
+
+        // containerd requires all selectors of one filter to match.
         self.list_records(vec![selectors.join(",")]).await
     }
 
@@ -303,6 +308,7 @@ impl Containerd {
 
     /// Sets labels on a record. A missing record is not an error.
     async fn label<K: AsRef<str>>(&self, id: &str, entries: Vec<(K, String)>) -> Result<(), RuntimeError> {
+        // The mask names single labels, so concurrent updates of different labels do not overwrite each other.
         let paths = entries.iter().map(|(key, _)| format!("labels.{}", key.as_ref())).collect();
         let labels = entries.into_iter().map(|(key, value)| (key.as_ref().to_owned(), value)).collect();
         let record = Record { id: id.to_owned(), labels, ..Record::default() };
@@ -321,13 +327,15 @@ impl ContainerRuntime for Containerd {
     async fn version(&self) -> Result<Version, RuntimeError> {
         let mut request = Request::new(());
         request.set_timeout(CALL_TIMEOUT);
+
         let response =
             VersionClient::new(self.channel()).version(request).await.map_err(self.call_error("report its version"))?;
 
         let version = response.into_inner().version;
+
         // Strip distribution suffixes, as in 1.6.20~ds1.
-        let plain = version.split(['~', ' ']).next().unwrap_or_default().trim_start_matches('v').to_owned();
-        Ok(Version { name: "containerd".to_owned(), version: plain })
+        let release = version.split(['~', ' ']).next().unwrap_or_default().trim_start_matches('v').to_owned();
+        Ok(Version { name: "containerd".to_owned(), version: release })
     }
 
     async fn images(&self) -> Result<Vec<Image>, RuntimeError> {

@@ -26,6 +26,7 @@ pub fn helper_main() -> Option<ExitCode> {
 /// Returns `None` if the command line names no helper.
 fn run() -> Option<Result<(), Box<dyn Error>>> {
     let mut args = std::env::args_os();
+    // A pod's init process is recognized by its program name instead of a subcommand.
     if args.next()? == pause::NAME {
         return Some(pause::run_init().map_err(Box::from));
     }
@@ -49,6 +50,7 @@ fn run() -> Option<Result<(), Box<dyn Error>>> {
 /// Closes any descriptor that leaked from the parent, so that this process holds none of its ports or locks.
 pub(crate) fn close_inherited() -> io::Result<()> {
     let entries = fs::read_dir("/proc/self/fd")?.flatten();
+    // Collect the list first, because reading the directory needs one of the descriptors.
     let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
 
     for descriptor in open.into_iter().filter(|descriptor| *descriptor > nix::libc::STDERR_FILENO) {

@@ -29,6 +29,7 @@ impl KeyedMutex {
             }
         };
 
+        // The map is unlocked by now, so waiting does not block other keys.
         lock.lock_owned().await
     }
 }
@@ -43,6 +44,7 @@ mod tests {
         let held = keyed.lock("a").await;
         let _other = keyed.lock("b").await;
         assert!(futures::FutureExt::now_or_never(keyed.lock("a")).is_none());
+
         drop(held);
         let _again = keyed.lock("a").await;
         assert_eq!(keyed.locks.lock().len(), 2);

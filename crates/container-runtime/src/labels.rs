@@ -76,9 +76,17 @@ const VALUE_BYTES_MAX: usize = 2048;
 pub(crate) struct Identity {
     pub(crate) pod: PodRef,
     pub(crate) attempt: u32,
-    /// For a container, its sandbox and name.
-    pub(crate) container: Option<(SandboxId, String)>,
+    /// `None` for a sandbox.
+    pub(crate) container: Option<ContainerIdentity>,
+    /// The caller's labels, without their prefix.
     pub(crate) caller: BTreeMap<String, String>,
+}
+
+/// The part of an [`Identity`] that only containers have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ContainerIdentity {
+    pub(crate) sandbox: SandboxId,
+    pub(crate) name: String,
 }
 
 impl Identity {
@@ -91,7 +99,7 @@ impl Identity {
             (POD.to_owned(), self.pod.name.clone()),
             (ATTEMPT.to_owned(), self.attempt.to_string()),
         ]);
-        if let Some((sandbox, name)) = &self.container {
+        if let Some(ContainerIdentity { sandbox, name }) = &self.container {
             labels.insert(SANDBOX_ID.to_owned(), sandbox.to_string());
             labels.insert(NAME.to_owned(), name.clone());
         }
@@ -105,7 +113,7 @@ impl Identity {
         let text = |key: &str| labels.get(key).cloned();
         let container = match labels.get(KIND)?.as_str() {
             SANDBOX => None,
-            CONTAINER => Some((SandboxId::from(text(SANDBOX_ID)?), text(NAME)?)),
+            CONTAINER => Some(ContainerIdentity { sandbox: SandboxId::from(text(SANDBOX_ID)?), name: text(NAME)? }),
             _ => return None,
         };
 
@@ -148,6 +156,7 @@ pub(crate) fn exit_to_labels(exit: &Exit) -> Vec<(&'static str, String)> {
 /// Decodes an exit from labels.
 pub(crate) fn exit_from_labels(labels: &HashMap<String, String>) -> Option<Exit> {
     let finished_at = time(labels, FINISHED_AT)?;
+
     Some(Exit {
         code: labels.get(EXIT_CODE).and_then(|code| code.parse().ok()),
         oom_killed: labels.get(OOM_KILLED).is_some_and(|value| value == "true"),
@@ -163,27 +172,25 @@ pub(crate) fn time(labels: &HashMap<String, String>, key: &str) -> Option<Timest
 }
 
 fn shortened(message: &str) -> String {
-    let mut end = message.len().min(VALUE_BYTES_MAX);
-    while !message.is_char_boundary(end) {
-        end -= 1;
-    }
-    message[..end].to_owned()
+    message[..message.floor_char_boundary(VALUE_BYTES_MAX)].to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn identity(container: Option<(SandboxId, String)>) -> Identity {
+    fn identity(container: Option<ContainerIdentity>) -> Identity {
         let pod = PodRef { uid: "u".into(), namespace: "n".into(), name: "p".into() };
         Identity { pod, attempt: 3, container, caller: BTreeMap::from([("a/b".into(), "c".into())]) }
     }
 
     #[test]
     fn identity_round_trips() {
-        for identity in [identity(None), identity(Some((SandboxId::of("u", 3), "web".into())))] {
+        let container = ContainerIdentity { sandbox: SandboxId::of("u", 3), name: "web".into() };
+        for identity in [identity(None), identity(Some(container))] {
             assert_eq!(Identity::from_labels(&identity.to_labels()), Some(identity));
         }
+
         assert_eq!(Identity::from_labels(&HashMap::new()), None);
     }
 

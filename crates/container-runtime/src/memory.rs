@@ -144,7 +144,7 @@ impl MemoryRuntime {
         let _ = self.shared.events.send(ContainerEvent { container: id.clone() });
     }
 
-    fn runs(&self, id: &ContainerId) -> bool {
+    fn is_running(&self, id: &ContainerId) -> bool {
         let state = self.shared.state.lock();
         let entry = state.containers.get(id);
         entry.is_some_and(|entry| matches!(entry.container.state, ContainerState::Running { .. }))
@@ -153,7 +153,7 @@ impl MemoryRuntime {
     async fn wait(&self, id: &ContainerId) {
         let mut changed = self.shared.changed.subscribe();
         // This cannot fail, because `self` holds the sender.
-        let _ = changed.wait_for(|_| !self.runs(id)).await;
+        let _ = changed.wait_for(|_| !self.is_running(id)).await;
     }
 
     fn containers_of(&self, sandbox: &SandboxId) -> Vec<ContainerId> {
@@ -229,9 +229,9 @@ impl ContainerRuntime for MemoryRuntime {
         let blob = source.blob(digest).await.map_err(|error| failed(error.to_string()))?;
         let bytes: Vec<Bytes> = blob.try_collect().await.map_err(|error| failed(error.to_string()))?;
 
-        let of_runtime = PullError::runtime(reference);
-        let config = Configuration::parse(&bytes.concat()).map_err(&of_runtime)?.into();
-        let full_ref = crate::containerd::full(reference).map_err(&of_runtime)?;
+        let runtime_error = PullError::runtime(reference);
+        let config = Configuration::parse(&bytes.concat()).map_err(&runtime_error)?.into();
+        let full_ref = crate::containerd::full(reference).map_err(&runtime_error)?;
         let image = Image { reference: full_ref, digest: digest.to_owned(), size: 1, config };
 
         self.shared.state.lock().images.insert(image.reference.clone(), image.clone());
@@ -364,6 +364,7 @@ impl ContainerRuntime for MemoryRuntime {
         if let Some(code) = program.exits {
             self.end(id, Some(code), false);
         }
+
         Ok(())
     }
 
@@ -407,20 +408,15 @@ impl ContainerRuntime for MemoryRuntime {
 
     async fn containers_of_pod(&self, uid: &str) -> Result<Vec<Container>, RuntimeError> {
         let state = self.shared.state.lock();
-        Ok(state
-            .containers
-            .values()
-            .map(|entry| &entry.container)
-            .filter(|container| container.pod.uid == uid)
-            .cloned()
-            .collect())
+        let containers = state.containers.values().map(|entry| &entry.container);
+        Ok(containers.filter(|container| container.pod.uid == uid).cloned().collect())
     }
 
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Exec, RuntimeError> {
         if !self.shared.state.lock().containers.contains_key(id) {
             return Err(not_found("container", id));
         }
-        if !self.runs(id) {
+        if !self.is_running(id) {
             return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
         }
 
@@ -432,12 +428,12 @@ impl ContainerRuntime for MemoryRuntime {
     }
 
     async fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Exec, RuntimeError> {
-        let (program, stdin, once) = {
+        let (program, stdin, stdin_once) = {
             let state = self.shared.state.lock();
             let entry = state.containers.get(id).ok_or_else(|| not_found("container", id))?;
             (entry.program.clone(), stdin && entry.stdin, entry.stdin_once)
         };
-        if !self.runs(id) {
+        if !self.is_running(id) {
             return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
         }
 
@@ -452,7 +448,7 @@ impl ContainerRuntime for MemoryRuntime {
             let id = id.clone();
             tokio::spawn(async move {
                 let _ = input_ended.await;
-                if once {
+                if stdin_once {
                     // The program exits when its input ends.
                     runtime.end(&id, Some(0), false);
                 } else {

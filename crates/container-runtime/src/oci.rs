@@ -179,11 +179,14 @@ fn namespaces(input: &Input<'_>) -> Vec<Value> {
     if !input.namespaces.host_ipc {
         namespaces.push(json!({ "type": "ipc", "path": input.ipc }));
     }
+
     match &input.pid {
         _ if input.namespaces.host_pid => {}
         Some(path) => namespaces.push(json!({ "type": "pid", "path": path })),
         None => namespaces.push(json!({ "type": "pid" })),
     }
+
+    // As in containerd, a privileged container stays in the host's cgroup namespace.
     if input.cgroup_unified && !input.spec.security.privileged {
         namespaces.push(json!({ "type": "cgroup" }));
     }

@@ -88,6 +88,7 @@ pub(crate) fn end(dir: &Path) -> io::Result<()> {
     }
 
     kill(Pid::from_raw(host_pid(dir)?), Signal::SIGKILL)?;
+    // The kernel releases the lock when the process has exited.
     File::open(dir.join(LOCK_FILE))?.lock()
 }
 
@@ -109,6 +110,7 @@ pub(crate) fn spawn_init(dir: &Path, users: Option<&Path>) -> io::Result<()> {
         switch_user(0)?;
     }
 
+    // This affects only children. The first one becomes PID 1 of the new namespace.
     unshare(CloneFlags::CLONE_NEWPID)?;
     let mut command = Command::new("/proc/self/exe");
     command.arg0(NAME).current_dir("/").stdin(lock_file).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -166,6 +168,7 @@ fn drop_privileges() -> io::Result<()> {
 /// Moves this process into a mount namespace that has only an empty, read-only root.
 fn enter_empty_root() -> nix::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
+    // Otherwise the mounts below would propagate to the host.
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
 
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC | MsFlags::MS_RDONLY;
@@ -173,6 +176,7 @@ fn enter_empty_root() -> nix::Result<()> {
     mount(Some(SUBCOMMAND), "/proc", Some("tmpfs"), flags, Some("size=4k,nr_inodes=1"))?;
 
     chdir("/proc")?;
+    // This stacks the old root on the new one, so it can be detached without a directory to hold it.
     pivot_root(".", ".")?;
     umount2(".", MntFlags::MNT_DETACH)?;
     chdir("/")
@@ -183,6 +187,7 @@ fn switch_user(id: u32) -> nix::Result<()> {
     let user = Uid::from_raw(id);
     let group = Gid::from_raw(id);
 
+    // The groups change first, because a process that has left root can no longer change them.
     setgroups(&[])?;
     setresgid(group, group, group)?;
     setresuid(user, user, user)

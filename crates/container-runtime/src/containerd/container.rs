@@ -75,9 +75,11 @@ impl Containerd {
         let rootfs = self.with_idmapped_layers(&record, rootfs).await?;
 
         let started = self.start_task(&record, rootfs).await;
+        // After any other error, a repeated start still needs the mounts.
         if matches!(started, Ok(()) | Err(RuntimeError::Start { .. })) {
             self.remove_idmapped(&record).await?;
         }
+
         started
     }
 
@@ -104,6 +106,7 @@ impl Containerd {
         let Some(task) = self.task(id.as_str()).await? else { return Ok(()) };
 
         let mut has_exited = !is_alive(&task);
+        // A task that was never started has no program that could shut down gracefully.
         if !has_exited && !grace.is_zero() && !is_waiting(&task) {
             self.signal_once(id, stop_signal(&record)).await?;
             if let Ok(result) = timeout(grace, self.wait(id.as_str())).await {
@@ -117,6 +120,8 @@ impl Containerd {
             self.wait(id.as_str()).await?;
         }
 
+        // Read the task before the record. A concurrent `reap` stores the exit before it deletes the task, so one of
+        // them has it.
         let task = self.task(id.as_str()).await?;
         if let Some(record) = self.record(id.as_str()).await? {
             self.reap(&record, task.as_ref()).await?;
@@ -178,7 +183,8 @@ impl Containerd {
         let mut containers = Vec::with_capacity(records.len());
         for record in records {
             let Some(identity) = Identity::from_labels(&record.labels) else { continue };
-            let Some((sandbox, name)) = identity.container.clone() else { continue };
+            let Some(labels::ContainerIdentity { sandbox, name }) = identity.container.clone() else { continue };
+
             // The container was removed during the listing.
             let Some(state) = self.state(&record, tasks.get(&record.id)).await? else { continue };
             containers.push(container(record, identity, sandbox, name, state));
@@ -222,6 +228,7 @@ fn running(record: &Record, task: &Process) -> ContainerState {
 
 fn container(record: Record, identity: Identity, sandbox: SandboxId, name: String, state: ContainerState) -> Container {
     let image_digest = record.labels.get(labels::IMAGE_DIGEST).cloned().unwrap_or_default();
+    // Containers that release 0.2.0 created have no label for the repository digest.
     let repo_digest = record.labels.get(labels::REPO_DIGEST).unwrap_or(&image_digest).clone();
 
     Container {
@@ -251,6 +258,7 @@ pub(super) fn layer_dirs(rootfs: &[Mount]) -> Vec<PathBuf> {
     let mut dirs: Vec<PathBuf> = Vec::new();
     for mount in rootfs {
         let option = |name: &str| mount.options.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('='));
+
         if let Some(upper) = option("upperdir") {
             dirs.push(upper.into());
         }

@@ -50,6 +50,7 @@ impl Containerd {
         match self.prepare_record(container).await {
             Ok(record) => self.create_record(record).await.map(|()| id),
             Err(error) => {
+                // Without a record, no later removal would find these files.
                 if let Err(error) = self.remove_files(&id, volumes_dir).await {
                     warn!(%error, container = %id, "failed to clean up after a failed container creation");
                 }
@@ -127,6 +128,7 @@ impl NewContainer {
             self.relabel_volumes(labels)?;
         }
 
+        // This replaces the mounts' sources, so it must precede the OCI spec.
         if let Some(users) = &self.namespaces.users {
             let idmapped = self.containerd.idmap_volumes(&self.id, &mut self.spec, users);
             idmapped.map_err(RuntimeError::host("prepare the container's volumes"))?;
@@ -143,6 +145,7 @@ impl NewContainer {
             snapshot_key: self.id.to_string(),
             ..Record::default()
         };
+
         if let Some(labels) = &selinux_labels {
             selinux::store(&mut record, labels);
         }
@@ -216,7 +219,7 @@ impl NewContainer {
         let spec = &self.spec;
         let identity = Identity {
             attempt: spec.attempt,
-            container: Some((spec.sandbox.clone(), spec.name.clone())),
+            container: Some(labels::ContainerIdentity { sandbox: spec.sandbox.clone(), name: spec.name.clone() }),
             caller: spec.labels.clone(),
             ..Identity::from_labels(&self.sandbox.labels).ok_or_else(|| no_sandbox(spec))?
         };

@@ -97,16 +97,19 @@ impl Containerd {
             debug!(%error, "cannot create the test container");
             let problem = error.problem(&id);
 
+            // The failure proves something about at most one of the two parts. The other remains untested.
             report.untested.extend([HostPart::Snapshotter, HostPart::OciRuntime]);
             report.untested.retain(|part| problem.as_ref().is_none_or(|problem| problem.part != *part));
             report.problems.extend(problem);
         }
 
         let removed = self.remove_test_containers().await;
+        // The cgroup check may have created a cgroup although no record was created.
         match removed.and(self.remove_test_cgroup(&id).await) {
             Ok(()) | Err(RuntimeError::Unavailable { .. }) => {}
             Err(error) => warn!(%error, id, "cannot remove the test container"),
         }
+
         report
     }
 
@@ -132,6 +135,7 @@ impl Containerd {
             snapshot_key: id.to_owned(),
             ..Record::default()
         };
+
         let request = self.request(CreateContainerRequest { container: Some(record) });
         ContainersClient::new(self.channel()).create(request).await.map_err(CheckError::Record)?;
 
@@ -205,6 +209,7 @@ impl Containerd {
         let namespaces: Value = namespaces.iter().map(|kind| json!({ "type": kind })).collect();
         let mount = |target: &str, kind: &str| json!({ "destination": target, "type": kind, "source": kind });
         let helper = &self.shared.config.helper;
+
         json!({
             "ociVersion": "1.0.2",
             "root": { "path": "rootfs" },
@@ -229,6 +234,7 @@ impl Containerd {
             self.remove_test_cgroup(&record.id).await?;
             self.delete_record(&record.id).await?;
         }
+
         Ok(())
     }
 

@@ -57,6 +57,7 @@ pub(crate) fn full(reference: &str) -> Result<String, RuntimeError> {
         value: reference.to_owned(),
         reason: error.to_string(),
     };
+
     Ok(reference::parse(reference).map_err(invalid)?.whole())
 }
 
@@ -136,6 +137,7 @@ impl Containerd {
     }
 
     pub(super) async fn delete_image(&self, reference: &str) -> Result<(), RuntimeError> {
+        // With `sync`, the call returns only after the garbage collection has freed the image's disk space.
         let request = self.request(DeleteImageRequest { name: full(reference)?, sync: true, target: None });
         match ImagesClient::new(self.channel()).delete(request).await {
             Err(status) if status.code() != Code::NotFound => Err(self.call_error("remove an image")(status)),
@@ -155,6 +157,7 @@ impl Containerd {
     }
 
     async fn details(&self, digest: &str) -> Result<Option<Arc<Details>>, RuntimeError> {
+        // The details of a digest never change, so cached entries need no invalidation.
         if let Some(cached) = self.shared.images.lock().get(digest) {
             return Ok(Some(cached.clone()));
         }
@@ -205,8 +208,8 @@ impl Containerd {
 mod tests {
     use super::*;
 
-    fn check(reference: &str, expect: Option<&str>) {
-        assert_eq!(full(reference).ok().as_deref(), expect, "{reference}");
+    fn check(reference: &str, expected: Option<&str>) {
+        assert_eq!(full(reference).ok().as_deref(), expected, "{reference}");
     }
 
     #[test]

@@ -34,6 +34,7 @@ impl Containerd {
         let operation = operation(self.clone());
 
         let task = tokio::spawn(async move {
+            // The task owns the lock, so that dropping the caller does not release it.
             let _lock = lock;
             operation.await
         });
@@ -46,6 +47,7 @@ impl Containerd {
     }
 
     pub(super) async fn collect_suspected_leaks(&self) -> Result<(), RuntimeError> {
+        // Clear the flag before the search, so that a removal during the search causes another one.
         if !self.shared.may_have_leaks.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
@@ -61,6 +63,7 @@ impl Containerd {
             Ok((shims, names(&config.state.join(stdio::ROOT))?, names(&config.state.join(SANDBOXES))?))
         })
         .await?;
+
         let records = self.list_records(Vec::new()).await?;
         self.adopt_execs();
 
@@ -114,6 +117,7 @@ impl Containerd {
                 continue;
             }
 
+            // The list of records may be outdated, so check again under the lock.
             let _no_creation = self.shared.operations.lock(&id).await;
             if self.record(&id).await?.is_none() {
                 self.remove_namespaces(&SandboxId::from(id)).await?;

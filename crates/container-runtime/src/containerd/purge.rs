@@ -60,6 +60,7 @@ impl Containerd {
 
         let count = images.len();
         for image in images {
+            // The garbage is collected once, after all deletions.
             let request = self.request(DeleteImageRequest { name: image.name, sync: false, target: None });
             if let Err(status) = client.delete(request).await
                 && status.code() != Code::NotFound

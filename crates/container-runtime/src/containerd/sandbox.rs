@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 use tonic::Code;
 
 use super::handlers::{self, RuntimeHandler};
-use super::sandbox_container::{has_container, runs};
+use super::sandbox_container::{has_container, is_ready};
 use super::{Containerd, time};
 use crate::labels::{self, Identity};
 use crate::{ContainerId, HandlerError, RuntimeError, Sandbox, SandboxId, SandboxSpec, oci};
@@ -92,18 +92,18 @@ impl Containerd {
         let tasks = self.tasks_of(records.iter().filter(|record| has_container(record)).collect()).await?;
 
         let sandboxes = records.into_iter().filter_map(|record| {
-            let runs = runs(&record, tasks.get(&record.id));
-            self.sandbox(record, runs)
+            let is_container_ready = is_ready(&record, tasks.get(&record.id));
+            self.sandbox(record, is_container_ready)
         });
         Ok(sandboxes.collect())
     }
 
-    fn sandbox(&self, record: Record, runs: bool) -> Option<Sandbox> {
+    fn sandbox(&self, record: Record, is_container_ready: bool) -> Option<Sandbox> {
         let identity = Identity::from_labels(&record.labels)?;
         let id = SandboxId::from(record.id);
 
         Some(Sandbox {
-            ready: runs && self.shared.pins.is_intact(&id),
+            ready: is_container_ready && self.shared.pins.is_intact(&id),
             id,
             pod: identity.pod,
             attempt: identity.attempt,

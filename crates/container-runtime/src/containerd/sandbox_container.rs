@@ -52,6 +52,7 @@ impl Containerd {
         let Some(record) = self.record(id.as_str()).await?.filter(has_container) else {
             return Ok(());
         };
+
         match self.task(id.as_str()).await? {
             Some(task) if is_running(&task) => return Ok(()),
             Some(_) => self.end_task(id.as_str()).await?,
@@ -65,6 +66,7 @@ impl Containerd {
         let options = ["rbind", "ro"].map(str::to_owned).to_vec();
         let rootfs = vec![Mount { r#type: "bind".to_owned(), source, options, ..Mount::default() }];
         let create = CreateTaskRequest { container_id: record.id.clone(), rootfs, ..CreateTaskRequest::default() };
+
         let sandbox_error = |status: tonic::Status| RuntimeError::Sandbox { message: status.message().to_owned() };
         match self.tasks().create(self.request(create)).await {
             Err(status) if status.code() != Code::AlreadyExists => return Err(sandbox_error(status)),
@@ -108,7 +110,7 @@ pub(super) fn has_container(record: &Record) -> bool {
 }
 
 /// Returns whether the sandbox container is running, or true if none is needed.
-pub(super) fn runs(record: &Record, task: Option<&Process>) -> bool {
+pub(super) fn is_ready(record: &Record, task: Option<&Process>) -> bool {
     !has_container(record) || task.is_some_and(is_running)
 }
 
@@ -130,6 +132,7 @@ fn write_root(dir: &Path) -> std::io::Result<()> {
         fs::create_dir_all(dir.join(mount_point))?;
     }
 
+    // Sandboxes can start concurrently, so each thread writes its own temporary file.
     let temporary = dir.join(format!("{PROGRAM}.{:?}", std::thread::current().id()));
     let mut file = AtomicFile::create_via(&dir.join(PROGRAM), temporary, 0o700)?;
     file.write_all(&program)?;

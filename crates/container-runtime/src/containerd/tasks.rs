@@ -48,6 +48,7 @@ impl Containerd {
 
         let mut tasks = HashMap::new();
         for record in records {
+            // A single query fails if its shim does not respond, whereas the list omits that task.
             let Ok(task) = self.task(&record.id).await else { return self.all_tasks().await };
             tasks.extend(task.map(|task| (record.id.clone(), task)));
         }
@@ -93,6 +94,7 @@ impl Containerd {
             message: Some(message.clone()),
         };
 
+        // Store the exit before the task is deleted, as `reap` does.
         self.label(id, labels::exit_to_labels(&failed)).await?;
         self.delete_task(id).await?;
         Err(RuntimeError::Start { message })
@@ -121,12 +123,15 @@ impl Containerd {
         labels: &BTreeMap<String, String>,
     ) -> Result<(), RuntimeError> {
         let record = self.existing(id).await?;
-        let used = record.labels.get(labels::CGROUP).and_then(|cgroup| self.shared.cgroups.memory(Path::new(cgroup)));
-        if let Some(used) = used
+
+        let used_bytes =
+            record.labels.get(labels::CGROUP).and_then(|cgroup| self.shared.cgroups.memory(Path::new(cgroup)));
+        // The kernel would enforce such a limit by killing the container, or reject it with EBUSY on cgroup v1.
+        if let Some(used_bytes) = used_bytes
             && let Some(limit) = resources.memory_bytes_max
-            && used > limit
+            && used_bytes > limit
         {
-            let message = format!("attempting to set memory limit ({limit}) below current usage ({used})");
+            let message = format!("attempting to set memory limit ({limit}) below current usage ({used_bytes})");
             return Err(RuntimeError::Refused { call: "resize a container", message });
         }
 
@@ -181,6 +186,7 @@ impl Containerd {
             message: None,
         };
 
+        // Store the exit first, because the task's deletion discards its exit code.
         self.label(&record.id, labels::exit_to_labels(&exit)).await?;
         self.delete_task(&record.id).await?;
         Ok(exit)
@@ -258,7 +264,7 @@ mod tests {
 
     #[test]
     fn permanent_start_failures_are_the_containers_fault() {
-        let check = |status: Status, expect: bool| assert_eq!(is_the_containers_fault(&status), expect, "{status}");
+        let check = |status: Status, expected: bool| assert_eq!(is_the_containers_fault(&status), expected, "{status}");
         check(Status::unknown("OCI runtime create failed: exec: \"x\": not found"), true);
         check(Status::unknown("failed to start shim: mkdir /run/containerd/task/mesh/a: file exists"), true);
         check(Status::unknown("context deadline exceeded"), false);

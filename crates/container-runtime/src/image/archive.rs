@@ -117,13 +117,13 @@ pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
     let mut images = Vec::new();
     if let Some(index) = tar.json::<Index>("index.json")? {
         for entry in best_entries(&index) {
-            if let Some(image) = layout(&mut tar, entry)? {
+            if let Some(image) = read_layout_entry(&mut tar, entry)? {
                 merge(&mut images, image);
             }
         }
     } else if let Some(saved) = tar.json::<Vec<DockerSaveEntry>>("manifest.json")? {
         for entry in saved.iter().take(IMAGES_MAX) {
-            images.push(docker(&mut tar, entry)?);
+            images.push(read_docker_entry(&mut tar, entry)?);
         }
     } else {
         return Err(ArchiveError::Unknown);
@@ -157,9 +157,12 @@ fn merge(images: &mut Vec<ArchivedImage>, image: ArchivedImage) {
 }
 
 /// Reads an entry of an OCI layout. Returns `None` if it is for another platform.
-fn layout(tar: &mut Tar<impl Read + Seek>, entry: &Descriptor) -> Result<Option<ArchivedImage>, ArchiveError> {
+fn read_layout_entry(
+    tar: &mut Tar<impl Read + Seek>,
+    entry: &Descriptor,
+) -> Result<Option<ArchivedImage>, ArchiveError> {
     let names = entry.image_name().into_iter().collect();
-    let Some((target, manifest_bytes)) = manifest(tar, entry)? else { return Ok(None) };
+    let Some((target, manifest_bytes)) = resolve_manifest(tar, entry)? else { return Ok(None) };
     let manifest: Manifest = parse(&target.digest, &manifest_bytes)?;
     let config_bytes = tar.blob(&manifest.config.digest)?;
 
@@ -178,7 +181,7 @@ fn layout(tar: &mut Tar<impl Read + Seek>, entry: &Descriptor) -> Result<Option<
 }
 
 /// Resolves an entry through any indexes to its manifest.
-fn manifest(
+fn resolve_manifest(
     tar: &mut Tar<impl Read + Seek>,
     entry: &Descriptor,
 ) -> Result<Option<(Descriptor, Vec<u8>)>, ArchiveError> {
@@ -202,7 +205,7 @@ fn manifest(
 }
 
 /// Reads an entry of a `docker save` archive and generates its manifest.
-fn docker(tar: &mut Tar<impl Read + Seek>, saved: &DockerSaveEntry) -> Result<ArchivedImage, ArchiveError> {
+fn read_docker_entry(tar: &mut Tar<impl Read + Seek>, saved: &DockerSaveEntry) -> Result<ArchivedImage, ArchiveError> {
     let mut layers = Vec::new();
     let mut offsets = Vec::new();
     for name in &saved.layers {
@@ -282,6 +285,7 @@ impl<R: Read + Seek> Tar<R> {
         let mut last_name = None;
         let mut archive = tar::Archive::new(file);
         for entry in archive.entries_with_seek()? {
+            // The tar crate reports an invalid header as an I/O error without an OS error code.
             let entry = entry.map_err(|error| match (error.raw_os_error(), last_name.take()) {
                 (Some(_), _) => ArchiveError::Io(error),
                 (None, Some(last_name)) => ArchiveError::Truncated(last_name),
@@ -289,17 +293,20 @@ impl<R: Read + Seek> Tar<R> {
             })?;
 
             let name = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
+            // Entries are skipped by seeking, which does not notice the end of the file.
             if entry.raw_file_position().saturating_add(entry.size()) > length {
                 return Err(ArchiveError::Truncated(name));
             }
             last_name = Some(name.clone());
 
+            // `docker save` stores a repeated layer as a link to the first copy.
             if let Some(target) = entry.link_name()? {
                 let dir = Path::new(&name).parent().unwrap_or(Path::new(""));
                 links.insert(name.clone(), normalize(&dir.join(target)));
             } else {
                 entries.insert(name, Extent { offset: entry.raw_file_position(), size: entry.size() });
             }
+
             if entries.len() + links.len() > ENTRIES_MAX {
                 return Err(damaged("list of files", "is too long"));
             }

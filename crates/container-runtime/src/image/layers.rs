@@ -34,6 +34,7 @@ pub(crate) fn read(layers: &[PathBuf], path: &str, bytes_max: u64) -> Option<Str
     let layers: Vec<File> = layers.iter().filter_map(|layer| File::open(layer).ok()).collect();
 
     let mut text = Vec::new();
+    // The extra byte shows whether the file exceeds the limit.
     find(&layers, Path::new(path))?.take(bytes_max + 1).read_to_end(&mut text).ok()?;
     if text.len() as u64 > bytes_max {
         text.truncate(text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
@@ -111,6 +112,7 @@ fn lookup<'a>(layers: &'a [File], path: &Path) -> Option<(&'a File, fs::Metadata
             let Some(entry) = open(layer, &prefix, OFlag::O_PATH) else { continue };
             let metadata = entry.metadata().ok()?;
             let is_whiteout = metadata.file_type().is_char_device() && metadata.rdev() == 0;
+            // Only directories merge with the layers above them.
             if is_whiteout || (top.is_some() && !metadata.is_dir()) {
                 break;
             }
@@ -153,15 +155,17 @@ mod tests {
 
     /// Builds layers from top to bottom. Entries are `path=text`, `path->target`, `path!` for a whiteout, and `path/`
     /// for an opaque directory.
-    fn check(layers: &[&[&str]], path: &str, expect: Option<&str>) {
+    fn check(layers: &[&[&str]], path: &str, expected: Option<&str>) {
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("passwd"), "of the host").expect("a file");
+
         let dirs: Vec<PathBuf> = (0..layers.len()).map(|at| dir.path().join(at.to_string())).collect();
         for (dir, entries) in dirs.iter().zip(layers) {
             fs::create_dir(dir).expect("a directory");
             entries.iter().for_each(|entry| make(dir, entry));
         }
-        assert_eq!(read(&dirs, path, 8).as_deref(), expect, "{layers:?}");
+
+        assert_eq!(read(&dirs, path, 8).as_deref(), expected, "{layers:?}");
     }
 
     pub(super) fn make(dir: &Path, entry: &str) {
@@ -170,6 +174,7 @@ mod tests {
             fs::create_dir_all(path.parent().expect("it is below the layer")).expect("a directory");
             path
         };
+
         if let Some((path, target)) = entry.split_once("->") {
             symlink(target, at(path)).expect("a link");
         } else if let Some((path, text)) = entry.split_once('=') {

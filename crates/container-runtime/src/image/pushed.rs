@@ -89,6 +89,7 @@ impl PushedName {
             "docker.io" => parsed.repository().strip_prefix("library/").unwrap_or(parsed.repository()),
             _ => parsed.repository(),
         };
+
         Self::new(namespace, &format!("{repository}:{tag}"))
     }
 
@@ -236,14 +237,15 @@ mod tests {
 
     #[test]
     fn local_names_move_into_the_namespace() {
-        let check = |local: &str, expect: Result<&str, &str>| match (PushedName::of_local(local, "dev"), expect) {
-            (Ok(name), Ok(expect)) => {
-                assert_eq!(name.to_string(), expect);
-                assert_eq!(PushedName::parse(expect), Some((name, None)));
+        let check = |local: &str, expected: Result<&str, &str>| match (PushedName::of_local(local, "dev"), expected) {
+            (Ok(name), Ok(expected)) => {
+                assert_eq!(name.to_string(), expected);
+                assert_eq!(PushedName::parse(expected), Some((name, None)));
             }
-            (Err(error), Err(expect)) => assert!(error.to_string().contains(expect), "{error}"),
+            (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
             (got, _) => panic!("{local}: {got:?}"),
         };
+
         check("app", Ok("mesh.internal/dev/app:latest"));
         check("docker.io/library/app:1", Ok("mesh.internal/dev/app:1"));
         check("localhost/app:1", Ok("mesh.internal/dev/app:1"));
@@ -259,6 +261,7 @@ mod tests {
         for (namespace, name) in [("a/b", "app:1"), ("", "app:1"), ("a", "../b/app:1"), ("a", "app"), ("a", "/x:1")] {
             assert!(PushedName::new(namespace, name).is_err(), "{namespace} {name}");
         }
+
         assert!(is_pushed("mesh.internal/x") && !is_pushed("mesh.internal.test/a/x") && !is_pushed("mesh.internal"));
     }
 

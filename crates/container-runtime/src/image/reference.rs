@@ -44,6 +44,7 @@ pub(crate) fn parse(text: &str) -> Result<Reference, ParseError> {
     if repository.len() > NAME_BYTES_MAX {
         return Err(ParseError::NameTooLong);
     }
+
     if let Some((algorithm, digits)) = digest.and_then(|digest| digest.split_once(':')) {
         let (_, length) = DIGESTS.iter().find(|(name, _)| *name == algorithm).ok_or(ParseError::DigestUnsupported)?;
         if digits.len() != *length {
@@ -155,6 +156,7 @@ mod tests {
     fn fills_in_defaults() {
         let digest = "a".repeat(64);
         let check = |text: &str, expect: &str| assert_eq!(parse(text).expect(text).whole(), expect);
+
         check("busybox", "docker.io/library/busybox:latest");
         check("index.docker.io/team/app", "docker.io/team/app:latest");
         check("test:5000/repo", "test:5000/repo:latest");

@@ -90,6 +90,7 @@ impl Registry {
         let repo_digest = sha256(&bytes);
 
         for _ in 0..DEPTH_MAX {
+            // A response's media type is not consulted. A document that is not an index must be a manifest.
             let Ok(index) = go_json::from_slice::<Index>(&bytes) else {
                 let manifest = self.parse_manifest(&bytes)?;
                 let config_bytes = self.read(Resource::Blob { digest: &manifest.config.digest, offset: 0 }).await?;

@@ -183,6 +183,8 @@ impl Cgroups {
     /// Fails if a process does not exit within [`EXIT_TIMEOUT`].
     pub(crate) fn remove(&self, cgroup: &Path) -> io::Result<()> {
         let cgroup = relative(cgroup);
+
+        // The empty path is the root cgroup, which holds the whole machine's processes.
         if cgroup.as_os_str().is_empty() {
             return Ok(());
         }
@@ -340,6 +342,7 @@ fn remove_tree(cgroup: &Path, depth: usize) -> io::Result<()> {
 
 pub(super) fn kill_all(cgroup: &Path) {
     let members = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+    // A process outside this PID namespace is listed as 0, and signalling 0 would kill our own process group.
     for pid in members.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 1) {
         // The process may have exited already. If the kill fails otherwise, removing the cgroup reports an error.
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
@@ -354,14 +357,15 @@ pub(super) fn relative(cgroup: &Path) -> &Path {
 mod tests {
     use super::*;
 
-    fn check(files: &[(&str, &str)], expect: bool) {
+    fn check(files: &[(&str, &str)], expected: bool) {
         let root = tempfile::tempdir().expect("a directory");
         for (name, text) in files {
             let path = root.path().join(name);
             fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
             fs::write(path, text).expect("writes");
         }
-        assert_eq!(Cgroups::at(root.path()).oom_killed(Path::new("/pod/c")), expect, "{files:?}");
+
+        assert_eq!(Cgroups::at(root.path()).oom_killed(Path::new("/pod/c")), expected, "{files:?}");
     }
 
     #[test]
@@ -370,30 +374,35 @@ mod tests {
         for hierarchy in ["memory", "cpu"] {
             fs::create_dir_all(root.path().join(hierarchy).join("pod/c/inner")).expect("creates the directory");
         }
-        let groups = Cgroups::at(root.path());
-        groups.remove(Path::new("/pod")).expect("removed");
-        groups.remove(Path::new("/pod")).expect("removal is idempotent");
+
+        let cgroups = Cgroups::at(root.path());
+        cgroups.remove(Path::new("/pod")).expect("removed");
+        cgroups.remove(Path::new("/pod")).expect("removal is idempotent");
         assert!(!root.path().join("memory/pod").exists() && !root.path().join("cpu/pod").exists());
     }
 
     #[test]
     fn removes_cgroup_after_last_process_exits_as_root() {
-        let (groups, cgroup) = (Cgroups::detect(), PathBuf::from(format!("/mesh-test-{}-left", std::process::id())));
-        let cgroup_dirs: Vec<PathBuf> = match &groups {
+        let cgroups = Cgroups::detect();
+        let cgroup = PathBuf::from(format!("/mesh-test-{}-left", std::process::id()));
+
+        let cgroup_dirs: Vec<PathBuf> = match &cgroups {
             Cgroups::Unified(root) => vec![root.clone()],
             Cgroups::PerController(root) => CONTROLLERS.iter().map(|controller| root.join(controller)).collect(),
         };
         let cgroup_dirs: Vec<PathBuf> =
             cgroup_dirs.into_iter().map(|cgroup_dir| cgroup_dir.join(relative(&cgroup))).collect();
-        groups.set_limits(&cgroup, &Resources::default()).expect("this test needs a writable cgroup file system");
-        let mut running = std::process::Command::new("sleep").arg("60").spawn().expect("the process starts");
+        cgroups.set_limits(&cgroup, &Resources::default()).expect("this test needs a writable cgroup file system");
+
+        let mut process = std::process::Command::new("sleep").arg("60").spawn().expect("the process starts");
         for cgroup_dir in &cgroup_dirs {
-            fs::write(cgroup_dir.join("cgroup.procs"), running.id().to_string()).expect("the process is moved");
+            fs::write(cgroup_dir.join("cgroup.procs"), process.id().to_string()).expect("the process is moved");
         }
-        let waits = thread::spawn(move || running.wait());
-        groups.remove(&cgroup).expect("removed");
+        let waiter = thread::spawn(move || process.wait());
+
+        cgroups.remove(&cgroup).expect("removed");
         assert!(cgroup_dirs.iter().all(|cgroup_dir| !cgroup_dir.exists()));
-        assert!(!waits.join().expect("no panic").expect("the process exited").success());
+        assert!(!waiter.join().expect("no panic").expect("the process exited").success());
     }
 
     #[test]
@@ -406,11 +415,13 @@ mod tests {
             memory_bytes_max: Some(1 << 20),
             ..Resources::default()
         };
+
         let read = |file: &str| fs::read_to_string(root.path().join(file)).unwrap_or_default();
         for controller in CONTROLLERS {
             fs::create_dir(root.path().join(controller)).expect("creates the directory");
             fs::write(root.path().join(controller).join("tasks"), "").expect("writes");
         }
+
         Cgroups::at(root.path()).set_limits(Path::new("/pods/a"), &resources).expect("bound");
         assert_eq!(
             (read("cpu/pods/a/cpu.shares"), read("cpu/pods/a/cpu.cfs_quota_us")),
@@ -420,9 +431,10 @@ mod tests {
             (read("memory/pods/a/memory.limit_in_bytes"), read("pids/pods/a/pids.max")),
             ("1048576".into(), "max".into())
         );
+
         fs::write(root.path().join("cgroup.controllers"), "cpu memory pids").expect("writes");
-        let open = Resources { memory_bytes_max: None, ..resources.clone() };
-        Cgroups::at(root.path()).set_limits(Path::new("/pods/b"), &open).expect("bound");
+        let unlimited_memory = Resources { memory_bytes_max: None, ..resources.clone() };
+        Cgroups::at(root.path()).set_limits(Path::new("/pods/b"), &unlimited_memory).expect("bound");
         assert_eq!((read("pods/b/cpu.weight"), read("pods/b/cpu.max")), ("39".into(), "50000 100000".into()));
         assert_eq!(read("pods/b/memory.max"), "max");
     }
@@ -434,25 +446,28 @@ mod tests {
         fs::write(root.path().join("cgroup.controllers"), "cpu").expect("writes");
         fs::create_dir(&parent).expect("creates the directory");
         fs::set_permissions(&parent, fs::Permissions::from_mode(0o700)).expect("sets the mode");
+
         Cgroups::at(root.path()).set_limits(Path::new("/pods/a"), &Resources::default()).expect("bound");
         assert_eq!(fs::metadata(parent).expect("exists").permissions().mode() & 0o777, 0o755);
     }
 
     #[test]
     fn huge_page_limits_use_the_hugetlb_hierarchy() {
-        let check = |there: &[(&str, &str)], dir: &str, runtime_can: bool| {
+        let check = |files: &[(&str, &str)], dir: &str, has_huge_pages: bool| {
             let root = tempfile::tempdir().expect("a directory");
-            for (name, text) in there {
+            for (name, text) in files {
                 let path = root.path().join(name);
                 fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
                 fs::write(path, text).expect("writes");
             }
-            let groups = Cgroups::at(root.path());
-            let bound = Resources { huge_pages: Some(Default::default()), ..Resources::default() };
-            groups.set_limits(Path::new("/pod"), &bound).expect("bound");
-            assert!(dir.is_empty() || root.path().join(dir).join("pod").exists(), "{there:?}");
-            assert_eq!(groups.has_huge_pages(), runtime_can, "{there:?}");
+
+            let cgroups = Cgroups::at(root.path());
+            let limits = Resources { huge_pages: Some(Default::default()), ..Resources::default() };
+            cgroups.set_limits(Path::new("/pod"), &limits).expect("bound");
+            assert!(dir.is_empty() || root.path().join(dir).join("pod").exists(), "{files:?}");
+            assert_eq!(cgroups.has_huge_pages(), has_huge_pages, "{files:?}");
         };
+
         check(&[("cgroup.controllers", "cpu hugetlb\n")], ".", true);
         check(&[("cgroup.controllers", "cpu\n")], ".", false);
         check(&[("hugetlb/tasks", "")], "hugetlb", true);

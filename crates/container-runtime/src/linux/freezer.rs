@@ -66,6 +66,7 @@ impl Frozen {
     /// Fails with [`io::ErrorKind::TimedOut`] if they do not stop in time.
     pub fn freeze(directories: &[PathBuf], limit: Duration) -> io::Result<Self> {
         let mut command = Command::new("/proc/self/exe");
+        // In its own process group, the helper does not get the signals that a terminal sends to Mesh.
         command.arg0("mesh").arg(SUBCOMMAND).arg(limit.as_millis().to_string()).args(directories).process_group(0);
         let helper = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let mut frozen = Self { helper, directories: directories.to_vec() };
@@ -141,6 +142,7 @@ pub(crate) fn run_helper(mut arguments: impl Iterator<Item = OsString>) -> Resul
 /// Freezes the cgroups, reports that on stdout, and waits until stdin closes.
 fn hold(directories: &[PathBuf], deadline: Instant) -> io::Result<()> {
     let (closed, on_close) = std::sync::mpsc::channel();
+    // A read from stdin has no timeout, so a thread waits for it.
     thread::Builder::new().spawn(move || closed.send(io::stdin().read(&mut [0]).is_ok()))?;
 
     while !directories.iter().all(|dir| is_frozen(dir)) {
@@ -155,6 +157,7 @@ fn hold(directories: &[PathBuf], deadline: Instant) -> io::Result<()> {
 
     writeln!(io::stdout())?;
     on_close.recv_timeout(deadline.saturating_duration_since(Instant::now())).map_err(|_| io::ErrorKind::TimedOut)?;
+
     if !directories.iter().all(|dir| is_frozen(dir)) {
         return Err(io::Error::other("another process thawed them"));
     }

@@ -78,11 +78,12 @@ impl PinnedNamespaces {
             return Ok(());
         }
 
+        // Discard what an interrupted attempt, a reboot or a dead init process has left.
         self.remove(id)?;
         let dir = self.dir(id);
         fs::create_dir_all(&dir)?;
 
-        let held = spec.namespaces.users.as_ref().map(|users| self.hold(users)).transpose()?;
+        let holder = spec.namespaces.users.as_ref().map(|users| self.hold(users)).transpose()?;
         if spec.namespaces.shared_pid {
             pause::start(&self.helper, &dir, spec.namespaces.users.as_ref())?;
         }
@@ -91,7 +92,7 @@ impl PinnedNamespaces {
         // Namespaces are per thread, so use a temporary thread to enter the new ones.
         let thread = thread::Builder::new()
             .name("namespaces".into())
-            .spawn(move || create_and_pin(&dir, &spec, held.as_ref()))?;
+            .spawn(move || create_and_pin(&dir, &spec, holder.as_ref()))?;
         thread.join().map_err(|_| io::Error::other("the thread that creates namespaces panicked"))??;
 
         fs::write(self.dir(id).join(MARKER), boot_id()?)
@@ -154,26 +155,26 @@ fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Moves this thread into a new namespace, or into the one in `held`.
-fn enter(kind: CloneFlags, name: &str, held: Option<&NamespaceHolder>) -> io::Result<()> {
-    match held {
-        Some(held) => setns(File::open(held.namespace(name))?, kind)?,
+/// Moves this thread into a new namespace, or into the one in `holder`.
+fn enter(kind: CloneFlags, name: &str, holder: Option<&NamespaceHolder>) -> io::Result<()> {
+    match holder {
+        Some(holder) => setns(File::open(holder.namespace(name))?, kind)?,
         None => unshare(kind)?,
     }
     Ok(())
 }
 
 /// Creates and pins a sandbox's namespaces. The calling thread stays in them.
-fn create_and_pin(dir: &Path, spec: &SandboxSpec, held: Option<&NamespaceHolder>) -> io::Result<()> {
+fn create_and_pin(dir: &Path, spec: &SandboxSpec, holder: Option<&NamespaceHolder>) -> io::Result<()> {
     if let Some(network) = &spec.namespaces.network {
         setns(File::open(network)?, CloneFlags::CLONE_NEWNET)?;
-        enter(CloneFlags::CLONE_NEWUTS, UTS, held)?;
+        enter(CloneFlags::CLONE_NEWUTS, UTS, holder)?;
         sethostname(&spec.hostname)?;
         pin(dir, UTS)?;
     }
 
     if !spec.namespaces.host_ipc {
-        enter(CloneFlags::CLONE_NEWIPC, IPC, held)?;
+        enter(CloneFlags::CLONE_NEWIPC, IPC, holder)?;
         pin(dir, IPC)?;
 
         let shm = dir.join(SHM);

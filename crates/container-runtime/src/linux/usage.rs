@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn v1_and_v2_report_the_same_usage() {
-        let expect = CgroupUsage {
+        let expected = CgroupUsage {
             cpu_nanos: 5_000_000,
             periods: 9,
             throttled: 2,
@@ -116,6 +116,7 @@ mod tests {
             page_faults: (11, 1),
             oom_kills: 2,
         };
+
         let unified = Files {
             cpu: "usage_usec 5000\nuser_usec 1\nnr_periods 9\nnr_throttled 2\nthrottled_usec 7\n".to_owned(),
             memory: "4096\n".to_owned(),
@@ -124,8 +125,9 @@ mod tests {
             pids: "3\n".to_owned(),
             ..Files::default()
         };
-        assert_eq!(unified.read(true), Some(expect));
-        let old = Files {
+        assert_eq!(unified.read(true), Some(expected));
+
+        let v1 = Files {
             cpu: "nr_periods 9\nnr_throttled 2\nthrottled_time 7000\n".to_owned(),
             cpu_nanos: "5000000\n".to_owned(),
             memory: "4096\n".to_owned(),
@@ -135,7 +137,8 @@ mod tests {
             memory_events: "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n".to_owned(),
             pids: "3\n".to_owned(),
         };
-        assert_eq!(old.read(false), Some(expect));
+        assert_eq!(v1.read(false), Some(expected));
+
         assert_eq!(Files::default().read(true), None);
     }
 }

@@ -58,6 +58,7 @@ impl UserNamespace for UserNamespaceSpec {
             fs::write(holder.proc_dir().join(file), &map)?;
         }
 
+        // The bind mount keeps the namespace alive after the helper has exited.
         File::create(&self.path)?;
         Ok(mount(Some(&holder.namespace("user")), &self.path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
     }

@@ -84,10 +84,12 @@ impl Watchdog {
         let needs_helper = has_deadline(&groups);
         let path = self.dir.join(FILE);
 
+        // Without groups, a missing file need not be created.
         let is_current = if path.exists() { self.written.as_ref() == Some(&groups) } else { groups.is_empty() };
         if !is_current {
             let contents = Contents { boot: boot()?, groups };
             fs::create_dir_all(&self.dir)?;
+            // The deadlines end with this boot, so the file needs no sync.
             atomic::write_unsynced(&path, &serde_json::to_vec(&contents)?, 0o644)?;
             self.written = Some(contents.groups);
         }
@@ -98,6 +100,8 @@ impl Watchdog {
     fn ensure_running(&self) -> io::Result<()> {
         let Some(program) = &self.program else { return Ok(()) };
         let lock = File::open(&self.dir)?;
+
+        // A running helper holds the lock, and will read the new deadlines by itself.
         if !try_lock(&lock)? {
             return Ok(());
         }
@@ -109,6 +113,7 @@ impl Watchdog {
         let mut helper = command.stdin(lock).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
 
         let output = helper.stdout.take();
+        // The thread reaps the helper, which would otherwise remain as a zombie.
         thread::Builder::new().name("watchdog".into()).spawn(move || helper.wait())?;
 
         // The helper prints one byte once it has read the deadlines.

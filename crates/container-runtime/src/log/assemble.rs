@@ -50,14 +50,16 @@ impl Assembler {
 mod tests {
     use super::*;
 
-    fn check(reads: &[&[u8]], expect: &[(bool, usize)]) {
-        let (mut assembler, mut out) = (Assembler::new(Stream::Stdout), Vec::new());
+    fn check(reads: &[&[u8]], expected: &[(bool, usize)]) {
+        let mut assembler = Assembler::new(Stream::Stdout);
+        let mut out = Vec::new();
         reads.iter().for_each(|read| assembler.push(read, "t", &mut out));
         assembler.finish("t", &mut out);
+
         let lines = out.split_inclusive(|byte| *byte == b'\n').map(|line| &line[..line.len() - 1]);
         let entries = lines.map(|line| Entry::parse(line).expect("an entry"));
         let found: Vec<(bool, usize)> = entries.map(|entry| (entry.partial, entry.content.len())).collect();
-        assert_eq!(found, expect);
+        assert_eq!(found, expected);
     }
 
     #[test]

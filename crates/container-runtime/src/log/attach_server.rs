@@ -108,15 +108,18 @@ mod tests {
         let path = dir.path().join("deep/door");
         let mut server = AttachServer::open(&path).expect("opens");
         server.broadcast(Stream::Stdout, b"missed");
-        let mut listener = UnixStream::connect(&path).expect("connects");
+
+        let mut client = UnixStream::connect(&path).expect("connects");
         server.accept();
         let mut greeting = [1; HEAD_BYTES];
-        listener.read_exact(&mut greeting).expect("the greeting arrives");
+        client.read_exact(&mut greeting).expect("the greeting arrives");
         assert_eq!(greeting, GREETING);
+
         server.broadcast(Stream::Stderr, b"heard");
         drop(server);
+
         let mut received = [0; HEAD_BYTES + 5];
-        listener.read_exact(&mut received).expect("hears");
+        client.read_exact(&mut received).expect("hears");
         assert_eq!(&received, b"\x02\0\0\0\x05heard");
         assert!(!path.exists());
     }

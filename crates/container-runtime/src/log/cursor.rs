@@ -68,6 +68,7 @@ impl LogCursor {
                 Tail::TooShort(lines) => count -= lines,
             }
 
+            // An older file may have been pruned since the listing. The log then starts with this one.
             let older = rotated.pop().map(|number| File::open(rotate::numbered(path, number)));
             let Some(Ok(older)) = older else {
                 cursor.file.seek(SeekFrom::Start(0))?;
@@ -247,18 +248,20 @@ fn last_lines(file: &mut File, count: u64) -> io::Result<Tail> {
 mod tests {
     use super::*;
 
-    fn check(lines: &[(&str, bool)], count: u64, expect: Result<&str, u64>) {
+    fn check(lines: &[(&str, bool)], count: u64, expected: Result<&str, u64>) {
         let entry =
             |(content, partial): &(&str, bool)| format!("t stdout {} {content}\n", if *partial { "P" } else { "F" });
         let text: String = lines.iter().map(entry).collect();
+
         let mut file = tempfile::tempfile().expect("a file");
         io::Write::write_all(&mut file, text.as_bytes()).expect("writes");
         file.rewind().expect("rewinds");
+
         let found = match last_lines(&mut file, count).expect("reads") {
             Tail::StartsAt(start) => Ok(&text[start as usize..]),
             Tail::TooShort(lines) => Err(lines),
         };
-        assert_eq!(found, expect, "{count} of {text:?}");
+        assert_eq!(found, expected, "{count} of {text:?}");
     }
 
     #[test]
@@ -269,12 +272,13 @@ mod tests {
         let lines = |from: u32| (from..from + 10_000).map(|at| format!("{at:06} stdout F x\n")).collect::<String>();
         fs::write(rotate::numbered(&path, 1), lines(0)).expect("writes");
         fs::write(&path, lines(10_000)).expect("writes");
+
         for (since, read_max) in
             [(0, 10_000), (5_000, 4_000), (9_999, 4_000), (10_001, 4_000), (19_999, 4_000), (30_000, 4_000)]
         {
-            let mut chain = LogCursor::open_since(&path, &format!("{since:06}")).expect("opens");
+            let mut cursor = LogCursor::open_since(&path, &format!("{since:06}")).expect("opens");
             let mut read = Vec::new();
-            chain.file.read_to_end(&mut read).expect("reads");
+            cursor.file.read_to_end(&mut read).expect("reads");
             let first: u32 = String::from_utf8_lossy(&read[..6]).parse().expect("the start of a line");
             assert!(first <= since && since.min(19_999) - first <= read_max, "{since}: from {first}");
         }

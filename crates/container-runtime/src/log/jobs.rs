@@ -105,12 +105,14 @@ impl LogJobs {
             // This ends a stream that the shim never opened.
             let _ = OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(dir.join(name));
         }
+        // The wait below can be long, and must not hold up other containers' jobs.
         drop(logger);
 
         // The logger holds the job's lock until it has written all output.
         if let Ok(job) = job {
             job.lock()?;
         }
+
         Ok(())
     }
 
@@ -119,6 +121,7 @@ impl LogJobs {
         let failure = match logger.as_mut().map(|connection| request(connection, job)) {
             Some(Ok(failure)) => failure,
             None | Some(Err(_)) => {
+                // Closing the connection lets a logger that is still alive exit once its jobs are done.
                 *logger = None;
                 let (connection, failure) = self.spawn(job)?;
                 *logger = Some(connection);
@@ -134,8 +137,10 @@ impl LogJobs {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         let theirs = OwnedFd::from(theirs);
+
         let mut command = Command::new(&self.program);
         progress::share_with(&mut command);
+
         let mut child = command
             .args([SUBCOMMAND, SHARED])
             .process_group(0)

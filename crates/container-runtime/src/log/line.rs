@@ -57,6 +57,7 @@ impl<'a> Entry<'a> {
             b"F" => false,
             _ => return None,
         };
+
         Some(Self { time, stream, partial, content: fields.next()? })
     }
 
@@ -80,10 +81,11 @@ pub(super) fn format_time(time: Timestamp) -> String {
 mod tests {
     use super::*;
 
-    fn check(line: &str, expect: Option<(bool, &str)>) {
+    fn check(line: &str, expected: Option<(bool, &str)>) {
         let entry = Entry::parse(line.as_bytes());
         let found = entry.map(|entry| (entry.partial, std::str::from_utf8(entry.content).expect("text")));
-        assert_eq!(found, expect, "{line}");
+        assert_eq!(found, expected, "{line}");
+
         if let Some(entry) = entry {
             let mut written = Vec::new();
             entry.write(&mut written);

@@ -55,6 +55,8 @@ fn start_job<'scope>(scope: &'scope Scope<'scope, '_>, path: PathBuf) -> io::Res
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };
+
+    // A logger removes a finished job before it unlocks it, so a job that is unlocked and gone is done.
     match job.try_lock() {
         Ok(()) if path.exists() => {}
         Ok(()) | Err(TryLockError::WouldBlock) => return Ok(()),
@@ -68,6 +70,7 @@ fn start_job<'scope>(scope: &'scope Scope<'scope, '_>, path: PathBuf) -> io::Res
         let _ = pump.run().and_then(|()| fs::remove_file(&path));
         drop(job);
     };
+
     thread::Builder::new().spawn_scoped(scope, run).map(drop)
 }
 

@@ -105,6 +105,7 @@ impl Pump {
         while !self.sources.is_empty() {
             let mut ready = self.wait()?.into_iter();
 
+            // `copy` needs all of `self`, so the sources are moved out meanwhile.
             let mut sources = std::mem::take(&mut self.sources);
             sources.retain_mut(|source| {
                 let is_ready = ready.next() == Some(true);

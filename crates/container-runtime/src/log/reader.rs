@@ -92,6 +92,7 @@ impl LogReader {
     /// Fails on an I/O error, after which the reader is unusable.
     pub async fn next(&mut self) -> Result<Option<Bytes>, LogError> {
         loop {
+            // Clear the notification before reading, so that a write during the read causes another one.
             if let Some(changed) = &mut self.changed {
                 changed.mark_unchanged();
             }
@@ -101,13 +102,14 @@ impl LogReader {
                 blocking(move || position.read().map(|read| (position, read))).await.map_err(LogError::Io)?;
             let Read { output, step } = read;
 
-            let ended = position.is_full() || step == Step::Ended || (step == Step::CaughtUp && self.changed.is_none());
-            self.position = (!ended).then_some(position);
+            let is_at_end = step == Step::Ended || (step == Step::CaughtUp && self.changed.is_none());
+            let has_ended = position.is_full() || is_at_end;
+            self.position = (!has_ended).then_some(position);
 
             if !output.is_empty() {
                 return Ok(Some(output.into()));
             }
-            if !ended
+            if !has_ended
                 && step == Step::CaughtUp
                 && let Some(changed) = &mut self.changed
             {
@@ -169,7 +171,7 @@ impl Position {
             && let Some(end) = rest.iter().position(|byte| *byte == b'\n')
         {
             if let Some(entry) = Entry::parse(&rest[..end]) {
-                self.show(&entry, &mut output);
+                self.append_entry(&entry, &mut output);
                 self.lines_left -= u64::from(!entry.partial);
             }
             rest = &rest[end + 1..];
@@ -183,7 +185,7 @@ impl Position {
         Ok(Read { output, step })
     }
 
-    fn show(&mut self, entry: &Entry<'_>, output: &mut Vec<u8>) {
+    fn append_entry(&mut self, entry: &Entry<'_>, output: &mut Vec<u8>) {
         if self.stream.is_some_and(|stream| stream != entry.stream) {
             return;
         }
@@ -231,9 +233,11 @@ mod tests {
         let path = dir.path().join("0.log");
         let mut file = File::create(&path).expect("a file");
         file.write_all(log.concat().as_bytes()).expect("writes");
+
         let watcher = LogWatcher::new().expect("inotify");
         let mut reader = LogReader::open(&path, options, &watcher).await.expect("a log");
         file.write_all(meanwhile.as_bytes()).expect("writes");
+
         let mut text = Vec::new();
         while let Some(part) = reader.next().await.expect("reads") {
             text.extend_from_slice(&part);
@@ -246,6 +250,7 @@ mod tests {
         let log = [entry(1, "stdout F a"), entry(2, "stdout F b"), entry(3, "stderr P c")];
         let last = |tail| ReadOptions { tail: Some(tail), ..ReadOptions::default() };
         let more = entry(4, "stderr F d") + &entry(5, "stdout F e");
+
         assert_eq!(read(last(0), &log, &more).await, "");
         assert_eq!(read(last(1), &log[..2], &more).await, "b\n");
         assert_eq!(read(last(2), &log, &more).await, "b\ncd\n", "a started line is read to its end");
@@ -257,11 +262,15 @@ mod tests {
         let log = [entry(1, "stdout P a"), entry(2, "stdout F b"), entry(3, "stderr F c"), entry(4, "stdout F d")];
         let all = ReadOptions::default;
         let since = |second: i64| Timestamp::from_second(1_767_225_600 + second).ok();
+
         assert_eq!(read(ReadOptions { since: since(3), ..all() }, &log, "").await, "c\nd\n", "`since` is inclusive");
+
         let cut = ReadOptions { since: since(2), timestamps: true, limit_bytes: Some(33), ..all() };
         assert_eq!(read(cut, &log, "").await, "b\n2026-01-01T00:00:03.000000000Z ");
+
         let errors = ReadOptions { stream: Some(Stream::Stderr), ..all() };
         assert_eq!(read(errors, &log, "").await, "c\n");
+
         let old = ReadOptions { tail: Some(1), since: since(5), ..all() };
         assert_eq!(read(old, &log, &entry(6, "stdout F e")).await, "", "the last line is too old");
     }

@@ -79,12 +79,12 @@ impl RotatingFile {
     /// Appends complete entries of one stream. After an error some may be lost, and the next write starts on a new
     /// line.
     pub(super) fn write(&mut self, entries: &[u8], now: Timestamp) -> io::Result<()> {
-        let more = entries.len() as u64;
-        if self.is_due(more, now) {
+        let added_bytes = entries.len() as u64;
+        if self.is_due(added_bytes, now) {
             self.rotate()?;
         }
-        if self.rotated_bytes > 0 && self.rotated_bytes + self.size + more > self.total_max() {
-            self.prune(self.size + more)?;
+        if self.rotated_bytes > 0 && self.rotated_bytes + self.size + added_bytes > self.total_max() {
+            self.prune(self.size + added_bytes)?;
         }
 
         if self.torn {
@@ -93,10 +93,13 @@ impl RotatingFile {
         let written = self.file.write_all(entries);
         self.torn = written.is_err();
 
+        // A failed write may have been partial, so ask the file for its size.
         self.size = self.file.metadata()?.len();
         if self.size >= self.bytes_max {
             self.full_since.get_or_insert(now);
         }
+
+        // The entries end with a newline, so the last piece is empty.
         if let Some(last) = entries.rsplit(|byte| *byte == b'\n').nth(1).and_then(Entry::parse) {
             self.within_line[usize::from(last.stream == Stream::Stderr)] = last.partial;
         }
@@ -109,11 +112,11 @@ impl RotatingFile {
         self.bytes_max.saturating_mul(self.files_max as u64)
     }
 
-    /// Returns whether to rotate before writing `more` bytes.
-    fn is_due(&self, more: u64, now: Timestamp) -> bool {
+    /// Returns whether to rotate before writing `added_bytes`.
+    fn is_due(&self, added_bytes: u64, now: Timestamp) -> bool {
         // The latest rotated file is always kept, so two files must fit in the total.
         let size_max = (self.total_max() / 2).clamp(self.bytes_max, self.bytes_max.saturating_add(EXCESS_BYTES_MAX));
-        if self.size > 0 && self.size + more > size_max {
+        if self.size > 0 && self.size + added_bytes > size_max {
             return true;
         }
 
@@ -217,18 +220,20 @@ fn suffixed(path: &Path, suffix: &str) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// Writes 16-byte entries, each given by its second and tag, with a rotation size of two entries. `expect` is the
+    /// Writes 16-byte entries, each given by its second and tag, with a rotation size of two entries. `expected` is the
     /// number of entries in each file, oldest first.
-    fn check(files_max: usize, writes: &[(i64, char)], expect: &[u64]) {
+    fn check(files_max: usize, writes: &[(i64, char)], expected: &[u64]) {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("pod/0.log");
         let mut file = RotatingFile::open(path.clone(), 32, files_max).expect("opens");
+
         for (second, tag) in writes {
             let now = Timestamp::from_second(*second).expect("a time");
             file.write(format!("t stdout {tag} text\n").as_bytes(), now).expect("writes");
         }
+
         let sizes = sizes(&path).expect("lists").into_iter().map(|(_, bytes)| bytes).chain([file.size]);
-        assert_eq!(sizes.map(|bytes| bytes / 16).collect::<Vec<_>>(), expect, "{writes:?}");
+        assert_eq!(sizes.map(|bytes| bytes / 16).collect::<Vec<_>>(), expected, "{writes:?}");
     }
 
     #[test]
@@ -259,10 +264,12 @@ mod tests {
         let mut file = RotatingFile::open(path.clone(), 4, 5).expect("opens");
         let locked = || File::open(&path).expect("opens").try_lock_shared().is_err();
         assert!(locked());
+
         file.write(b"aaaaaaaaa\n", Timestamp::UNIX_EPOCH).expect("writes");
         file.write(b"bbb\n", Timestamp::UNIX_EPOCH).expect("writes");
         assert_eq!(rotated(&path).expect("lists"), [1]);
         assert!(locked(), "the lock is held after a rotation");
+
         drop(file);
         assert!(!locked());
     }

@@ -43,7 +43,13 @@ impl AsRawFd for Source {
     }
 }
 
-type Dirs = HashMap<PathBuf, (WatchDescriptor, watch::Sender<()>)>;
+type Dirs = HashMap<PathBuf, WatchedDir>;
+
+#[derive(Debug)]
+struct WatchedDir {
+    descriptor: WatchDescriptor,
+    sender: watch::Sender<()>,
+}
 
 impl LogWatcher {
     /// Creates a watcher. Requires a Tokio runtime.
@@ -56,6 +62,7 @@ impl LogWatcher {
         let source = Arc::new(AsyncFd::new(Source(source))?);
         let dirs = Arc::new(Mutex::new(Dirs::new()));
         let reader = tokio::spawn(read(source.clone(), dirs.clone())).abort_handle();
+
         Ok(Self { shared: Arc::new(Shared { source, dirs, reader }) })
     }
 
@@ -67,17 +74,18 @@ impl LogWatcher {
         let mut dirs = self.shared.dirs.lock();
         let inotify = &self.shared.source.get_ref().0;
 
-        dirs.retain(|_, (descriptor, sender)| {
-            let used = sender.receiver_count() > 0;
-            if !used {
+        // Readers do not unregister, so the watches that they have left are removed here.
+        dirs.retain(|_, WatchedDir { descriptor, sender }| {
+            let is_used = sender.receiver_count() > 0;
+            if !is_used {
                 // This fails if the directory was removed, which also removed its watch.
                 let _ = inotify.rm_watch(*descriptor);
             }
-            used
+            is_used
         });
 
-        if let Some((_, sender)) = dirs.get(dir) {
-            return Ok(sender.subscribe());
+        if let Some(watched) = dirs.get(dir) {
+            return Ok(watched.sender.subscribe());
         }
         if dirs.len() >= DIRS_MAX {
             return Err(io::Error::other(format!("{DIRS_MAX} directories are already being watched")));
@@ -92,7 +100,7 @@ impl LogWatcher {
         let descriptor = inotify.add_watch(dir, events)?;
 
         let (sender, receiver) = watch::channel(());
-        dirs.insert(dir.to_owned(), (descriptor, sender));
+        dirs.insert(dir.to_owned(), WatchedDir { descriptor, sender });
         Ok(receiver)
     }
 }
@@ -105,7 +113,8 @@ async fn read(source: Arc<AsyncFd<Source>>, dirs: Arc<Mutex<Dirs>>) {
         let Ok(events) = events else { return };
 
         let dirs = dirs.lock();
-        for (descriptor, sender) in dirs.values() {
+        for WatchedDir { descriptor, sender } in dirs.values() {
+            // After an overflow, any directory's events may have been lost.
             let is_relevant = |event: &nix::sys::inotify::InotifyEvent| {
                 event.wd == *descriptor || event.mask.contains(AddWatchFlags::IN_Q_OVERFLOW)
             };

@@ -10,19 +10,26 @@ use crate::{Credentials, Image, ImageConfig, PullError};
 /// Published images and the credentials that they require.
 #[derive(Debug, Default)]
 pub(super) struct FakeRegistry {
-    images: BTreeMap<String, (Image, Option<Credentials>)>,
+    images: BTreeMap<String, PublishedImage>,
+}
+
+#[derive(Debug)]
+struct PublishedImage {
+    image: Image,
+    /// `None` for a public image.
+    credentials: Option<Credentials>,
 }
 
 impl FakeRegistry {
     pub(super) fn add(&mut self, image: Image, credentials: Option<Credentials>) {
-        self.images.insert(image.reference.clone(), (image, credentials));
+        self.images.insert(image.reference.clone(), PublishedImage { image, credentials });
     }
 
     /// Responds like a registry. A registry exists if it has any image.
     pub(super) fn find(&self, reference: String, credentials: Option<&Credentials>) -> Result<Image, PullError> {
         match self.images.get(&reference) {
-            Some((image, None)) => Ok(image.clone()),
-            Some((image, required)) if required.as_ref() == credentials => Ok(image.clone()),
+            Some(PublishedImage { image, credentials: None }) => Ok(image.clone()),
+            Some(published) if published.credentials.as_ref() == credentials => Ok(published.image.clone()),
             Some(_) => Err(PullError::Unauthorized { reference, reason: "authorization failed".to_owned() }),
             None if self.images.keys().any(|published| host(published) == host(&reference)) => {
                 Err(PullError::NotFound { reference })

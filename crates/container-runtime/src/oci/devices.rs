@@ -134,6 +134,7 @@ fn of_cdi(device: &CdiDevice, user: &ResolvedUser) -> Result<Device, RuntimeErro
     let on_host = Device::read(source);
     let host_mode = on_host.as_ref().map_or(DEFAULT_MODE, |node| node.file_mode);
 
+    // A spec that gives the type and the numbers needs no node on the host, so the read may have failed.
     let (kind, major, minor) = match device.kind {
         Some(kind) if device.major != 0 || kind == DeviceKind::Fifo => (kind, device.major, device.minor),
         _ => on_host.map(|node| (node.kind, node.major, node.minor))?,

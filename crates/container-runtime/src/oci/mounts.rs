@@ -37,6 +37,7 @@ impl OciMount {
 /// Returns the innermost mount that contains a [`container_path`], and the corresponding path on the host.
 pub(crate) fn enclosing_mount<'a>(mounts: &'a [Mount], path: &Path) -> Option<(&'a Mount, PathBuf)> {
     let below = |mount: &'a Mount| Some((mount, path.strip_prefix(container_path(&mount.target)).ok()?));
+    // Of several mounts at one path the last is visible, hence the reversal.
     let (mount, rest) = mounts.iter().rev().filter_map(below).min_by_key(|(_, rest)| rest.components().count())?;
 
     // Joining an empty path would add a slash, which only a directory accepts.

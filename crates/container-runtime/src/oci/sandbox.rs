@@ -72,6 +72,7 @@ pub(crate) fn container(
         },
         "annotations": annotations(id, spec, pod_annotations),
     });
+
     if spec.namespaces.network.is_some() {
         // A sandbox kernel cannot see the UTS namespace that holds the hostname.
         oci_spec["hostname"] = spec.hostname.clone().into();
@@ -153,9 +154,11 @@ mod tests {
         let sandbox_env = SandboxEnv { ipc, uts, shm, program: "/pause", oom_score_adj: 0, unified: false };
         let id = SandboxId::of("u", 0);
         let pod_annotations = BTreeMap::from([("dev.gvisor.x".to_owned(), "1".to_owned())]);
+
         let sandbox = container(&id, &spec, &sandbox_env, pod_annotations);
         assert_eq!(sandbox["linux"]["cgroupsPath"], format!("/pods/podu/{id}"));
         assert_eq!(sandbox["hostname"], "p");
+
         let container_annotations = container_annotations(&sandbox, "web", "image:1");
         assert_eq!(
             (&sandbox["annotations"][TYPE], &container_annotations[TYPE]),

@@ -112,6 +112,7 @@ fn allow_if(name: &str, value: u64, op: &str, value_two: Option<u64>) -> Value {
     if let Some(two) = value_two {
         argument["valueTwo"] = json!(two);
     }
+
     json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": [argument] })
 }
 
@@ -129,17 +130,17 @@ mod tests {
     use super::*;
 
     fn rules(capabilities: &[&str]) -> Vec<Value> {
-        let capabilities: Vec<String> = capabilities.iter().map(|one| (*one).to_owned()).collect();
+        let capabilities: Vec<String> = capabilities.iter().map(|capability| (*capability).to_owned()).collect();
         let typed: LinuxSeccomp =
             serde_json::from_value(default(&capabilities)).expect("the filter matches the OCI type");
         serde_json::to_value(typed).expect("JSON")["syscalls"].as_array().expect("a list").clone()
     }
 
     /// Checks whether a syscall is allowed regardless of its arguments.
-    fn check(capabilities: &[&str], call: &str, expect: bool) {
+    fn check(capabilities: &[&str], call: &str, expected: bool) {
         let all = rules(capabilities);
         let names = all[0]["names"].as_array().expect("names");
-        assert_eq!(names.iter().any(|name| name == call), expect, "{call} with {capabilities:?}");
+        assert_eq!(names.iter().any(|name| name == call), expected, "{call} with {capabilities:?}");
     }
 
     #[test]
@@ -177,6 +178,7 @@ mod tests {
                 }
             })
         };
+
         assert_eq!((0..64).filter(|family| !allows(*family)).collect::<Vec<_>>(), [AF_ALG, AF_VSOCK]);
     }
 
@@ -191,16 +193,18 @@ mod tests {
     #[test]
     fn custom_profile_is_used_or_rejected_by_name() {
         let host = Host::read().expect("reads the host's capabilities and limits");
-        let given = |text: &str| {
+        let load = |text: &str| {
             filter(&Seccomp::Profile { name: "p.json".into(), text: text.as_bytes().into() }, &[], &host)
                 .map_err(|error| error.to_string())
         };
+
         assert_eq!(
-            given(r#"{"defaultAction":"SCMP_ACT_LOG","more":1}"#),
+            load(r#"{"defaultAction":"SCMP_ACT_LOG","more":1}"#),
             Ok(Some(json!({ "defaultAction": "SCMP_ACT_LOG" })))
         );
-        let error = given(r#"{"defaultAction":"SCMP_ACT_NONE"}"#).expect_err("no such action");
+
+        let error = load(r#"{"defaultAction":"SCMP_ACT_NONE"}"#).expect_err("no such action");
         assert!(error.starts_with(r#"seccomp profile "p.json": unknown variant"#), "{error}");
-        assert!(given("{").is_err());
+        assert!(load("{").is_err());
     }
 }

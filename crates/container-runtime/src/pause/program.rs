@@ -123,19 +123,22 @@ mod tests {
         let program = bytes().expect("there is a pause binary for this architecture");
         fs::write(&path, program).expect("writes");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("the file is made executable");
-        let mut running = Command::new(&path).stdout(Stdio::null()).spawn().expect("the binary starts");
-        let status = || fs::read_to_string(format!("/proc/{}/status", running.id())).expect("the process exists");
+
+        let mut process = Command::new(&path).stdout(Stdio::null()).spawn().expect("the binary starts");
+        let status = || fs::read_to_string(format!("/proc/{}/status", process.id())).expect("the process exists");
         // SIGCHLD is signal 17. Other signals may be ignored through inheritance.
         let ignores = |status: String| {
             let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:\t")?, 16).ok());
             mask.is_some_and(|mask| mask & 1 << 16 != 0)
         };
+
         while !ignores(status()) {
             assert!(!status().contains("State:\tZ"), "{}", status());
             std::thread::yield_now();
         }
-        assert!(running.try_wait().expect("asks").is_none());
-        running.kill().expect("killed");
-        running.wait().expect("ended");
+        assert!(process.try_wait().expect("asks").is_none());
+
+        process.kill().expect("killed");
+        process.wait().expect("ended");
     }
 }

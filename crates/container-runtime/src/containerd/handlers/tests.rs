@@ -20,16 +20,20 @@ fn configured_handlers_override_installed_ones() {
     let programs = dir.path().join("bin");
     fs::create_dir(&programs).expect("a directory");
     let installed = InstalledHandlers::within(vec![programs.clone()], false);
+
     let check = |handler: &str, shim: &str, resolved: &str| {
         let found = find(&config, &installed, handler).expect("found").runtime();
-        let decoded = found.options.filter(|any| any.type_url.contains("runc"));
-        let decoded = decoded.map(|any| Options::decode(&*any.value).expect("options").binary_name);
-        assert_eq!((found.name.as_str(), decoded.as_deref().unwrap_or_default()), (shim, resolved), "{handler}");
+        let options = found.options.filter(|any| any.type_url.contains("runc"));
+        let binary = options.map(|any| Options::decode(&*any.value).expect("options").binary_name);
+        assert_eq!((found.name.as_str(), binary.as_deref().unwrap_or_default()), (shim, resolved), "{handler}");
     };
+
     check("runc", SHIM, "");
     check("", SHIM, "");
+
     let missing = find(&config, &installed, "nvidia").expect_err("the handler is not installed").to_string();
     assert!(missing.starts_with("no runtime for \"nvidia\" is configured: install nvidia-container-runtime on"));
+
     fs::write(&config, CONFIG).expect("writes");
     fs::create_dir(dir.path().join("more")).expect("a directory");
     let more =
@@ -38,14 +42,16 @@ fn configured_handlers_override_installed_ones() {
     for name in ["crun", "youki", "containerd-shim-runsc-v1", "containerd-shim-runc-v2", "containerd-shim-x"] {
         fs::write(programs.join(name), "").expect("writes");
     }
+
     check("nvidia", SHIM, "/usr/bin/nvidia-container-runtime");
     check("crun", SHIM, "own");
     check("youki", SHIM, "youki");
     check("runc", SHIM, "");
     check("kata", "io.containerd.kata.v2", "");
     check("runsc", "io.containerd.runsc.v1", "");
+
     let found: Vec<_> = all(&config, &installed).into_iter().collect();
-    let expect = [
+    let expected = [
         ("", true),
         ("crun", true),
         ("kata", false),
@@ -54,25 +60,30 @@ fn configured_handlers_override_installed_ones() {
         ("runsc", false),
         ("youki", true),
     ];
-    assert_eq!(found, expect.map(|(name, users)| (name.to_owned(), users)));
+    assert_eq!(found, expected.map(|(name, users)| (name.to_owned(), users)));
 }
 
 #[test]
 fn pods_without_runtime_class_get_the_default_runtime() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (config, installed) = (dir.path().join("config.toml"), InstalledHandlers::within(Vec::new(), false));
+    let config = dir.path().join("config.toml");
+    let installed = InstalledHandlers::within(Vec::new(), false);
     fs::create_dir(dir.path().join("more")).expect("a directory");
+
     let set_default = |file: &str, before: &str, name: &str| {
         let text = format!("{before}[plugins.'{}'.containerd]\ndefault_runtime_name = '{name}'\n", PLUGINS[0]);
         fs::write(dir.path().join(file), text).expect("writes");
     };
     let resolve = |handler| find(&config, &installed, handler);
+
     set_default("config.toml", CONFIG, "nvidia");
     assert_eq!(resolve(""), Ok(RuntimeHandler::runc_compatible(Some("/usr/bin/nvidia-container-runtime"))));
     assert_eq!(resolve("runc"), Ok(RuntimeHandler::runc_compatible(None)));
+
     set_default("more/99.toml", "", "kata");
     assert_eq!(resolve(""), resolve("kata"));
     assert!(!all(&config, &installed)[""], "Kata does not support user namespaces");
+
     set_default("more/99.toml", "", "missing");
     assert!(resolve("").is_err_and(|error| error.to_string().starts_with("no runtime for \"missing\"")));
 }
@@ -101,6 +112,7 @@ fn unreadable_configuration_is_an_error() {
 fn crun_is_the_default_only_where_it_is_suitable() {
     use std::os::unix::fs::PermissionsExt;
     const ALL: &str = "+SYSTEMD +SELINUX +APPARMOR +CAP +SECCOMP +EBPF";
+
     for (version, features, is_unified, setting, expected) in [
         ("1.21", ALL, true, "", Some("crun")),
         ("1.100.1-dirty", ALL, true, "", Some("crun")),
@@ -113,15 +125,18 @@ fn crun_is_the_default_only_where_it_is_suitable() {
         ("1.21", ALL, true, "runtimes.runc.options.BinaryName = 'own'", Some("own")),
     ] {
         let dir = tempfile::tempdir().expect("a directory");
-        let (config, crun) = (dir.path().join("config.toml"), dir.path().join("crun"));
+        let config = dir.path().join("config.toml");
+        let crun = dir.path().join("crun");
         fs::write(&config, format!("[plugins.'{}'.containerd]\n{setting}\n", PLUGINS[0])).expect("writes");
         fs::write(&crun, format!("#!/bin/sh\necho crun version {version}\necho {features}\n")).expect("writes");
         fs::set_permissions(&crun, fs::Permissions::from_mode(0o755)).expect("sets the mode");
+
         let [installed, confined] = [dir.path().join("missing"), config.clone()].map(|profile| {
             let mut installed = InstalledHandlers::within(vec![dir.path().into()], is_unified);
             installed.crun_profile = profile;
             installed
         });
+
         assert!(!confined.prefers_crun());
         let found = find(&config, &installed, "");
         assert_eq!(found, Ok(RuntimeHandler::runc_compatible(expected)), "{version} {features} {setting}");
@@ -135,9 +150,11 @@ fn shim_gets_configured_options_and_annotations() {
                     privileged_without_host_devices = true\n[options]\nConfigPath = '/etc/kata.toml'\n";
     let document: DocumentMut = text.parse().expect("TOML");
     let resolved = configured(document.as_item());
-    let decoded = ["io.katacontainers.config.x", "mine", "mine.not"].map(|name| (name.to_owned(), String::new()));
-    assert_eq!(resolved.allowed_annotations(&decoded.into()).len(), 2);
+
+    let annotations = ["io.katacontainers.config.x", "mine", "mine.not"].map(|name| (name.to_owned(), String::new()));
+    assert_eq!(resolved.allowed_annotations(&annotations.into()).len(), 2);
     assert!(resolved.hides_devices);
+
     let options = resolved.options.expect("a path");
     assert_eq!(ShimOptions::decode(&*options.value).expect("options").config_path, "/etc/kata.toml");
 }

@@ -75,10 +75,11 @@ fn section(path: PathBuf, offset: u64, size: u64) -> Parts {
             let _ = sender.blocking_send(Err(error));
         }
     });
+
     ReceiverStream::new(receiver).boxed()
 }
 
-fn read(path: &Path, offset: u64, size: u64, to: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
+fn read(path: &Path, offset: u64, size: u64, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(offset))?;
     let mut file = file.take(size);
@@ -86,7 +87,7 @@ fn read(path: &Path, offset: u64, size: u64, to: &mpsc::Sender<io::Result<Bytes>
     loop {
         let mut data = Vec::with_capacity(PART_BYTES);
         (&mut file).take(PART_BYTES as u64).read_to_end(&mut data)?;
-        if data.is_empty() || to.blocking_send(Ok(data.into())).is_err() {
+        if data.is_empty() || sender.blocking_send(Ok(data.into())).is_err() {
             return Ok(());
         }
     }

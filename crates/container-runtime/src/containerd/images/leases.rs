@@ -54,6 +54,7 @@ impl Leases {
         self.retained.retain(|lease| is_wanted(&lease.image));
         self.retained.drain(..self.retained.len().saturating_sub(RETAINED_MAX));
 
+        // A lease that is no longer retained is now garbage in containerd.
         self.is_clean &= self.retained.len() == before;
     }
 }
@@ -142,6 +143,7 @@ impl Containerd {
 
         // If the caller were dropped halfway, `is_clean` would hide the remaining leases.
         self.run_to_completion(PREFIX, |this| async move {
+            // Set the flag before the listing, so that a lease that is dropped meanwhile clears it again.
             this.shared.leases.lock().is_clean = true;
             this.delete_garbage_leases().await.inspect_err(|_| this.shared.leases.lock().is_clean = false)
         })
@@ -153,8 +155,10 @@ impl Containerd {
         garbage.retain(|id| self.shared.leases.lock().is_garbage(id));
 
         for id in &garbage {
+            // Only the last deletion waits for the garbage collection, which then covers all of them.
             self.delete_lease(id, Some(id) == garbage.last()).await?;
         }
+
         Ok(!garbage.is_empty())
     }
 

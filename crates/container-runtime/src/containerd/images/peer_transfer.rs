@@ -41,6 +41,7 @@ impl Containerd {
             Err(status) if status.code() == Code::NotFound => None,
             Err(status) => return Err(self.call_error("find content")(status)),
         };
+
         if !info.is_some_and(|info| info.labels.contains_key(labels::SHARED)) {
             return Ok(None);
         }
@@ -82,19 +83,20 @@ impl Containerd {
         let parsed = crate::image::reference::parse(reference);
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
         let full_ref = parsed.map_err(|error| invalid(error.to_string()))?.whole();
-        let of_runtime = PullError::runtime(&full_ref);
+        let runtime_error = PullError::runtime(&full_ref);
         let unusable = |reason: &str| PullError::Unusable { reference: full_ref.clone(), reason: reason.to_owned() };
 
         let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
         let manifest_bytes = read_document(source, digest, &full_ref).await?;
         let manifest: Manifest =
             go_json::from_slice(&manifest_bytes).map_err(|_| unusable("the manifest is invalid"))?;
+
         let config_bytes = read_document(source, &manifest.config.digest, &full_ref).await?;
         if !go_json::from_slice(&config_bytes).is_ok_and(Platform::has_supported_architecture) {
             return Err(PullError::Platform { reference: full_ref.clone() });
         }
 
-        let lease = self.lease(Some(&full_ref)).await.map_err(&of_runtime)?;
+        let lease = self.lease(Some(&full_ref)).await.map_err(&runtime_error)?;
         let layers = stream::iter(manifest.layers.clone()).map(|layer| {
             let full_ref = &full_ref;
             let lease = &lease;

@@ -25,21 +25,22 @@ impl Containerd {
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
         let parsed = parsed.map_err(|error| invalid(error.to_string()))?;
         let full_ref = parsed.whole();
-        let of_runtime = PullError::runtime(&full_ref);
+        let runtime_error = PullError::runtime(&full_ref);
 
         let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
         let registry = Registry::of(&parsed, identity, &self.shared.config.registries)?;
         let name = parsed.digest().or(parsed.tag()).unwrap_or("latest");
 
         // Usually the tag is unchanged. Then nothing is fetched, and nothing counts toward rate limits.
-        if let Some(local) = self.find_image(&full_ref).await.map_err(&of_runtime)?
+        if let Some(local) = self.find_image(&full_ref).await.map_err(&runtime_error)?
             && registry.digest(name).await.is_some_and(|digest| digest == local.repo_digest)
         {
             return Ok(local.image);
         }
 
         let image = registry.resolve(name).await?;
-        let lease = self.lease(Some(&full_ref)).await.map_err(&of_runtime)?;
+        let lease = self.lease(Some(&full_ref)).await.map_err(&runtime_error)?;
+
         let download =
             async |layer: Descriptor| self.fetch(&layer, registry.layer(&layer), fetcher, &full_ref, &lease).await;
         let downloads = stream::iter(image.manifest.layers.clone()).map(|layer| download(layer).boxed());
@@ -87,6 +88,7 @@ impl Containerd {
         full_ref: &str,
         lease: &Lease,
     ) -> Result<(), PullError> {
+        // If another pull is fetching this layer, wait for it and then reuse the result.
         let _guard = self.shared.storing.lock(&layer.digest).await;
         if self.is_stored(layer, &HashMap::new(), lease).await.map_err(PullError::runtime(full_ref))? {
             return Ok(());

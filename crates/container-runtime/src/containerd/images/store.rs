@@ -63,17 +63,19 @@ impl Containerd {
         lease: &Lease,
     ) -> Result<Vec<Image>, RuntimeError> {
         let manifest = image.manifest;
-        let diffs = Configuration::parse(image.config_bytes)?.rootfs.diff_ids;
+        let diff_ids = Configuration::parse(image.config_bytes)?.rootfs.diff_ids;
         let layers: Vec<_> = manifest.layers.iter().filter(|layer| layer.is_filesystem_layer()).collect();
 
         // An artifact such as a Helm chart must not pass for an image without layers.
         let is_artifact = layers.is_empty() && !manifest.layers.is_empty();
-        if is_artifact || diffs.len() != layers.len() {
+        if is_artifact || diff_ids.len() != layers.len() {
             let reason = "its layers do not match its configuration".to_owned();
             return Err(RuntimeError::Invalid { field: "image", value: names.join(", "), reason });
         }
 
-        let chains = chains(&diffs);
+        let chains = chains(&diff_ids);
+        // These labels chain the manifest to its blobs, and the configuration to the top snapshot. They protect both
+        // from garbage collection once the lease has ended.
         let top = chains.last().map(|top| (format!("{REFERS_SNAPSHOT}.{}", self.snapshotter()), top.clone()));
         self.store_bytes(&manifest.config, image.config_bytes, HashMap::from_iter(top), lease).await?;
 
@@ -82,11 +84,12 @@ impl Containerd {
         self.store_bytes(image.target, image.manifest_bytes, labels, lease).await?;
 
         let mut parent = String::new();
-        for ((layer, chain), diff) in layers.into_iter().zip(&chains).zip(&diffs) {
+        for ((layer, chain), diff) in layers.into_iter().zip(&chains).zip(&diff_ids) {
             let _guard = self.shared.storing.lock(chain).await;
             self.unpack(layer, &parent, chain, diff, lease).await?;
             parent.clone_from(chain);
         }
+
         self.sync_content().await?;
 
         let mut images = Vec::new();
@@ -142,6 +145,7 @@ impl Containerd {
         let info = Info { digest: blob.digest.clone(), labels: labels.clone(), ..Info::default() };
         let update = UpdateRequest { info: Some(info), update_mask: Some(FieldMask { paths }) };
         client.update(self.leased(update, lease)).await.map_err(self.call_error("label content"))?;
+
         Ok(true)
     }
 
@@ -197,6 +201,7 @@ impl Containerd {
         };
 
         match tokio::join!(written, send(parts, template, sender)) {
+            // A failed source leaves the write incomplete, so its error is the cause of whatever containerd reports.
             (_, Err(error)) => Ok(Err(error)),
             (Err(status), _) if status.code() != Code::AlreadyExists => Err(self.call_error("store content")(status)),
             _ => Ok(Ok(())),
@@ -242,15 +247,17 @@ impl Containerd {
             ..ApplyRequest::default()
         };
         // A large layer can exceed the default timeout.
-        let request = self.with_lease(self.request_without_timeout(apply), lease);
+        let request = self.leased_without_timeout(apply, lease);
         let applied =
             DiffClient::new(self.channel()).apply(request).await.map_err(self.call_error("unpack a layer"))?;
+
         let applied = applied.into_inner().applied.map(|applied| applied.digest).unwrap_or_default();
         if applied != diff {
             let reason = format!("unpacks to {applied}, not {diff}: the image is damaged");
             return Err(RuntimeError::Invalid { field: "layer", value: layer.digest.clone(), reason });
         }
 
+        // A committed snapshot is never unpacked again, so its files must be on disk first.
         self.sync_snapshots().await?;
         let commit = CommitSnapshotRequest { snapshotter, name: chain.to_owned(), key, labels: HashMap::new() };
         match snapshots.commit(self.leased(commit, lease)).await {
@@ -306,21 +313,21 @@ fn to_containerd(blob: &Descriptor) -> ContainerdDescriptor {
 async fn send(
     mut parts: Parts,
     template: WriteContentRequest,
-    to: mpsc::Sender<WriteContentRequest>,
+    sender: mpsc::Sender<WriteContentRequest>,
 ) -> io::Result<()> {
     let mut offset = 0;
     let mut data = Vec::new();
 
     loop {
         let part = parts.next().await.transpose()?;
-        let ended = part.is_none();
+        let has_ended = part.is_none();
         data.extend_from_slice(&part.unwrap_or_default());
 
-        while data.len() >= PART_BYTES || (ended && !data.is_empty()) {
+        while data.len() >= PART_BYTES || (has_ended && !data.is_empty()) {
             let rest = data.split_off(data.len().min(PART_BYTES));
             let length = data.len() as i64;
             let write = WriteContentRequest { action: WriteAction::Write as i32, offset, data, ..template.clone() };
-            if to.send(write).await.is_err() {
+            if sender.send(write).await.is_err() {
                 return Ok(());
             }
 
@@ -328,10 +335,10 @@ async fn send(
             data = rest;
         }
 
-        if ended {
+        if has_ended {
             let commit = WriteContentRequest { action: WriteAction::Commit as i32, offset, ..template };
             // If the receiver is gone, it reports its own error.
-            let _ = to.send(commit).await;
+            let _ = sender.send(commit).await;
             return Ok(());
         }
     }

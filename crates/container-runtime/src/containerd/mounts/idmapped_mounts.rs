@@ -17,7 +17,7 @@ use crate::containerd::{Containerd, Record};
 use crate::labels::{self, Identity};
 use crate::linux::pinned_namespaces::PinnedNamespaces;
 use crate::linux::user_namespace::{UserNamespace, unmount_idmapped};
-use crate::{ContainerId, ContainerRuntime, ContainerSpec, Features, RuntimeError, SandboxId, UserNamespaceSpec};
+use crate::{ContainerId, ContainerRuntime, ContainerSpec, Features, RuntimeError, UserNamespaceSpec};
 
 /// The subdirectory and the first ID used for probing whether idmapped mounts work.
 const PROBE_DIR: &str = "users";
@@ -40,6 +40,7 @@ impl Containerd {
         users: &UserNamespaceSpec,
     ) -> std::io::Result<()> {
         let dir = self.shared.pins.idmapped_dir(&spec.sandbox, id);
+        // An interrupted attempt may have left mounts.
         unmount_idmapped(&dir)?;
         fs::create_dir_all(&dir)?;
 
@@ -50,6 +51,7 @@ impl Containerd {
                 mount.source = idmapped;
             }
 
+            // The kernel locks these flags in a user namespace, and rejects a remount that omits one.
             let flags = statfs(&mount.source)?.flags();
             mount.options.extend(FORBIDDEN.iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, name)| name));
         }
@@ -75,7 +77,8 @@ impl Containerd {
 
     fn idmap_context(&self, record: &Record) -> Option<(UserNamespaceSpec, PathBuf)> {
         let users = serde_json::from_str(record.labels.get(labels::USERS)?).ok()?;
-        let (sandbox, _): (SandboxId, _) = Identity::from_labels(&record.labels)?.container?;
+        let sandbox = Identity::from_labels(&record.labels)?.container?.sandbox;
+
         Some((users, self.shared.pins.idmapped_dir(&sandbox, &ContainerId::from(record.id.clone()))))
     }
 
@@ -133,6 +136,7 @@ pub(crate) fn idmap_layers(
         if mount.r#type == "bind" {
             mount.source = idmap(&mount.source)?;
         }
+
         for option in &mut mount.options {
             if let Some(lower) = option.strip_prefix("lowerdir=") {
                 let lower: std::io::Result<Vec<String>> = lower.split(':').map(&mut idmap).collect();
@@ -141,6 +145,7 @@ pub(crate) fn idmap_layers(
                 // The upper directory uses host IDs, because overlayfs creates its own files there as the host's root,
                 // which no mapping covers.
                 let metadata = fs::metadata(upper)?;
+                // An owner outside the pod's own IDs was already shifted by an earlier start.
                 if metadata.uid() < users.count {
                     chown(upper, Some(users.first + metadata.uid()), Some(users.first + metadata.gid()))?;
                 }

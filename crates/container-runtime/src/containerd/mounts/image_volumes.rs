@@ -43,10 +43,13 @@ impl Containerd {
 
         let pins = self.shared.pins.clone();
         blocking("mount an image", move || {
+            // This creates the user namespace if the pod has no sandbox yet. It is pinned, so the holder can be
+            // dropped.
             pins.hold(&users)?;
 
             let layers_dir = dir.with_extension("layers");
             let mounted = idmap_layers(&users, &layers_dir, mounts).and_then(|mounts| mount_all(&mounts, &dir));
+            // The image's mount has its own references to the layers.
             unmount_idmapped(&layers_dir).and(mounted)
         })
         .await

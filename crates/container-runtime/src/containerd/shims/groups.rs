@@ -49,8 +49,8 @@ impl ShimGroups {
 
     /// Removes a container from its group. Call this before deleting its task.
     pub(crate) async fn leave(&self, id: &str) {
-        let member = self.members.lock().get(id).map(|member| member.sandbox.clone());
-        let Some(sandbox) = member else { return };
+        let sandbox = self.members.lock().get(id).map(|member| member.sandbox.clone());
+        let Some(sandbox) = sandbox else { return };
 
         let _no_joins = self.locks.lock(&sandbox).await;
         self.members.lock().remove(id);
@@ -100,6 +100,7 @@ impl Containerd {
         }
 
         spec["annotations"][GROUP] = group.into();
+
         let spec = Some(Any { type_url, value: spec.to_string().into_bytes() });
         let update = UpdateContainerRequest {
             container: Some(Record { id: record.id.clone(), spec, ..Record::default() }),

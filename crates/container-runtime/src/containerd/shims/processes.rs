@@ -39,7 +39,12 @@ impl ShimProcess {
             Err(Errno::SRCH) => return Ok(false),
             result => result?,
         };
-        if Self::read(self.pid).as_ref() != Some(self) || processes()?.any(|pid| parent(pid) == Some(self.pid)) {
+
+        // The PID may have been reused before the handle was opened.
+        if Self::read(self.pid).as_ref() != Some(self) {
+            return Ok(false);
+        }
+        if processes()?.any(|pid| parent(pid) == Some(self.pid)) {
             return Ok(false);
         }
 

@@ -41,6 +41,7 @@ impl Containerd {
         let (stderr, errors) = tokio::io::duplex(STREAM_BYTES);
         let (on_greeting, greeted) = oneshot::channel();
         let listening = AbortOnDrop(tokio::spawn(listen(logger, on_greeting, output, errors)));
+        // Forward input only after the greeting, so that the client receives the output that its input causes.
         let _ = timeout(GREETING_TIMEOUT, greeted).await;
 
         let (on_detach, detached) = oneshot::channel();
@@ -100,7 +101,7 @@ impl Drop for AbortOnDrop {
 
 /// Demultiplexes a logger's frames. The first frame, usually a greeting, confirms the attachment.
 async fn listen(
-    mut from: UnixStream,
+    mut logger: UnixStream,
     on_greeting: oneshot::Sender<()>,
     mut output: DuplexStream,
     mut errors: DuplexStream,
@@ -110,9 +111,10 @@ async fn listen(
 
     loop {
         let mut head = [0; HEAD_BYTES];
-        if from.read_exact(&mut head).await.is_err() {
+        if logger.read_exact(&mut head).await.is_err() {
             return;
         }
+
         if let Some(on_greeting) = on_greeting.take() {
             let _ = on_greeting.send(()); // the caller may have stopped waiting
         }
@@ -124,13 +126,13 @@ async fn listen(
         }
 
         payload.resize(length, 0);
-        if from.read_exact(&mut payload).await.is_err() {
+        if logger.read_exact(&mut payload).await.is_err() {
             return;
         }
 
-        let to = if stream == STDERR_FRAME { &mut errors } else { &mut output };
+        let target = if stream == STDERR_FRAME { &mut errors } else { &mut output };
         // Ignore a reader that has gone away.
-        let _ = to.write_all(&payload).await;
+        let _ = target.write_all(&payload).await;
     }
 }
 
@@ -143,10 +145,16 @@ enum InputEnd {
 }
 
 /// Copies a client's input to a container.
-async fn feed(containerd: Containerd, container: String, mut from: DuplexStream, mut to: pipe::Sender, end: InputEnd) {
+async fn feed(
+    containerd: Containerd,
+    container: String,
+    mut client: DuplexStream,
+    mut fifo: pipe::Sender,
+    end: InputEnd,
+) {
     // The copy fails once the container has exited.
-    let _ = tokio::io::copy(&mut from, &mut to).await;
-    drop(to);
+    let _ = tokio::io::copy(&mut client, &mut fifo).await;
+    drop(fifo);
 
     match end {
         InputEnd::CloseStdin => {

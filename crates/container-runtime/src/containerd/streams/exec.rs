@@ -101,18 +101,18 @@ impl Process {
 
     async fn start(&self, spec: &ExecSpec, process_spec: Vec<u8>) -> Result<Streams, RuntimeError> {
         let dir = self.dir.clone();
-        let stdin = spec.stdin;
-        let stderr = !spec.tty;
-        blocking("create a command's streams", move || make_fifos(&dir, stdin, stderr)).await?;
-        let streams = self.open(stdin, stderr).map_err(RuntimeError::host("open a command's streams"))?;
+        let has_stdin = spec.stdin;
+        let has_stderr = !spec.tty;
+        blocking("create a command's streams", move || make_fifos(&dir, has_stdin, has_stderr)).await?;
+        let streams = self.open(has_stdin, has_stderr).map_err(RuntimeError::host("open a command's streams"))?;
 
         let fifo =
             |name: &str, enabled: bool| if enabled { self.dir.join(name).display().to_string() } else { String::new() };
         let exec = ExecProcessRequest {
             container_id: self.container.clone(),
-            stdin: fifo("stdin", stdin),
+            stdin: fifo("stdin", has_stdin),
             stdout: fifo("stdout", true),
-            stderr: fifo("stderr", stderr),
+            stderr: fifo("stderr", has_stderr),
             terminal: spec.tty,
             spec: Some(Any { type_url: PROCESS_TYPE.to_owned(), value: process_spec }),
             exec_id: self.id.clone(),
@@ -131,12 +131,12 @@ impl Process {
 
     /// Opens the FIFOs. They must be opened before the shim opens them and read only afterwards, because a FIFO without
     /// a writer reads as EOF.
-    fn open(&self, stdin: bool, stderr: bool) -> io::Result<Streams> {
+    fn open(&self, has_stdin: bool, has_stderr: bool) -> io::Result<Streams> {
         let receiver = |name: &str| pipe::OpenOptions::new().open_receiver(self.dir.join(name));
         Ok(Streams {
-            stdin: if stdin { Some(Stdin::open(self.dir.join("stdin"))?) } else { None },
+            stdin: if has_stdin { Some(Stdin::open(self.dir.join("stdin"))?) } else { None },
             stdout: receiver("stdout")?,
-            stderr: if stderr { Some(receiver("stderr")?) } else { None },
+            stderr: if has_stderr { Some(receiver("stderr")?) } else { None },
         })
     }
 
@@ -158,6 +158,7 @@ impl Process {
         let (exited, exit) = oneshot::channel();
         let (kill_on_drop, abandoned) = oneshot::channel();
         let control = Control(self.clone());
+
         tokio::spawn(async move {
             let result = if outlives_caller { self.wait().await } else { self.wait_or_kill(abandoned).await };
             if let Some(pump) = pump {
@@ -181,6 +182,7 @@ impl Process {
             control: Box::new(control),
             exit: Box::pin(async move {
                 let result = exit.await;
+                // The future owns this sender, so dropping the future early makes `wait_or_kill` kill the process.
                 drop(kill_on_drop);
                 result.unwrap_or_else(|_| Err(RuntimeError::Exec { message: "the exec task was cancelled".to_owned() }))
             }),
@@ -259,15 +261,15 @@ impl Process {
     }
 }
 
-fn make_fifos(dir: &Path, stdin: bool, stderr: bool) -> io::Result<()> {
+fn make_fifos(dir: &Path, has_stdin: bool, has_stderr: bool) -> io::Result<()> {
     fs::create_dir_all(dir)?;
 
     let create = |name: &str| mkfifo(&dir.join(name), Mode::S_IRUSR | Mode::S_IWUSR);
-    if stdin {
+    if has_stdin {
         create("stdin")?;
     }
     create("stdout")?;
-    if stderr {
+    if has_stderr {
         create("stderr")?;
     }
 

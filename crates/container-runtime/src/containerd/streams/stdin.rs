@@ -57,9 +57,11 @@ mod tests {
         let path = dir.path().join("stdin");
         nix::unistd::mkfifo(&path, Mode::S_IRWXU).unwrap();
         let stdin = Stdin::open(path.clone()).unwrap();
+
         let mut writing = Box::pin(async { stdin.connect().await?.write_all(b"input").await });
         let is_waiting = std::future::poll_fn(|context| Poll::Ready(writing.as_mut().poll(context).is_pending()));
         assert!(is_waiting.await);
+
         let reader = File::open(&path).unwrap();
         writing.await.unwrap();
         assert_eq!(io::read_to_string(reader).unwrap(), "input");

@@ -87,6 +87,7 @@ impl Containerd {
                 stderr: if terminal { String::new() } else { create_fifo(&stderr)? },
             };
 
+            // A terminal merges both streams into stdout.
             config.input = Some([stdout, if terminal { "/dev/null".into() } else { stderr }]);
             logs.start(&dir, &config)?;
             Ok(stdio)

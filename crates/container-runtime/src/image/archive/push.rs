@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 
 use super::{ArchiveError, DEPTH_MAX, Descriptor, DockerSaveEntry, IMAGES_MAX, Index, Tar};
-use super::{blob_path, damaged, docker, parse};
+use super::{blob_path, damaged, parse, read_docker_entry};
 use crate::image::pushed::{Blob, Digest, ManifestBlobs};
 use crate::image::spec::Platform;
 
@@ -67,7 +67,7 @@ fn read_docker_save(tar: &mut Tar<impl Read + Seek>, saved: &[DockerSaveEntry]) 
 
     let mut images = ArchiveImages::new();
     for entry in saved {
-        let archived = docker(tar, entry)?;
+        let archived = read_docker_entry(tar, entry)?;
         let blobs = ManifestBlobs::parse(&archived.manifest_bytes)?;
         let architecture = blobs.architecture(&archived.config_bytes)?;
         let image = PlatformImage {
@@ -136,6 +136,7 @@ fn collect(
         }
 
         let mut index: Index = parse(&entry.digest, &manifest)?;
+        // The sort is stable, and the first image of each architecture is kept.
         index.manifests.sort_by_key(|entry| entry.platform.as_ref().is_none_or(Platform::has_cpu_level));
         return index.manifests.iter().try_for_each(|entry| collect(tar, entry, depth + 1, budget, platforms));
     }
@@ -208,6 +209,7 @@ mod tests {
         let mut entry = blob(&mut files, "application/vnd.oci.image.index.v1+json", index.to_string());
         entry["annotations"] = json!({ "io.containerd.image.name": "app:1" });
         let archive = layout(files, &[entry]);
+
         let platforms = &read_archive(Cursor::new(&archive)).unwrap()[&Some("app:1".to_owned())];
         assert_eq!(platforms.keys().collect::<Vec<_>>(), ["amd64", "arm64"]);
         for (architecture, image) in platforms {
@@ -238,21 +240,22 @@ mod tests {
 
     #[test]
     fn reads_docker_save_with_and_without_names() {
-        for (tags, expect) in [(json!(["a:1", "b:1"]), vec![Some("a:1"), Some("b:1")]), (Value::Null, vec![None])] {
+        for (tags, expected) in [(json!(["a:1", "b:1"]), vec![Some("a:1"), Some("b:1")]), (Value::Null, vec![None])] {
             let saved = json!([{ "Config": "c.json", "RepoTags": tags, "Layers": ["1/layer.tar"] }]).to_string();
             let files = [("c.json", config("linux", "arm64")), ("1/layer.tar", "x".into()), ("manifest.json", saved)];
             let archive = tar(&files.map(|(name, text)| (name.to_owned(), text.into_bytes())).to_vec());
+
             let images = read_archive(Cursor::new(archive)).unwrap();
-            assert_eq!(images.keys().map(Option::as_deref).collect::<Vec<_>>(), expect);
+            assert_eq!(images.keys().map(Option::as_deref).collect::<Vec<_>>(), expected);
             assert!(images.values().all(|platforms| platforms["arm64"].layers[0].0.digest == Digest::of(b"x")));
         }
     }
 
     #[test]
     fn errors_name_the_cause() {
-        let check = |archive: &[u8], expect: &str| {
+        let check = |archive: &[u8], expected: &str| {
             let error = read_archive(Cursor::new(archive)).unwrap_err().to_string();
-            assert!(error.contains(expect), "{error:?} lacks {expect:?}");
+            assert!(error.contains(expected), "{error:?} lacks {expected:?}");
         };
         let changed = |os: &str, change: fn(&mut Files)| {
             let mut files = Files::new();
@@ -260,20 +263,24 @@ mod tests {
             change(&mut files);
             layout(files, &[entry])
         };
+
         check(b"", "is empty");
         check(b"\x1f\x8b\x08\0", "compressed with gzip");
         check(b"\x28\xb5\x2f\xfd", "compressed with zstd");
         check(b"FROM scratch\n", "not a tar archive");
         check(&b"FROM scratch\n".repeat(100), "not a tar archive");
         check(&tar(&vec![("bin/sh".into(), Vec::new())]), "neither index.json nor manifest.json");
+
         for length in [1000, 1600] {
             check(&changed("linux", |_| {})[..length], "truncated");
         }
+
         check(&changed("windows", |_| {}), "not for Linux");
         check(&changed("linux", |files| drop(files.remove(0))), "is missing");
         check(&changed("linux", |files| files[0].1.push(0)), "has the wrong size");
         check(&changed("linux", |files| files[1].1.push(b' ')), "does not match its digest");
         check(&layout(Files::new(), &[]), "no image for Linux");
+
         let mut files = Files::new();
         let two = ["one", "two"].map(|layer| image(&mut files, "linux", "amd64", layer));
         check(&layout(files, &two), "has no name");

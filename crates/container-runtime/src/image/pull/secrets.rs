@@ -95,6 +95,7 @@ fn entry(registry: &str, auth: Auth) -> Option<Entry> {
     let bare = registry.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
     let host = if DOCKER_NAMES.contains(&host) { DOCKER } else { host };
+
     // Docker Hub's legacy names include an API version.
     let path = path.strip_prefix("v1/").or_else(|| path.strip_prefix("v2/")).unwrap_or(path);
 
@@ -155,11 +156,12 @@ mod tests {
         "empty.test":{}
     }}"#;
 
-    fn check(reference: &str, expect: &[&str]) {
+    fn check(reference: &str, expected: &[&str]) {
         let mut secrets = PullSecrets::default();
         secrets.add_config(CONFIG.as_bytes()).expect("the configuration is valid");
+
         let found: Vec<String> = secrets.find(reference).into_iter().map(|found| found.username).collect();
-        assert_eq!(found, expect, "{reference}");
+        assert_eq!(found, expected, "{reference}");
     }
 
     #[test]
@@ -183,6 +185,7 @@ mod tests {
         for wrong in ["", "{}", "[]", r#"{"auths":[]}"#] {
             assert_eq!(secrets.add_config(wrong.as_bytes()), Err(SecretsError::Form), "{wrong}");
         }
+
         secrets.add_legacy(br#"{"a.test":{"auth":"dTpzZWNyZXQ="}}"#).expect("the legacy format is valid");
         let shown = format!("{secrets:?} {:?}", secrets.find("a.test/x"));
         assert!(!shown.contains("secret"), "{shown}");

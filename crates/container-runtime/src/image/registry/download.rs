@@ -95,6 +95,7 @@ impl Download {
     async fn open(&self) -> Result<Source, FetchError> {
         let resource = Resource::Blob { digest: &self.layer.digest, offset: self.delivered };
         let mut response = self.repository.request(resource).await;
+        // The registry is tried first, because it may have a copy of a foreign layer.
         for url in self.layer.urls.iter().take(FOREIGN_URLS_MAX) {
             if response.is_err() {
                 response = self.repository.request_foreign(url, resource).await;
@@ -102,6 +103,7 @@ impl Download {
         }
 
         let response = response?;
+        // Some servers omit `Content-Range`, and some send it with status 200.
         let assumed_start = if response.status() == StatusCode::PARTIAL_CONTENT { self.delivered } else { 0 };
         let start = range_start(&response).unwrap_or(assumed_start);
         let overlap =

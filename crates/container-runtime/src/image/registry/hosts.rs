@@ -87,7 +87,7 @@ pub(super) fn read_directory(dir: &Path, registry: &str) -> io::Result<Vec<Regis
         Ok(text) => read(&text, dir, registry)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", file.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Ok(vec![RegistryHost { trust: docker(dir)?, ..default_host(registry) }])
+            Ok(vec![RegistryHost { trust: read_docker_certificates(dir)?, ..default_host(registry) }])
         }
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", file.display()))),
     }
@@ -96,6 +96,7 @@ pub(super) fn read_directory(dir: &Path, registry: &str) -> io::Result<Vec<Regis
 /// Returns the possible directory names for a registry.
 fn names(registry: &str) -> Vec<String> {
     let mut names = Vec::new();
+    // containerd also accepts this spelling of a port, because Windows forbids colons in file names.
     if let Some((host, port)) = registry.rsplit_once(':')
         && port.bytes().all(|byte| byte.is_ascii_digit())
     {
@@ -241,7 +242,7 @@ fn headers(table: &dyn TableLike) -> Result<Vec<(HeaderName, HeaderValue)>, Host
 }
 
 /// Reads Docker's layout: CAs are `*.crt`, and a client certificate is `*.cert` with `*.key`.
-fn docker(dir: &Path) -> io::Result<TlsSettings> {
+fn read_docker_certificates(dir: &Path) -> io::Result<TlsSettings> {
     let mut trust = TlsSettings::default();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -262,20 +263,22 @@ fn docker(dir: &Path) -> io::Result<TlsSettings> {
 mod tests {
     use super::*;
 
-    fn check(files: &[(&str, &str)], registry: &str, expect: &[&str]) -> Vec<RegistryHost> {
+    fn check(files: &[(&str, &str)], registry: &str, expected: &[&str]) -> Vec<RegistryHost> {
         let dir = tempfile::tempdir().expect("a directory");
         for (name, text) in files {
             let path = dir.path().join(name);
             fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
             fs::write(path, text).expect("writes");
         }
+
         let sources = crate::RegistrySources { dirs: vec![dir.path().to_owned()], files: Vec::new() };
         let found = sources.hosts(&format!("{registry}/app").parse().expect("a reference"));
         let bases = match &found {
             Ok(hosts) => hosts.iter().map(|host| host.base.clone()).collect(),
             Err(error) => vec![error.to_string().rsplit('/').next().unwrap_or_default().to_owned()],
         };
-        assert_eq!(bases, expect, "{registry}");
+
+        assert_eq!(bases, expected, "{registry}");
         found.unwrap_or_default()
     }
 
@@ -300,6 +303,7 @@ server = "https://docker.io"
             "docker.io",
             &["https://first.test/v2", "http://second.test:5000/nested", "https://docker.io/v2"],
         );
+
         assert!(hosts[0].is_mirror && hosts[0].pulls && !hosts[0].resolves && !hosts[2].is_mirror);
         assert!(hosts[0].trust.ca_files[0].ends_with("docker.io/first.crt") && hosts[0].headers.len() == 1);
         assert_eq!(hosts[0].dial_timeout, Some(Duration::from_millis(500)));
@@ -313,11 +317,14 @@ server = "https://docker.io"
     fn finds_registry_directory() {
         check(&[], "docker.io", &["https://registry-1.docker.io/v2"]);
         check(&[], "localhost:5000", &["http://localhost:5000/v2"]);
+
         let plain = [("a.test:5000/hosts.toml", "server = \"http://a.test:5000\"")];
         check(&plain, "a.test:5000", &["http://a.test:5000/v2"]);
         check(&plain, "b.test:5000", &["https://b.test:5000/v2"]);
+
         let all = [("_default/hosts.toml", "[host.\"https://cache.test\"]")];
         check(&all, "b.test", &["https://cache.test/v2", "https://b.test/v2"]);
+
         let own = check(&[("b.test/ca.crt", ""), ("b.test/me.cert", "")], "b.test", &["https://b.test/v2"]);
         assert!(own[0].trust.ca_files.len() == 1 && own[0].trust.identity.is_some());
     }

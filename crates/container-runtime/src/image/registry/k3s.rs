@@ -75,6 +75,7 @@ impl RegistriesFile {
 
     fn read(path: &Path) -> io::Result<Self> {
         let mut bytes = Vec::new();
+        // The extra byte lets the parser detect a file that is too large.
         File::open(path)?.take(parse::FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
         Self::parse(&bytes, path).map_err(io::Error::other)
     }

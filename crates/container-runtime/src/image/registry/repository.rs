@@ -109,6 +109,7 @@ impl Repository {
                 continue;
             }
 
+            // A mirror of several registries needs `ns` to know which one is meant.
             let query = if *is_mirror { format!("?ns={}", self.reference.registry()) } else { String::new() };
             let url = format!("{base}/{}/{}{query}", self.name_on(host), resource.path());
             match self.request_url(host, &url, resource).await {
@@ -162,6 +163,7 @@ impl Repository {
                 let server = Origin::of(&url)?;
                 let mut request = resource.request(&url).body(Bytes::new())?;
                 request.headers_mut().extend(host.headers_for(&server));
+
                 if let Some(authorization) = host.authorizations.lock().get(&server) {
                     request.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
                 }
@@ -171,6 +173,7 @@ impl Repository {
                     status if status.is_success() => return Ok(response),
                     status if status.is_redirection() => {
                         url = follow(&url, &response, resource.digest().is_some())?;
+                        // The target may send a challenge of its own.
                         was_challenged = false;
                     }
                     StatusCode::UNAUTHORIZED if !was_challenged => {
@@ -194,7 +197,8 @@ impl Repository {
             (Some(Challenge::Bearer(mut challenge)), _) => {
                 // Some registries leave the scope to the client.
                 let scope = format!("repository:{}:pull", self.name_on(host));
-                if challenge.scopes.is_empty() || host.transport.is_own(server) && !challenge.scopes.contains(&scope) {
+                let lacks_own_scope = host.transport.is_own(server) && !challenge.scopes.contains(&scope);
+                if challenge.scopes.is_empty() || lacks_own_scope {
                     challenge.scopes.push(scope);
                 }
 

@@ -51,7 +51,9 @@ impl Transport {
         let is_local = !origin.is_tls && origin.is_loopback() && host.trust.ca_files.is_empty();
         let loopback_client =
             is_local.then(|| Client::new(Tls { trust: Trust::Unverified, ..tls.clone() }, Route::Direct));
-        let may_need_tls = is_local || !origin.is_tls && host.trust != TlsSettings::default();
+
+        let has_unused_tls_settings = !origin.is_tls && host.trust != TlsSettings::default();
+        let may_need_tls = is_local || has_unused_tls_settings;
 
         let mut client = Client::new(tls, Route::EnvironmentWithAllProxy);
         if let Some(timeout) = host.dial_timeout {
@@ -91,7 +93,8 @@ impl Transport {
         };
 
         let is_failing = matches!(response.status().as_u16(), 500 | 502..=504);
-        let should_retry = is_throttled(response.status()) || self.is_last_host && is_failing;
+        // If a mirror is failing, the next host is tried instead.
+        let should_retry = is_throttled(response.status()) || (self.is_last_host && is_failing);
         should_retry.then(|| retry_after(response.headers()).unwrap_or_default().max(backoff))
     }
 
@@ -123,6 +126,7 @@ impl Transport {
             Some(client) if is_loopback => client,
             _ => &self.client,
         };
+
         client.send_once(request.map(Full::new)).await
     }
 }
@@ -139,7 +143,7 @@ fn with_tls(request: &Request<Bytes>) -> Result<Request<Bytes>, Error> {
 /// Returns whether credentials for `original` may follow a redirect to `target`. An upgrade to HTTPS keeps them.
 pub(super) fn is_same_server(original: &Origin, target: &Origin) -> bool {
     let is_upgrade = !original.is_tls && target.is_tls && original.host == target.host;
-    original == target || is_upgrade && [original.port, 443].contains(&target.port)
+    original == target || (is_upgrade && [original.port, 443].contains(&target.port))
 }
 
 /// Returns the target of a redirect. Only content that `has_digest` to verify it may leave HTTPS.

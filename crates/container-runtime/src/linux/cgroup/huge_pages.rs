@@ -64,8 +64,9 @@ mod tests {
         for name in ["hugepages-2048kB", "hugepages-1048576kB", "hugepages-64kB", "else"] {
             fs::create_dir(dir.path().join(name)).expect("creates the directory");
         }
+
         let found = all(&[(2 << 20, 4 << 20), (1, 1)].into(), dir.path());
-        let expect = [("64KB", 0), ("2MB", 4 << 20), ("1GB", 0)].map(|(name, bytes)| (name.to_owned(), bytes));
-        assert_eq!(found, expect);
+        let expected = [("64KB", 0), ("2MB", 4 << 20), ("1GB", 0)].map(|(name, bytes)| (name.to_owned(), bytes));
+        assert_eq!(found, expected);
     }
 }

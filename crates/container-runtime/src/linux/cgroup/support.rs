@@ -78,6 +78,7 @@ impl Cgroups {
                 problems.push(warning(&message, &enable(controller)));
             }
         }
+
         problems
     }
 

@@ -67,6 +67,7 @@ pub(crate) fn relabel(path: &Path, label: &Context) -> io::Result<()> {
             ancestors.pop();
             continue;
         };
+
         if [c".", c".."].contains(&entry.file_name()) {
             continue;
         }

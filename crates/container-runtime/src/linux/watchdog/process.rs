@@ -22,6 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Enforces the deadlines until none is left.
 pub(crate) fn run(dir: &Path) -> io::Result<()> {
+    // No signal except SIGKILL may end this process while pods depend on it. SIGTERM is read from a descriptor.
     SigSet::all().thread_block()?;
     close_inherited()?;
     progress::start_in_helper(progress::Role::Watchdog);

@@ -68,6 +68,7 @@ impl RegistriesFile {
                 mirror.endpoints.push(base);
             }
         }
+
         // The registry itself comes last in any case, and never with rewrites.
         mirror.endpoints.pop_if(|last| *last == default_host(&registry).base);
 
@@ -82,6 +83,7 @@ impl RegistriesFile {
         } else if !mirror.rewrites.is_empty() {
             self.warn(&format!("mirrors.{registry}.rewrite"), "it needs an endpoint other than the registry itself");
         }
+
         Ok(())
     }
 
@@ -103,6 +105,7 @@ impl RegistriesFile {
         if credentials.is_some() {
             config.credentials = credentials;
         }
+
         Ok(())
     }
 
