@@ -108,5 +108,6 @@ async fn memory_limit_leaves_no_swap_after_a_resize() {
         pod.runtime.update(&id, &spec.resources, &[("size".into(), bytes.to_string())].into()).await.expect("resizes");
         assert_eq!(exec_output(&pod, &id, SWAP).await, "0\n");
     }
+
     host.stop().await;
 }

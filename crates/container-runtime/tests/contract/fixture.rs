@@ -30,6 +30,7 @@ impl Host {
             ["containerd", "runc", "busybox"].into_iter().filter(|name| find(name).is_none()).collect();
         assert!(missing.is_empty(), "this test needs {missing:?}");
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to run containerd");
+
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().display();
         let config = format!(
@@ -38,6 +39,7 @@ impl Host {
              [grpc]\naddress = \"{path}/c.sock\"\n[ttrpc]\naddress = \"{path}/c.sock.ttrpc\"\n"
         );
         fs::write(dir.path().join("config.toml"), config).expect("writes");
+
         let log = fs::File::create(dir.path().join("containerd.log")).expect("a log");
         // systemd gives containerd 2 this soft limit.
         let containerd = Command::new("prlimit")
@@ -50,14 +52,15 @@ impl Host {
             .spawn()
             .expect("containerd starts");
         let host = Self { dir, containerd };
+
         let socket = host.socket();
-        let up = async {
+        let listening = async {
             while UnixStream::connect(&socket).is_err() {
                 // awaited: containerd's socket, for which there is no readiness notification.
                 tokio::time::sleep(START_POLL).await;
             }
         };
-        tokio::time::timeout(START_TIMEOUT, up).await.expect("containerd listens");
+        tokio::time::timeout(START_TIMEOUT, listening).await.expect("containerd listens");
         host
     }
 
@@ -97,11 +100,13 @@ impl Drop for Host {
     fn drop(&mut self) {
         let _ = self.containerd.kill();
         let _ = self.containerd.wait();
+
         if std::thread::panicking() {
             let log = fs::read_to_string(self.dir.path().join("containerd.log")).unwrap_or_default();
             let tail: Vec<&str> = log.lines().rev().take(30).collect();
             eprintln!("containerd's log, newest line first:\n{}", tail.join("\n"));
         }
+
         kill_shims(self.dir.path());
         // runc leaves this directory behind. It is empty unless a test failed.
         let _ = fs::remove_dir(format!("/run/containerd/runc/mesh-test-{}", std::process::id()));
@@ -128,8 +133,8 @@ pub(crate) fn shims(dir: &Path) -> Vec<i32> {
 
 /// Returns containerd's `PATH`, which starts with the test's own `bin` directory.
 fn host_path(dir: &Path) -> std::ffi::OsString {
-    let known = std::env::var_os("PATH").unwrap_or_default();
-    std::env::join_paths([dir.join("bin")].into_iter().chain(std::env::split_paths(&known))).expect("a search path")
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    std::env::join_paths([dir.join("bin")].into_iter().chain(std::env::split_paths(&inherited))).expect("a search path")
 }
 
 fn unmount(dir: &Path) {

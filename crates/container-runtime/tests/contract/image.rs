@@ -32,16 +32,19 @@ pub(crate) fn content(codec: &Codec) -> Content {
         "rootfs": { "type": "layers", "diff_ids": [digest(&layer)] },
     });
     let config = config.to_string().into_bytes();
+
     let (kind, packed) = match codec {
         Codec::Gzip => ("gzip", gzip(&layer)),
         Codec::Zstd => ("zstd", zstd(&layer)),
     };
+
     let manifest = json!({
         "schemaVersion": 2,
         "mediaType": MANIFEST,
         "config": descriptor("application/vnd.oci.image.config.v1+json", &config),
         "layers": [descriptor(&format!("application/vnd.oci.image.layer.v1.tar+{kind}"), &packed)],
     });
+
     Content { layer: packed, config, manifest: manifest.to_string().into_bytes() }
 }
 
@@ -64,13 +67,15 @@ fn zstd(bytes: &[u8]) -> Vec<u8> {
     const BLOCK_BYTES_MAX: usize = 128 << 10;
     // No checksum, a window of 128 KiB.
     let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0x00, 0x38];
+
     let blocks: Vec<&[u8]> = bytes.chunks(BLOCK_BYTES_MAX).collect();
-    for (at, block) in blocks.iter().enumerate() {
-        let last = u32::from(at + 1 == blocks.len());
-        let header = last | (u32::try_from(block.len()).expect("small") << 3);
+    for (index, block) in blocks.iter().enumerate() {
+        let is_last = u32::from(index + 1 == blocks.len());
+        let header = is_last | (u32::try_from(block.len()).expect("small") << 3);
         frame.extend_from_slice(&header.to_le_bytes()[..3]);
         frame.extend_from_slice(block);
     }
+
     frame
 }
 
@@ -88,6 +93,7 @@ pub(crate) fn write(dir: &Path) -> PathBuf {
     for blob in [&packed, &config, &manifest] {
         append(&mut archive, &format!("blobs/{}", digest(blob).replace(':', "/")), blob, 0o644);
     }
+
     archive.into_inner().expect("writes");
     path
 }
@@ -98,6 +104,7 @@ fn layer() -> Vec<u8> {
     append(&mut layer, "bin/busybox", &busybox, 0o755);
     append(&mut layer, "etc/passwd", b"root:x:0:0::/:/bin/sh\nweb:x:33:44::/:/bin/sh\n", 0o644);
     append(&mut layer, "etc/group", b"root:x:0:\nlogs:x:7:web\n", 0o644);
+
     for name in PROGRAMS {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Symlink);
@@ -105,6 +112,7 @@ fn layer() -> Vec<u8> {
         header.set_size(0);
         layer.append_link(&mut header, format!("bin/{name}"), "busybox").expect("appends");
     }
+
     layer.into_inner().expect("a layer")
 }
 

@@ -90,6 +90,7 @@ async fn collection_removes_only_what_has_leaked() {
 async fn cancelled_and_concurrent_stops_leave_no_shim() {
     let host = Host::start().await;
     let pod = pod(&host, "cancelled").await;
+
     for round in 0..40 {
         let id = pod.run(&pod.spec(&format!("c{round}"), &["/bin/sleep", "60"])).await;
         let stop = || timeout(Duration::from_millis(4 * round), pod.runtime.stop(&id, Duration::ZERO));
@@ -97,6 +98,7 @@ async fn cancelled_and_concurrent_stops_leave_no_shim() {
         let _ = tokio::join!(stop(), stop());
         pod.runtime.remove(&id).await.expect("removes");
     }
+
     pod.end().await;
     assert_shims(&host, 0).await;
     host.stop().await;
@@ -105,22 +107,28 @@ async fn cancelled_and_concurrent_stops_leave_no_shim() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn container_or_its_replacement_runs_after_a_cancelled_start() {
     const ROUNDS: u32 = 8;
-    let (host, watcher) = (Host::start().await, LogWatcher::new().expect("inotify"));
+    let host = Host::start().await;
+    let watcher = LogWatcher::new().expect("inotify");
     let pod = pod(&host, "restarted").await;
+
     let create = async |name: &str, attempt: u32| {
         let spec = with_log(&host, ContainerSpec { attempt, ..pod.spec(name, &["/bin/sh", "-c", "echo ran; exit 3"]) });
         (pod.runtime.create(&spec).await.expect("creates"), spec.log_path.expect("a log"))
     };
+
     let mut duration = Duration::MAX;
     for name in ["cold", "warm"] {
-        let (id, began) = (create(name, 0).await.0, Instant::now());
+        let (id, _) = create(name, 0).await;
+        let began = Instant::now();
         pod.runtime.start(&id).await.expect("starts");
         duration = duration.min(began.elapsed());
         exit(&pod.runtime, &id).await;
     }
+
     for round in 1..=ROUNDS {
         let name = format!("c{round}");
         let (mut id, mut log) = create(&name, 0).await;
+
         // Each round is cancelled at a later point. A client that shares no state with the first one continues.
         start_and_die(&host, &id, duration * round / ROUNDS);
         let second = host.connect().await.start(&id).await;
@@ -128,9 +136,11 @@ async fn container_or_its_replacement_runs_after_a_cancelled_start() {
             (id, log) = create(&name, 1).await;
             pod.runtime.start(&id).await.expect("the replacement starts");
         }
+
         assert_eq!(exit(&pod.runtime, &id).await.code, Some(3), "round {round}: {second:?}");
         assert_eq!(read_all(&log, ReadOptions::default(), &watcher).await, "ran\n", "round {round}");
     }
+
     pod.end().await;
 
     // A shim is spared while it has a child, and containerd may still be undoing the last start.

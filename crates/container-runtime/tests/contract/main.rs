@@ -1,7 +1,6 @@
 //! The contract test suite for all runtimes, and tests that need real containers.
 //!
-//! The real tests need root, containerd, runc and busybox, which `cargo xtask test` installs. Without them, only the
-//! fake runtime is tested and a notice is printed.
+//! The real tests need root, containerd, runc and busybox, which `cargo xtask test` installs. They fail without them.
 
 mod detached;
 mod environment;
@@ -24,10 +23,10 @@ use container_runtime::{ContainerRuntime, ImageConfig, MemoryRuntime};
 
 #[tokio::test]
 async fn fake_runtime_satisfies_contract() {
-    let twin = MemoryRuntime::default();
-    twin.add_image("mesh.test/busybox:1", ImageConfig::default());
-    suite::configure_fake(&twin);
-    suite::all(Arc::new(twin.clone()), Arc::new(twin)).await;
+    let fake = MemoryRuntime::default();
+    fake.add_image("mesh.test/busybox:1", ImageConfig::default());
+    suite::configure_fake(&fake);
+    suite::all(Arc::new(fake.clone()), Arc::new(fake)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

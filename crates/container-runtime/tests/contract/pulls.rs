@@ -41,43 +41,50 @@ async fn check_transfer(runtime: &dyn ContainerRuntime, reference: &str) {
     let copy = runtime.receive("copy.test/app:1", &image.digest, &source).await.expect("the image is received");
     assert_eq!((&copy.digest, &copy.config), (&image.digest, &image.config));
     assert_eq!(runtime.image("copy.test/app:1").await.expect("looks"), Some(copy));
+
     let other = format!("sha256:{}", "0".repeat(64));
     assert!(source.blob(&other).await.is_err(), "the blob does not belong to the image");
     let error = runtime.receive("copy.test/app:2", &other, &source).await.expect_err("the digest is unknown");
     assert!(matches!(error, PullError::Unreachable { .. }), "{error:?}");
 }
 
-async fn check_contract(runtime: &dyn ContainerRuntime, at: &Registries) {
-    let Registries { open, private, unreachable } = at;
+async fn check_contract(runtime: &dyn ContainerRuntime, registries: &Registries) {
+    let Registries { open, private, unreachable } = registries;
     let pulled = runtime.pull(&format!("{open}/app:1"), None).await.expect("the image exists");
     assert_eq!(pulled.reference, format!("{open}/app:1"));
     assert_eq!(runtime.image(&pulled.reference).await.expect("looks").as_ref(), Some(&pulled));
+
     // Pull again, with credentials that the registry does not require.
     assert_eq!(runtime.pull(&pulled.reference, Some(&credentials())).await.expect("the image exists"), pulled);
     check_transfer(runtime, &pulled.reference).await;
+
     let missing = runtime.pull(&format!("{open}/app:2"), None).await.expect_err("no such tag");
     assert!(matches!(missing, PullError::NotFound { .. }), "{missing:?}");
+
     let wrong = Credentials { password: "wrong".into(), ..credentials() };
-    for who in [None, Some(&wrong)] {
-        let error = runtime.pull(&format!("{private}/app:1"), who).await.expect_err("the registry is private");
+    for identity in [None, Some(&wrong)] {
+        let error = runtime.pull(&format!("{private}/app:1"), identity).await.expect_err("the registry is private");
         assert!(matches!(error, PullError::Unauthorized { .. }), "{error:?}");
         assert!(!format!("{error:?}").contains("wrong"), "{error:?}");
     }
     runtime.pull(&format!("{private}/app:1"), Some(&credentials())).await.expect("the credentials are accepted");
-    let alone = runtime.pull(&format!("{unreachable}/app:1"), None).await.expect_err("the registry is unreachable");
-    assert!(matches!(alone, PullError::Unreachable { .. }), "{alone:?}");
+
+    let offline = runtime.pull(&format!("{unreachable}/app:1"), None).await.expect_err("the registry is unreachable");
+    assert!(matches!(offline, PullError::Unreachable { .. }), "{offline:?}");
+
     let invalid = runtime.pull("Not A Reference", None).await.expect_err("none");
     assert!(matches!(invalid, PullError::InvalidReference { .. }), "{invalid:?}");
 }
 
 #[tokio::test]
 async fn fake_runtime_satisfies_pull_contract() {
-    let twin = MemoryRuntime::default();
-    twin.publish("open.test/app:1", ImageConfig::default(), None);
-    twin.publish("private.test/app:1", ImageConfig::default(), Some(credentials()));
+    let fake = MemoryRuntime::default();
+    fake.publish("open.test/app:1", ImageConfig::default(), None);
+    fake.publish("private.test/app:1", ImageConfig::default(), Some(credentials()));
+
     let names = ["open.test", "private.test", "nobody.test"].map(str::to_owned);
     let [open, private, unreachable] = names;
-    check_contract(&twin, &Registries { open, private, unreachable }).await;
+    check_contract(&fake, &Registries { open, private, unreachable }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,16 +93,19 @@ async fn containerd_satisfies_pull_contract() {
     let (open, private) = tokio::join!(Registry::start(host.dir(), false), Registry::start(host.dir(), true));
     open.push("app", "1", &Codec::Gzip);
     private.push("app", "1", &Codec::Gzip);
-    let at = Registries {
+
+    let registries = Registries {
         open: open.address().into(),
         private: private.address().into(),
         // The tcpmux port, on which nothing listens.
         unreachable: "127.0.0.1:1".into(),
     };
+
     let runtime = host.connect().await;
-    check_contract(&runtime, &at).await;
+    check_contract(&runtime, &registries).await;
+
     private.push("secret", "1", &Codec::Zstd);
-    check_shared_layers(&runtime, &at).await;
+    check_shared_layers(&runtime, &registries).await;
     host.stop().await;
 }
 
@@ -110,6 +120,7 @@ impl LayerFetcher for ForgingFetcher {
         for chunks in [vec![forged(layer.size)], vec![forged(1)], Vec::new(), interrupted] {
             (layer.store)(stream::iter(chunks).boxed()).await.expect_err("the layer is verified");
         }
+
         (layer.store)(layer.origin.await?).await
     }
 }
@@ -119,14 +130,18 @@ async fn read(blob: Option<BlobStream>) -> Option<Vec<u8>> {
 }
 
 /// Checks that only layers from a fetcher are shared, and that a bad copy does not prevent a good one.
-async fn check_shared_layers(runtime: &dyn ContainerRuntime, at: &Registries) {
+async fn check_shared_layers(runtime: &dyn ContainerRuntime, registries: &Registries) {
     for image in runtime.images().await.expect("lists") {
         runtime.remove_image(&image.reference).await.expect("removed");
     }
-    let public = runtime.pull_shared(&format!("{}/app:1", at.open), &ForgingFetcher).await.expect("the image exists");
+
+    let public =
+        runtime.pull_shared(&format!("{}/app:1", registries.open), &ForgingFetcher).await.expect("the image exists");
     // A second image with the same layers must not end their sharing.
-    runtime.pull(&format!("{}/app:1", at.private), Some(&credentials())).await.expect("the image exists");
-    let private = runtime.pull(&format!("{}/secret:1", at.private), Some(&credentials())).await.expect("it exists");
+    runtime.pull(&format!("{}/app:1", registries.private), Some(&credentials())).await.expect("the image exists");
+    let private =
+        runtime.pull(&format!("{}/secret:1", registries.private), Some(&credentials())).await.expect("it exists");
+
     for (image, is_shared) in [(public, true), (private, false)] {
         let manifest = read(runtime.blob(&image.reference, &image.digest).await.expect("reads")).await;
         let layer = ManifestBlobs::parse(&manifest.expect("the manifest exists")).expect("valid").layers.remove(0);
@@ -139,40 +154,46 @@ async fn check_shared_layers(runtime: &dyn ContainerRuntime, at: &Registries) {
 async fn pulled_images_run() {
     let host = Host::start().await;
     let registry = Registry::start(host.dir(), false).await;
-    let at = registry.address();
+    let address = registry.address();
     registry.push("team/gzip", "1", &Codec::Gzip);
     registry.push_index("team/gzip", "all", true);
     registry.push_index("team/gzip", "others", false);
     let zstd = registry.push("team/zstd", "1", &Codec::Zstd);
+
     let client: Arc<dyn ContainerRuntime> = Arc::new(host.connect().await);
     // Pull both concurrently, because they share their unpacked layer.
-    let names = [format!("{at}/team/gzip:all"), format!("{at}/team/zstd@{zstd}")];
+    let names = [format!("{address}/team/gzip:all"), format!("{address}/team/zstd@{zstd}")];
     let (gzip, packed) = tokio::join!(client.pull(&names[0], None), client.pull(&names[1], None));
     assert_eq!(packed.expect("the image exists").digest, zstd);
     assert_eq!(gzip.expect("the image exists").config.user, "web");
+
     check_mounts(&client, &host.dir().join("shown"), &names).await;
+
     let pod = Pod::new(&client, "pulled").await;
-    for (at, image) in names.into_iter().enumerate() {
-        let mut spec = pod.spec(&format!("c{at}"), &["/bin/sh", "-c", "test $FROM_IMAGE = yes && exit 7"]);
+    for (index, image) in names.into_iter().enumerate() {
+        let mut spec = pod.spec(&format!("c{index}"), &["/bin/sh", "-c", "test $FROM_IMAGE = yes && exit 7"]);
         spec.image = image;
         let id = pod.run(&spec).await;
         assert_eq!(exit(&client, &id).await.code, Some(7));
     }
     pod.end().await;
+
     let others =
-        client.pull(&format!("{at}/team/gzip:others"), None).await.expect_err("the image is for other platforms");
+        client.pull(&format!("{address}/team/gzip:others"), None).await.expect_err("the image is for other platforms");
     assert!(matches!(others, PullError::Platform { .. }), "{others}");
     host.stop().await;
 }
 
 /// Checks that images can be mounted read-only.
 async fn check_mounts(client: &Arc<dyn ContainerRuntime>, dir: &std::path::Path, names: &[String]) {
-    for (at, name) in names.iter().enumerate() {
-        let (dir, key) = (dir.join(at.to_string()), at.to_string());
+    for (index, name) in names.iter().enumerate() {
+        let key = index.to_string();
+        let dir = dir.join(&key);
         client.mount_image(name, &key, &dir, None).await.expect("mounted");
         assert!(dir.join("bin/busybox").exists(), "{name}");
         let written = std::fs::write(dir.join("new"), "").expect_err("read only");
         assert_eq!(written.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
+
         client.release_image(&key).await.expect("released");
         client.release_image(&key).await.expect("releasing is idempotent");
         nix::mount::umount(&dir).expect("unmounted");
@@ -184,11 +205,13 @@ async fn pulls_through_mirror() {
     let host = Host::start().await;
     let mirror = Registry::start(host.dir(), false).await;
     mirror.push("team/app", "1", &Codec::Gzip);
+
     let dir = host.dir().join("certs.d/far.test");
     std::fs::create_dir_all(&dir).expect("a directory");
     // The first mirror is down. The registry itself, whose name does not resolve, is never contacted.
     let hosts = format!("[host.\"http://127.0.0.1:1\"]\n[host.\"http://{}\"]\n", mirror.address());
     std::fs::write(dir.join("hosts.toml"), hosts).expect("writes");
+
     let pulled = host.connect().await.pull("far.test/team/app:1", None).await.expect("the mirror serves the image");
     assert_eq!(pulled.reference, "far.test/team/app:1");
     host.stop().await;

@@ -29,8 +29,10 @@ impl Registry {
     /// Starts a registry that stores its files under the given directory.
     pub(crate) async fn start(dir: &Path, private: bool) -> Self {
         assert!(find("docker-registry").is_some(), "this test needs docker-registry");
+
         let dir = dir.join(format!("registry-{private}"));
         fs::create_dir_all(&dir).expect("a directory");
+
         // The port is free now. If another process takes it first, the test fails.
         let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").to_string();
         let mut config = format!(
@@ -42,6 +44,7 @@ impl Registry {
             config += &format!("auth: {{htpasswd: {{realm: test, path: {}/users}}}}\n", dir.display());
         }
         fs::write(dir.join("config.yml"), config).expect("writes");
+
         let log = fs::File::create(dir.join("log")).expect("a log");
         let mut program = Command::new("docker-registry");
         let process = program
@@ -52,13 +55,14 @@ impl Registry {
             .spawn()
             .expect("the registry starts");
         let registry = Self { process, address, private };
-        let up = async {
+
+        let listening = async {
             while TcpStream::connect(&registry.address).is_err() {
                 // awaited: the registry's port, for which there is no readiness notification.
                 tokio::time::sleep(START_POLL).await;
             }
         };
-        tokio::time::timeout(START_TIMEOUT, up).await.expect("the registry listens");
+        tokio::time::timeout(START_TIMEOUT, listening).await.expect("the registry listens");
         registry
     }
 
@@ -78,6 +82,7 @@ impl Registry {
                 self.request("PUT", &format!("{path}&digest={}", digest(blob)), "application/octet-stream", blob);
             assert!(stored.starts_with("HTTP/1.1 201"), "{stored}");
         }
+
         self.put_manifest(repository, tag, MANIFEST, &manifest);
         digest(&manifest)
     }
@@ -89,6 +94,7 @@ impl Registry {
         ours["platform"] = json!({ "os": "linux", "architecture": architecture() });
         let mut other = descriptor(MANIFEST, &manifest);
         other["platform"] = json!({ "os": "linux", "architecture": "s390x" });
+
         let manifests = if includes_this_platform { vec![other, ours] } else { vec![other] };
         let media_type = "application/vnd.oci.image.index.v1+json";
         let index = json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": manifests });
@@ -102,12 +108,14 @@ impl Registry {
 
     fn request(&self, method: &str, path: &str, media_type: &str, body: &[u8]) -> String {
         let mut stream = TcpStream::connect(&self.address).expect("connects");
-        let who = if self.private { format!("Authorization: {BASIC}\r\n") } else { String::new() };
-        let (address, length) = (&self.address, body.len());
+        let authorization = if self.private { format!("Authorization: {BASIC}\r\n") } else { String::new() };
+        let address = &self.address;
+        let length = body.len();
         let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{who}Content-Type: {media_type}\r\n\
-             Content-Length: {length}\r\n\r\n"
+            "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{authorization}\
+             Content-Type: {media_type}\r\nContent-Length: {length}\r\n\r\n"
         );
+
         stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).expect("sends");
         let mut response = String::new();
         stream.read_to_string(&mut response).expect("answers");

@@ -60,17 +60,22 @@ async fn containers_of_a_pod_share_a_shim_that_outlives_the_first() {
     let host = Host::start().await;
     let pod = pod(&host, "shim").await;
     let other_pod = Pod::new(&pod.runtime, "other").await;
-    let (first, second) = (pod.run(&pod.spec("first", SLEEP)).await, pod.run(&pod.spec("second", SLEEP)).await);
+
+    let first = pod.run(&pod.spec("first", SLEEP)).await;
+    let second = pod.run(&pod.spec("second", SLEEP)).await;
     let shim = shim_of(&pod, &first).await;
     assert_ne!(shim_of(&pod, &other_pod.run(&other_pod.spec("first", SLEEP)).await).await, shim);
+
     pod.runtime.remove(&first).await.expect("removes");
     let broken = pod.runtime.create(&pod.spec("broken", &["/missing"])).await.expect("creates");
     assert!(matches!(pod.runtime.start(&broken).await, Err(RuntimeError::Start { .. })));
+
     let third = pod.run(&pod.spec("third", SLEEP)).await;
     for id in [&second, &third] {
         assert_eq!(shim_of(&pod, id).await, shim);
         assert_eq!(exec_output(&pod, id, "echo alive").await, "alive\n");
     }
+
     assert_eq!(
         exit(&pod.runtime, &pod.run(&pod.spec("short", &["/bin/sh", "-c", "exit 4"])).await).await.code,
         Some(4)
@@ -82,6 +87,7 @@ async fn containers_of_a_pod_share_a_shim_that_outlives_the_first() {
 async fn container_starts_while_the_last_other_one_stops() {
     let host = Host::start().await;
     let pod = pod(&host, "relay").await;
+
     let mut last = pod.run(&pod.spec("c", SLEEP)).await;
     for attempt in 1..12 {
         let spec = ContainerSpec { attempt, ..pod.spec("c", SLEEP) };
@@ -90,6 +96,7 @@ async fn container_starts_while_the_last_other_one_stops() {
         assert_eq!(exec_output(&pod, &next, "echo alive").await, "alive\n");
         last = next;
     }
+
     host.stop().await;
 }
 
@@ -99,14 +106,17 @@ async fn killed_logger_is_replaced_without_losing_output() {
     let pod = pod(&host, "killed").await;
     let specs = ["a", "b"].map(|name| with_log(&host, pod.spec(name, PRINT)));
     let ids = [pod.run(&specs[0]).await, pod.run(&specs[1]).await];
+
     let expected: Vec<String> = (1..=100_000).map(|number: u32| number.to_string()).collect();
     assert_eq!(logger_of(&host, &ids[0]), logger_of(&host, &ids[1]));
+
     let mut client = Some(pod);
     // The first logger dies while its client runs, and the second while there is no client.
     for (spec, id) in specs.iter().zip(&ids) {
         let logger = logger_of(&host, id);
         kill(logger, Signal::SIGKILL).expect("kills");
         wait_for_exit(logger).await;
+
         let runtime: Arc<dyn ContainerRuntime> = match client.take() {
             Some(pod) => pod.runtime,
             None => Arc::new(host.connect().await),
@@ -116,6 +126,7 @@ async fn killed_logger_is_replaced_without_losing_output() {
         assert_eq!(exit(&pod.runtime, id).await.code, Some(0));
         assert!(log_text(spec.log_path.as_deref()).await.lines().eq(&expected));
     }
+
     host.stop().await;
 }
 
@@ -124,6 +135,7 @@ async fn logger_survives_failed_starts_and_exits_when_unused() {
     let host = Host::start().await;
     let pod = pod(&host, "unused").await;
     let logger = logger_of(&host, &pod.run(&with_log(&host, pod.spec("good", SLEEP))).await);
+
     let no_log = ContainerSpec { log_path: Some(host.dir().join("config.toml/0.log")), ..pod.spec("no-log", SLEEP) };
     let no_program = with_log(&host, pod.spec("no-program", &["/missing"]));
     for (spec, cause) in [(no_log, "config.toml/0.log"), (no_program, "/missing")] {
@@ -131,7 +143,9 @@ async fn logger_survives_failed_starts_and_exits_when_unused() {
         let error = format!("{:?}", pod.runtime.start(&id).await.expect_err("cannot start"));
         assert!(error.contains(cause), "{error}");
     }
+
     assert_eq!(logger_of(&host, &pod.run(&with_log(&host, pod.spec("later", SLEEP))).await), logger);
+
     pod.end().await;
     wait_for_exit(logger).await;
     host.stop().await;
@@ -144,6 +158,7 @@ async fn logger_accepts_the_command_line_of_the_previous_release() {
     let script = r#"echo hello | "$0" logger "$1" 3<&0 4</dev/null 5>&1"#;
     let mut shell = Command::new("sh");
     shell.current_dir(&dir).args(["-c", script, env!("CARGO_BIN_EXE_container-helper"), config]);
+
     assert_eq!(shell.output().expect("runs").stdout, [0], "it signals readiness");
     assert_eq!(log_text(Some(&dir.path().join("0.log"))).await, "hello\n");
 }

@@ -26,13 +26,16 @@ async fn pod(host: &Host, shared_pid: bool) -> Pod {
         find("containerd-shim-runc-v2").expect("containerd ships the runc shim"),
         bin.join("containerd-shim-boxed-v1"),
     );
+
     let config = host.dir().join("config.toml");
-    let known = fs::read_to_string(&config).expect("reads");
-    if !known.contains(NAMED) {
-        fs::write(&config, known + NAMED).expect("writes");
+    let existing = fs::read_to_string(&config).expect("reads");
+    if !existing.contains(NAMED) {
+        fs::write(&config, existing + NAMED).expect("writes");
     }
+
     let client = host.connect().await;
     client.import(&image::write(host.dir())).await.expect("imports");
+
     let mut spec = SandboxSpec { handler: "boxed".into(), ..sandbox_spec(&format!("boxed-{shared_pid}")) };
     spec.namespaces.shared_pid = shared_pid;
     let sandbox = client.run_sandbox(&spec).await.expect("a sandbox");
@@ -61,23 +64,27 @@ async fn shim_gets_a_sandbox_container() {
         let spec = logged(&host, &pod, "short", "echo out; echo err >&2; exit 3");
         let short = pod.run(&spec).await;
         assert_eq!(exit(&pod.runtime, &short).await.code, Some(3));
+
         let log = spec.log_path.expect("a log");
         has_logged(&log, "stdout F out").await;
         has_logged(&log, "stderr F err").await;
+
         let terminal = ContainerSpec { tty: true, ..logged(&host, &pod, "terminal", "tty; sleep 60") };
         let long = pod.run(&terminal).await;
         has_logged(&terminal.log_path.expect("a log"), "stdout F /dev/").await;
         let seen = exec_output(&pod, &long, "cat /proc/1/cmdline").await;
         assert_eq!(seen.starts_with("/pause"), shared_pid, "{seen}");
+
         // Another client finds the sandbox. It stops being ready when its init process, which stands in for the sandbox
         // kernel, exits.
-        let again = host.connect().await;
+        let observer = host.connect().await;
         let is_ready = async || {
-            let all = again.sandboxes().await.expect("lists");
-            all.iter().any(|one| one.id == pod.sandbox && one.ready)
+            let all = observer.sandboxes().await.expect("lists");
+            all.iter().any(|sandbox| sandbox.id == pod.sandbox && sandbox.ready)
         };
+
         assert!(is_ready().await);
-        again.stop_sandbox(&pod.sandbox).await.expect("stops");
+        observer.stop_sandbox(&pod.sandbox).await.expect("stops");
         assert!(!is_ready().await);
         pod.end().await;
     }

@@ -138,6 +138,7 @@ async fn images_are_found_by_any_name(runtime: &Runtime) {
     let found = runtime.image("mesh.test/busybox:1").await.expect("answers").expect("the image exists");
     assert_eq!(found.reference, "mesh.test/busybox:1");
     assert!(runtime.images().await.expect("lists").contains(&found));
+
     assert_eq!(runtime.image("mesh.test/other").await.expect("answers"), None);
     assert!(matches!(runtime.image("Not A Name").await, Err(RuntimeError::Invalid { field: "image", .. })));
     runtime.remove_image("mesh.test/other").await.expect("removing a missing image succeeds");
@@ -146,18 +147,22 @@ async fn images_are_found_by_any_name(runtime: &Runtime) {
 async fn operations_are_idempotent(runtime: &Runtime) {
     let pod = Pod::new(runtime, "repeated").await;
     assert_eq!(Pod::new(runtime, "repeated").await.sandbox, pod.sandbox);
+
     let spec = pod.spec("web", FOREVER);
     let id = pod.run(&spec).await;
     assert_eq!(pod.run(&spec).await, id);
     pod.until_ready(&id).await;
+
     for _ in 0..2 {
         runtime.stop(&id, LONG).await.expect("stops");
     }
     for _ in 0..2 {
         runtime.remove(&id).await.expect("removes");
     }
+
     runtime.stop(&id, LONG).await.expect("stopping a missing container succeeds");
     assert!(matches!(runtime.start(&id).await, Err(RuntimeError::NotFound { .. })));
+
     for _ in 0..2 {
         runtime.stop_sandbox(&pod.sandbox).await.expect("stops");
     }
@@ -168,9 +173,11 @@ async fn operations_are_idempotent(runtime: &Runtime) {
 async fn exit_codes_are_stored(runtime: &Runtime, observer: &Runtime) {
     let pod = Pod::new(runtime, "codes").await;
     let id = pod.run(&pod.spec("three", EXIT_3)).await;
+
     let seen = exit(runtime, &id).await;
     assert_eq!((seen.code, seen.oom_killed, &seen.message), (Some(3), false, &None));
     assert!(seen.finished_at >= seen.started_at);
+
     runtime.start(&id).await.expect("starting an exited container does nothing");
     assert_eq!(exit(observer, &id).await, seen);
     pod.end().await;
@@ -178,14 +185,16 @@ async fn exit_codes_are_stored(runtime: &Runtime, observer: &Runtime) {
 
 async fn stop_signals_before_killing(runtime: &Runtime) {
     let pod = Pod::new(runtime, "stops").await;
-    let check = async |name: &str, command: &[&str], grace: Duration, expect: i32| {
+    let check = async |name: &str, command: &[&str], grace: Duration, expected_code: i32| {
         let id = pod.run(&pod.spec(name, command)).await;
         pod.until_ready(&id).await;
+
         let started = std::time::Instant::now();
         runtime.stop(&id, grace).await.expect("stops");
-        assert_eq!(exit(runtime, &id).await.code, Some(expect), "{name}");
+        assert_eq!(exit(runtime, &id).await.code, Some(expected_code), "{name}");
         started.elapsed()
     };
+
     assert!(check("polite", FOREVER, LONG, 5).await < LONG);
     assert!(check("stubborn", STUBBORN, GRACE, 137).await >= GRACE);
     assert!(check("at-once", FOREVER, Duration::ZERO, 137).await < LONG);
@@ -197,6 +206,7 @@ async fn oom_kills_are_reported(runtime: &Runtime, observer: &Runtime) {
     let mut spec = pod.spec("hungry", HUNGRY);
     spec.resources = Resources { memory_bytes_max: Some(16 << 20), ..Resources::default() };
     let id = pod.run(&spec).await;
+
     let seen = exit(runtime, &id).await;
     assert_eq!((seen.code, seen.oom_killed), (Some(137), true));
     assert!(exit(observer, &id).await.oom_killed);
@@ -208,9 +218,11 @@ async fn start_failures_report_cause(runtime: &Runtime) {
     let id = runtime.create(&pod.spec("missing", MISSING)).await.expect("a container");
     let error = runtime.start(&id).await.expect_err("no such program");
     assert!(matches!(&error, RuntimeError::Start { message } if message.contains("no such file")), "{error:?}");
+
     let seen = exit(runtime, &id).await;
     assert_eq!(seen.code, Some(128));
     assert!(seen.message.expect("a message").contains("no such file"));
+
     let mut spec = pod.spec("imageless", EXIT_3);
     spec.image = "mesh.test/absent".into();
     assert!(matches!(runtime.create(&spec).await, Err(RuntimeError::ImageMissing(_))));
@@ -219,26 +231,33 @@ async fn start_failures_report_cause(runtime: &Runtime) {
 
 async fn a_new_client_finds_everything(runtime: &Runtime, observer: &Runtime) {
     let pod = Pod::new(runtime, "adopted").await;
-    let (made, running) = (pod.spec("made", EXIT_3), ContainerSpec { attempt: 2, ..pod.spec("running", FOREVER) });
+    let made = pod.spec("made", EXIT_3);
+    let running = ContainerSpec { attempt: 2, ..pod.spec("running", FOREVER) };
     let made = runtime.create(&made).await.expect("a container");
     let running = pod.run(&running).await;
+
     let sandboxes = observer.sandboxes().await.expect("lists");
     let sandbox = sandboxes.iter().find(|sandbox| sandbox.id == pod.sandbox).expect("the sandbox is listed");
     let spec = sandbox_spec("adopted");
     assert_eq!((&sandbox.pod, sandbox.ready, &sandbox.labels), (&spec.pod, true, &spec.labels));
+
     assert_eq!(container(observer, &made).await.state, ContainerState::Created);
     let found = container(observer, &running).await;
     assert!(matches!(found.state, ContainerState::Running { .. }));
     assert_eq!((&found.pod, found.name.as_str(), found.attempt), (&spec.pod, "running", 2));
+
     let of_pod = observer.containers_of_pod(&spec.pod.uid).await.expect("lists");
     assert!(of_pod.len() == 2 && of_pod.contains(&found), "{of_pod:?}");
     assert_eq!(observer.sandboxes_of_pod(&spec.pod.uid).await.expect("lists"), std::slice::from_ref(sandbox));
+
     for other in ["other", "", "a\",labels.x~=\".\\\né"] {
         assert_eq!(observer.containers_of_pod(other).await.expect("lists"), [], "{other}");
         assert_eq!(observer.sandboxes_of_pod(other).await.expect("lists"), [], "{other}");
     }
+
     assert_eq!(found.labels.get("spec").map(String::as_str), Some("1234"));
     assert_eq!(found.image, "mesh.test/busybox:1");
+
     pod.until_ready(&running).await;
     observer.stop(&running, LONG).await.expect("another client can stop the container");
     assert_eq!(exit(runtime, &running).await.code, Some(5));
@@ -249,11 +268,13 @@ async fn commands_run_in_containers(runtime: &Runtime) {
     let pod = Pod::new(runtime, "exec").await;
     let id = pod.run(&pod.spec("web", FOREVER)).await;
     let command = |args: &[&str]| args.iter().map(|word| (*word).to_owned()).collect();
+
     let mut hello =
         runtime.exec(&id, &ExecSpec { command: command(HELLO), ..ExecSpec::default() }).await.expect("runs");
     let mut output = String::new();
     hello.stdout.read_to_string(&mut output).await.expect("reads");
     assert_eq!((output.as_str(), hello.exit.await.expect("ends")), ("hello\n", 4));
+
     let mut cat =
         runtime.exec(&id, &ExecSpec { command: command(CAT), stdin: true, ..ExecSpec::default() }).await.expect("runs");
     let mut input = cat.stdin.take().expect("stdin");
@@ -264,13 +285,16 @@ async fn commands_run_in_containers(runtime: &Runtime) {
         input.write_all(copied.as_bytes()).await.expect("writes");
         input.shutdown().await.expect("ends");
     });
+
     let mut output = String::new();
     cat.stdout.read_to_string(&mut output).await.expect("reads");
     writing.await.expect("writes");
     assert!(output == text, "{} of {} bytes", output.len(), text.len());
     assert_eq!(cat.exit.await.expect("ends"), 0);
+
     let missing = runtime.exec(&id, &ExecSpec { command: command(MISSING), ..ExecSpec::default() }).await;
     assert!(matches!(missing, Err(RuntimeError::Exec { .. })), "{missing:?}");
+
     runtime.stop(&id, Duration::ZERO).await.expect("stops");
     let late = runtime.exec(&id, &ExecSpec { command: command(HELLO), ..ExecSpec::default() }).await;
     assert!(matches!(late, Err(RuntimeError::Conflict { .. })), "{late:?}");
@@ -289,11 +313,13 @@ async fn clients_attach_to_container(runtime: &Runtime) {
     let pod = Pod::new(runtime, "joined").await;
     let dir = tempfile::tempdir().expect("a directory");
     let log_path = |name: &str| Some(dir.path().join(name).join("0.log"));
+
     for tty in [false, true] {
         let name = format!("cat-{tty}");
         let spec =
             ContainerSpec { stdin: true, stdin_once: !tty, tty, log_path: log_path(&name), ..pod.spec(&name, CAT) };
         let id = pod.run(&spec).await;
+
         for word in ["one", "two"] {
             // A client that detaches leaves the container running, unless `stdin_once` is set.
             let mut attached = runtime.attach(&id, true).await.expect("joins");
@@ -316,6 +342,7 @@ async fn clients_attach_to_container(runtime: &Runtime) {
                 break;
             }
         }
+
         if tty {
             runtime.stop(&id, Duration::ZERO).await.expect("stops");
         }
@@ -323,6 +350,7 @@ async fn clients_attach_to_container(runtime: &Runtime) {
         let late = runtime.attach(&id, false).await.expect_err("the container has exited");
         assert!(matches!(late, RuntimeError::Conflict { .. }), "{late:?}");
     }
+
     let left = ContainerSpec { stdin: true, log_path: log_path("left"), ..pod.spec("left", CAT) };
     let left = pod.run(&left).await;
     for word in ["one", "two"] {
@@ -338,7 +366,9 @@ async fn clients_attach_to_container(runtime: &Runtime) {
             "the container stays available for the next client"
         );
     }
+
     runtime.stop(&left, Duration::ZERO).await.expect("stops");
+
     let deaf = pod.run(&ContainerSpec { log_path: log_path("deaf"), ..pod.spec("deaf", FOREVER) }).await;
     pod.until_ready(&deaf).await;
     let attached = runtime.attach(&deaf, false).await.expect("joins");
@@ -351,6 +381,7 @@ async fn container_events_are_delivered(runtime: &Runtime) {
     let id = runtime.create(&pod.spec("three", EXIT_3)).await.expect("a container");
     let mut events = runtime.events().await.expect("events");
     runtime.start(&id).await.expect("starts");
+
     // One event for the start and one for the exit.
     for _ in 0..2 {
         let event =
@@ -365,8 +396,10 @@ async fn a_stopped_sandbox_takes_no_containers(runtime: &Runtime) {
     let id = pod.run(&pod.spec("web", FOREVER)).await;
     runtime.stop_sandbox(&pod.sandbox).await.expect("stops");
     assert_eq!(exit(runtime, &id).await.code, Some(137));
+
     let late = runtime.create(&pod.spec("late", EXIT_3)).await;
     assert!(matches!(late, Err(RuntimeError::Conflict { .. })), "{late:?}");
+
     let sandboxes = runtime.sandboxes().await.expect("lists");
     assert!(sandboxes.iter().any(|sandbox| sandbox.id == pod.sandbox && !sandbox.ready));
     pod.end().await;

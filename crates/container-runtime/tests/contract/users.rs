@@ -32,24 +32,30 @@ async fn pod_root_is_unprivileged_on_host() {
     let client = host.connect().await;
     client.import(&image::write(host.dir())).await.expect("imports");
     assert_eq!(client.features().await.expect("answers").userns_error, None);
+
     for shared_pid in [false, true] {
         let name = format!("users-{shared_pid}");
-        let at = |what: &str| host.dir().join(format!("{name}-{what}"));
-        let users = UserNamespaceSpec { path: at("namespace"), first: ROOT, count: 1 << 16 };
-        let held = client.create_userns_network(&users).await.expect("the namespaces are created");
-        fs::write(at("net"), "").expect("writes");
+        let path = |what: &str| host.dir().join(format!("{name}-{what}"));
+        let users = UserNamespaceSpec { path: path("namespace"), first: ROOT, count: 1 << 16 };
+        let holder = client.create_userns_network(&users).await.expect("the namespaces are created");
+
+        fs::write(path("net"), "").expect("writes");
         let bind = |from: PathBuf, to: PathBuf| mount(Some(&from), &to, None::<&str>, MsFlags::MS_BIND, None::<&str>);
-        bind(held.namespace("net"), at("net")).expect("mounts");
-        drop(held);
+        bind(holder.namespace("net"), path("net")).expect("mounts");
+        drop(holder);
+
         let mut spec = SandboxSpec { hostname: "inside".into(), ..sandbox_spec(&name) };
         spec.sysctls.insert("net.core.somaxconn".into(), "77".into());
-        spec.namespaces.network = Some(at("net"));
-        (spec.namespaces.users, spec.namespaces.shared_pid) = (Some(users), shared_pid);
+        spec.namespaces.network = Some(path("net"));
+        spec.namespaces.users = Some(users);
+        spec.namespaces.shared_pid = shared_pid;
+
         let sandbox = client.run_sandbox(&spec).await.expect("a sandbox");
         let pod = Pod { runtime: Arc::new(client.clone()), sandbox };
-        check_file_ownership(&pod, &host, at("volume")).await;
+        check_file_ownership(&pod, &host, path("volume")).await;
         pod.end().await;
     }
+
     host.stop().await;
 }
 
@@ -60,54 +66,69 @@ async fn check_file_ownership(pod: &Pod, host: &Host, volume: PathBuf) {
         fs::set_permissions(volume.join(name), Permissions::from_mode(0o600)).expect("changes");
         chown(volume.join(name), Some(user), Some(user)).expect("gives");
     }
+
     let file = volume.with_extension("hosts");
     fs::write(&file, "hosts").expect("writes");
-    let of = |source: &PathBuf, target: &str, read_only| Mount {
+    let volume_mount = |source: &PathBuf, target: &str, read_only| Mount {
         source: source.clone(),
         target: target.into(),
         read_only,
         ..Mount::default()
     };
+
     // Like a Secret volume: a tmpfs with restrictive flags.
     let memory = volume.with_extension("memory");
     fs::create_dir(&memory).expect("a directory");
     mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, None::<&str>).expect("mounts");
     fs::write(memory.join("token"), "token").expect("writes");
+
     let script =
         "cat /memory/token /volume/secret /etc/hosts && echo out > /dev/stdout && echo err > /dev/stderr && sleep 60";
     let mut spec = pod.spec("root", &["/bin/sh", "-c", script]);
     spec.security.user = Some(0);
-    spec.mounts = vec![of(&volume, "/volume", false), of(&volume, "/same", true), of(&file, "/etc/hosts", false)];
-    spec.mounts.push(of(&memory, "/memory", true));
+    spec.mounts = vec![
+        volume_mount(&volume, "/volume", false),
+        volume_mount(&volume, "/same", true),
+        volume_mount(&file, "/etc/hosts", false),
+    ];
+    spec.mounts.push(volume_mount(&memory, "/memory", true));
     spec.log_path = Some(log_path(&host.dir().join("logs"), &sandbox_spec("users").pod, "root", 0));
     let id = pod.run(&spec).await;
+
     let within = exec_output(pod, &id, WITHIN).await;
     assert!(within.contains(&format!("{ROOT}      65536\ninside\n77\n")), "{within}");
     assert!(within.contains(" 0        0 "), "{within}");
+
     let seen =
         exec_output(pod, &id, "busybox stat -c %u:%a:%n /volume/* /bin/busybox /etc/hosts; echo x > /volume/new").await;
     assert_eq!(seen, "33:600:/volume/of-web\n0:600:/volume/secret\n0:755:/bin/busybox\n0:644:/etc/hosts\n");
+
     exec_output(pod, &id, "busybox chown 5:6 /volume/new; echo x > /same/refused").await;
     let written = fs::metadata(volume.join("new")).expect("the container wrote the file");
     assert_eq!((written.uid(), written.gid()), (5, 6));
     assert!(!volume.join("refused").exists());
+
     let all = pod.runtime.containers().await.expect("lists");
     let ContainerState::Running { pid, .. } =
-        all.iter().find(|one| one.id == id).expect("the container is running").state
+        all.iter().find(|container| container.id == id).expect("the container is running").state
     else {
         panic!("{all:?}")
     };
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the container is running");
     assert!(status.contains(&format!("\nUid:\t{ROOT}\t{ROOT}\t")), "{status}");
+
     // Repeat as a non-root user in the pod, who must also be able to write to stdout.
     let mut other =
         pod.spec("web", &["/bin/sh", "-c", "cat /volume/of-web > /dev/stdout && test $(id -u) = 33 && exit 9"]);
     other.security.user = None;
-    (other.mounts, other.log_path) = (spec.mounts.clone(), spec.log_path.clone().map(|path| path.with_extension("2")));
+    other.mounts = spec.mounts.clone();
+    other.log_path = spec.log_path.clone().map(|path| path.with_extension("2"));
     let other = pod.run(&other).await;
     assert_eq!(exit(&pod.runtime, &other).await.code, Some(9));
+
     let log = fs::read_to_string(spec.log_path.expect("a log")).expect("a log");
     assert!(["tokensecrethosts", "out", "err"].iter().all(|text| log.contains(text)), "{log}");
+
     let mounts = fs::read_to_string("/proc/self/mounts").expect("reads");
     let points: Vec<&str> = mounts.lines().filter_map(|line| line.split(' ').nth(1)).collect();
     assert!(!points.iter().any(|point| point.contains("/shown/")), "{points:?}");
