@@ -73,6 +73,7 @@ fn hash(parts: &[&str]) -> String {
         hasher.update((part.len() as u64).to_be_bytes());
         hasher.update(part.as_bytes());
     }
+
     hex(&hasher.finalize())
 }
 
@@ -89,6 +90,7 @@ mod tests {
     #[test]
     fn ids_are_deterministic() {
         let sandbox = SandboxId::of("uid", 0);
+
         assert_eq!(sandbox, SandboxId::of("uid", 0));
         assert_ne!(sandbox, SandboxId::of("uid", 1));
         assert_ne!(ContainerId::of(&sandbox, "a1", 1), ContainerId::of(&sandbox, "a", 11));

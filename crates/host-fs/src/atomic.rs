@@ -72,6 +72,7 @@ impl AtomicFile {
     /// # Errors
     /// Returns the I/O error. The target then has its old or its new content.
     pub fn commit(mut self) -> io::Result<()> {
+        // The data must be on disk before the rename, or a power cut could leave an empty file under the target's name.
         self.file.sync_all()?;
         self.replace_target()?;
         sync_parent(&self.target)

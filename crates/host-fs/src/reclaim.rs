@@ -25,6 +25,7 @@ pub fn register(dir: PathBuf, reclaimer: Reclaimer) {
 #[must_use]
 pub fn request(file: impl AsFd, needed_bytes: u64) -> bool {
     let Ok(full) = fstat(&file) else { return false };
+    // Reclaimers block, so they run on a copy, without the lock.
     let reclaimers = RECLAIMERS.lock().clone();
 
     for (dir, reclaimer) in &reclaimers {

@@ -84,6 +84,7 @@ fn remove_directory(path: &Path) -> io::Result<()> {
     let mut current = File::open(Path::new(".").join(parent))?;
     let mut remaining = vec![name.to_owned()];
     let mut ancestors = Vec::new();
+
     loop {
         if let Some(name) = remaining.pop() {
             let child = open_on_same_mount(&current, &name)?;
@@ -94,6 +95,7 @@ fn remove_directory(path: &Path) -> io::Result<()> {
         }
 
         let Some(ancestor) = ancestors.pop() else { return Ok(()) };
+        // The parent was closed on the way down. `..` leads back to it unless this directory has been moved.
         current = open_on_same_mount(&current, OsStr::new(".."))?;
         if !is_same_file(&current.metadata()?, &ancestor.metadata) {
             return Err(io::Error::other("a directory was moved meanwhile"));

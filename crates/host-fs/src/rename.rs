@@ -22,6 +22,7 @@ pub fn exchange(staged: &Path, current: &Path) -> io::Result<()> {
     }
 
     let replaced = rename_durably(current, &displaced_path(staged)).and_then(|()| rename_durably(staged, current));
+    // The repair is also the last step of a successful exchange, which gives the former entry the staged name.
     let repaired = repair_exchange(staged, current);
     replaced.and(repaired)
 }
@@ -53,6 +54,7 @@ pub(crate) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
         return Ok(());
     }
 
+    // Creating a hard link also fails atomically if the name exists.
     if fs::hard_link(from, to).is_ok() {
         return fs::remove_file(from);
     }
@@ -62,6 +64,7 @@ pub(crate) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     if exists(to)? {
         return Err(Errno::EEXIST.into());
     }
+
     fs::rename(from, to)
 }
 
