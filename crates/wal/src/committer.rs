@@ -42,8 +42,14 @@ impl std::fmt::Debug for Shared {
 #[derive(Default)]
 struct Queue {
     /// Unordered, because callers race between making a change and registering here.
-    waiting: VecDeque<(Position, Callback)>,
+    waiting: VecDeque<Waiter>,
     stop: bool,
+}
+
+/// A callback that waits until a position is durable.
+struct Waiter {
+    position: Position,
+    callback: Callback,
 }
 
 impl Committer {
@@ -55,6 +61,7 @@ impl Committer {
         let shared = Arc::new(Shared { log, queue: Mutex::default(), changed: Condvar::new() });
         let runner = shared.clone();
         let thread = std::thread::Builder::new().name("wal-commit".into()).spawn(move || runner.run())?;
+
         Ok(Self { shared, thread: Some(thread) })
     }
 
@@ -64,7 +71,10 @@ impl Committer {
         if position <= self.shared.log.durable() {
             return callback(Ok(()));
         }
-        self.shared.queue.lock().waiting.push_back((position, callback));
+
+        // A sync may have covered the position since the check. That is harmless: a waiter always causes another sync,
+        // which reports the durable position even if it has nothing to write.
+        self.shared.queue.lock().waiting.push_back(Waiter { position, callback });
         self.shared.changed.notify_one();
     }
 
@@ -75,6 +85,7 @@ impl Committer {
     pub fn wait(&self, position: Position) -> Result<(), SyncError> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         self.when_durable(position, Box::new(move |result| drop(sender.send(result))));
+
         receiver.recv().unwrap_or_else(|_| Err(SyncError::Failed("the commit thread ended".into())))
     }
 }
@@ -83,6 +94,7 @@ impl Drop for Committer {
     fn drop(&mut self) {
         self.shared.queue.lock().stop = true;
         self.shared.changed.notify_one();
+
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -92,40 +104,54 @@ impl Drop for Committer {
 impl Shared {
     fn run(&self) {
         loop {
-            let stop = {
-                let mut queue = self.queue.lock();
-                while queue.waiting.is_empty() && !queue.stop {
-                    if self.log.is_full() {
-                        self.changed.wait_for(&mut queue, FULL_RETRY);
-                        break; // The next sync finds out whether there is space again.
-                    }
-                    self.changed.wait(&mut queue);
-                }
-                queue.stop
-            };
+            // The flag is read before the sync, so that the last sync covers every change made before the drop.
+            let stop = self.wait_for_work();
+
             match self.log.sync() {
                 Ok(durable) => self.notify(|position| position <= durable, &Ok(())),
+                // The waiters stay queued until there is space. When stopping, they get the error instead.
                 Err(SyncError::Full) if !stop => self.back_off(),
                 Err(error) => self.notify(|_| true, &Err(error)),
             }
+
             if stop {
                 return;
             }
         }
     }
 
+    /// Blocks until a sync is due, and returns whether it is the last one.
+    fn wait_for_work(&self) -> bool {
+        let mut queue = self.queue.lock();
+        while queue.waiting.is_empty() && !queue.stop {
+            // Only a sync notices freed space. Callers reject work on a full disk, so no waiter may come to cause one.
+            if self.log.is_full() {
+                self.changed.wait_for(&mut queue, FULL_RETRY);
+                break;
+            }
+
+            self.changed.wait(&mut queue);
+        }
+        queue.stop
+    }
+
     /// Runs the callbacks whose position matches, outside the lock.
     fn notify(&self, matches: impl Fn(Position) -> bool, result: &Result<(), SyncError>) {
         let waiting = std::mem::take(&mut self.queue.lock().waiting);
-        let (ready, left): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(position, _)| matches(*position));
-        self.queue.lock().waiting.extend(left);
-        for (_, callback) in ready {
-            callback(result.clone());
+        let (ready, remaining): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|waiter| matches(waiter.position));
+
+        // New waiters may have registered since the list was taken, so add to it instead of replacing it.
+        self.queue.lock().waiting.extend(remaining);
+
+        for waiter in ready {
+            (waiter.callback)(result.clone());
         }
     }
 
+    /// Waits before a sync on a full disk is retried.
     fn back_off(&self) {
         let mut queue = self.queue.lock();
+        // A stop that was signalled during the sync would not wake the wait below.
         if !queue.stop {
             self.changed.wait_for(&mut queue, FULL_RETRY);
         }

@@ -80,9 +80,11 @@ pub(crate) fn open_header(
         HeaderFault::Damaged => damaged(file, 0, None, "the file's header is not readable"),
         HeaderFault::Version(found) => OpenError::UnknownVersion { file: file.to_owned(), found },
     })?;
+
     let master =
         keys.get(header.key).ok_or_else(|| OpenError::UnknownKey { file: file.to_owned(), key: header.key })?;
     let key = FileKey::derive(master, &header);
+
     Ok((header, key))
 }
 

@@ -76,6 +76,7 @@ impl FileHeader {
         bytes[12..16].copy_from_slice(&self.key.0.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.number.to_le_bytes());
         bytes[24..56].copy_from_slice(&self.salt);
+
         let crc = crc32c::crc32c(&bytes[..60]);
         bytes[60..].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -83,17 +84,22 @@ impl FileHeader {
 
     /// Decodes a header and checks that it has this kind and number.
     pub(crate) fn decode(bytes: &[u8], kind: FileKind, number: u64) -> Result<Self, HeaderFault> {
-        let bytes: &[u8; FILE_HEADER] =
-            bytes.get(..FILE_HEADER).and_then(|b| b.try_into().ok()).ok_or(HeaderFault::Damaged)?;
+        let bytes: &[u8; FILE_HEADER] = bytes.first_chunk().ok_or(HeaderFault::Damaged)?;
+
+        // The checksum comes before the version, so that a flipped bit is not reported as a newer release.
         if bytes[..8] != FILE_MAGIC || crc32c::crc32c(&bytes[..60]) != u32_at(bytes, 60) {
             return Err(HeaderFault::Damaged);
         }
+
         if bytes[8] != VERSION {
             return Err(HeaderFault::Version(bytes[8]));
         }
+
+        // An intact file under another name would be replayed in the wrong place.
         if bytes[9] != kind as u8 || bytes[10] != CIPHER || u64_at(bytes, 16) != number {
             return Err(HeaderFault::Damaged);
         }
+
         let mut salt = [0; 32];
         salt.copy_from_slice(&bytes[24..56]);
         Ok(Self { kind, key: KeyId(u32_at(bytes, 12)), number, salt })
@@ -158,10 +164,13 @@ impl FileKey {
     pub(crate) fn seal(&self, meta: FrameMeta, payload: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.reserve(FRAME_OVERHEAD + payload.len());
+
         let length = u32::try_from(payload.len()).expect("callers stay within MAX_PAYLOAD");
+        // The checksums in the header are still zero. They cover the ciphertext, so they are filled in afterwards.
         let mut header = meta.header(length);
         out.extend_from_slice(&header);
         out.extend_from_slice(payload);
+
         let tag = self
             .key
             .seal_in_place_separate_tag(
@@ -171,10 +180,13 @@ impl FileKey {
             )
             .expect("a payload within MAX_PAYLOAD is within the cipher's limit");
         out.extend_from_slice(tag.as_ref());
+
+        // The header's checksum covers the body's checksum, so it comes last.
         let body_crc = crc32c::crc32c_append(self.seed, &out[start + FRAME_HEADER..]);
         header[12..16].copy_from_slice(&body_crc.to_le_bytes());
         let crc = crc32c::crc32c_append(self.seed, &header[..44]);
         header[44..].copy_from_slice(&crc.to_le_bytes());
+
         out[start..start + FRAME_HEADER].copy_from_slice(&header);
     }
 
@@ -184,6 +196,7 @@ impl FileKey {
         if bytes[..4] != FRAME_MAGIC || crc32c::crc32c_append(self.seed, &bytes[..44]) != u32_at(bytes, 44) {
             return None;
         }
+
         let frame = Frame {
             kind: bytes[4],
             length: u32_at(bytes, 8),
@@ -192,6 +205,7 @@ impl FileKey {
             index: u64_at(bytes, 24),
             synced: u64_at(bytes, 32),
         };
+
         (frame.length as usize <= MAX_PAYLOAD).then_some(frame)
     }
 
@@ -201,9 +215,12 @@ impl FileKey {
         let frame = self.header(bytes).ok_or(FrameFault::Damaged)?;
         let (header, rest) = bytes.split_at_mut(FRAME_HEADER);
         let body = rest.get_mut(..frame.length as usize + TAG).ok_or(FrameFault::Damaged)?;
+
+        // The checksum comes before the tag, so that a tag failure means a wrong key or a moved frame, and not bit rot.
         if crc32c::crc32c_append(self.seed, body) != frame.body_crc {
             return Err(FrameFault::Damaged);
         }
+
         let payload = self
             .key
             .open_in_place(nonce(frame.sequence), Aad::from(associated_data(offset, header)), body)
@@ -250,10 +267,10 @@ fn associated_data(offset: u64, header: &[u8]) -> [u8; 48] {
     bytes
 }
 
-pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
-pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }

@@ -36,37 +36,45 @@ impl FileDisk {
     /// Returns [`DiskError::Locked`] if another process holds the lock, or an I/O error.
     pub fn open(root: &Path) -> Result<Self, DiskError> {
         let name = root.display().to_string();
-        let failed = |operation| move |error| failure(operation, &root.display().to_string(), error);
-        DirBuilder::new().recursive(true).mode(0o700).create(root).map_err(failed("create directory"))?;
-        let directory = File::open(root).map_err(failed("open directory"))?;
+        let mut builder = DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(root).map_err(|error| failure("create directory", &name, error))?;
+        let directory = File::open(root).map_err(|error| failure("open directory", &name, error))?;
+
+        // The kernel releases a `flock` when the process dies, so a crash leaves no stale lock.
         let path = root.join(names::LOCK);
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW);
-        let file = options.open(&path).map_err(|error| failure("open", &path.display().to_string(), error))?;
+        let file = open_or_create(&path).map_err(|error| failure("open", &path.display().to_string(), error))?;
         let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno {
             Errno::EWOULDBLOCK => DiskError::Locked { directory: root.to_owned() },
             other => failure("lock", &name, other.into()),
         })?;
+
         Ok(Self { root: root.to_owned(), directory, files: Mutex::default(), _lock: lock })
     }
 
     fn path(&self, name: &str) -> Result<PathBuf, DiskError> {
         let mut parts = Path::new(name).components();
         match (parts.next(), parts.next()) {
+            // `components` drops a trailing `/` or `/.`, which the comparison with the name catches.
             (Some(Component::Normal(part)), None) if part == name => Ok(self.root.join(name)),
             _ => Err(DiskError::BadName { name: name.to_owned() }),
         }
     }
 
+    /// Returns the cached handle of a file, or opens it.
     fn file(&self, name: &str) -> Result<Arc<File>, DiskError> {
         let path = self.path(name)?;
+
+        // The lock is held while opening, so that a concurrent rename or removal cannot leave a stale handle in the
+        // cache.
         let mut files = self.files.lock();
         if let Some(file) = files.get(name) {
             return Ok(file.clone());
         }
+
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(nix::libc::O_NOFOLLOW);
         let file = Arc::new(options.open(path).map_err(|error| failure("open", name, error))?);
+
         cache_file(&mut files, name, &file);
         Ok(file)
     }
@@ -77,6 +85,7 @@ impl Disk for FileDisk {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
         let file = options.open(self.path(name)?).map_err(|error| failure("create", name, error))?;
+
         cache_file(&mut self.files.lock(), name, &Arc::new(file));
         Ok(())
     }
@@ -99,13 +108,14 @@ impl Disk for FileDisk {
 
     fn reserve(&self, bytes: u64) -> Result<u64, DiskError> {
         let failed = |error| failure("reserve space in", names::RESERVE, error);
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW);
-        let file = options.open(self.root.join(names::RESERVE)).map_err(failed)?;
+        let file = open_or_create(&self.root.join(names::RESERVE)).map_err(failed)?;
         let before = file.metadata().map_err(failed)?.len();
+
         if bytes <= before {
             return file.set_len(bytes).map(|()| bytes).map_err(failed);
         }
+
+        // `set_len` would only make the file sparse, and hold no blocks.
         match posix_fallocate(&file, 0, i64::try_from(bytes).unwrap_or(i64::MAX)) {
             Ok(()) => Ok(bytes),
             // Release any partial allocation.
@@ -117,12 +127,15 @@ impl Disk for FileDisk {
     }
 
     fn sync(&self, name: &str) -> Result<(), DiskError> {
+        // `fdatasync` also persists the file's length. It skips only metadata that reads do not need, such as times.
         self.file(name)?.sync_data().map_err(|error| failure("sync", name, error))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
+        // The lock is held across the rename, so that the cache and the directory change together.
         let mut files = self.files.lock();
         std::fs::rename(self.path(from)?, self.path(to)?).map_err(|error| failure("rename", from, error))?;
+
         files.remove(to);
         if let Some(file) = files.remove(from) {
             files.insert(to.to_owned(), file);
@@ -132,6 +145,7 @@ impl Disk for FileDisk {
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         let mut files = self.files.lock();
+        // A cached handle would keep the file's space allocated.
         files.remove(name);
         std::fs::remove_file(self.path(name)?).map_err(|error| failure("remove", name, error))
     }
@@ -139,6 +153,7 @@ impl Disk for FileDisk {
     fn list(&self) -> Result<Vec<String>, DiskError> {
         let root = self.root.display().to_string();
         let entries = std::fs::read_dir(&self.root).map_err(|error| failure("list", &root, error))?;
+
         entries
             .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()))
             .collect::<io::Result<_>>()
@@ -167,9 +182,18 @@ impl OpenFile for Opened {
     }
 }
 
+/// Opens a private file without truncating it or following a symlink, and creates it if needed.
+fn open_or_create(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW);
+    options.open(path)
+}
+
+/// Fills `buffer`, or as much of it as the file has.
 fn read(file: &File, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
     let mut read = 0;
     while read < buffer.len() {
+        // A short read is not the end of the file. Only a read of zero bytes is.
         match file.read_at(&mut buffer[read..], offset + read as u64) {
             Ok(0) => break,
             Ok(count) => read += count,
@@ -181,6 +205,7 @@ fn read(file: &File, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize
 }
 
 fn cache_file(files: &mut HashMap<String, Arc<File>>, name: &str, file: &Arc<File>) {
+    // Callers hold their own references, so this closes only the files that are not in use.
     if files.len() >= OPEN_FILES {
         files.clear();
     }

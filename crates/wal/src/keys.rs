@@ -57,6 +57,7 @@ impl KeyRing {
     /// Adds a key that old files may be encrypted with.
     #[must_use]
     pub fn with_old(mut self, id: KeyId, key: Key) -> Self {
+        // An old key with the active ID must not replace the active key.
         self.keys.entry(id).or_insert(key);
         self
     }

@@ -160,35 +160,42 @@ impl MemoryDisk {
     /// Runs an operation if this handle is still valid.
     fn access<T>(
         &self,
-        what: &'static str,
+        operation: &'static str,
         body: impl FnOnce(&mut Machine) -> Result<T, DiskError>,
     ) -> Result<T, DiskError> {
+        // The hook runs without the lock, so that it can block this operation while others continue.
         let hook = self.machine.lock().faults.hook.clone();
         if let Some(hook) = hook {
-            hook(what);
+            hook(operation);
         }
+
         let mut machine = self.machine.lock();
         if machine.boot != self.boot {
             return Err(DiskError::Off);
         }
+
         body(&mut machine)
     }
 
     /// Runs a mutating operation. If the power fails during it, it may or may not take effect.
     fn change(
         &self,
-        what: &'static str,
+        operation: &'static str,
         body: impl FnOnce(&mut Machine) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        self.access(what, |machine| {
+        self.access(operation, |machine| {
             machine.changes += 1;
-            if machine.faults.power_cut_after.is_none_or(|left| left > 0) {
+
+            if machine.faults.power_cut_after != Some(0) {
                 machine.faults.power_cut_after = machine.faults.power_cut_after.map(|left| left - 1);
                 return body(machine);
             }
+
             if machine.rng.below(2) == 0 {
-                let _ = body(machine); // It takes effect, but the caller sees an error.
+                // The operation takes effect, but the caller sees an error.
+                let _ = body(machine);
             }
+
             machine.cut();
             Err(DiskError::Off)
         })
@@ -235,6 +242,7 @@ impl Disk for MemoryDisk {
     fn reserve(&self, bytes: u64) -> Result<u64, DiskError> {
         self.access("set_aside", |machine| {
             let free = machine.faults.capacity.map_or(u64::MAX, |all| all.saturating_sub(machine.files.used()));
+            // Shrinking always succeeds, even if the capacity has been lowered since.
             if bytes <= machine.reserved.max(free) {
                 machine.reserved = bytes;
             }
@@ -243,13 +251,16 @@ impl Disk for MemoryDisk {
     }
 
     fn sync(&self, name: &str) -> Result<(), DiskError> {
-        self.change("sync", |machine| match (machine.faults.fail_sync, machine.faults.lie_about_sync) {
-            (true, _) => {
-                let (name, source) = (name.to_owned(), std::io::Error::other("simulated device failure"));
-                Err(DiskError::Io { operation: "sync", name, source })
+        self.change("sync", |machine| {
+            if machine.faults.fail_sync {
+                let source = std::io::Error::other("simulated device failure");
+                return Err(DiskError::Io { operation: "sync", name: name.to_owned(), source });
             }
-            (false, true) => Ok(()),
-            (false, false) => machine.files.sync(name),
+            if machine.faults.lie_about_sync {
+                return Ok(());
+            }
+
+            machine.files.sync(name)
         })
     }
 
@@ -286,8 +297,8 @@ struct Opened {
 }
 
 impl Opened {
-    fn access<T>(&self, what: &'static str, body: impl FnOnce(&[u8]) -> T) -> Result<T, DiskError> {
-        self.disk.access(what, |machine| {
+    fn access<T>(&self, operation: &'static str, body: impl FnOnce(&[u8]) -> T) -> Result<T, DiskError> {
+        self.disk.access(operation, |machine| {
             machine.files.inode(self.inode).map(|content| body(content)).ok_or_else(|| missing(&self.name))
         })
     }

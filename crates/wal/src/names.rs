@@ -60,10 +60,15 @@ pub(crate) fn remove_if_exists(disk: &dyn Disk, name: &str) -> Result<(), DiskEr
     }
 }
 
-fn numbered(name: &str, before: &str, after: &str) -> Option<u64> {
-    let digits = name.strip_prefix(before)?.strip_suffix(after)?;
-    let plain = digits.len() == 16 && digits.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    plain.then(|| u64::from_str_radix(digits, 16).ok())?
+/// Parses only the spelling that the log writes, so that a number has exactly one file name.
+fn numbered(name: &str, prefix: &str, suffix: &str) -> Option<u64> {
+    let digits = name.strip_prefix(prefix)?.strip_suffix(suffix)?;
+
+    // `from_str_radix` alone would also accept upper case and a leading `+`.
+    if digits.len() != 16 || !digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
+        return None;
+    }
+    u64::from_str_radix(digits, 16).ok()
 }
 
 #[cfg(test)]

@@ -71,11 +71,13 @@ impl Snapshots {
     /// Fails on a disk error.
     pub fn open(disk: Arc<dyn Disk>, keys: KeyRing, salts: Salts) -> Result<Self, DiskError> {
         for name in disk.list()? {
+            // The other temporary files belong to the log.
             if name.starts_with("snapshot-") && names::classify(&name) == Name::Temporary {
                 names::remove_if_exists(disk.as_ref(), &name)?;
             }
         }
-        let newest = finished(disk.as_ref())?.into_iter().max().unwrap_or(0);
+
+        let newest = finished_numbers(disk.as_ref())?.into_iter().max().unwrap_or(0);
         Ok(Self { disk, keys, salts, newest })
     }
 
@@ -87,14 +89,18 @@ impl Snapshots {
         if meta.len() > MAX_META {
             return Err(SnapshotError::TooLarge { bytes: meta.len() });
         }
+
         let salt = (self.salts)().ok_or(SnapshotError::NoSalt)?;
         let number = self.newest + 1;
-        let (id, key) = self.keys.active();
-        let header = FileHeader { kind: FileKind::Snapshot, key: id, number, salt };
-        let key = FileKey::derive(key, &header);
+        let (key_id, master_key) = self.keys.active();
+        let header = FileHeader { kind: FileKind::Snapshot, key: key_id, number, salt };
+        let key = FileKey::derive(master_key, &header);
+
         let file = names::temporary(&names::snapshot(number));
         self.disk.create(&file)?;
         self.newest = number;
+
+        // The writer exists before the first write, so that dropping it removes the file if that write fails.
         let mut writer = SnapshotWriter {
             disk: self.disk.clone(),
             key,
@@ -107,8 +113,9 @@ impl Snapshots {
             buffer: Vec::new(),
             stage: Stage::Open,
         };
-        writer.put(&header.encode())?;
-        writer.seal(kind::META, meta)?;
+
+        writer.append_bytes(&header.encode())?;
+        writer.append_frame(kind::META, meta)?;
         Ok(writer)
     }
 
@@ -117,12 +124,13 @@ impl Snapshots {
     /// # Errors
     /// See [`OpenError`].
     pub fn newest(&self) -> Result<Option<SnapshotReader>, OpenError> {
-        let newest = finished(self.disk.as_ref())?.into_iter().max();
+        let newest = finished_numbers(self.disk.as_ref())?.into_iter().max();
         newest.map(|number| SnapshotReader::open(self.disk.as_ref(), &self.keys, number)).transpose()
     }
 }
 
-fn finished(disk: &dyn Disk) -> Result<Vec<u64>, DiskError> {
+/// Lists the snapshots that have their final name, in no particular order.
+fn finished_numbers(disk: &dyn Disk) -> Result<Vec<u64>, DiskError> {
     let numbers = disk.list()?.into_iter().filter_map(|name| match names::classify(&name) {
         Name::Snapshot(number) => Some(number),
         _ => None,
@@ -137,8 +145,10 @@ pub struct SnapshotWriter {
     key: FileKey,
     number: u64,
     file: String,
+    /// Bytes of the file so far.
     offset: u64,
     frames: u64,
+    /// Bytes of content so far.
     total: u64,
     /// Durable bytes of the file.
     synced: u64,
@@ -168,8 +178,9 @@ impl SnapshotWriter {
             self.buffer.extend_from_slice(head);
             self.total += head.len() as u64;
             content = rest;
+
             if self.buffer.len() == CHUNK {
-                self.flush()?;
+                self.flush_chunk()?;
             }
         }
         Ok(())
@@ -181,14 +192,18 @@ impl SnapshotWriter {
     /// # Errors
     /// Returns [`SnapshotError::Disk`], after which the writer must be dropped.
     pub fn complete(&mut self) -> Result<(), SnapshotError> {
-        if self.stage == Stage::Open {
-            if !self.buffer.is_empty() {
-                self.flush()?;
-            }
-            self.seal(kind::END, &self.total.to_le_bytes())?;
-            self.disk.sync(&self.file)?;
-            self.stage = Stage::Complete;
+        if self.stage != Stage::Open {
+            return Ok(());
         }
+
+        if !self.buffer.is_empty() {
+            self.flush_chunk()?;
+        }
+
+        // Without an end frame, a file that is cut off between two frames would look complete.
+        self.append_frame(kind::END, &self.total.to_le_bytes())?;
+        self.disk.sync(&self.file)?;
+        self.stage = Stage::Complete;
         Ok(())
     }
 
@@ -197,35 +212,45 @@ impl SnapshotWriter {
     /// # Errors
     /// Returns [`SnapshotError::Disk`]. Then either the previous snapshot is still the newest, or this one is complete.
     pub fn finish(mut self) -> Result<u64, SnapshotError> {
+        // The content is synced before the rename. Otherwise a crash could leave an incomplete file as the newest
+        // snapshot.
         self.complete()?;
+
         self.disk.rename(&self.file, &names::snapshot(self.number))?;
         self.stage = Stage::Finished;
+
+        // The rename must be durable before the older snapshots go, or a crash could leave none.
         self.disk.sync_directory()?;
-        for older in finished(self.disk.as_ref())?.into_iter().filter(|number| *number < self.number) {
+
+        // These removals need no sync. A file that comes back after a crash is not the newest, so it is ignored. A
+        // higher number belongs to a writer that started later and finished first.
+        for older in finished_numbers(self.disk.as_ref())?.into_iter().filter(|number| *number < self.number) {
             names::remove_if_exists(self.disk.as_ref(), &names::snapshot(older))?;
         }
         Ok(self.total)
     }
 
-    fn flush(&mut self) -> Result<(), SnapshotError> {
+    fn flush_chunk(&mut self) -> Result<(), SnapshotError> {
+        // The buffer is taken only to end the borrow of `self`. Its allocation is kept for the next chunk.
         let mut buffer = std::mem::take(&mut self.buffer);
-        self.seal(kind::CHUNK, &buffer)?;
+        self.append_frame(kind::CHUNK, &buffer)?;
         buffer.clear();
         self.buffer = buffer;
         Ok(())
     }
 
-    fn seal(&mut self, kind: u8, payload: &[u8]) -> Result<(), SnapshotError> {
+    fn append_frame(&mut self, kind: u8, payload: &[u8]) -> Result<(), SnapshotError> {
         let mut bytes = Vec::new();
         let frame_meta = FrameMeta { kind, sequence: self.frames, index: self.total, synced: 0, offset: self.offset };
         self.key.seal(frame_meta, payload, &mut bytes);
         self.frames += 1;
-        self.put(&bytes)
+        self.append_bytes(&bytes)
     }
 
-    fn put(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+    fn append_bytes(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.disk.write_at(&self.file, self.offset, bytes)?;
         self.offset += bytes.len() as u64;
+
         if self.offset - self.synced >= SYNC_BYTES {
             self.disk.sync(&self.file)?;
             self.synced = self.offset;
@@ -237,7 +262,8 @@ impl SnapshotWriter {
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         if self.stage != Stage::Finished {
-            let _ = self.disk.remove(&self.file); // If this fails, the next open removes the file.
+            // If this fails, the next open removes the file.
+            let _ = self.disk.remove(&self.file);
         }
     }
 }
@@ -260,14 +286,28 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     fn open(disk: &dyn Disk, keys: &KeyRing, number: u64) -> Result<Self, OpenError> {
         let file = names::snapshot(number);
+        // The reader keeps this handle, so the file stays readable after a newer snapshot has removed it.
         let opened = disk.open(&file)?;
+
         let mut bytes = [0; FILE_HEADER];
         let read = opened.read_at(0, &mut bytes)?;
         let (header, key) = open_header(keys, &file, &bytes[..read], FileKind::Snapshot, number)?;
+
         let length = opened.length()?;
-        let (offset, key, meta) = (FILE_HEADER as u64, Arc::new(key), Bytes::new());
-        let mut reader = Self { opened, key, file, meta, length, offset, frames: 0, total: 0, ended: false };
-        match reader.frame()? {
+        let mut reader = Self {
+            opened,
+            key: Arc::new(key),
+            file,
+            meta: Bytes::new(),
+            length,
+            offset: FILE_HEADER as u64,
+            frames: 0,
+            total: 0,
+            ended: false,
+        };
+
+        // Only the first frame can show a wrong key. Once it has decrypted, any later fault is corruption.
+        match reader.next_frame()? {
             Ok((kind::META, meta)) => reader.meta = meta,
             Err(FrameFault::Forged) => return Err(OpenError::WrongKey { file: reader.file, key: header.key }),
             _ => return Err(reader.damaged()),
@@ -295,14 +335,13 @@ impl SnapshotReader {
         if self.ended {
             return Ok(None);
         }
-        match self.frame()? {
+
+        match self.next_frame()? {
             Ok((kind::CHUNK, content)) => {
                 self.total += content.len() as u64;
                 Ok(Some(content))
             }
-            Ok((kind::END, total))
-                if total.len() == 8 && u64_at(&total, 0) == self.total && self.offset == self.length =>
-            {
+            Ok((kind::END, payload)) if self.is_valid_end(&payload) => {
                 self.ended = true;
                 Ok(None)
             }
@@ -310,11 +349,18 @@ impl SnapshotReader {
         }
     }
 
+    /// Returns whether the end frame that was just read has the right total, and is the end of the file.
+    fn is_valid_end(&self, payload: &[u8]) -> bool {
+        payload.len() == 8 && u64_at(payload, 0) == self.total && self.offset == self.length
+    }
+
     /// Reads the frame with the next sequence number. After a fault the position is unchanged.
-    fn frame(&mut self) -> Result<Result<(u8, Bytes), FrameFault>, DiskError> {
+    fn next_frame(&mut self) -> Result<Result<(u8, Bytes), FrameFault>, DiskError> {
+        // No frame is larger than a chunk, so one read gets all of it.
         let mut bytes = vec![0; CHUNK + FRAME_OVERHEAD];
         let read = self.opened.read_at(self.offset, &mut bytes)?;
         bytes.truncate(read);
+
         Ok(match self.key.open(self.offset, &mut bytes) {
             Ok((frame, payload)) if frame.sequence == self.frames => {
                 self.offset += frame.size() as u64;

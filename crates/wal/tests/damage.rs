@@ -4,29 +4,28 @@ mod common;
 
 use std::sync::Arc;
 
-use common::{all, keys, last_segment, open, open_with, record, records, salts, small};
+use common::{all, append_synced, keys, last_segment, open, open_with, record, records, salts, segments, small};
 use wal::{Config, Disk, Faults, Key, KeyId, KeyRing, Log, MemoryDisk, OpenError, Record};
 
 /// Builds one segment with eight records, each synced separately.
 fn eight_synced() -> MemoryDisk {
     let disk = MemoryDisk::new(1);
     let (log, _) = open_with(&disk, Config::default()).expect("new");
-    for index in 0..8 {
-        log.append(vec![record(index)]).expect("room");
-        log.sync().expect("works");
-    }
+    append_synced(&log, 0..8);
     disk
 }
 
 /// Opens a damaged disk and returns the remaining records, which must be a prefix of those written.
-fn left(disk: &MemoryDisk) -> Result<Vec<Record>, OpenError> {
+fn surviving(disk: &MemoryDisk) -> Result<Vec<Record>, OpenError> {
     let (log, _) = open(disk)?;
     let found = all(&log);
     assert_eq!(found, records(0..found.len() as u64), "the remaining records are a prefix");
+
     // The remaining log accepts appends and survives another restart.
     let next = log.range().end;
     log.append(vec![record(next)]).expect("room");
     log.sync().expect("works");
+
     let (again, report) = open(disk).expect("intact after recovery");
     assert_eq!(all(&again).len(), found.len() + 1);
     assert_eq!(report.tail, None, "the old tail stays discarded");
@@ -42,12 +41,15 @@ fn rejects_acknowledged_record_corrupted_at_any_byte() {
     let disk = eight_synced();
     let file = last_segment(&disk);
     let length = disk.content(&file).expect("there").len();
+
     for at in 0..length {
-        let (cut, flipped) = (disk.fork(), disk.fork());
+        let cut = disk.fork();
         cut.overwrite(&file, disk.content(&file).expect("there")[..at].to_vec());
-        assert!(is_damage(&left(&cut)), "cut at {at}");
+        assert!(is_damage(&surviving(&cut)), "cut at {at}");
+
+        let flipped = disk.fork();
         flipped.flip(&file, at, (at % 8) as u8);
-        assert!(is_damage(&left(&flipped)), "flipped at {at}");
+        assert!(is_damage(&surviving(&flipped)), "flipped at {at}");
     }
 }
 
@@ -58,10 +60,11 @@ fn without_mark_only_last_synced_record_looks_like_tail() {
     let file = last_segment(&disk);
     let content = disk.content(&file).expect("there");
     let last = content.len() - (64 + record(7).payload.len());
+
     for at in 0..content.len() {
         let flipped = disk.fork();
         flipped.flip(&file, at, (at % 8) as u8);
-        match left(&flipped) {
+        match surviving(&flipped) {
             Ok(found) => assert!(at >= last && found.len() == 7, "flipped at {at}: {} left", found.len()),
             Err(error) => assert!(at < last, "flipped at {at}: {error}"),
         }
@@ -73,6 +76,7 @@ fn discards_and_reports_unsynced_tail_at_any_byte() {
     let disk = eight_synced();
     let file = last_segment(&disk);
     let synced = disk.content(&file).expect("there").len();
+
     // Three more records reach the file, but their sync fails, so they were never acknowledged.
     let (log, _) = open_with(&disk, Config::default()).expect("sound");
     log.append(vec![record(8)]).expect("room");
@@ -80,12 +84,14 @@ fn discards_and_reports_unsynced_tail_at_any_byte() {
     let file2 = last_segment(&disk);
     assert_ne!(file, file2, "a restart starts a new segment");
     let acknowledged = disk.content(&file2).expect("there").len();
+
     log.append(records(9..12)).expect("room");
     disk.set_faults(Faults { fail_sync: true, ..Faults::default() });
     log.sync().expect_err("the sync fails");
     disk.set_faults(Faults::default());
     let content = disk.content(&file2).expect("there");
     assert!(content.len() > acknowledged && synced > 0);
+
     for at in 0..content.len() {
         for flip in [false, true] {
             let outcome = disk.fork();
@@ -94,7 +100,7 @@ fn discards_and_reports_unsynced_tail_at_any_byte() {
             } else {
                 outcome.overwrite(&file2, content[..at].to_vec());
             }
-            match left(&outcome) {
+            match surviving(&outcome) {
                 Ok(found) => assert!(at >= acknowledged && (9..12).contains(&found.len()), "at {at}, flip {flip}"),
                 Err(OpenError::Damaged(_)) => assert!(at < acknowledged, "at {at}, flip {flip}"),
                 Err(error) => panic!("at {at}: {error}"),
@@ -107,21 +113,20 @@ fn discards_and_reports_unsynced_tail_at_any_byte() {
 fn corrupted_closed_segment_names_file_offset_and_index() {
     let disk = MemoryDisk::new(3);
     let (log, _) = open(&disk).expect("new");
-    for index in 0..40 {
-        log.append(vec![record(index)]).expect("room");
-        log.sync().expect("works");
-    }
-    let names: Vec<_> = disk.list().expect("live").into_iter().filter(|n| n.ends_with(".seg")).collect();
+    append_synced(&log, 0..40);
+    let names = segments(&disk);
     assert!(names.len() > 3, "{names:?}");
+
     let size = disk.content(&names[1]).expect("there").len();
     for at in 0..size {
         let outcome = disk.fork();
         outcome.flip(&names[1], at, (at % 8) as u8);
-        assert!(is_damage(&left(&outcome)), "flipped at {at}");
+        assert!(is_damage(&surviving(&outcome)), "flipped at {at}");
     }
+
     let outcome = disk.fork();
     outcome.flip(&names[1], size - 20, 0);
-    let text = left(&outcome).expect_err("refused").to_string();
+    let text = surviving(&outcome).expect_err("refused").to_string();
     for part in [names[1].as_str(), "at byte", "log index"] {
         assert!(text.contains(part), "{part:?} in {text}");
     }
@@ -131,19 +136,18 @@ fn corrupted_closed_segment_names_file_offset_and_index() {
 fn rejects_missing_segment() {
     let disk = MemoryDisk::new(3);
     let (log, _) = open(&disk).expect("new");
-    for index in 0..40 {
-        log.append(vec![record(index)]).expect("room");
-        log.sync().expect("works");
-    }
-    let names: Vec<_> = disk.list().expect("live").into_iter().filter(|n| n.ends_with(".seg")).collect();
+    append_synced(&log, 0..40);
+    let names = segments(&disk);
+
     for name in &names {
         let outcome = disk.fork();
         outcome.remove(name).expect("there");
-        assert!(is_damage(&left(&outcome)), "segment {name} is missing");
+        assert!(is_damage(&surviving(&outcome)), "segment {name} is missing");
     }
+
     let empty = disk.fork();
     names.iter().for_each(|name| empty.remove(name).expect("there"));
-    assert!(is_damage(&left(&empty)), "all segments are missing");
+    assert!(is_damage(&surviving(&empty)), "all segments are missing");
 }
 
 #[test]
@@ -152,19 +156,24 @@ fn mark_detects_disk_that_ignores_syncs() {
     let (log, _) = open_with(&disk, Config::default()).expect("sound");
     log.append(vec![record(8)]).expect("room");
     log.sync().expect("works");
+
     disk.set_faults(Faults { lie_about_sync: true, ..Faults::default() });
     log.append(records(9..12)).expect("room");
     log.sync().expect("the disk claims success");
-    let (mark, file) = (disk.content("log.mark").expect("there"), last_segment(&disk));
+
+    let mark = disk.content("log.mark").expect("there");
+    let file = last_segment(&disk);
+
     let mut refused = 0;
     for seed in 0..40 {
         let outcome = disk.fork_with(seed);
         outcome.power_cut();
         let outcome = outcome.restart();
         outcome.set_faults(Faults::default());
+
         let marked = outcome.content("log.mark").expect("there") == mark;
         let whole = outcome.content(&file) == disk.content(&file);
-        let result = left(&outcome);
+        let result = surviving(&outcome);
         assert!(is_damage(&result) || whole || !marked, "seed {seed}: a known loss went undetected: {result:?}");
         assert!(!is_damage(&result) || !whole, "seed {seed}: reported as damaged although nothing was lost");
         refused += u32::from(is_damage(&result));
@@ -179,14 +188,18 @@ fn distinguishes_wrong_keys_versions_and_files() {
     let try_with = |disk: &MemoryDisk, ring: KeyRing| {
         Log::open(Arc::new(disk.clone()), ring, salts(9), small()).expect_err("refused")
     };
+
     let error = try_with(&disk, KeyRing::new(KeyId(8), Key::new([42; 32])));
     assert!(matches!(&error, OpenError::UnknownKey { key: KeyId(7), .. }), "{error}");
+
     let error = try_with(&disk, KeyRing::new(KeyId(7), Key::new([43; 32])));
     assert!(matches!(&error, OpenError::WrongKey { key: KeyId(7), .. }), "{error}");
+
     let stray = disk.fork();
     stray.overwrite("notes.txt", vec![]);
     let error = try_with(&stray, keys());
     assert!(matches!(&error, OpenError::UnknownFile { file } if file == "notes.txt"), "{error}");
+
     let newer = disk.fork();
     let mut content = disk.content(&file).expect("there");
     content[8] = 2;
@@ -195,10 +208,12 @@ fn distinguishes_wrong_keys_versions_and_files() {
     newer.overwrite(&file, content);
     let error = try_with(&newer, keys());
     assert!(matches!(&error, OpenError::UnknownVersion { found: 2, .. }), "{error}");
+
     // A key ring with the old key reads the log and encrypts new data with the new key.
     let ring = KeyRing::new(KeyId(8), Key::new([1; 32])).with_old(KeyId(7), Key::new([42; 32]));
     let (log, _) = Log::open(Arc::new(disk.clone()), ring.clone(), salts(9), small()).expect("both keys");
     assert_eq!(all(&log), records(0..8));
+
     log.append(vec![record(8)]).expect("room");
     log.sync().expect("works");
     let (log, _) = Log::open(Arc::new(disk.clone()), ring, salts(10), small()).expect("both keys");
@@ -213,9 +228,10 @@ fn rejects_moved_record() {
     let mut content = disk.content(&file).expect("there");
     let size = 64 + record(7).payload.len();
     let end = content.len();
+
     // Duplicate the last record: its checksums are valid, but its position is not.
     let copy = content[end - size..].to_vec();
     content.extend_from_slice(&copy);
     disk.overwrite(&file, content);
-    assert_eq!(left(&disk).expect("the copy is a tail").len(), 8);
+    assert_eq!(surviving(&disk).expect("the copy is a tail").len(), 8);
 }

@@ -5,7 +5,7 @@ mod common;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::{all, open, record, records, salts};
+use common::{all, append_synced, open, record, records, salts, segments};
 use proptest::prelude::*;
 use wal::{AppendError, Committer, Config, Disk, Faults, Log, MemoryDisk, Record, SyncError};
 
@@ -87,10 +87,12 @@ fn check(seed: u64, ops: &[Op], cut_after: Option<u64>) {
     let mut model = Model::default();
     let mut possible = vec![model.clone()];
     let mut log = open(&disk).expect("new").0;
-    for (at, op) in ops.iter().enumerate() {
-        model.apply(op, &log, at as u64, &mut possible);
+
+    for (step, op) in ops.iter().enumerate() {
+        model.apply(op, &log, step as u64, &mut possible);
         possible.push(model.clone());
-        let dead = match op {
+
+        let has_crashed = match op {
             Op::Sync => match log.sync() {
                 Ok(_) => {
                     possible = vec![model.clone()];
@@ -108,17 +110,19 @@ fn check(seed: u64, ops: &[Op], cut_after: Option<u64>) {
             }
             _ => false,
         };
-        if dead {
+
+        if has_crashed {
             disk = disk.restart();
-            log = open(&disk).unwrap_or_else(|error| panic!("seed {seed} cut {cut_after:?} step {at}: {error}")).0;
+            log = open(&disk).unwrap_or_else(|error| panic!("seed {seed} cut {cut_after:?} step {step}: {error}")).0;
             model = Model::of(&log);
             assert!(
                 possible.contains(&model),
-                "seed {seed} cut {cut_after:?} step {at}: {model:?} is none of {possible:?}"
+                "seed {seed} cut {cut_after:?} step {step}: {model:?} is none of {possible:?}"
             );
             possible = vec![model.clone()];
         }
-        assert_eq!(Model::of(&log), model, "seed {seed} step {at}");
+
+        assert_eq!(Model::of(&log), model, "seed {seed} step {step}");
     }
 }
 
@@ -138,6 +142,7 @@ fn power_cut_at_any_step_loses_nothing_synced() {
             ops.extend([Op::Purge(8), Op::Append(1), Op::Sync, Op::Sync]);
         }
     }
+
     for cut in 0..160 {
         for seed in 0..6 {
             check(seed, &ops, Some(cut));
@@ -172,12 +177,15 @@ fn empty_log_starts_anywhere_after_purged_index() {
     let (log, _) = open(&disk).expect("new");
     log.append(records(5..8)).expect("an empty log starts anywhere");
     assert_eq!(log.append(vec![record(9)]), Err(AppendError::Gap { index: 9, expected: 8 }));
+
     log.purge_to(20, Bytes::from_static(b"id of 20")).expect("works");
     assert_eq!(log.range(), 21..21);
     assert!(log.append(vec![record(20)]).is_err(), "20 was purged");
     log.append(records(21..23)).expect("follows");
+
     log.set_committed(Bytes::from_static(b"c")).expect("works");
     log.sync().expect("works");
+
     let (log, _) = open(&disk).expect("sound");
     assert_eq!((all(&log), log.purged()), (records(21..23), Some((20, Bytes::from_static(b"id of 20")))));
     assert_eq!(log.committed(), Some(Bytes::from_static(b"c")));
@@ -188,15 +196,14 @@ fn empty_log_starts_anywhere_after_purged_index() {
 fn purge_deletes_segments() {
     let disk = MemoryDisk::new(1);
     let (log, _) = open(&disk).expect("new");
-    for index in 0..60 {
-        log.append(vec![record(index)]).expect("room");
-        log.sync().expect("works");
-    }
-    let segments = || disk.list().expect("live").iter().filter(|name| name.ends_with(".seg")).count();
-    let before = segments();
+    append_synced(&log, 0..60);
+    let before = segments(&disk).len();
+
     log.purge_to(57, Bytes::new()).expect("works");
     log.sync().expect("works");
-    assert!(before > 5 && segments() <= 2, "{before} then {}", segments());
+
+    let after = segments(&disk).len();
+    assert!(before > 5 && after <= 2, "{before} then {after}");
     assert_eq!(all(&open(&disk).expect("sound").0), records(58..60));
 }
 
@@ -207,11 +214,13 @@ fn full_disk_delays_writes_without_loss() {
     let (log, _) = common::open_with(&disk, config).expect("new");
     log.append(records(0..3)).expect("room");
     log.sync().expect("works");
+
     for free_bytes in (0..1500).step_by(7) {
         let disk = disk.fork();
         let (log, _) = common::open_with(&disk, config).expect("sound");
         let used: usize = disk.list().expect("live").iter().map(|name| disk.content(name).expect("there").len()).sum();
         disk.set_faults(Faults { capacity: Some((used + free_bytes) as u64), ..Faults::default() });
+
         let mut next = 3;
         let refused = loop {
             match log.append(vec![record(next)]) {
@@ -220,15 +229,18 @@ fn full_disk_delays_writes_without_loss() {
             }
             let _ = log.sync();
         };
+
         assert!(matches!(refused, AppendError::Full { .. }), "{refused}");
         assert!(log.is_full());
         assert_eq!(log.sync(), Err(SyncError::Full));
         assert_eq!(all(&log), records(0..next), "reads still work");
+
         // A crash now keeps what was acknowledged.
         let dead = disk.fork();
         dead.power_cut();
         let found = all(&common::open_with(&dead.restart(), config).expect("sound").0);
         assert!(found.len() >= 3 && found == records(0..found.len() as u64));
+
         // With free space again, the log continues.
         disk.set_faults(Faults::default());
         log.sync().expect("space is available again");
@@ -245,15 +257,19 @@ fn failed_sync_blocks_writes_until_reopened() {
     let (log, _) = open(&disk).expect("new");
     log.append(records(0..3)).expect("room");
     log.sync().expect("works");
+
     log.append(vec![record(3)]).expect("room");
     disk.set_faults(Faults { fail_sync: true, ..Faults::default() });
     assert!(matches!(log.sync(), Err(SyncError::Failed(_))));
+
     disk.set_faults(Faults::default());
     assert!(matches!(log.sync(), Err(SyncError::Failed(_))), "a later success would prove nothing");
     assert!(matches!(log.append(vec![record(4)]), Err(AppendError::Failed(_))));
     assert_eq!(all(&log), records(0..4), "reads still work");
+
     let (log, _) = open(&disk).expect("sound");
     assert_eq!(all(&log), records(0..4));
+
     disk.power_cut();
     assert_eq!(all(&open(&disk.restart()).expect("sound").0), records(0..4), "opening made the tail durable");
 }
@@ -269,6 +285,7 @@ fn ciphertext_never_repeats() {
         log.append((0..4).map(|index| Record { index, payload: Bytes::from_static(&[0; 64]) }).collect())
             .expect("room");
         log.sync().expect("works");
+
         let content = disk.content(&common::last_segment(&disk)).expect("there");
         let starts: Vec<_> = (0..content.len() - 112).filter(|at| &content[*at..*at + 4] == b"mWf\xA5").collect();
         assert!(starts.len() >= 4, "round {round}: {starts:?}");
@@ -282,15 +299,18 @@ fn ciphertext_never_repeats() {
 fn committer_batches_waiters_into_few_syncs() {
     let disk = MemoryDisk::new(5);
     let (log, _) = common::open_with(&disk, Config::default()).expect("new");
+
     let syncs = Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let (go, gate) = std::sync::mpsc::sync_channel::<()>(0);
-    let (counter, gate) = (syncs.clone(), std::sync::Mutex::new(gate));
+    let counter = syncs.clone();
+    let gate = std::sync::Mutex::new(gate);
     let hook = move |what: &'static str| {
         if what == "sync" && counter.fetch_add(1, std::sync::atomic::Ordering::SeqCst) == 0 {
             gate.lock().expect("whole").recv().expect("the test is still running");
         }
     };
     disk.set_faults(Faults { hook: Some(Arc::new(hook)), ..Faults::default() });
+
     let committer = Committer::start(log.clone()).expect("the commit thread starts");
     let (sender, receiver) = std::sync::mpsc::channel();
     for index in 0..50 {
@@ -298,14 +318,17 @@ fn committer_batches_waiters_into_few_syncs() {
         let sender = sender.clone();
         committer.when_durable(position, Box::new(move |result| sender.send(result).expect("the test waits")));
     }
+
     go.send(()).expect("the first sync waits for this");
     for _ in 0..50 {
         receiver.recv().expect("the callback runs").expect("durable");
     }
     let total = syncs.load(std::sync::atomic::Ordering::SeqCst);
     assert!((1..=2).contains(&total), "{total} syncs for 50 records, of which the first may have taken any");
+
     let position = log.set_vote(Bytes::from_static(b"v")).expect("works");
     committer.wait(position).expect("durable");
+
     disk.set_faults(Faults { fail_sync: true, ..Faults::default() });
     let position = log.set_vote(Bytes::from_static(b"w")).expect("works");
     assert!(matches!(committer.wait(position), Err(SyncError::Failed(_))));
@@ -316,6 +339,7 @@ fn committer_waits_for_free_space() {
     let disk = MemoryDisk::new(5);
     let log = Log::open(Arc::new(disk.clone()), common::keys(), salts(1), Config::default()).expect("new").0;
     let committer = Committer::start(log.clone()).expect("the commit thread starts");
+
     let (full, seen) = std::sync::mpsc::sync_channel(1);
     let hook = move |what: &'static str| {
         if what == "write" {
@@ -323,11 +347,14 @@ fn committer_waits_for_free_space() {
         }
     };
     disk.set_faults(Faults { capacity: Some(10), hook: Some(Arc::new(hook)), ..Faults::default() });
+
     let position = log.append(vec![record(0)]).expect("the record is buffered in memory");
     let (sender, receiver) = std::sync::mpsc::channel();
     committer.when_durable(position, Box::new(move |result| drop(sender.send(result))));
+
     seen.recv().expect("a write was tried");
     assert!(receiver.try_recv().is_err(), "no callback runs while the disk is full");
+
     disk.set_faults(Faults::default());
     receiver.recv().expect("the callback runs").expect("durable");
 }
@@ -341,14 +368,17 @@ fn full_disk_writes_votes_from_reserve_and_detects_free_space() {
     log.append(vec![record(0)]).expect("first");
     log.sync().expect("room");
     assert!(!log.is_full());
+
     disk.set_faults(Faults { capacity: Some(disk.used()), ..Faults::default() });
     log.set_vote("one".into()).expect("a vote");
     log.sync().expect("there is space for a vote");
     assert!(log.is_full() && !log.is_exhausted(), "new appends are rejected");
+
     let large = Record { index: 1, payload: vec![0; RESERVE as usize / 2].into() };
     log.append(vec![large]).expect("the append is buffered");
     log.sync().expect("the append was accepted before the disk was known to be full");
     assert!(log.is_exhausted(), "the remaining space is reserved for votes");
+
     // A process that starts on the full disk can vote too.
     disk.kill();
     let disk = disk.restart();
@@ -356,6 +386,7 @@ fn full_disk_writes_votes_from_reserve_and_detects_free_space() {
     log.set_vote("two".into()).expect("a vote");
     log.sync().expect("there is space for a vote");
     assert!(log.is_full());
+
     disk.set_faults(Faults::default());
     log.sync().expect("room");
     assert!(!log.is_full() && !log.is_exhausted(), "the free space is noticed");

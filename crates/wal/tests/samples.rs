@@ -20,6 +20,7 @@ fn write(disk: &MemoryDisk) {
     log.set_vote(Bytes::from_static(b"vote")).expect("works");
     log.set_committed(Bytes::from_static(b"committed")).expect("works");
     log.sync().expect("works");
+
     let mut snapshots = Snapshots::open(Arc::new(disk.clone()), keys(), salts(2)).expect("works");
     let mut writer = snapshots.begin(b"meta").expect("room");
     writer.write(b"content").expect("room");
@@ -32,10 +33,12 @@ fn reads_version_1() {
     for (name, content) in [SEGMENT, SNAPSHOT] {
         disk.overwrite(name, content.to_vec());
     }
+
     let (log, report) = open_with(&disk, Config::default()).expect("sound");
     assert_eq!((all(&log), report.tail), (records(1..4), None));
     assert_eq!(log.purged(), Some((0, Bytes::from_static(b"id of 0"))));
     assert_eq!((log.vote(), log.committed()), (Some("vote".into()), Some("committed".into())));
+
     let snapshots = Snapshots::open(Arc::new(disk), keys(), salts(2)).expect("works");
     let mut reader = snapshots.newest().expect("sound").expect("there");
     assert_eq!(reader.meta().as_ref(), b"meta");

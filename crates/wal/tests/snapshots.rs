@@ -49,10 +49,12 @@ fn round_trips_at_any_size() {
 fn keeps_only_newest() {
     let disk = MemoryDisk::new(1);
     assert!(read(&disk).expect("none").is_none());
+
     write(&disk, b"1", b"one").expect("room");
     write(&disk, b"2", b"two").expect("room");
     assert_eq!(read(&disk).expect("sound"), Some((b"2".to_vec(), b"two".to_vec())));
     assert_eq!(disk.list().expect("live").len(), 1);
+
     drop(open(&disk).begin(b"3").expect("room"));
     assert_eq!(disk.list().expect("live").len(), 1, "an unfinished snapshot leaves no file");
     assert_eq!(read(&disk).expect("sound"), Some((b"2".to_vec(), b"two".to_vec())));
@@ -67,9 +69,11 @@ fn power_cut_at_any_step_leaves_old_or_new() {
         for seed in 0..20 {
             let disk = MemoryDisk::new(seed);
             write(&disk, b"1", b"one").expect("room");
+
             disk.set_faults(Faults { power_cut_after: Some(cut), ..Faults::default() });
             let acknowledged = write(&disk, b"2", b"two").is_ok();
             disk.power_cut();
+
             let found = read(&disk.restart()).expect("sound");
             assert!(found == new || (found == old && !acknowledged), "cut {cut} seed {seed}: {found:?}");
             seen[usize::from(found == new)] += 1;
@@ -84,13 +88,17 @@ fn rejects_corruption_at_any_byte() {
     write(&disk, b"meta", b"some content").expect("room");
     let file = disk.list().expect("live").remove(0);
     let content = disk.content(&file).expect("there");
+
     for at in 0..content.len() {
-        let (flipped, cut) = (disk.fork(), disk.fork());
+        let flipped = disk.fork();
         flipped.flip(&file, at, (at % 8) as u8);
         assert!(matches!(read(&flipped), Err(OpenError::Damaged(_))), "flipped at {at}");
+
+        let cut = disk.fork();
         cut.overwrite(&file, content[..at].to_vec());
         assert!(matches!(read(&cut), Err(OpenError::Damaged(_))), "cut at {at}");
     }
+
     let longer = disk.fork();
     longer.overwrite(&file, [content.as_slice(), b"x"].concat());
     assert!(matches!(read(&longer), Err(OpenError::Damaged(_))), "bytes past the end");
@@ -100,6 +108,7 @@ fn rejects_corruption_at_any_byte() {
 fn full_disk_keeps_old_snapshot() {
     let disk = MemoryDisk::new(1);
     write(&disk, b"1", b"one").expect("room");
+
     disk.set_faults(Faults { capacity: Some(400), ..Faults::default() });
     write(&disk, b"2", &[0; 1000]).expect_err("full");
     assert_eq!(disk.list().expect("live").len(), 1);
@@ -120,10 +129,14 @@ fn open_snapshot_stays_readable_after_replacement() {
             writer.finish().expect("room");
             snapshots.newest().expect("sound").expect("there")
         };
+
         let mut old = write(1);
         assert_eq!(old.next_chunk().expect("sound").map(|chunk| chunk[0]), Some(1));
-        let (_second, mut newest) = (write(2), write(3));
+
+        let _second = write(2);
+        let mut newest = write(3);
         assert_eq!(disk.list().expect("live").iter().filter(|name| name.ends_with(".snap")).count(), 1);
+
         let rest: Vec<u8> = std::iter::from_fn(|| old.next_chunk().expect("sound")).map(|chunk| chunk[0]).collect();
         assert_eq!((rest, newest.next_chunk().expect("sound").map(|chunk| chunk[0])), (vec![1, 1], Some(3)));
     }

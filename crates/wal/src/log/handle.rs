@@ -48,11 +48,22 @@ impl std::fmt::Debug for Log {
 struct Writer {
     /// Number of durable marks written.
     generation: u64,
-    witness_ready: bool,
+    /// Whether the durable mark's file exists at its full size.
+    mark_prepared: bool,
     reserve: Reserve,
     /// The size of the last attempt to reserve space for a snapshot. A failed attempt is repeated only when the size
     /// changes or files were removed, because it fills the disk for a moment.
     attempted: Option<u64>,
+}
+
+/// The work of one sync, taken from the log under one lock.
+struct SyncBatch {
+    chunks: VecDeque<Chunk>,
+    /// The position of the last change in `chunks`.
+    position: Position,
+    /// The segments that can be deleted once `chunks` are durable. A purge that arrives during the sync is not written
+    /// by it, so the segments that such a purge empties must stay.
+    dead_segments: Vec<u64>,
 }
 
 /// Space released for a snapshot. The log reserves it again when this is dropped.
@@ -63,8 +74,10 @@ impl Drop for SnapshotSpace<'_> {
     fn drop(&mut self) {
         let mut writer = self.0.writer.lock();
         writer.reserve.end_snapshot(self.0.disk.as_ref());
+
+        // The snapshot has replaced or removed files, so a reservation that failed before may now succeed.
         writer.attempted = None;
-        self.0.inner.lock().space = space(&writer.reserve);
+        self.0.inner.lock().space = reserve_level(&writer.reserve);
     }
 }
 
@@ -79,14 +92,24 @@ impl Log {
         salts: Salts,
         config: Config,
     ) -> Result<(Arc<Self>, Recovery), OpenError> {
-        let found = recover::run(disk.as_ref(), &keys, config.cache_bytes)?;
-        let (generation, report) = (found.generation, found.report.clone());
-        let mut inner = Inner::new(found, keys, salts);
+        let recovered = recover::run(disk.as_ref(), &keys, config.cache_bytes)?;
+        let generation = recovered.generation;
+        let report = recovered.report.clone();
+
+        // Only after recovery, so that a directory that fails verification stays untouched.
         let reserve = Reserve::open(disk.as_ref(), config.reserve_bytes)?;
-        inner.space = space(&reserve);
-        let writer = Writer { generation, witness_ready: false, reserve, attempted: None };
-        let (writer, inner, observer) = (Mutex::new(writer), Mutex::new(inner), OnceLock::new());
-        Ok((Arc::new(Self { disk, config, writer, inner, observer, sync_steps: AtomicU64::default() }), report))
+        let mut inner = Inner::new(recovered, keys, salts);
+        inner.space = reserve_level(&reserve);
+
+        let log = Self {
+            disk,
+            config,
+            writer: Mutex::new(Writer { generation, mark_prepared: false, reserve, attempted: None }),
+            inner: Mutex::new(inner),
+            observer: OnceLock::new(),
+            sync_steps: AtomicU64::default(),
+        };
+        Ok((Arc::new(log), report))
     }
 
     /// Returns the number of the step that a running sync is at. It stays the same only while the disk does not respond.
@@ -123,8 +146,12 @@ impl Log {
         let mut inner = self.inner.lock();
         let from = last.map_or(0, |last| last.saturating_add(1));
         if from >= inner.state.next() {
+            // Earlier changes may not be durable yet, such as the truncation that made this one unnecessary.
             return Ok(inner.position);
         }
+
+        // The frame comes first, here and for all metadata. It can be rejected, and it can start a segment, whose
+        // checkpoint must hold the state from before the change.
         inner.append_meta(self.config, kind::TRUNCATE, from, &[])?;
         inner.state.truncate(from);
         Ok(inner.advance())
@@ -141,6 +168,7 @@ impl Log {
         if inner.state.meta.purged.as_ref().is_some_and(|(purged, _)| *purged >= index) {
             return Ok(inner.position);
         }
+
         inner.append_meta(self.config, kind::PURGE, index, &mark)?;
         inner.state.purge(index, mark);
         Ok(inner.advance())
@@ -234,13 +262,16 @@ impl Log {
     pub fn release_for_snapshot(&self) -> SnapshotSpace<'_> {
         let mut writer = self.writer.lock();
         let is_full = self.is_full();
+        // This is disk I/O, so `inner` is locked only afterwards.
         writer.reserve.begin_snapshot(self.disk.as_ref(), is_full);
+
         let mut inner = self.inner.lock();
-        inner.space = space(&writer.reserve);
+        inner.space = reserve_level(&writer.reserve);
         if is_full {
             // Only whole segments are freed, and never the newest one.
             inner.close_segment();
         }
+
         SnapshotSpace(self)
     }
 
@@ -261,94 +292,121 @@ impl Log {
         self.next_sync_step();
         let synced = self.sync_pending(&mut writer);
         self.next_sync_step();
+
+        // Also after a failed or empty sync, because this is how freed space is noticed. The log's share comes first:
+        // new work is rejected until it is complete.
         writer.reserve.restore(self.disk.as_ref());
-        let needed_for_snapshot = self.inner.lock().snapshot_bytes;
-        if needed_for_snapshot > 0
-            && !writer.reserve.is_short()
-            && writer.attempted.replace(needed_for_snapshot) != Some(needed_for_snapshot)
-        {
-            writer.reserve.reserve_for_snapshot(self.disk.as_ref(), needed_for_snapshot);
-        }
-        self.inner.lock().space = space(&writer.reserve);
+        let snapshot_bytes = self.inner.lock().snapshot_bytes;
+        writer.try_reserve_for_snapshot(self.disk.as_ref(), snapshot_bytes);
+        self.inner.lock().space = reserve_level(&writer.reserve);
+
         synced
     }
 
     fn sync_pending(&self, writer: &mut Writer) -> Result<Position, SyncError> {
-        let (chunks, position, dead) = {
+        // `inner` is released before the disk is used. Changes that arrive from here on belong to the next sync.
+        let batch = {
             let mut inner = self.inner.lock();
+
+            // After a failed sync the kernel may have marked the pages clean, so a later success would prove nothing.
             if let Some(failed) = &inner.failed {
                 return Err(SyncError::Failed(failed.clone()));
             }
             if inner.chunks.is_empty() {
                 return Ok(inner.durable);
             }
-            let active = inner.end.number;
-            (std::mem::take(&mut inner.chunks), inner.position, inner.state.dead_segments(active))
+
+            SyncBatch {
+                chunks: std::mem::take(&mut inner.chunks),
+                position: inner.position,
+                dead_segments: inner.state.dead_segments(inner.end.number),
+            }
         };
-        let needed = chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum();
-        let written = match self.write(&chunks) {
-            Err(DiskError::Full { .. }) if writer.reserve.lend(self.disk.as_ref(), needed) => self.write(&chunks),
-            written => written,
-        };
+
+        let needed = batch.chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum();
+        let mut written = self.write(&batch.chunks);
+        if matches!(written, Err(DiskError::Full { .. })) && writer.reserve.lend(self.disk.as_ref(), needed) {
+            written = self.write(&batch.chunks);
+        }
         self.next_sync_step();
+
         match written {
-            Ok(()) => self.finish_sync(writer, chunks, position, &dead),
-            Err(error) => Err(self.inner.lock().requeue(chunks, &error)),
+            Ok(()) => Ok(self.finish_sync(writer, batch)),
+            Err(error) => Err(self.inner.lock().requeue(batch.chunks, &error)),
         }
     }
 
     /// Writes the chunks in order. A segment is durable before the next one's file appears. Safe to repeat.
     fn write(&self, chunks: &VecDeque<Chunk>) -> Result<(), DiskError> {
-        for (at, chunk) in chunks.iter().enumerate() {
+        for (index, chunk) in chunks.iter().enumerate() {
             self.next_sync_step();
             let file = names::segment(chunk.segment);
+
+            // Recovery treats a segment without a readable checkpoint as corruption, so it must never appear half
+            // written.
             if chunk.offset == 0 {
                 create_atomically(self.disk.as_ref(), &file, &chunk.bytes)?;
                 continue;
             }
+
             self.disk.write_at(&file, chunk.offset, &chunk.bytes)?;
-            if chunks.get(at + 1).is_none_or(|next| next.segment != chunk.segment) {
-                let began = Instant::now();
-                self.disk.sync(&file)?;
-                if let Some(observer) = self.observer.get() {
-                    observer(began.elapsed());
-                }
+
+            // One sync covers all chunks of a segment. It cannot wait until the end, because the next segment's
+            // checkpoint declares this one durable.
+            let is_last_of_segment = chunks.get(index + 1).is_none_or(|next| next.segment != chunk.segment);
+            if is_last_of_segment {
+                self.sync_segment(&file)?;
             }
         }
         Ok(())
     }
 
-    fn finish_sync(
-        &self,
-        writer: &mut Writer,
-        mut chunks: VecDeque<Chunk>,
-        position: Position,
-        dead: &[u64],
-    ) -> Result<Position, SyncError> {
-        let (mark, idle) = {
-            let mut inner = self.inner.lock();
-            let mark = inner.mark_durable(&chunks, position, self.config.cache_bytes);
-            if let Some(last) = chunks.pop_back() {
-                inner.keep_buffer(last.bytes);
-            }
-            (mark, inner.chunks.is_empty())
-        };
-        if idle {
+    fn sync_segment(&self, file: &str) -> Result<(), DiskError> {
+        let began = Instant::now();
+        self.disk.sync(file)?;
+
+        if let Some(observer) = self.observer.get() {
+            observer(began.elapsed());
+        }
+        Ok(())
+    }
+
+    /// Publishes a batch that is on disk, and does the work that had to wait for that. Returns its position.
+    fn finish_sync(&self, writer: &mut Writer, batch: SyncBatch) -> Position {
+        let SyncBatch { mut chunks, position, dead_segments } = batch;
+
+        let mut inner = self.inner.lock();
+        let mark = inner.mark_durable(&chunks, position, self.config.cache_bytes);
+        if let Some(last) = chunks.pop_back() {
+            inner.keep_buffer(last.bytes);
+        }
+        let is_idle = inner.chunks.is_empty();
+        drop(inner);
+
+        // The mark follows the sync, so it never overstates. A busy log saves the write, because the frames of its next
+        // syncs record how much is durable.
+        if is_idle {
             writer.mark(self.disk.as_ref(), mark);
         }
-        for number in dead {
-            if self.drop_segment(*number).is_err() {
-                break; // The next sync retries.
+
+        // Only now are the purges and truncations durable that emptied these segments. Deleting a file earlier would
+        // look like a lost segment after a crash.
+        for number in dead_segments {
+            // Skipping one would leave a gap. The next sync that writes anything retries.
+            if self.drop_segment(number).is_err() {
+                break;
             }
             writer.attempted = None;
         }
-        Ok(position)
+        position
     }
 
     /// Deletes a segment durably before the next one, so that a crash never leaves a gap.
     fn drop_segment(&self, number: u64) -> Result<(), DiskError> {
         names::remove_if_exists(self.disk.as_ref(), &names::segment(number))?;
         self.disk.sync_directory()?;
+
+        // The segment is forgotten last, so that it is still listed as dead if a step above fails.
         let mut inner = self.inner.lock();
         inner.state.remove_segment(number);
         inner.file_keys.remove(&number);
@@ -356,7 +414,7 @@ impl Log {
     }
 }
 
-fn space(reserve: &Reserve) -> ReserveLevel {
+fn reserve_level(reserve: &Reserve) -> ReserveLevel {
     match (reserve.is_low(), reserve.is_short()) {
         (true, _) => ReserveLevel::Low,
         (false, true) => ReserveLevel::Short,
@@ -367,21 +425,37 @@ fn space(reserve: &Reserve) -> ReserveLevel {
 impl Writer {
     /// Writes the durable mark. A failure only weakens the distinction between corruption and a torn tail.
     fn mark(&mut self, disk: &dyn Disk, mark: Mark) {
-        self.witness_ready = self.witness_ready || durable_mark::prepare(disk).is_ok();
-        if self.witness_ready {
+        self.mark_prepared = self.mark_prepared || durable_mark::prepare(disk).is_ok();
+        if self.mark_prepared {
             self.generation += 1;
             let _ = durable_mark::write(disk, self.generation, mark);
         }
+    }
+
+    /// Reserves space for the next snapshot, unless the log's own share is short or this size was already tried.
+    fn try_reserve_for_snapshot(&mut self, disk: &dyn Disk, bytes: u64) {
+        if bytes == 0 || self.reserve.is_short() || self.attempted == Some(bytes) {
+            return;
+        }
+
+        self.attempted = Some(bytes);
+        self.reserve.reserve_for_snapshot(disk, bytes);
     }
 }
 
 /// Creates a file atomically and durably.
 fn create_atomically(disk: &dyn Disk, file: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let temporary = names::temporary(file);
+
+    // An attempt that ran out of space may have left the file behind.
     names::remove_if_exists(disk, &temporary)?;
     disk.create(&temporary)?;
     disk.write_at(&temporary, 0, bytes)?;
+
+    // The content is synced before the rename. Otherwise a crash could leave the final name on an incomplete file.
     disk.sync(&temporary)?;
     disk.rename(&temporary, file)?;
+
+    // The rename itself is durable only once the directory is synced.
     disk.sync_directory()
 }

@@ -26,22 +26,28 @@ pub(super) enum ReserveLevel {
     Low,
 }
 
+/// The state behind the log's `inner` lock.
 pub(super) struct Inner {
     pub(super) state: State,
     keys: KeyRing,
     salts: Salts,
+    /// The key of each existing segment, by number.
     pub(super) file_keys: BTreeMap<u64, Arc<FileKey>>,
     /// The end of the newest segment, including unwritten frames.
     pub(super) end: End,
     /// Whether the newest segment may be appended to, which requires that this process created it.
-    ours: bool,
+    is_appendable: bool,
     /// Durable bytes of the newest segment.
     synced: u64,
-    /// The segment and offset up to which data is written.
-    written: (u64, u64),
+    /// The segment and offset up to which data is durable.
+    written: Mark,
+    /// The frames that no sync has taken yet, in write order.
     pub(super) chunks: VecDeque<Chunk>,
-    waiting: usize,
+    /// The size of all unsynced chunks, including those of a running sync.
+    pending_bytes: usize,
+    /// An empty buffer for the next chunk.
     spare: Vec<u8>,
+    /// The position of the latest change.
     pub(super) position: Position,
     pub(super) durable: Position,
     /// Whether the last sync failed because the disk is full.
@@ -49,6 +55,7 @@ pub(super) struct Inner {
     pub(super) space: ReserveLevel,
     /// The space that the next snapshot needs, in bytes.
     pub(super) snapshot_bytes: u64,
+    /// The error of a failed write or sync. It is returned until the log is reopened.
     pub(super) failed: Option<Arc<str>>,
 }
 
@@ -69,19 +76,20 @@ pub(super) struct Chunk {
 
 impl Inner {
     /// Creates the state from a recovered log, with no pending changes.
-    pub(super) fn new(found: RecoveredLog, keys: KeyRing, salts: Salts) -> Self {
-        let end = found.end;
+    pub(super) fn new(recovered: RecoveredLog, keys: KeyRing, salts: Salts) -> Self {
+        let end = recovered.end;
         Self {
-            state: found.state,
+            state: recovered.state,
             keys,
             salts,
-            file_keys: found.file_keys,
+            file_keys: recovered.file_keys,
             synced: end.offset,
-            written: (end.number, end.offset),
+            written: Mark { segment: end.number, offset: end.offset },
             end,
-            ours: false,
+            // A crash may have torn the last segment's tail. Appending there would reuse the nonces of the lost frames.
+            is_appendable: false,
             chunks: VecDeque::new(),
-            waiting: 0,
+            pending_bytes: 0,
             spare: Vec::new(),
             position: Position(0),
             durable: Position(0),
@@ -94,29 +102,34 @@ impl Inner {
 
     /// Appends all of `records` or none.
     pub(super) fn append(&mut self, records: Vec<Record>, config: Config) -> Result<(), AppendError> {
+        // Every step that can fail comes before the first record is sealed.
         check_batch(&self.state, &records)?;
         self.admit(config.pending_bytes)?;
         if !records.is_empty() {
             self.rotate_if_due(config.segment_bytes)?;
         }
+
         for record in records {
             let location = self.seal(kind::APPEND, record.index, &record.payload);
             self.state.push(record, location);
         }
+
         self.evict(config.cache_bytes);
         Ok(())
     }
 
-    pub(super) fn admit(&self, limit: usize) -> Result<(), AppendError> {
+    /// Checks that the log accepts another change. Its size does not count, so a batch above the limit can get in.
+    fn admit(&self, limit: usize) -> Result<(), AppendError> {
         if let Some(failed) = &self.failed {
             return Err(AppendError::Failed(failed.clone()));
         }
-        let waiting = self.waiting;
-        match (waiting >= limit, self.full) {
-            (false, _) => Ok(()),
-            (true, true) => Err(AppendError::Full { waiting }),
-            (true, false) => Err(AppendError::Backlog { waiting }),
+
+        let waiting = self.pending_bytes;
+        if waiting < limit {
+            return Ok(());
         }
+
+        Err(if self.full { AppendError::Full { waiting } } else { AppendError::Backlog { waiting } })
     }
 
     /// Appends a metadata frame.
@@ -131,6 +144,7 @@ impl Inner {
         if bytes > MAX_MARK {
             return Err(AppendError::TooLarge { bytes, limit: MAX_MARK });
         }
+
         self.admit(config.pending_bytes)?;
         self.rotate_if_due(config.segment_bytes)?;
         self.seal(kind, index, payload);
@@ -139,18 +153,22 @@ impl Inner {
 
     /// Makes the next change start a new segment.
     pub(super) fn close_segment(&mut self) {
-        self.ours = false;
+        self.is_appendable = false;
     }
 
-    pub(super) fn rotate_if_due(&mut self, segment_bytes: u64) -> Result<(), AppendError> {
-        if self.ours && self.end.offset < segment_bytes {
+    /// Starts a new segment if the newest one is closed or has reached its size.
+    fn rotate_if_due(&mut self, segment_bytes: u64) -> Result<(), AppendError> {
+        if self.is_appendable && self.end.offset < segment_bytes {
             return Ok(());
         }
+
         let salt = (self.salts)().ok_or(AppendError::NoSalt)?;
-        let (id, key) = self.keys.active();
+        let (key_id, master_key) = self.keys.active();
         let number = self.end.number + 1;
-        let header = FileHeader { kind: FileKind::Log, key: id, number, salt };
-        let key = Arc::new(FileKey::derive(key, &header));
+        let header = FileHeader { kind: FileKind::Log, key: key_id, number, salt };
+        let key = Arc::new(FileKey::derive(master_key, &header));
+
+        // This describes the previous segment, so it is built before `end` moves to the new one.
         let checkpoint = Checkpoint {
             previous_end: self.end.offset,
             previous_frames: self.end.frames,
@@ -158,56 +176,69 @@ impl Inner {
             next: self.state.next(),
             meta: self.state.meta.clone(),
         };
+
         let bytes = header.encode().to_vec();
         self.end = End { number, offset: bytes.len() as u64, frames: 0 };
         self.synced = 0;
-        self.ours = true;
-        self.waiting += bytes.len();
+        self.is_appendable = true;
+        self.pending_bytes += bytes.len();
         self.chunks.push_back(Chunk { segment: number, offset: 0, bytes });
         self.file_keys.insert(number, key);
         self.state.add_segment(number);
+
         self.seal(kind::CHECKPOINT, 0, &checkpoint.encode());
         Ok(())
     }
 
     /// Encrypts one frame and appends it to the newest segment's pending bytes.
-    pub(super) fn seal(&mut self, kind: u8, index: u64, payload: &[u8]) -> Location {
+    fn seal(&mut self, kind: u8, index: u64, payload: &[u8]) -> Location {
         let End { number: segment, offset, frames } = self.end;
         if self.chunks.back().is_none_or(|chunk| chunk.segment != segment) {
             self.chunks.push_back(Chunk { segment, offset, bytes: std::mem::take(&mut self.spare) });
         }
+
         let chunk = self.chunks.back_mut().expect("a chunk was just added");
+        // Each frame records how much of the file was durable before it, which recovery uses as proof.
         let meta = FrameMeta { kind, sequence: frames, index, synced: self.synced, offset };
         self.file_keys[&segment].seal(meta, payload, &mut chunk.bytes);
+
         let size = payload.len() + FRAME_OVERHEAD;
-        self.waiting += size;
+        self.pending_bytes += size;
         self.end = End { number: segment, offset: offset + size as u64, frames: frames + 1 };
         Location { segment, offset, length: payload.len() as u32 }
     }
 
+    /// Counts one change, and returns its position.
     pub(super) fn advance(&mut self) -> Position {
         self.position.0 += 1;
         self.position
     }
 
-    pub(super) fn evict(&mut self, limit: usize) {
+    fn evict(&mut self, limit: usize) {
         self.state.evict(limit, self.written);
     }
 
+    /// Records that `chunks` have been synced, and returns the end of the durable data.
     pub(super) fn mark_durable(&mut self, chunks: &VecDeque<Chunk>, position: Position, cache_bytes: usize) -> Mark {
-        self.waiting -= chunks.iter().map(|chunk| chunk.bytes.len()).sum::<usize>();
+        self.pending_bytes -= chunks.iter().map(|chunk| chunk.bytes.len()).sum::<usize>();
         self.durable = position;
         self.full = false;
+
         if let Some(last) = chunks.back() {
-            self.written = (last.segment, last.offset + last.bytes.len() as u64);
+            self.written = Mark { segment: last.segment, offset: last.offset + last.bytes.len() as u64 };
+
+            // If a new segment was started during the sync, none of that one is durable yet.
             if last.segment == self.end.number {
-                self.synced = self.written.1;
+                self.synced = self.written.offset;
             }
         }
+
+        // The records of these chunks can now be read from disk, so they may leave the cache.
         self.evict(cache_bytes);
-        Mark { segment: self.written.0, offset: self.written.1 }
+        self.written
     }
 
+    /// Keeps a synced chunk's buffer for the next chunk.
     pub(super) fn keep_buffer(&mut self, mut buffer: Vec<u8>) {
         if buffer.capacity() <= MAX_REUSED_BUFFER {
             buffer.clear();
@@ -217,12 +248,15 @@ impl Inner {
 
     /// Requeues chunks that could not be written, ahead of any newer ones.
     pub(super) fn requeue(&mut self, mut chunks: VecDeque<Chunk>, error: &DiskError) -> SyncError {
+        // The frames are not encrypted again. A retry writes the same bytes at the same offsets, so no nonce is reused.
         chunks.append(&mut self.chunks);
         self.chunks = chunks;
+
         if matches!(error, DiskError::Full { .. }) {
             self.full = true;
             return SyncError::Full;
         }
+
         let reason: Arc<str> = describe(error).into();
         self.failed = Some(reason.clone());
         SyncError::Failed(reason)
@@ -237,16 +271,17 @@ fn describe(error: &DiskError) -> String {
     }
 }
 
+/// Checks that the records follow the log and each other, and that none is too large.
 fn check_batch(state: &State, records: &[Record]) -> Result<(), AppendError> {
-    for (at, record) in records.iter().enumerate() {
-        let follows = match at.checked_sub(1) {
-            None => state.accepts(record.index),
-            Some(before) => record.index == records[before].index + 1,
-        };
+    let mut previous: Option<u64> = None;
+    for record in records {
+        let expected = previous.map_or(state.next(), |index| index + 1);
+        let follows = if previous.is_some() { record.index == expected } else { state.accepts(record.index) };
         if !follows {
-            let expected = at.checked_sub(1).map_or(state.next(), |before| records[before].index + 1);
             return Err(AppendError::Gap { index: record.index, expected });
         }
+        previous = Some(record.index);
+
         let bytes = record.payload.len();
         if bytes > MAX_PAYLOAD {
             return Err(AppendError::TooLarge { bytes, limit: MAX_PAYLOAD });

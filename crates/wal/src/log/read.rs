@@ -22,6 +22,7 @@ impl Log {
     /// # Errors
     /// See [`ReadError`].
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Record>, ReadError> {
+        // The lock is held only for planning, so that a slow disk does not block appends.
         self.plan(range, max_bytes)?.into_iter().map(|planned| self.fetch(planned)).collect()
     }
 
@@ -31,14 +32,18 @@ impl Log {
         if range.start < first && range.start < range.end {
             return Err(ReadError::Purged { index: range.start, first });
         }
+
         let mut bytes = 0;
         let mut plan = Vec::new();
         for index in range.take(MAX_READ) {
             let Some((location, cached)) = inner.state.find(index) else { break };
             bytes += location.length as usize;
+            // The first record is returned whatever its size, so that a reader always makes progress.
             if bytes > max_bytes && !plan.is_empty() {
                 break;
             }
+
+            // The key is cloned now, because a purge may drop it before the record is fetched.
             let key = inner.file_keys.get(&location.segment).cloned();
             plan.push(PlannedRead { index, location, cached, key });
         }
@@ -50,17 +55,18 @@ impl Log {
         if let Some(payload) = planned.cached {
             return Ok(Record { index, payload });
         }
+
         let Location { segment, offset, length } = planned.location;
         let file = names::segment(segment);
         let damage = |what| Damage { file: file.clone(), offset, index: Some(index), what };
         let mut bytes = vec![0; length as usize + FRAME_OVERHEAD];
-        match self.disk.read_at(&file, offset, &mut bytes) {
-            Ok(_) => {}
-            Err(error) => {
-                let first = self.inner.lock().state.first();
-                return Err(if index < first { ReadError::Purged { index, first } } else { error.into() });
-            }
+        if let Err(error) = self.disk.read_at(&file, offset, &mut bytes) {
+            // A purge may have deleted the segment since the read was planned. That is not a disk failure.
+            let first = self.inner.lock().state.first();
+            return Err(if index < first { ReadError::Purged { index, first } } else { error.into() });
         }
+
+        // A short read leaves zeros in the buffer, which fail verification.
         let key = planned.key.ok_or_else(|| damage("its segment is gone"))?;
         match key.open(offset, &mut bytes) {
             Ok((frame, payload)) if frame.kind == kind::APPEND && frame.index == index => {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::Record;
+use super::durable_mark::Mark;
 
 /// The location of a record, ordered by write order. Segment 0 means that its file was deleted; see [`State::assume`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +34,7 @@ pub(crate) struct State {
     /// Index of `locations[0]`.
     first: u64,
     locations: VecDeque<Location>,
-    /// Payloads of the newest records, oldest first.
+    /// Payloads of the newest records, oldest first. They belong to the last entries of `locations`.
     cache: VecDeque<Bytes>,
     cached_bytes: usize,
     /// Number of live records in each existing segment.
@@ -65,6 +66,7 @@ impl State {
     pub(crate) fn assume(&mut self, meta: Meta, first: u64, next: u64) {
         self.first = first;
         self.meta = meta;
+
         let dropped = Location { segment: 0, offset: 0, length: 0 };
         self.locations = (first..next).map(|_| dropped).collect();
     }
@@ -78,12 +80,15 @@ impl State {
         self.live.entry(number).or_insert(0);
     }
 
+    /// Appends a record, which [`Self::accepts`] must allow.
     pub(crate) fn push(&mut self, record: Record, location: Location) {
         if self.is_empty() {
             self.first = record.index;
         }
+
         self.locations.push_back(location);
         *self.live.entry(location.segment).or_insert(0) += 1;
+
         self.cached_bytes += record.payload.len();
         self.cache.push_back(record.payload);
     }
@@ -96,6 +101,8 @@ impl State {
             self.forget(location);
             self.cached_bytes -= self.cache.pop_back().map_or(0, |payload| payload.len());
         }
+
+        // An empty log accepts any index after the purged ones, also one below its former start.
         if self.is_empty() {
             self.first = self.meta.purged.as_ref().map_or(0, |(index, _)| index + 1);
         }
@@ -108,21 +115,26 @@ impl State {
         {
             self.forget(location);
             self.first += 1;
+
+            // The cache is a suffix of the log, so it holds this record only if it held all of them.
             if self.cache.len() > self.locations.len() {
                 self.cached_bytes -= self.cache.pop_front().map_or(0, |payload| payload.len());
             }
         }
+
         if self.is_empty() {
             self.first = self.first.max(index + 1);
         }
+
         self.meta.purged = Some((index, mark));
     }
 
-    /// Evicts the oldest cached payloads above `limit` bytes, but only those on disk, before `written`.
-    pub(crate) fn evict(&mut self, limit: usize, written: (u64, u64)) {
+    /// Evicts the oldest cached payloads above `limit` bytes, but only those on disk, before `written`. For the others
+    /// the cache is the only readable copy.
+    pub(crate) fn evict(&mut self, limit: usize, written: Mark) {
         while self.cached_bytes > limit
-            && let Some(location) = self.locations.get(self.locations.len() - self.cache.len())
-            && (location.segment, location.offset) < written
+            && let Some(location) = self.locations.get(self.uncached())
+            && (location.segment, location.offset) < (written.segment, written.offset)
             && let Some(payload) = self.cache.pop_front()
         {
             self.cached_bytes -= payload.len();
@@ -131,33 +143,44 @@ impl State {
 
     /// Returns the first index of the longest suffix with at most `records` records and `bytes` bytes, in linear time.
     pub(crate) fn start_of_newest(&self, records: u64, bytes: u64) -> u64 {
-        let mut left = bytes;
-        let fits = |location: &&Location| {
-            let fits = u64::from(location.length) <= left;
-            left = left.saturating_sub(location.length.into());
-            fits
-        };
         let records = usize::try_from(records).unwrap_or(usize::MAX);
-        self.next() - self.locations.iter().rev().take(records).take_while(fits).count() as u64
+        let mut bytes_left = bytes;
+        let mut start = self.next();
+
+        for location in self.locations.iter().rev().take(records) {
+            let Some(remaining) = bytes_left.checked_sub(location.length.into()) else { break };
+            bytes_left = remaining;
+            start -= 1;
+        }
+        start
     }
 
     /// Returns a record's location, and its payload if that is cached.
     pub(crate) fn find(&self, index: u64) -> Option<(Location, Option<Bytes>)> {
-        let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
-        let location = *self.locations.get(at)?;
-        let cached = at.checked_sub(self.locations.len() - self.cache.len()).map(|at| self.cache[at].clone());
+        let position = usize::try_from(index.checked_sub(self.first)?).ok()?;
+        let location = *self.locations.get(position)?;
+        let cached = position.checked_sub(self.uncached()).map(|position| self.cache[position].clone());
         Some((location, cached))
     }
 
     /// Returns the leading segments before `active` that have no live records.
     pub(crate) fn dead_segments(&self, active: u64) -> Vec<u64> {
-        self.live.iter().take_while(|(number, live)| **number < active && **live == 0).map(|(n, _)| *n).collect()
+        // An empty segment after a live one must stay. Its truncations apply to the earlier one, and recovery rejects
+        // a gap.
+        let dead = self.live.iter().take_while(|(number, live)| **number < active && **live == 0);
+        dead.map(|(number, _)| *number).collect()
     }
 
     pub(crate) fn remove_segment(&mut self, number: u64) {
         self.live.remove(&number);
     }
 
+    /// Returns the number of records before the first cached one.
+    fn uncached(&self) -> usize {
+        self.locations.len() - self.cache.len()
+    }
+
+    /// Stops counting a dropped record as live.
     fn forget(&mut self, location: Location) {
         if let Some(live) = self.live.get_mut(&location.segment) {
             *live -= 1;

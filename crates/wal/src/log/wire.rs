@@ -42,6 +42,7 @@ impl Checkpoint {
         for number in [self.previous_end, self.previous_frames, self.first, self.next] {
             out.extend_from_slice(&number.to_le_bytes());
         }
+
         put(&mut out, self.meta.vote.as_ref());
         put(&mut out, self.meta.committed.as_ref());
         put(&mut out, self.meta.purged.as_ref().map(|(_, mark)| mark));
@@ -52,8 +53,11 @@ impl Checkpoint {
     /// Returns `None` if the bytes are not a checkpoint. With a valid tag, that means a bug or a newer writer.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (numbers, mut rest) = bytes.split_at_checked(32)?;
-        let (vote, committed, mark) = (take(&mut rest)?, take(&mut rest)?, take(&mut rest)?);
+        let vote = take(&mut rest)?;
+        let committed = take(&mut rest)?;
+        let mark = take(&mut rest)?;
         let purged_index = u64_at(rest.get(..8)?, 0);
+
         let meta = Meta { vote, committed, purged: mark.map(|mark| (purged_index, mark)) };
         (rest.len() == 8).then_some(Self {
             previous_end: u64_at(numbers, 0),
@@ -69,6 +73,7 @@ impl Checkpoint {
 fn put(out: &mut Vec<u8>, bytes: Option<&Bytes>) {
     let content: &[u8] = bytes.map_or(&[], |bytes| bytes);
     let length = u32::try_from(content.len()).expect("marks are bounded by MAX_MARK");
+
     out.push(u8::from(bytes.is_some()));
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(content);

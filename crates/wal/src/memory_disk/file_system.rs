@@ -56,6 +56,7 @@ impl FileSystem {
         if self.visible.contains_key(name) {
             return Err(DiskError::Exists { name: name.to_owned() });
         }
+
         self.next_inode += 1;
         self.inodes.insert(self.next_inode, Inode::default());
         self.link(vec![(name.to_owned(), Some(self.next_inode))]);
@@ -70,6 +71,7 @@ impl FileSystem {
     pub(super) fn open(&mut self, name: &str) -> Option<(u64, Arc<()>)> {
         let number = *self.visible.get(name)?;
         let inode = self.inodes.get_mut(&number)?;
+
         let held = inode.held.upgrade().unwrap_or_default();
         inode.held = Arc::downgrade(&held);
         Some((number, held))
@@ -81,11 +83,11 @@ impl FileSystem {
 
     /// Returns the size of all files that have a name or are open.
     pub(super) fn used(&self) -> u64 {
-        let taken =
+        let takes_space =
             |number: &u64, inode: &Inode| inode.is_held() || self.visible.values().any(|visible| visible == number);
         self.inodes
             .iter()
-            .filter(|(number, inode)| taken(number, inode))
+            .filter(|(number, inode)| takes_space(number, inode))
             .map(|(_, inode)| inode.visible.len() as u64)
             .sum()
     }
@@ -104,9 +106,12 @@ impl FileSystem {
     ) -> Result<(), DiskError> {
         let used = if capacity.is_some() { self.used() } else { 0 };
         let inode = self.find(name)?;
+
         let length = inode.visible.len() as u64;
+        // Overwriting needs no space, so the file may grow to its length plus the free space.
         let available = capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(used)).saturating_add(length);
         let fitting = usize::try_from(available.saturating_sub(offset)).unwrap_or(usize::MAX).min(bytes.len());
+
         put(&mut inode.visible, offset, &bytes[..fitting]);
         inode.unsynced.push((offset, bytes[..fitting].to_vec()));
         if fitting < bytes.len() { Err(DiskError::Full { name: name.to_owned() }) } else { Ok(()) }
@@ -123,6 +128,7 @@ impl FileSystem {
         if self.create(name).is_ok() {
             self.sync_directory();
         }
+
         if let Ok(inode) = self.find(name) {
             *inode =
                 Inode { visible: content.clone(), durable: content, unsynced: Vec::new(), held: inode.held.clone() };
@@ -139,6 +145,7 @@ impl FileSystem {
         if !self.visible.contains_key(name) {
             return Err(super::missing(name));
         }
+
         self.link(vec![(name.to_owned(), None)]);
         Ok(())
     }
@@ -146,15 +153,21 @@ impl FileSystem {
     pub(super) fn sync_directory(&mut self) {
         self.durable.clone_from(&self.visible);
         self.unsynced.clear();
-        let (durable, inodes) = (&self.durable, &mut self.inodes);
-        inodes.retain(|number, inode| inode.is_held() || durable.values().any(|surviving| surviving == number));
+
+        // No crash can bring back a file that has no durable name, so only open handles still need it.
+        let durable = &self.durable;
+        self.inodes.retain(|number, inode| inode.is_held() || durable.values().any(|named| named == number));
     }
 
     /// Keeps the synced data, a prefix of the directory changes, and all, none or part of each unsynced write.
     pub(super) fn power_cut(&mut self, rng: &mut SplitMix) {
         let surviving = rng.below(self.unsynced.len() as u64 + 1) as usize;
         let mut names = self.durable.clone();
-        self.unsynced.drain(..).take(surviving).flatten().for_each(|entry| set(&mut names, entry));
+        for entry in self.unsynced.drain(..).take(surviving).flatten() {
+            set(&mut names, entry);
+        }
+
+        // Each write is decided separately, so a later one can survive an earlier one, as on a real disk.
         for inode in self.inodes.values_mut() {
             for (offset, bytes) in std::mem::take(&mut inode.unsynced) {
                 let surviving = match rng.below(3) {
@@ -166,6 +179,7 @@ impl FileSystem {
             }
             inode.visible.clone_from(&inode.durable);
         }
+
         self.visible = names;
         self.sync_directory();
     }
@@ -176,7 +190,9 @@ impl FileSystem {
     }
 
     fn link(&mut self, change: Vec<Entry>) {
-        change.iter().cloned().for_each(|entry| set(&mut self.visible, entry));
+        for entry in &change {
+            set(&mut self.visible, entry.clone());
+        }
         self.unsynced.push(change);
     }
 }
@@ -190,12 +206,15 @@ fn set(names: &mut BTreeMap<String, u64>, (name, inode): Entry) {
 
 /// Writes into a file. A hole left by a lost earlier write reads as zeros.
 fn put(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
-    let start = offset as usize;
+    // A lost write must not extend the file.
     if bytes.is_empty() {
         return;
     }
-    if content.len() < start + bytes.len() {
-        content.resize(start + bytes.len(), 0);
+
+    let start = offset as usize;
+    let end = start + bytes.len();
+    if content.len() < end {
+        content.resize(end, 0);
     }
-    content[start..start + bytes.len()].copy_from_slice(bytes);
+    content[start..end].copy_from_slice(bytes);
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use wal::{Config, Key, KeyId, KeyRing, Log, MemoryDisk, OpenError, Record, Recovery, Salts};
+use wal::{Config, Disk, Key, KeyId, KeyRing, Log, MemoryDisk, OpenError, Record, Recovery, Salts};
 
 pub fn keys() -> KeyRing {
     KeyRing::new(KeyId(7), Key::new([42; 32]))
@@ -55,9 +55,23 @@ pub fn all(log: &Log) -> Vec<Record> {
     found
 }
 
+/// Appends records and syncs each one separately.
+pub fn append_synced(log: &Log, range: std::ops::Range<u64>) {
+    for index in range {
+        log.append(vec![record(index)]).expect("room");
+        log.sync().expect("works");
+    }
+}
+
+/// Returns the file names of the segments, oldest first.
+pub fn segments(disk: &MemoryDisk) -> Vec<String> {
+    let mut names = disk.list().expect("live");
+    names.retain(|name| name.ends_with(".seg"));
+    names.sort();
+    names
+}
+
 /// Returns the file name of the newest segment.
 pub fn last_segment(disk: &MemoryDisk) -> String {
-    use wal::Disk;
-    let names = disk.list().expect("live");
-    names.into_iter().filter(|name| name.ends_with(".seg")).max().expect("there is a segment")
+    segments(disk).pop().expect("there is a segment")
 }
