@@ -5,7 +5,9 @@ mod common;
 use std::sync::Arc;
 
 use common::{all, append_synced, keys, last_segment, open, open_with, record, records, salts, segments, small};
-use wal::{Config, Disk, Faults, Key, KeyId, KeyRing, Log, MemoryDisk, OpenError, Record};
+use wal::{
+    Config, CutTail, Disk, Faults, Key, KeyId, KeyRing, Log, MemoryDisk, OpenError, ReadError, Record, Recovery,
+};
 
 /// Builds one segment with eight records, each synced separately.
 fn eight_synced() -> MemoryDisk {
@@ -234,4 +236,48 @@ fn rejects_moved_record() {
     content.extend_from_slice(&copy);
     disk.overwrite(&file, content);
     assert_eq!(surviving(&disk).expect("the copy is a tail").len(), 8);
+}
+
+#[test]
+fn reports_where_the_tail_was_cut() {
+    let disk = eight_synced();
+    let file = last_segment(&disk);
+    let content = disk.content(&file).expect("there");
+    disk.overwrite(&file, [content.as_slice(), b"torn"].concat());
+
+    let (_, report) = open(&disk).expect("a tail is not damage");
+    let tail = CutTail { file, offset: content.len() as u64, bytes: 4 };
+    assert_eq!(report, Recovery { segments: 1, tail: Some(tail) });
+}
+
+#[test]
+fn opening_removes_only_its_own_leftovers_and_only_from_a_sound_log() {
+    let leftovers = ["log-0000000000000002.seg.tmp", "snapshot-0000000000000001.snap.tmp", "reserve.tmp"];
+
+    for (is_damaged, expected) in [(false, [false, true, true]), (true, [true, true, true])] {
+        let disk = eight_synced();
+        for name in leftovers {
+            disk.overwrite(name, vec![0; 10]);
+        }
+        if is_damaged {
+            disk.flip(&last_segment(&disk), 300, 0);
+        }
+
+        assert_eq!(open(&disk).is_err(), is_damaged);
+        assert_eq!(leftovers.map(|name| disk.content(name).is_some()), expected);
+    }
+}
+
+#[test]
+fn read_detects_corruption_that_occurs_after_opening() {
+    let disk = eight_synced();
+    let (log, _) = open_with(&disk, Config { cache_bytes: 0, ..Config::default() }).expect("sound");
+    let file = last_segment(&disk);
+    let length = disk.content(&file).expect("there").len();
+
+    disk.flip(&file, length - 20, 0);
+
+    assert_eq!(log.read(0..7, usize::MAX).expect("intact"), records(0..7));
+    let error = log.read(7..8, usize::MAX).expect_err("corrupted");
+    assert!(matches!(&error, ReadError::Damaged(damage) if damage.index == Some(7)), "{error}");
 }

@@ -5,8 +5,8 @@ mod common;
 use std::sync::Arc;
 
 use common::{keys, salts};
-use wal::snapshot::CHUNK;
-use wal::{Disk, Faults, FileDisk, MemoryDisk, OpenError, SnapshotError, Snapshots};
+use wal::snapshot::{CHUNK, MAX_META};
+use wal::{Disk, Faults, FileDisk, Key, KeyRing, MemoryDisk, OpenError, SnapshotError, Snapshots};
 
 fn open(disk: &MemoryDisk) -> Snapshots {
     Snapshots::open(Arc::new(disk.clone()), keys(), salts(disk.changes())).expect("the disk works")
@@ -140,4 +140,71 @@ fn open_snapshot_stays_readable_after_replacement() {
         let rest: Vec<u8> = std::iter::from_fn(|| old.next_chunk().expect("sound")).map(|chunk| chunk[0]).collect();
         assert_eq!((rest, newest.next_chunk().expect("sound").map(|chunk| chunk[0])), (vec![1, 1], Some(3)));
     }
+}
+
+#[test]
+fn damaged_snapshot_is_not_replaced_by_an_older_one() {
+    let disk = MemoryDisk::new(1);
+    write(&disk, b"1", b"one").expect("room");
+    let old_file = disk.list().expect("live").remove(0);
+    let old_content = disk.content(&old_file).expect("there");
+    write(&disk, b"2", b"two").expect("room");
+    let new_file = disk.list().expect("live").remove(0);
+
+    // A crash can bring back a removed snapshot.
+    disk.overwrite(&old_file, old_content.clone());
+    assert_eq!(read(&disk).expect("sound"), Some((b"2".to_vec(), b"two".to_vec())));
+
+    // The old content is intact, but not under this name.
+    disk.overwrite(&new_file, old_content);
+    assert!(matches!(read(&disk), Err(OpenError::Damaged(_))));
+}
+
+#[test]
+fn slow_writer_does_not_remove_a_newer_snapshot() {
+    let disk = MemoryDisk::new(1);
+    let mut snapshots = open(&disk);
+    let slow = snapshots.begin(b"1").expect("room");
+
+    snapshots.begin(b"2").expect("room").finish().expect("room");
+    slow.finish().expect("room");
+
+    assert_eq!(read(&disk).expect("sound"), Some((b"2".to_vec(), Vec::new())));
+}
+
+#[test]
+fn opening_removes_only_unfinished_snapshots() {
+    let disk = MemoryDisk::new(1);
+    let leftovers = ["snapshot-0000000000000001.snap.tmp", "log-0000000000000001.seg.tmp", "reserve.tmp"];
+    for name in leftovers {
+        disk.overwrite(name, vec![0; 10]);
+    }
+
+    open(&disk);
+
+    assert_eq!(leftovers.map(|name| disk.content(name).is_some()), [false, true, true]);
+}
+
+#[test]
+fn metadata_is_readable_up_to_its_limit() {
+    let disk = MemoryDisk::new(1);
+    let largest = vec![1; MAX_META];
+    write(&disk, &largest, b"").expect("room");
+
+    let rejected = write(&disk, &vec![2; MAX_META + 1], b"");
+
+    assert!(matches!(rejected, Err(SnapshotError::TooLarge { .. })));
+    assert!(read(&disk).expect("sound") == Some((largest, Vec::new())));
+}
+
+#[test]
+fn wrong_key_is_not_reported_as_damage() {
+    let disk = MemoryDisk::new(1);
+    write(&disk, b"1", b"one").expect("room");
+
+    let (key_id, _) = keys().active();
+    let wrong = KeyRing::new(key_id, Key::new([0; 32]));
+    let snapshots = Snapshots::open(Arc::new(disk), wrong, salts(1)).expect("the disk works");
+
+    assert!(matches!(snapshots.newest(), Err(OpenError::WrongKey { .. })));
 }
