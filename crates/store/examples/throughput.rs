@@ -21,7 +21,8 @@ fn put(n: u64) -> Command {
 }
 
 fn main() {
-    let (mut state, hub) = (State::default(), WatchHub::default());
+    let mut state = State::default();
+    let hub = WatchHub::default();
     let index = |node| Some((Arc::from("spec.nodeName"), Arc::from(format!("node-{node}"))));
     let scope = |node| Scope { prefix: "/registry/pods/".into(), index: index(node) };
     let watches: Vec<_> = (0..10_000).map(|n| hub.watch(scope(n), Revision(0)).expect("nothing compacted")).collect();
@@ -36,7 +37,8 @@ fn main() {
     let each = start.elapsed() / WRITES as u32;
     println!("write: {each:?} each, with {} watchers", watches.len());
 
-    let (view, start) = (state.view(), Instant::now());
+    let view = state.view();
+    let start = Instant::now();
     let past = view.as_of(view.compacted(), state.window()).expect("the revision is not newer than the view");
     println!("rolled back: {:?} for {} events, {} records", start.elapsed(), state.window().events(), past.len());
 

@@ -40,10 +40,11 @@ pub(crate) fn encode<T: Serialize>(version: u8, limit: usize, value: &T) -> Resu
     let mut out = vec![version];
     let config = bincode::config::standard();
     bincode::serde::encode_into_std_write(value, &mut out, config).map_err(CodecError::Encode)?;
-    match out.len() > limit {
-        true => Err(CodecError::TooLarge { size: out.len(), limit }),
-        false => Ok(out),
+
+    if out.len() > limit {
+        return Err(CodecError::TooLarge { size: out.len(), limit });
     }
+    Ok(out)
 }
 
 /// Decodes all of `bytes` as one message of this version.
@@ -51,14 +52,40 @@ pub(crate) fn decode<T: DeserializeOwned>(version: u8, limit: usize, bytes: &[u8
     if bytes.len() > limit {
         return Err(CodecError::TooLarge { size: bytes.len(), limit });
     }
+
     let (found, content) = bytes.split_first().ok_or(CodecError::Empty)?;
     if *found != version {
         return Err(CodecError::Version(*found, version));
     }
+
+    // Without a limit, a corrupted length would make the decoder allocate that much.
     let config = bincode::config::standard().with_limit::<CLAIM_LIMIT>();
     let (value, used) = bincode::serde::decode_from_slice(content, config).map_err(CodecError::Malformed)?;
+
     match content.len() - used {
         0 => Ok(value),
         extra => Err(CodecError::Trailing(extra)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_includes_the_version_byte() {
+        let bytes = encode(1, 4, &"ab").unwrap();
+        assert_eq!(decode::<String>(1, 4, &bytes).unwrap(), "ab");
+
+        assert!(matches!(encode(1, 3, &"ab"), Err(CodecError::TooLarge { size: 4, limit: 3 })));
+        assert!(matches!(decode::<String>(1, 3, &bytes), Err(CodecError::TooLarge { size: 4, limit: 3 })));
+    }
+
+    #[test]
+    fn rejects_other_versions() {
+        for version in [0, 2] {
+            let bytes = encode(version, 4, &"ab").unwrap();
+            assert!(matches!(decode::<String>(1, 4, &bytes), Err(CodecError::Version(found, 1)) if found == version));
+        }
     }
 }

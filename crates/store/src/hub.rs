@@ -13,6 +13,7 @@ mod topics;
 mod watcher;
 
 use std::sync::Arc;
+use std::task::Waker;
 
 use futures::StreamExt;
 use overflow::Overflow;
@@ -32,7 +33,9 @@ struct Inner {
     /// A copy of the state's window, so that watchers never block `apply`.
     window: Window,
     overflow: Overflow,
+    /// The revision of the last published transaction.
     newest: Revision,
+    /// The last revision that has left the window.
     compacted: Revision,
     topics: Topics,
     next_subscription: u64,
@@ -50,15 +53,19 @@ impl WatchHub {
     /// Publishes one transaction's events. Call it in apply order, and before a view with that revision is readable.
     pub fn publish(&self, batch: &Batch) {
         let Some(first) = batch.first() else { return };
+
+        // One lock covers the window and the dispatch. A watcher that catches up therefore gets each transaction from
+        // exactly one of them.
         let wakers = {
             let inner = &mut *self.0.lock();
             inner.newest = first.revision;
             if let Some(evicted) = inner.window.push_and_evict(batch.clone(), |evicted| inner.overflow.push(evicted)) {
                 inner.compacted = evicted;
             }
+
             inner.topics.dispatch(batch)
         };
-        wakers.into_iter().for_each(std::task::Waker::wake);
+        wake_all(wakers);
     }
 
     /// Adopts the window of a state restored from a snapshot. A watch continues if that window reaches back to its
@@ -66,13 +73,15 @@ impl WatchHub {
     pub fn reset(&self, state: &State) {
         let wakers: Vec<_> = {
             let inner = &mut *self.0.lock();
-            let seen = std::mem::replace(&mut inner.newest, state.revision());
+            let published = std::mem::replace(&mut inner.newest, state.revision());
             inner.window = state.window().clone();
             inner.compacted = state.view().compacted();
             inner.overflow = Overflow::new(inner.compacted);
-            inner.topics.subscriptions().filter_map(|subscription| subscription.fall_behind(seen)).collect()
+
+            // The transactions in the snapshot were never published, so live watchers must read them from the window.
+            inner.topics.subscriptions().filter_map(|subscription| subscription.fall_behind(published)).collect()
         };
-        wakers.into_iter().for_each(std::task::Waker::wake);
+        wake_all(wakers);
     }
 
     /// Watches events in `scope` after revision `after`. They arrive in order and exactly once, in one batch per
@@ -82,9 +91,12 @@ impl WatchHub {
     /// Returns [`WatchError::Compacted`] if some of those events may have been dropped.
     pub fn watch(&self, scope: Scope, after: Revision) -> Result<Watch, WatchError> {
         let inner = &mut *self.0.lock();
+
+        // The overflow may still have the collection's events that have left the window.
         if after < inner.compacted && inner.overflow.after(&scope.prefix, after).is_none() {
             return Err(WatchError::Compacted { requested: after, oldest: inner.compacted });
         }
+
         let subscription = Arc::new(Subscription::new(inner.next_subscription, scope, after));
         inner.next_subscription += 1;
         inner.topics.insert(subscription.clone());
@@ -98,6 +110,8 @@ impl WatchHub {
         if revision == view.revision() {
             return Some(view.clone());
         }
+
+        // The window is cloned, so that the rollback does not hold the lock and delay `publish`.
         let window = {
             let inner = self.0.lock();
             (revision >= inner.compacted).then(|| inner.window.clone())?
@@ -110,7 +124,7 @@ impl WatchHub {
         let topics = std::mem::take(&mut self.0.lock().topics);
         let wakers: Vec<_> =
             topics.subscriptions().filter_map(|subscription| subscription.end(WatchError::Disconnected)).collect();
-        wakers.into_iter().for_each(std::task::Waker::wake);
+        wake_all(wakers);
     }
 
     /// Returns the number of open watches.
@@ -118,6 +132,11 @@ impl WatchHub {
     pub fn watchers(&self) -> usize {
         self.0.lock().topics.subscriptions().count()
     }
+}
+
+/// Must be called without the hub's lock, which a woken watcher may need.
+fn wake_all(wakers: Vec<Waker>) {
+    wakers.into_iter().for_each(Waker::wake);
 }
 
 #[cfg(test)]

@@ -32,15 +32,19 @@ impl MemoryStorage {
     /// Creates a storage from a state, such as one restored from a snapshot.
     #[must_use]
     pub fn new(state: State) -> Self {
-        let (view, hub) = (state.view(), WatchHub::new(&state));
-        Self(Arc::new(Inner { state: Mutex::new(state), view: RwLock::new(view), hub, cut_off: Mutex::default() }))
+        let view = RwLock::new(state.view());
+        let hub = WatchHub::new(&state);
+        Self(Arc::new(Inner { state: Mutex::new(state), view, hub, cut_off: Mutex::default() }))
     }
 
     /// Applies a command immediately.
     pub fn apply(&self, command: &Command) -> Outcome {
+        // The lock is held to the end, so that concurrent writers publish in the order in which they applied.
         let mut state = self.0.state.lock();
         let entry = Entry { index: state.applied().index + 1, term: TERM };
         let applied = state.apply(entry, command);
+
+        // Events come before the view, which bookmarks rely on; see `Storage`.
         self.0.hub.publish(&applied.events);
         *self.0.view.write() = state.view();
         applied.outcome
@@ -117,18 +121,22 @@ mod tests {
     fn rejects_linearizable_reads_and_writes_without_quorum() {
         let storage = MemoryStorage::default();
         storage.cut_off(Some(Duration::from_secs(3)));
+
         let no_quorum = ReadError::NoQuorum(Duration::from_secs(3));
         assert_eq!(block_on(storage.read(Freshness::Linearizable)), Err(no_quorum));
         assert!(block_on(storage.read(Freshness::Any)).is_ok());
+
         let proposal = block_on(storage.propose(suite::command(1, vec![], vec![suite::put("/a", "")])));
         assert!(matches!(proposal, Err(WriteError::NotAccepted(_))));
+
         storage.cut_off(None);
         assert!(block_on(storage.read(Freshness::Linearizable)).is_ok());
     }
 
     #[test]
     fn reports_unreached_revision() {
-        let (requested, newest) = (Revision(1), Revision(0));
+        let requested = Revision(1);
+        let newest = Revision(0);
         let read = block_on(MemoryStorage::default().read(Freshness::AtLeast(requested)));
         assert_eq!(read, Err(ReadError::Ahead { requested, newest }));
     }

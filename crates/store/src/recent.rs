@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub struct RecentCache<K, V> {
     capacity: usize,
-    turn: Duration,
+    rotation_interval: Duration,
     rotated_at: Option<Instant>,
     /// Values used since the last rotation. `used` is their total size.
     new: HashMap<K, (V, usize)>,
@@ -24,8 +24,8 @@ pub struct RecentCache<K, V> {
 impl<K: Hash + Eq, V> RecentCache<K, V> {
     /// Creates a cache with `capacity` for each of its two generations.
     #[must_use]
-    pub fn new(capacity: usize, turn: Duration) -> Self {
-        Self { capacity, turn, rotated_at: None, new: HashMap::new(), used: 0, old: HashMap::new() }
+    pub fn new(capacity: usize, rotation_interval: Duration) -> Self {
+        Self { capacity, rotation_interval, rotated_at: None, new: HashMap::new(), used: 0, old: HashMap::new() }
     }
 
     /// Returns the cached value for a key.
@@ -43,6 +43,8 @@ impl<K: Hash + Eq, V> RecentCache<K, V> {
         K: Borrow<Q>,
     {
         self.expire(now);
+
+        // A value that is used moves to the new generation, so that it survives the next rotation.
         if !self.new.contains_key(key) {
             let (key, (value, size)) = self.old.remove_entry(key)?;
             self.put(key, value, size);
@@ -54,8 +56,9 @@ impl<K: Hash + Eq, V> RecentCache<K, V> {
     pub fn put(&mut self, key: K, value: V, size: usize) {
         self.used -= self.new.remove(&key).map_or(0, |(_, before)| before);
         if self.used + size > self.capacity {
-            self.turn();
+            self.rotate();
         }
+
         self.used += size;
         self.new.insert(key, (value, size));
     }
@@ -65,21 +68,25 @@ impl<K: Hash + Eq, V> RecentCache<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (new, old) = (self.new.remove(key), self.old.remove(key));
+        // `put` leaves a replaced value in the old generation, so the key can be in both.
+        let new = self.new.remove(key);
+        let old = self.old.remove(key);
+
         self.used -= new.as_ref().map_or(0, |(_, size)| *size);
         new.or(old).map(|(value, _)| value)
     }
 
     /// Rotates if the interval has passed. Call it periodically if lookups are rare.
     pub fn expire(&mut self, now: Instant) {
-        if self.rotated_at.is_none_or(|at| now.saturating_duration_since(at) >= self.turn) {
-            self.turn();
+        if self.rotated_at.is_none_or(|at| now.saturating_duration_since(at) >= self.rotation_interval) {
+            self.rotate();
             self.rotated_at = Some(now);
         }
     }
 
-    fn turn(&mut self) {
-        (self.old, self.used) = (std::mem::take(&mut self.new), 0);
+    fn rotate(&mut self) {
+        self.old = std::mem::take(&mut self.new);
+        self.used = 0;
     }
 }
 
@@ -89,25 +96,44 @@ mod tests {
 
     #[test]
     fn keeps_used_values_and_drops_unused() {
-        let (mut recent, turn, mut now) =
-            (RecentCache::new(10, Duration::from_secs(1)), Duration::from_secs(1), Instant::now());
+        let interval = Duration::from_secs(1);
+        let mut recent = RecentCache::new(10, interval);
+        let mut now = Instant::now();
         recent.expire(now);
+
         recent.put("a", 1, 4);
         recent.put("b", 2, 4);
         recent.put("b", 3, 4);
+
         for _ in 0..3 {
-            now += turn;
+            now += interval;
             assert_eq!(recent.get(now, "a"), Some(1));
             assert_eq!(recent.get(now, "a"), Some(1), "no time has passed");
         }
         assert_eq!(recent.get(now, "b"), None, "it was unused for two rotations");
+
         recent.put("c", 4, 8);
         assert_eq!(
             (recent.get(now, "c"), recent.get(now, "a")),
             (Some(4), Some(1)),
             "the cache was full, and both were used"
         );
+
         ["d", "e", "f"].into_iter().for_each(|key| recent.put(key, 5, 10));
         assert_eq!(["a", "c", "f"].map(|key| recent.get(now, key)), [None, None, Some(5)]);
+    }
+
+    #[test]
+    fn removal_does_not_uncover_a_replaced_value() {
+        let interval = Duration::from_secs(1);
+        let mut recent = RecentCache::new(10, interval);
+        let now = Instant::now();
+
+        recent.put("a", 1, 4);
+        recent.expire(now);
+        recent.put("a", 2, 4);
+
+        assert_eq!(recent.remove("a"), Some(2));
+        assert_eq!((recent.get(now, "a"), recent.used), (None, 0));
     }
 }

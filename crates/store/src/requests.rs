@@ -38,8 +38,11 @@ impl Requests {
             Outcome::Applied { revision } => CompactOutcome::Applied(*revision),
             Outcome::Refused(rejection) => CompactOutcome::Refused(Arc::new(rejection.clone())),
         };
+
         self.order.push_back(request);
         self.outcomes.insert(request, compact);
+
+        // Eviction goes by count and not by age, because every node must forget the same requests.
         if self.order.len() > REMEMBERED_REQUESTS
             && let Some(oldest) = self.order.pop_front()
         {
@@ -54,5 +57,27 @@ impl Requests {
     /// Iterates over all outcomes, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (RequestId, Outcome)> {
         self.order.iter().filter_map(|request| Some((*request, self.outcome(*request)?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forgets_only_the_oldest_request_beyond_the_limit() {
+        let outcome = Outcome::Applied { revision: Revision(1) };
+        let mut requests = Requests::default();
+
+        // The IDs descend, so that the oldest is not also the smallest.
+        let oldest = REMEMBERED_REQUESTS as u128;
+        for id in (1..=oldest).rev() {
+            requests.remember(RequestId(id), &outcome);
+        }
+        assert!(requests.outcome(RequestId(oldest)).is_some());
+
+        requests.remember(RequestId(0), &outcome);
+        let remembered = [oldest, oldest - 1, 0].map(|id| requests.outcome(RequestId(id)).is_some());
+        assert_eq!(remembered, [false, true, true]);
     }
 }

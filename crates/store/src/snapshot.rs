@@ -65,14 +65,17 @@ impl Snapshot {
     /// create.
     pub fn chunks(&self) -> impl Iterator<Item = Result<Vec<u8>, CodecError>> {
         let Tree { records, claims, counters, flags, .. } = &*self.0.tree;
-        let start = [Chunk::Start(self.start())].into_iter();
+        let start = std::iter::once(Chunk::Start(self.start()));
         let records = chunked(records.values().cloned(), |record| record.weight(), Chunk::Records);
-        let claims = chunked(claims.iter().cloned_pairs(), |(name, owner)| name.len() + owner.len(), Chunk::Claims);
-        let counters = chunked(counters.iter().cloned_pairs(), |(name, _)| name.len(), Chunk::Counters);
-        let flags = chunked(flags.iter().cloned_pairs(), |(name, value)| name.len() + value.len(), Chunk::Flags);
+        let claims = chunked(claims.iter().map(cloned_pair), |(name, owner)| name.len() + owner.len(), Chunk::Claims);
+        let counters = chunked(counters.iter().map(cloned_pair), |(name, _)| name.len(), Chunk::Counters);
+        let flags = chunked(flags.iter().map(cloned_pair), |(name, value)| name.len() + value.len(), Chunk::Flags);
         let requests = chunked(self.0.requests.iter(), |(_, outcome)| outcome_weight(outcome), Chunk::Requests);
-        let window = chunked(self.past_events(), past_weight, Chunk::Window);
-        let end = [Chunk::End(totals(&self.0))].into_iter();
+        let window = chunked(self.window_events(), event_weight, Chunk::Window);
+        let end = std::iter::once(Chunk::End(totals(&self.0)));
+
+        // The window follows the records, because its events refer to them. Each chunk is built only when it is needed,
+        // so the whole snapshot is never in memory.
         let chunks = start.chain(records).chain(claims).chain(counters).chain(flags).chain(requests).chain(window);
         chunks.chain(end).map(|chunk| wire::encode_chunk(&chunk))
     }
@@ -82,23 +85,28 @@ impl Snapshot {
         Start { applied: self.0.applied, revision, compacted, incarnation }
     }
 
-    fn past_events(&self) -> impl Iterator<Item = WindowEvent> {
+    /// Returns the window's events without the records that a reader already has. `Restore::push_event` is the inverse.
+    fn window_events(&self) -> impl Iterator<Item = WindowEvent> {
+        // The revision of each key's latest record in the events so far.
         let mut known: BTreeMap<Key, Revision> = BTreeMap::new();
         self.0.window.iter().flat_map(|batch| batch.iter()).map(move |event| {
             let key = event.subject().key.clone();
             let current = self.0.tree.records.get(&key).map(|record| record.modified);
-            let old = past(event.old.as_ref(), known.get(&key).copied());
-            let new = past(event.new.as_ref(), current);
+            let old = record_ref(event.old.as_ref(), known.get(&key).copied());
+            let new = record_ref(event.new.as_ref(), current);
+
             match &event.new {
                 Some(new) => known.insert(key.clone(), new.modified),
                 None => known.remove(&key),
             };
+
             WindowEvent { revision: event.revision, key, old, new }
         })
     }
 }
 
-fn past(record: Option<&Arc<Record>>, known: Option<Revision>) -> RecordRef {
+/// Refers to a record. `known` is the revision of the record that the reader will have for its key.
+fn record_ref(record: Option<&Arc<Record>>, known: Option<Revision>) -> RecordRef {
     match record {
         None => RecordRef::Nothing,
         Some(record) if known == Some(record.modified) => RecordRef::Known,
@@ -106,31 +114,28 @@ fn past(record: Option<&Arc<Record>>, known: Option<Revision>) -> RecordRef {
     }
 }
 
-trait ClonedPairs<K, V> {
-    fn cloned_pairs(self) -> impl Iterator<Item = (K, V)>;
-}
-
-impl<'a, K: Clone + 'a, V: Clone + 'a, I: Iterator<Item = (&'a K, &'a V)>> ClonedPairs<K, V> for I {
-    fn cloned_pairs(self) -> impl Iterator<Item = (K, V)> {
-        self.map(|(key, value)| (key.clone(), value.clone()))
-    }
+fn cloned_pair<K: Clone, V: Clone>((key, value): (&K, &V)) -> (K, V) {
+    (key.clone(), value.clone())
 }
 
 /// Groups items into chunks of about the target size.
 fn chunked<T>(
-    items: impl Iterator<Item = T>,
+    mut items: impl Iterator<Item = T>,
     weight: impl Fn(&T) -> usize,
     make: impl Fn(Vec<T>) -> Chunk,
 ) -> impl Iterator<Item = Chunk> {
-    let mut items = items;
     std::iter::from_fn(move || {
-        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
+
+        // The item that crosses the target is still added, so an item above the target does not stall the stream.
         while bytes < CHUNK_BYTES
             && let Some(item) = items.next()
         {
             bytes += ITEM_OVERHEAD_BYTES + weight(&item);
             chunk.push(item);
         }
+
         (!chunk.is_empty()).then(|| make(chunk))
     })
 }
@@ -143,8 +148,8 @@ fn outcome_weight(outcome: &Outcome) -> usize {
     }
 }
 
-fn past_weight(event: &WindowEvent) -> usize {
-    let side = |past: &RecordRef| if let RecordRef::Inline(record) = past { record.weight() } else { 0 };
+fn event_weight(event: &WindowEvent) -> usize {
+    let side = |reference: &RecordRef| if let RecordRef::Inline(record) = reference { record.weight() } else { 0 };
     event.key.len() + side(&event.old) + side(&event.new)
 }
 
@@ -200,15 +205,17 @@ impl Restore {
         let chunk_index = self.chunk_index;
         let chunk = wire::decode_chunk(bytes).map_err(|source| RestoreError::Chunk { chunk_index, source })?;
         self.chunk_index += 1;
-        match (self.ended, chunk_index, chunk) {
-            (true, ..) => Err(RestoreError::Damaged("chunks after the end")),
-            (_, 0, Chunk::Start(start)) => {
-                self.start(start);
-                Ok(())
-            }
-            (_, 0, _) | (_, _, Chunk::Start(_)) => Err(RestoreError::Damaged("the start chunk is not first")),
-            (.., chunk) => self.fill(chunk),
+
+        if self.ended {
+            return Err(RestoreError::Damaged("chunks after the end"));
         }
+
+        let is_start = matches!(chunk, Chunk::Start(_));
+        if is_start != (chunk_index == 0) {
+            return Err(RestoreError::Damaged("the start chunk is not first"));
+        }
+
+        self.apply(chunk)
     }
 
     /// Returns the restored state.
@@ -221,46 +228,62 @@ impl Restore {
 
     fn start(&mut self, start: Start) {
         let Start { applied, revision, compacted, incarnation } = start;
+
         self.state.applied = applied;
+
         let tree = Arc::make_mut(&mut self.state.tree);
-        (tree.revision, tree.compacted, tree.incarnation, tree.term) = (revision, compacted, incarnation, applied.term);
+        tree.revision = revision;
+        tree.compacted = compacted;
+        tree.incarnation = incarnation;
+        tree.term = applied.term;
     }
 
-    fn fill(&mut self, chunk: Chunk) -> Result<(), RestoreError> {
+    fn apply(&mut self, chunk: Chunk) -> Result<(), RestoreError> {
         let tree = Arc::make_mut(&mut self.state.tree);
         match chunk {
-            Chunk::Start(_) => {}
+            Chunk::Start(start) => self.start(start),
             Chunk::Records(records) => {
-                records.into_iter().for_each(|record| tree.set(&record.key.clone(), Some(record)));
+                // The indexes and the total size are not stored. `set` rebuilds them.
+                for record in records {
+                    let key = record.key.clone();
+                    tree.set(&key, Some(record));
+                }
             }
             Chunk::Claims(claims) => tree.claims.extend(claims),
             Chunk::Counters(counters) => tree.counters.extend(counters),
             Chunk::Flags(flags) => tree.flags.extend(flags),
             Chunk::Requests(requests) => {
-                requests.iter().for_each(|(request, outcome)| self.state.requests.remember(*request, outcome));
+                for (request, outcome) in &requests {
+                    self.state.requests.remember(*request, outcome);
+                }
             }
             Chunk::Window(events) => {
-                return events.into_iter().try_for_each(|event| self.past_event(event));
+                return events.into_iter().try_for_each(|event| self.push_event(event));
             }
             Chunk::End(expected) => return self.end(expected),
         }
         Ok(())
     }
 
-    fn past_event(&mut self, event: WindowEvent) -> Result<(), RestoreError> {
+    fn push_event(&mut self, event: WindowEvent) -> Result<(), RestoreError> {
         let WindowEvent { revision, key, old, new } = event;
         let old = resolve(old, &key, self.known.get(&key))?;
         let new = resolve(new, &key, self.state.tree.records.get(&key))?;
+
         if old.is_none() && new.is_none() {
             return Err(RestoreError::Damaged("an event without a record"));
         }
+
         let previous = self.batch.last().map(|event| event.revision);
         if previous.is_some_and(|previous| previous > revision) || revision > self.state.revision() {
             return Err(RestoreError::Damaged("an event out of order"));
         }
+
+        // A transaction can span chunks, so only the next revision or the end chunk completes it.
         if previous != Some(revision) {
-            self.flush();
+            self.finish_transaction();
         }
+
         match &new {
             Some(new) => self.known.insert(key, new.clone()),
             None => self.known.remove(&key),
@@ -269,7 +292,7 @@ impl Restore {
         Ok(())
     }
 
-    fn flush(&mut self) {
+    fn finish_transaction(&mut self) {
         let batch = std::mem::take(&mut self.batch);
         if let Some(evicted) = self.state.window.push(batch.into()) {
             // The snapshot was written by a release with a larger window.
@@ -278,18 +301,19 @@ impl Restore {
     }
 
     fn end(&mut self, expected: Totals) -> Result<(), RestoreError> {
-        self.flush();
+        self.finish_transaction();
         self.known = BTreeMap::new();
         self.ended = true;
-        match totals(&self.state) == expected {
-            true => Ok(()),
-            false => Err(RestoreError::Damaged("parts are missing")),
+
+        if totals(&self.state) != expected {
+            return Err(RestoreError::Damaged("parts are missing"));
         }
+        Ok(())
     }
 }
 
-fn resolve(past: RecordRef, key: &Key, known: Option<&Arc<Record>>) -> Result<Option<Arc<Record>>, RestoreError> {
-    match past {
+fn resolve(reference: RecordRef, key: &Key, known: Option<&Arc<Record>>) -> Result<Option<Arc<Record>>, RestoreError> {
+    match reference {
         RecordRef::Nothing => Ok(None),
         RecordRef::Inline(record) if record.key == *key => Ok(Some(record)),
         RecordRef::Inline(_) => Err(RestoreError::Damaged("an event whose record has another key")),

@@ -52,14 +52,20 @@ pub struct State {
 impl State {
     /// Applies one committed command atomically. A repeated request gets its first outcome and no events.
     pub fn apply(&mut self, entry: Entry, command: &Command) -> Applied {
+        // The entry counts as applied even if its command is repeated or rejected.
         self.advance(entry);
+
         if let Some(outcome) = self.requests.outcome(command.request) {
             return Applied { outcome, events: Arc::default() };
         }
+
         let applied = match transaction::run(&self.tree, entry.term, command) {
             Ok(change) => self.commit(change),
             Err(rejection) => Applied { outcome: Outcome::Refused(rejection), events: Arc::default() },
         };
+
+        // A rejection is remembered too. Otherwise a delayed copy of the request could be applied after its proposer
+        // was told that it failed.
         self.requests.remember(command.request, &applied.outcome);
         applied
     }
@@ -68,10 +74,12 @@ impl State {
         let Some(transaction::Change { mut tree, events }) = change else {
             return Applied { outcome: Outcome::Applied { revision: self.revision() }, events: Arc::default() };
         };
+
         let revision = tree.revision;
         if let Some(evicted) = self.window.push(events.clone()) {
             tree.compacted = evicted;
         }
+
         self.tree = Arc::new(tree);
         Applied { outcome: Outcome::Applied { revision }, events }
     }
@@ -79,6 +87,8 @@ impl State {
     /// Advances past a committed entry without a command, such as a new leader's blank entry or a membership change.
     pub fn advance(&mut self, entry: Entry) {
         self.applied = entry;
+
+        // `make_mut` copies the tree if a view shares it, so it is called only for a change.
         if self.tree.term != entry.term {
             Arc::make_mut(&mut self.tree).term = entry.term;
         }
@@ -91,6 +101,7 @@ impl State {
         tree.revision.0 = tree.revision.0.saturating_add(by);
         tree.compacted = tree.revision;
         tree.incarnation = incarnation;
+
         self.window = Window::default();
         self.requests = Requests::default();
     }

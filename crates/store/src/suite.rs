@@ -86,6 +86,7 @@ pub async fn rejects_atomically(storage: &impl Storage) {
     let claim = |owner: &str| Op::Claim { name: "ip/1".into(), owner: owner.into() };
     let count = |delta| Op::Count { name: "quota".into(), delta, ceiling: Some(2) };
     let before = applied(storage, 1, vec![claim("one"), count(2)]).await;
+
     let held = CommandRejection::Claimed { name: "ip/1".into(), holder: "one".into() };
     let full = CommandRejection::Ceiling { name: "quota".into(), value: 2 };
     let rows = [
@@ -93,10 +94,12 @@ pub async fn rejects_atomically(storage: &impl Storage) {
         (vec![], vec![claim("two")], held),
         (vec![], vec![count(1)], full),
     ];
+
     for (request, (guards, ops, rejection)) in (2..).zip(rows) {
         let ops = [put("/a", "left behind")].into_iter().chain(ops).collect();
         assert_eq!(propose(storage, request, guards, ops).await, Outcome::Refused(rejection));
     }
+
     let view = storage.read(Freshness::Linearizable).await.expect("a healthy storage serves a read");
     assert_eq!((view.revision(), view.len(), view.counter("quota")), (before, 0, 2));
 }
@@ -106,6 +109,7 @@ pub async fn deduplicates_requests(storage: &impl Storage) {
     let once = || propose(storage, 7, vec![Guard::Absent("/a".into())], vec![put("/a", "1")]);
     let first = once().await;
     let last = applied(storage, 8, vec![put("/b", "1")]).await;
+
     assert_eq!(once().await, first);
     let view = storage.read(Freshness::Linearizable).await.expect("a healthy storage serves a read");
     assert_eq!(view.revision(), last);
@@ -119,17 +123,20 @@ pub async fn reads_earlier_revisions(storage: &impl Storage) {
         vec![on("/a", "2", "n2"), Op::Delete("/b".into()), on("/c", "1", "n1")],
         vec![on("/a", "3", "n1"), on("/b", "2", "n2"), Op::Delete("/c".into())],
     ];
+
     let mut seen = Vec::new();
     for (request, ops) in (1..).zip(writes) {
         applied(storage, request, ops).await;
         seen.push(storage.read(Freshness::Any).await.expect("a stale read never fails"));
     }
+
     for view in &seen {
         let past = storage.as_of(view.revision()).expect("the revision is within the watch window");
         assert_eq!(past.revision(), view.revision());
         assert!(past.range("", None).eq(view.range("", None)), "{:?}", view.revision());
         assert!(["n1", "n2"].iter().all(|node| past.by_index("node", node).eq(view.by_index("node", node))));
     }
+
     let newest = seen.last().expect("there were writes").revision();
     assert!(storage.as_of(Revision(newest.0 + 1)).is_none(), "a future revision cannot be read");
 }
@@ -140,9 +147,11 @@ pub async fn watches_from_a_revision(storage: &impl Storage) {
     let second = applied(storage, 2, vec![put("/b", "1"), put("/a", "2")]).await;
     let mut watch = storage.watch(scope(""), first).expect("the revision is within the watch window");
     let third = applied(storage, 3, vec![Op::Delete("/b".into())]).await;
+
     let batch = next(&mut watch).await.expect("the first batch");
     assert_eq!((batch[0].revision, keys(&batch)), (second, vec![Key::from("/b"), Key::from("/a")]));
     assert_eq!(batch[1].old.as_ref().map(|old| old.modified), Some(first));
+
     let batch = next(&mut watch).await.expect("the second batch");
     assert_eq!((batch[0].revision, batch[0].new.clone()), (third, None));
     assert_eq!(batch[0].render(), format!("rv={}1", third.0));
@@ -155,6 +164,7 @@ pub async fn watches_within_a_scope(storage: &impl Storage) {
     let on_node = Scope { prefix: "/pods/".into(), index };
     let mut node = storage.watch(on_node, start).expect("the revision is within the watch window");
     let mut one = storage.watch(scope("/pods/a"), start).expect("the revision is within the watch window");
+
     let writes = [
         put_indexed("/pods/b", "1", &[("node", "n1")]),
         put_indexed("/pods/ab", "1", &[("node", "n2")]),
@@ -165,6 +175,7 @@ pub async fn watches_within_a_scope(storage: &impl Storage) {
     for (request, op) in (2..).zip(writes) {
         applied(storage, request, vec![op]).await;
     }
+
     for expected in ["/pods/b", "/pods/b", "/pods/a"] {
         assert_eq!(keys(&next(&mut node).await.expect("a batch")), [Key::from(expected)]);
     }

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::view::Tree;
-use crate::{Batch, Command, CommandRejection, Event, Guard, Key, Op, Pairs, Record, Revision};
+use crate::{Batch, Body, Command, CommandRejection, Event, Guard, Key, Op, Pairs, Record, Revision};
 
 /// The tree and the events that result from a command that changed something.
 pub(crate) struct Change {
@@ -18,10 +18,12 @@ pub(crate) fn run(before: &Tree, term: u64, command: &Command) -> Result<Option<
     if let Some(index) = command.guards.iter().position(|guard| !holds(before, term, guard)) {
         return Err(CommandRejection::Guard(index));
     }
+
     let mut transaction = Transaction::on(before);
     for op in &command.ops {
         transaction.perform(op)?;
     }
+
     Ok(transaction.finish())
 }
 
@@ -31,6 +33,7 @@ fn holds(tree: &Tree, term: u64, guard: &Guard) -> bool {
         Guard::Absent(key) => !tree.records.contains_key(key),
         Guard::Present(key) => tree.records.contains_key(key),
         Guard::NoneUnder(prefix) => {
+            // Keys are sorted, so if any key has the prefix, the first one at or after it does.
             let first = tree.records.range::<_, str>((Bound::Included(&**prefix), Bound::Unbounded)).next();
             !first.is_some_and(|(key, _)| key.starts_with(&**prefix))
         }
@@ -42,10 +45,13 @@ fn holds(tree: &Tree, term: u64, guard: &Guard) -> bool {
 /// A command in progress.
 struct Transaction<'a> {
     before: &'a Tree,
+    /// The working copy. A rejection drops it, which is what makes a command atomic.
     tree: Tree,
+    /// The revision that the transaction gets if it changes anything.
     revision: Revision,
     /// The written keys, in the order of their first write.
     touched: Vec<Key>,
+    /// The keys in `touched`, for fast lookups.
     seen: BTreeSet<Key>,
     /// Whether a claim, counter or flag changed.
     changed: bool,
@@ -65,7 +71,7 @@ impl<'a> Transaction<'a> {
 
     fn perform(&mut self, op: &Op) -> Result<(), CommandRejection> {
         match op {
-            Op::Put { .. } => self.put(op),
+            Op::Put { key, body, labels, fields, indexes } => self.put(key, body, labels, fields, indexes),
             Op::Delete(key) => self.delete(key),
             Op::Claim { name, owner } => self.claim(name, owner)?,
             Op::Release { name, owner } => self.release(name, owner),
@@ -75,16 +81,17 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    fn put(&mut self, op: &Op) {
-        let Op::Put { key, body, labels, fields, indexes } = op else { return };
+    fn put(&mut self, key: &Key, body: &Body, labels: &Pairs, fields: &Pairs, indexes: &Pairs) {
         let old = self.tree.records.get(key);
-        let same = |old: &Arc<Record>| {
+        let is_same = |old: &Arc<Record>| {
             old.body == *body && old.labels == *labels && old.fields == *fields && old.indexes == *indexes
         };
-        if old.is_some_and(same) {
+        if old.is_some_and(is_same) {
             return;
         }
+
         let record = Record {
+            // All versions of a record share one allocation of the key.
             key: old.map_or(key, |old| &old.key).clone(),
             body: body.clone(),
             labels: shared(labels, old.map(|old| &old.labels)),
@@ -93,6 +100,7 @@ impl<'a> Transaction<'a> {
             created: old.map_or(self.revision, |old| old.created),
             modified: self.revision,
         };
+
         self.touch(&record.key);
         self.tree.set(key, Some(Arc::new(record)));
     }
@@ -132,23 +140,29 @@ impl<'a> Transaction<'a> {
     /// Adds to a counter. A value above a lowered ceiling may still decrease.
     fn count(&mut self, name: &Key, delta: i64, ceiling: Option<i64>) -> Result<(), CommandRejection> {
         let value = self.tree.counters.get(name).copied().unwrap_or(0);
-        let refused = CommandRejection::Ceiling { name: name.clone(), value };
-        let sum = value.checked_add(delta).ok_or(refused.clone())?;
-        if sum < 0 || (delta > 0 && ceiling.is_some_and(|ceiling| sum > ceiling)) {
-            return Err(refused);
+        let out_of_bounds = || CommandRejection::Ceiling { name: name.clone(), value };
+
+        let sum = value.checked_add(delta).ok_or_else(out_of_bounds)?;
+        let exceeds_ceiling = delta > 0 && ceiling.is_some_and(|ceiling| sum > ceiling);
+        if sum < 0 || exceeds_ceiling {
+            return Err(out_of_bounds());
         }
-        match sum {
-            0 => drop(self.tree.counters.remove(name)),
-            _ => drop(self.tree.counters.insert(name.clone(), sum)),
+
+        // An unset counter reads as zero, so unused counters take no space.
+        if sum == 0 {
+            self.tree.counters.remove(name);
+        } else {
+            self.tree.counters.insert(name.clone(), sum);
         }
         self.changed |= delta != 0;
         Ok(())
     }
 
     fn set_flag(&mut self, name: &Key, value: &Arc<str>) {
-        let old = match value.is_empty() {
-            true => self.tree.flags.remove(name),
-            false => self.tree.flags.insert(name.clone(), value.clone()),
+        let old = if value.is_empty() {
+            self.tree.flags.remove(name)
+        } else {
+            self.tree.flags.insert(name.clone(), value.clone())
         };
         self.changed |= old.as_deref().unwrap_or("") != &**value;
     }
@@ -156,9 +170,11 @@ impl<'a> Transaction<'a> {
     fn finish(mut self) -> Option<Change> {
         let touched = std::mem::take(&mut self.touched);
         let events: Vec<_> = touched.iter().filter_map(|key| self.event(key)).collect();
+
         if events.is_empty() && !self.changed {
             return None;
         }
+
         self.tree.revision = self.revision;
         Some(Change { tree: self.tree, events: events.into() })
     }
@@ -167,15 +183,16 @@ impl<'a> Transaction<'a> {
     fn event(&mut self, key: &Key) -> Option<Arc<Event>> {
         let old = self.before.records.get(key).cloned();
         let new = self.tree.records.get(key).cloned();
+
         match (&old, &new) {
-            (None, None) => return None,
-            (Some(was), Some(is)) if was.same_content(is) => {
+            (None, None) => None,
+            (Some(original), Some(rewritten)) if original.same_content(rewritten) => {
+                // The rewritten record has a new revision, which no event would announce.
                 self.tree.set(key, old);
-                return None;
+                None
             }
-            _ => {}
+            _ => Some(Arc::new(Event { revision: self.revision, old, new })),
         }
-        Some(Arc::new(Event { revision: self.revision, old, new }))
     }
 }
 

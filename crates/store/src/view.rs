@@ -64,8 +64,11 @@ impl Tree {
             Some(new) => self.records.insert(new.key.clone(), new.clone()),
             None => self.records.remove(key),
         };
-        let (old, new) = (old.as_deref(), record.as_deref());
+
+        let old = old.as_deref();
+        let new = record.as_deref();
         self.bytes = self.bytes + new.map_or(0, Record::weight) - old.map_or(0, Record::weight);
+
         reindex(&mut self.index, [old, new], |record| &record.indexes);
         reindex(&mut self.labels, [old, new], |record| &record.labels);
     }
@@ -73,19 +76,31 @@ impl Tree {
 
 /// Replaces the entries of a record's old pairs with those of its new ones.
 fn reindex(index: &mut Index, [old, new]: [Option<&Record>; 2], pairs: fn(&Record) -> &Pairs) {
+    // Most writes change only the body.
     if old.map(pairs) == new.map(pairs) {
         return;
     }
-    let entry = |record: &Record, (name, value): &(Arc<str>, Arc<str>)| IndexEntry {
-        name: name.clone(),
-        value: value.clone(),
-        key: record.key.clone(),
-    };
+
+    // Removal comes first, because a pair can be in both records.
     if let Some(old) = old {
-        pairs(old).iter().for_each(|(name, value)| drop(index.remove(&IndexProbe(name, value, &old.key))));
+        for (name, value) in pairs(old) {
+            index.remove(&IndexProbe(name, value, &old.key));
+        }
     }
+
     if let Some(new) = new {
-        index.extend(pairs(new).iter().map(|pair| Arc::new(entry(new, pair))));
+        for (name, value) in pairs(new) {
+            index.insert(Arc::new(IndexEntry { name: name.clone(), value: value.clone(), key: new.key.clone() }));
+        }
+    }
+}
+
+/// Returns where a page of the keys with a prefix starts. An `after` before the prefix is ignored, because the scan
+/// would otherwise stop at once, at a key without the prefix.
+fn page_start<'a>(prefix: &'a str, after: Option<&'a str>) -> Bound<&'a str> {
+    match after {
+        Some(after) if after >= prefix => Bound::Excluded(after),
+        _ => Bound::Included(prefix),
     }
 }
 
@@ -127,7 +142,7 @@ impl View {
     /// Iterates in key order over the records whose key starts with `prefix`, continuing after `after` if given. Use
     /// `take` to limit a page.
     pub fn range<'a>(&'a self, prefix: &'a str, after: Option<&str>) -> impl Iterator<Item = &'a Arc<Record>> {
-        let start = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+        let start = page_start(prefix, after);
         let records = self.0.records.range::<_, str>((start, Bound::Unbounded));
         records.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, record)| record)
     }
@@ -151,10 +166,7 @@ impl View {
         prefix: &'a str,
         after: Option<&'a str>,
     ) -> impl Iterator<Item = &'a Arc<Record>> {
-        let start = match after.filter(|after| *after >= prefix) {
-            Some(after) => Bound::Excluded(IndexProbe(name, value, after)),
-            None => Bound::Included(IndexProbe(name, value, prefix)),
-        };
+        let start = page_start(prefix, after).map(|key| IndexProbe(name, value, key));
         let entries = self.0.index.range((start, Bound::Unbounded));
         entries
             .take_while(move |entry| &*entry.name == name && &*entry.value == value && entry.key.starts_with(prefix))
@@ -171,23 +183,30 @@ impl View {
         if labels.is_empty() {
             return Box::new(self.range(prefix, after));
         }
-        let mut from = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+
+        let mut from = page_start(prefix, after);
+
         // Each label in turn skips ahead to its next key, until all have stopped at the same one.
         let next = move || {
             let mut agreeing = 0;
             for (name, value) in labels.iter().cycle() {
                 let start = from.map(|key| IndexProbe(name, value, key));
                 let entry = self.0.labels.range((start, Bound::Unbounded)).next()?;
+                // This label has no more keys under the prefix, so no further record has all labels.
                 if (&*entry.name, &*entry.value) != (*name, *value) || !entry.key.starts_with(prefix) {
                     break;
                 }
+
+                // A label that had to skip ahead proposes a new key, and the count starts again.
                 agreeing = if from == Bound::Included(&*entry.key) { agreeing + 1 } else { 1 };
                 from = Bound::Included(&*entry.key);
+
                 if agreeing == labels.len() {
                     from = Bound::Excluded(&*entry.key);
                     return self.get(&entry.key);
                 }
             }
+
             None
         };
         Box::new(std::iter::from_fn(next))
@@ -237,12 +256,18 @@ impl View {
         if revision > self.revision() {
             return None;
         }
-        let since = window.after(revision).take_while(|batch| batch[0].revision <= self.revision());
-        let since: Vec<_> = since.collect();
+
+        // The window may have transactions that this view does not have yet, which must not be undone.
+        let later = window.after(revision).take_while(|batch| batch[0].revision <= self.revision());
+        let later: Vec<_> = later.collect();
+
         let mut tree = Tree::clone(&self.0);
-        for event in since.into_iter().rev().flat_map(|batch| batch.iter()) {
+
+        // Newest first, so that each key ends with its oldest `old`.
+        for event in later.into_iter().rev().flat_map(|batch| batch.iter()) {
             tree.set(&event.subject().key, event.old.clone());
         }
+
         tree.revision = revision;
         Some(Self(Arc::new(tree)))
     }
@@ -266,6 +291,7 @@ impl View {
                 Op::Delete(key) => (key, 0),
                 Op::Claim { .. } | Op::Release { .. } | Op::Count { .. } | Op::SetFlag(..) => continue,
             };
+
             let old = self.get(key).map(|record| record.weight());
             growth.creates |= old.is_none() && new > 0;
             growth.bytes += new as i64 - old.unwrap_or(0) as i64;

@@ -37,13 +37,17 @@ impl Window {
 
     /// Like [`Self::push`], and passes each evicted transaction to `on_evict`, oldest first.
     pub(crate) fn push_and_evict(&mut self, batch: Batch, mut on_evict: impl FnMut(&Batch)) -> Option<Revision> {
+        // Readers take a batch's revision from its first event, so the window must never hold an empty one.
         if batch.is_empty() {
             return None;
         }
+
         self.events += batch.len();
         self.bytes += weight(&batch);
         self.batches.push_back(batch);
+
         let mut evicted = None;
+        // A transaction is evicted whole, so that no watcher sees a part of it. One above the limits evicts itself.
         while (self.events > WINDOW_EVENTS || self.bytes > WINDOW_BYTES)
             && let Some(oldest) = self.batches.pop_front()
         {
@@ -61,6 +65,7 @@ impl Window {
             // Never return `Equal`, so that the search yields the index of the first batch after the revision.
             if batch[0].revision > revision { std::cmp::Ordering::Greater } else { std::cmp::Ordering::Less }
         });
+
         // `skip` would take linear time.
         self.batches.focus().narrow(start.unwrap_or_else(|index| index)..).into_iter()
     }
@@ -106,4 +111,52 @@ pub(crate) fn record_weight(key: &Key, body: &Body, pairs: [&Pairs; 3]) -> usize
     let pairs = pairs.into_iter().flatten();
     let pairs: usize = pairs.map(|(name, value)| PAIR_OVERHEAD_BYTES + name.len() + value.len()).sum();
     RECORD_OVERHEAD_BYTES + key.len() + body.head.len() + body.tail.len() + pairs
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    /// Builds a transaction with this many deletions, each of which has this weight.
+    fn batch(revision: u64, events: usize, bytes: usize) -> Batch {
+        let head = vec![0; bytes - EVENT_OVERHEAD_BYTES - RECORD_OVERHEAD_BYTES].into();
+        let record = Record {
+            key: "".into(),
+            body: Body { head, ..Body::default() },
+            labels: Vec::new(),
+            fields: Vec::new(),
+            indexes: Vec::new(),
+            created: Revision(0),
+            modified: Revision(0),
+        };
+
+        let event = Arc::new(Event { revision: Revision(revision), old: Some(Arc::new(record)), new: None });
+        vec![event; events].into()
+    }
+
+    #[test]
+    fn evicts_whole_transactions_only_above_a_limit() {
+        const SMALL: usize = EVENT_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES;
+
+        // The events and their weight in the second transaction, and the last evicted revision.
+        let cases = [
+            (WINDOW_EVENTS - 1, SMALL, None),
+            (WINDOW_EVENTS, SMALL, Some(1)),
+            (WINDOW_EVENTS + 1, SMALL, Some(2)),
+            (1, WINDOW_BYTES - SMALL, None),
+            (1, WINDOW_BYTES - SMALL + 1, Some(1)),
+            (1, WINDOW_BYTES + 1, Some(2)),
+        ];
+
+        for (events, bytes, evicted) in cases {
+            let mut window = Window::default();
+            window.push(batch(1, 1, SMALL));
+
+            assert_eq!(window.push(batch(2, events, bytes)), evicted.map(Revision), "{events} of {bytes} bytes");
+            assert_eq!(window.events(), window.iter().map(|batch| batch.len()).sum::<usize>());
+            assert_eq!(window.bytes(), window.iter().map(weight).sum::<usize>());
+        }
+    }
 }

@@ -47,12 +47,18 @@ impl Overflow {
                 indexes.entry(name).or_default().push(index);
             }
         }
+
         for (name, indexes) in indexes {
-            let (events, collection) = (part(batch, &indexes), self.collections.entry(name.into()).or_default());
-            collection.bytes += weight(&events);
-            self.bytes += weight(&events);
+            let events = part(batch, &indexes);
+            let bytes = weight(&events);
+
+            let collection = self.collections.entry(name.into()).or_default();
+            collection.bytes += bytes;
             collection.batches.push_back(events);
+            self.bytes += bytes;
         }
+
+        // An emptied collection keeps its entry, because `dropped` must still reject the watches that start too early.
         while self.bytes > OVERFLOW_BYTES
             && let Some(largest) = self.collections.values_mut().max_by_key(|collection| collection.bytes)
             && let Some(oldest) = largest.batches.pop_front()
@@ -61,6 +67,7 @@ impl Overflow {
             self.bytes -= weight(&oldest);
             largest.dropped = oldest[0].revision;
         }
+
         if self.collections.len() > COLLECTIONS_MAX {
             *self = Self::new(batch[0].revision);
         }
@@ -73,15 +80,21 @@ impl Overflow {
         prefix: &str,
         revision: Revision,
     ) -> Option<impl Iterator<Item = &'a Batch> + use<'a>> {
-        let found = self.collections.get(collection(prefix)?);
-        let is_complete = revision >= self.floor && found.is_none_or(|found| revision >= found.dropped);
-        let newer = move |found: &'a Collection| {
-            found.batches.range(found.batches.partition_point(|batch| batch[0].revision <= revision)..)
+        // A collection without an entry has had no event evicted since `floor`, so the empty result is complete.
+        let retained = self.collections.get(collection(prefix)?);
+        if revision < self.floor || retained.is_some_and(|retained| revision < retained.dropped) {
+            return None;
+        }
+
+        let newer = move |retained: &'a Collection| {
+            let start = retained.batches.partition_point(|batch| batch[0].revision <= revision);
+            retained.batches.range(start..)
         };
-        is_complete.then(|| found.into_iter().flat_map(newer))
+        Some(retained.into_iter().flat_map(newer))
     }
 }
 
+/// Returns the part of a key before its second `/`.
 fn collection(key: &str) -> Option<&str> {
-    key.match_indices('/').nth(1).map(|(at, _)| &key[..at])
+    key.match_indices('/').nth(1).map(|(index, _)| &key[..index])
 }

@@ -23,9 +23,14 @@ struct Prefix {
     indexed: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Subscriptions>>,
 }
 
-/// For each matched topic, its subscriptions and the positions of its events in the batch. Keyed by the ID of one
-/// subscription, which identifies the topic.
-type Hits<'a> = BTreeMap<u64, (&'a Subscriptions, Vec<usize>)>;
+/// The matched topics of a batch. Keyed by the ID of one subscription, which identifies the topic.
+type Hits<'a> = BTreeMap<u64, Hit<'a>>;
+
+/// The watchers of one topic, and the positions of their events in the batch.
+struct Hit<'a> {
+    subscriptions: &'a Subscriptions,
+    positions: Vec<usize>,
+}
 
 impl Topics {
     pub(super) fn insert(&mut self, subscription: Arc<Subscription>) {
@@ -40,11 +45,14 @@ impl Topics {
 
     pub(super) fn remove(&mut self, subscription: &Subscription) {
         let Scope { prefix: key, index } = subscription.scope();
+        // `disconnect_all` may have removed the subscription already.
         let Some(prefix) = self.0.get_mut(key) else { return };
+
         match index {
             None => drop(prefix.plain.remove(&subscription.id())),
             Some((name, value)) => prefix.remove_indexed(name, value, subscription.id()),
         }
+
         if prefix.plain.is_empty() && prefix.indexed.is_empty() {
             self.0.remove(key);
         }
@@ -61,22 +69,25 @@ impl Topics {
     pub(super) fn dispatch(&self, batch: &Batch) -> Vec<Waker> {
         let mut hits = Hits::new();
         for (position, event) in batch.iter().enumerate() {
-            self.hit(position, event, &mut hits);
+            self.match_event(position, event, &mut hits);
         }
+
         let mut wakers = Vec::new();
-        for (subscriptions, positions) in hits.into_values() {
+        for Hit { subscriptions, positions } in hits.into_values() {
+            // All watchers of a topic share one copy.
             let part = part(batch, &positions);
             wakers.extend(subscriptions.values().filter_map(|subscription| subscription.deliver(&part)));
         }
         wakers
     }
 
-    fn hit<'a>(&'a self, position: usize, event: &Event, hits: &mut Hits<'a>) {
+    fn match_event<'a>(&'a self, position: usize, event: &Event, hits: &mut Hits<'a>) {
         for prefix in prefixes(&event.subject().key).filter_map(|prefix| self.0.get(prefix)) {
             record_hit(position, &prefix.plain, hits);
             if prefix.indexed.is_empty() {
                 continue;
             }
+
             for (name, value) in pairs(event) {
                 if let Some(subscriptions) = prefix.indexed.get(name).and_then(|values| values.get(value)) {
                     record_hit(position, subscriptions, hits);
@@ -95,6 +106,7 @@ impl Prefix {
                 values.remove(value);
             }
         }
+
         if values.is_empty() {
             self.indexed.remove(name);
         }
@@ -104,7 +116,7 @@ impl Prefix {
 /// Records a match once per event, even if both the old and the new record have the index pair.
 fn record_hit<'a>(position: usize, subscriptions: &'a Subscriptions, hits: &mut Hits<'a>) {
     let Some(id) = subscriptions.keys().next() else { return };
-    let (_, positions) = hits.entry(*id).or_insert_with(|| (subscriptions, Vec::new()));
+    let Hit { positions, .. } = hits.entry(*id).or_insert_with(|| Hit { subscriptions, positions: Vec::new() });
     if positions.last() != Some(&position) {
         positions.push(position);
     }
@@ -112,10 +124,14 @@ fn record_hit<'a>(position: usize, subscriptions: &'a Subscriptions, hits: &mut 
 
 /// Returns the scope prefixes that match a key: the empty one, each one that ends in `/`, and the whole key.
 fn prefixes(key: &str) -> impl Iterator<Item = &str> {
-    let inner = key.match_indices('/').map(|(at, _)| &key[..=at]);
-    [""].into_iter().chain(inner).chain(Some(key).filter(|key| !key.is_empty() && !key.ends_with('/')))
+    let directories = key.match_indices('/').map(|(index, _)| &key[..=index]);
+
+    // An empty key, or one that ends in `/`, is already among the others.
+    let whole = Some(key).filter(|key| !key.is_empty() && !key.ends_with('/'));
+    std::iter::once("").chain(directories).chain(whole)
 }
 
+/// Returns the index pairs of the old and the new record, so that a watcher also sees a record leave its index.
 fn pairs(event: &Event) -> impl Iterator<Item = (&str, &str)> {
     let records = event.old.iter().chain(&event.new);
     records.flat_map(|record| &record.indexes).map(|(name, value)| (&**name, &**value))

@@ -38,6 +38,8 @@ impl Stream for Watcher {
                     return Poll::Ready(Some(Err(error)));
                 }
                 Buffered::Behind => {
+                    // `poll_buffer` has released the subscription's lock, so the lock order holds. The hub's lock is
+                    // released after each part, so that `publish` can run in between.
                     let Inner { window, overflow, compacted, .. } = &*self.hub.0.lock();
                     self.subscription.catch_up(window, overflow, *compacted);
                 }

@@ -56,6 +56,7 @@ impl Model {
             Guard::Flag(_, value) => *self.flag == **value,
             other => panic!("the model has no {other:?}"),
         });
+
         let done = holds && command.ops.iter().all(|op| next.perform(op));
         if done {
             *self = next;
@@ -86,10 +87,16 @@ impl Model {
     fn of(state: &State) -> Self {
         let view = state.view();
         let text = |record: &Record| String::from_utf8(record.body.tail.to_vec()).unwrap();
-        let records = view.range("", None).map(|r| (r.key.to_string(), (text(r), r.indexes[0].1.to_string())));
+        let records = view
+            .range("", None)
+            .map(|record| (record.key.to_string(), (text(record), record.indexes[0].1.to_string())));
         let claims = view.claims("").map(|(name, owner)| (name.to_string(), owner.to_string()));
-        let (records, claims) = (records.collect(), claims.collect());
-        Self { records, claims, counter: view.counter("n"), flag: view.flag("f").to_owned() }
+        Self {
+            records: records.collect(),
+            claims: claims.collect(),
+            counter: view.counter("n"),
+            flag: view.flag("f").to_owned(),
+        }
     }
 }
 
@@ -126,16 +133,23 @@ fn restored(state: &State) -> State {
 proptest! {
     #[test]
     fn matches_naive_model(commands in commands(), cut in 0..60_usize) {
-        let (mut state, mut model, mut shadow) = (State::default(), Model::default(), BTreeMap::new());
+        let mut state = State::default();
+        let mut model = Model::default();
+        let mut shadow = BTreeMap::new();
         let mut outcomes: BTreeMap<u128, Outcome> = BTreeMap::new();
         let mut twin = State::default();
         let mut views = vec![state.view()];
+
         for (position, command) in commands.iter().enumerate() {
-            let (before, entry) = (Model::of(&state), Entry { index: position as u64 + 1, term: 1 });
+            let before = Model::of(&state);
+            let entry = Entry { index: position as u64 + 1, term: 1 };
             let revision = state.revision();
             let applied = state.apply(entry, command);
+
+            // The twin passes through a snapshot once, and must not diverge.
             twin = if position == cut { restored(&twin) } else { twin };
             prop_assert_eq!(&twin.apply(entry, command), &applied);
+
             follow(&mut shadow, &applied.events);
             match outcomes.get(&command.request.0) {
                 Some(first) => prop_assert_eq!(first, &applied.outcome),
@@ -145,23 +159,28 @@ proptest! {
                     outcomes.insert(command.request.0, applied.outcome);
                 }
             }
+
             prop_assert_eq!(&Model::of(&state), &model);
             prop_assert!(state.revision().0 - revision.0 <= 1);
             prop_assert!(before == model || state.revision() > revision);
+
             let view = state.view();
             prop_assert!(view.range("", None).eq(shadow.values()));
             prop_assert_eq!(view.bytes(), view.range("", None).map(|record| record.weight() as u64).sum::<u64>());
             index_is_exact(&state);
             views.push(view);
         }
+
         for view in &views {
             let past = state.view().as_of(view.revision(), state.window()).unwrap();
             prop_assert_eq!((&past.0.records, &past.0.index), (&view.0.records, &view.0.index));
         }
+
         prop_assert_eq!(&twin, &state);
         prop_assert_eq!(&restored(&state), &state);
         let chunks = |state: &State| state.snapshot().chunks().map(Result::unwrap).collect::<Vec<_>>();
         prop_assert_eq!(chunks(&twin), chunks(&state));
+
         let mut replayed = BTreeMap::new();
         state.window().after(Revision(0)).for_each(|batch| follow(&mut replayed, batch));
         prop_assert_eq!(replayed, shadow);

@@ -55,6 +55,7 @@ fn each_precondition_passes_or_rejects() {
         (Guard::Term(TERM), true),
         (Guard::Term(TERM - 1), false),
     ];
+
     for (guard, holds) in rows {
         let guards = vec![Guard::Term(TERM), guard.clone()];
         let outcome = apply(&mut before(), &command(9, guards, vec![])).outcome;
@@ -87,6 +88,7 @@ fn only_changes_create_a_revision() {
         (vec![flag("5")], 2, 0),
         (vec![flag("")], 3, 0),
     ];
+
     for (ops, revision, events) in rows {
         let applied = apply(&mut before(), &command(9, vec![], ops.clone()));
         assert_eq!(applied.outcome, Outcome::Applied { revision: Revision(revision) }, "{ops:?}");
@@ -104,6 +106,7 @@ fn rejection_names_reason_and_changes_nothing() {
         (count(-4, None), bounds.clone()),
         (count(i64::MAX, None), bounds),
     ];
+
     for (op, rejection) in rows {
         let mut state = before();
         let view = state.view();
@@ -139,12 +142,14 @@ fn views_page_through_ranges_and_indexes() {
     let ops = names.iter().map(|name| put_indexed(name, "", &[("node", "n1"), ("owner", name)])).collect();
     apply(&mut state, &command(1, vec![], ops));
     let view = state.view();
+
     let keys = |prefix, after| view.range(prefix, after).map(|record| &*record.key).collect::<Vec<_>>();
     assert_eq!(keys("", None), names);
     assert_eq!(keys("/a/", None), names[1..4]);
     assert_eq!(keys("/a/", Some("/a/1")), names[2..4]);
     assert_eq!(keys("/a/", Some("/")), names[1..4]);
     assert_eq!((view.count("/a/", None), view.count("/c", None)), (3, 0));
+
     let found = |prefix, after| view.by_index_under("node", "n1", prefix, after).map(|r| &*r.key).collect::<Vec<_>>();
     assert_eq!(found("/a/", Some("/a/1")), names[2..4]);
     assert_eq!((found("", None), view.by_index("owner", "/a/2").count()), (names.to_vec(), 1));
@@ -157,6 +162,7 @@ fn label_index_finds_what_a_scan_finds() {
     let subset =
         |bits: usize| LABELS.into_iter().enumerate().filter(move |(at, _)| bits >> at & 1 == 1).map(|(_, one)| one);
     let key = |number: usize| format!("/{}/{:02}", ["a", "b", "c"][number % 3], number % 40);
+
     let mut state = State::default();
     for step in 1..=200_usize {
         let mut op = put(&key(step * 7), "");
@@ -164,7 +170,9 @@ fn label_index_finds_what_a_scan_finds() {
             labels.extend(subset(step * step / 3).map(|(name, value)| (name.into(), value.into())));
         }
         apply(&mut state, &command(step as u128, vec![], vec![op, Op::Delete(key(step * 11 + 1).into())]));
-        let (view, wanted) = (state.view(), subset(step).collect::<Vec<_>>());
+
+        let view = state.view();
+        let wanted: Vec<_> = subset(step).collect();
         let has = |record: &&Arc<crate::Record>| {
             wanted.iter().all(|label| record.labels.iter().any(|(name, value)| (&**name, &**value) == *label))
         };
@@ -187,6 +195,7 @@ fn growth_predicts_size_change() {
         (put("/a/z", "1"), (-removed, true)),
         (claim("/a/none", "one"), (0, false)),
     ];
+
     for (op, (bytes, creates)) in rows {
         let command = command(9, vec![], vec![op]);
         let mut after = before();
@@ -194,4 +203,64 @@ fn growth_predicts_size_change() {
         assert_eq!(view.growth(&command), Growth { bytes, creates }, "{command:?}");
         assert_eq!(after.view().bytes() as i64 - view.bytes() as i64, bytes, "{command:?}");
     }
+}
+
+#[test]
+fn change_of_any_pairs_is_an_update_that_keeps_the_creation() {
+    for changed in 0..3 {
+        let mut op = put("/a/x", "1");
+        let Op::Put { labels, fields, indexes, .. } = &mut op else { panic!("expected a put") };
+        let pairs = [labels, fields, indexes];
+        pairs[changed].push(("name".into(), "value".into()));
+
+        let applied = apply(&mut before(), &command(9, vec![], vec![op]));
+
+        let record = applied.events[0].subject();
+        assert_eq!((record.created, record.modified), (Revision(1), Revision(3)), "{changed}");
+    }
+}
+
+#[test]
+fn rewritten_record_keeps_its_revision_beside_a_real_change() {
+    let mut state = before();
+    let original = state.view().get("/a/x").cloned();
+
+    let ops = vec![put("/a/x", "2"), put("/a/x", "1"), put("/a/z", "1")];
+    let applied = apply(&mut state, &command(9, vec![], ops));
+
+    assert_eq!((applied.events.len(), state.view().get("/a/x").cloned()), (1, original));
+}
+
+#[test]
+fn repeated_request_advances_the_entry_and_the_term() {
+    let mut state = before();
+    let entry = Entry { index: 3, term: TERM + 1 };
+
+    let applied = state.apply(entry, &command(1, vec![], vec![put("/a/x", "2")]));
+
+    assert_eq!(applied.outcome, Outcome::Applied { revision: Revision(1) });
+    assert_eq!((state.applied(), state.view().term()), (entry, TERM + 1));
+}
+
+#[test]
+fn jump_forgets_the_requests_of_the_old_history() {
+    let mut state = before();
+    state.jump(10, Incarnation(1));
+
+    let applied = apply(&mut state, &command(1, vec![], vec![put("/a/x", "2")]));
+
+    assert_eq!(applied.outcome, Outcome::Applied { revision: Revision(13) });
+}
+
+#[test]
+fn changes_lists_updates_deletions_and_creations() {
+    let mut state = before();
+    let earlier = state.view();
+    apply(&mut state, &command(9, vec![], vec![put("/a/x", "2"), Op::Delete("/a/y".into()), put("/a/z", "1")]));
+
+    let view = state.view();
+    let revisions =
+        view.changes(&earlier).map(|(old, new)| [old, new].map(|record| record.map(|record| record.modified.0)));
+
+    assert_eq!(revisions.collect::<Vec<_>>(), [[Some(1), Some(3)], [Some(2), None], [None, Some(3)]]);
 }

@@ -6,14 +6,18 @@ use std::{env, fs};
 use proptest::prelude::*;
 
 use crate::suite::{command, put, put_indexed};
-use crate::wire::{CHUNK_LIMIT_BYTES, decode_command, decode_outcome, encode_command, encode_outcome};
+use crate::wire::{
+    CHUNK_LIMIT_BYTES, Chunk, RecordRef, WindowEvent, decode_chunk, decode_command, decode_outcome, encode_chunk,
+    encode_command, encode_outcome,
+};
 use crate::{Command, CommandRejection, Entry, Guard, Op, Outcome, Restore, RestoreError, Revision, State};
 
 /// Set this variable to regenerate the samples, which only a new version should need.
 const WRITE_SAMPLES: &str = "MESH_WRITE_SAMPLES";
 
 fn every_command() -> Command {
-    let (a, one) = ("/a", "one");
+    let a = "/a";
+    let one = "one";
     let guards = vec![
         Guard::Unchanged(a.into(), Revision(300)),
         Guard::Absent(a.into()),
@@ -52,6 +56,7 @@ fn small_state() -> State {
         vec![put("/a", "3"), Op::Delete("/b".into())],
         vec![claim("two")],
     ];
+
     for (n, ops) in (1..).zip(commands) {
         state.apply(Entry { index: n, term: 2 }, &command(u128::from(n), vec![], ops));
     }
@@ -73,6 +78,7 @@ fn check_sample(name: &str, written: &[u8]) -> Vec<u8> {
 fn reads_the_stored_samples() {
     let stored = check_sample("command-v1.bin", &encode_command(&every_command()).unwrap());
     assert_eq!(decode_command(&stored).unwrap(), every_command());
+
     for (index, outcome) in outcomes().into_iter().enumerate() {
         let stored = check_sample(&format!("outcome-v1-{index}.bin"), &encode_outcome(&outcome).unwrap());
         assert_eq!(decode_outcome(&stored).unwrap(), outcome);
@@ -100,6 +106,54 @@ fn rejects_snapshot_with_missing_chunk() {
     }
 }
 
+fn restore_chunks(chunks: &[Chunk]) -> Result<State, RestoreError> {
+    let mut restore = Restore::default();
+    for chunk in chunks {
+        restore.push(&encode_chunk(chunk).unwrap())?;
+    }
+    restore.finish()
+}
+
+#[test]
+fn rejects_inconsistent_snapshot() {
+    /// Returns the window's events. The first two create `/a` and `/b` at revision 1, and the last has revision 3.
+    fn events(chunks: &mut [Chunk]) -> &mut [WindowEvent] {
+        let [.., Chunk::Window(events), Chunk::End(_)] = chunks else { panic!("expected a window") };
+        events
+    }
+
+    type Damage = fn(&mut Vec<Chunk>);
+    let cases: [(Damage, &str); 8] = [
+        (|chunks| chunks.push(Chunk::Flags(Vec::new())), "chunks after the end"),
+        (|chunks| chunks.swap(0, 1), "the start chunk is not first"),
+        (|chunks| chunks.insert(1, chunks[0].clone()), "the start chunk is not first"),
+        (|chunks| events(chunks)[0].new = RecordRef::Nothing, "an event without a record"),
+        (|chunks| events(chunks)[0].old = RecordRef::Known, "an event of an unknown record"),
+        (|chunks| events(chunks)[0].key = "/other".into(), "an event whose record has another key"),
+        (|chunks| events(chunks)[0].revision = Revision(2), "an event out of order"),
+        (|chunks| events(chunks).last_mut().unwrap().revision = Revision(4), "an event out of order"),
+    ];
+
+    for (damage, expected) in cases {
+        let mut chunks: Vec<_> =
+            small_state().snapshot().chunks().map(|bytes| decode_chunk(&bytes.unwrap()).unwrap()).collect();
+        damage(&mut chunks);
+
+        let error = restore_chunks(&chunks).unwrap_err();
+        assert!(matches!(error, RestoreError::Damaged(reason) if reason == expected), "{error}, expected {expected}");
+    }
+}
+
+#[test]
+fn snapshot_without_window_is_compacted_up_to_its_revision() {
+    let snapshot = small_state().snapshot().without_window();
+    let chunks: Vec<_> = snapshot.chunks().map(|bytes| decode_chunk(&bytes.unwrap()).unwrap()).collect();
+
+    let state = restore_chunks(&chunks).unwrap();
+
+    assert_eq!((state.view().compacted(), state.window().events(), state.view().len()), (Revision(3), 0, 1));
+}
+
 #[test]
 fn chunks_of_large_state_are_bounded() {
     let mut state = State::default();
@@ -109,6 +163,7 @@ fn chunks_of_large_state_are_bounded() {
         let op = put(&key, &format!("{text}{n}"));
         state.apply(Entry { index: n, term: 1 }, &command(u128::from(n), vec![], vec![op]));
     }
+
     let sizes: Vec<_> = state.snapshot().chunks().map(|chunk| chunk.unwrap().len()).collect();
     assert!(sizes.len() > 10 && sizes.iter().all(|size| *size < CHUNK_LIMIT_BYTES / 40), "{sizes:?}");
     // Twice the records' size would mean that the window duplicates the state.
@@ -121,9 +176,11 @@ proptest! {
         let _ = (decode_command(&bytes), decode_outcome(&bytes), Restore::default().push(&bytes).is_ok());
         bytes.insert(0, 1);
         let _ = (decode_command(&bytes), decode_outcome(&bytes), Restore::default().push(&bytes).is_ok());
+
         let good = encode_command(&every_command()).unwrap();
         prop_assert!(decode_command(&[&good[..], &[0]].concat()).is_err());
         prop_assert!(decode_command(&good[..index % good.len()]).is_err());
+
         let mut flipped = good.clone();
         flipped[index % good.len()] = value;
         let _ = decode_command(&flipped);
