@@ -1,7 +1,7 @@
 //! The addresses in a member's record, and the rules for changing them.
 //!
-//! A member's addresses end up in its kubelet's serving certificate and in the `kubernetes` Service, so a member that does
-//! not vote may not record another member's address or one of the cluster's own ranges.
+//! A member's addresses end up in its kubelet's serving certificate and in the `kubernetes` Service, so a member that
+//! does not vote may not record another member's address or one of the cluster's own ranges.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -45,7 +45,8 @@ impl Addresses {
     /// A member whose new address is still recorded for another one releases its old address this way. Two members that
     /// swapped addresses would otherwise wait for each other forever.
     pub fn retained_in(&self, requested: &Self) -> Self {
-        let retain = |old: &[SocketAddr], new| old.iter().copied().filter(|one| has_ip(new, one.ip())).collect();
+        let retain =
+            |old: &[SocketAddr], new| old.iter().copied().filter(|address| has_ip(new, address.ip())).collect();
         Self {
             control: retain(&self.control, &requested.control),
             api: retain(&self.api, &requested.api),
@@ -98,14 +99,19 @@ impl AddressPolicy<'_> {
             IpAddr::V4(ip) => ip.octets()[0] == 0 || ip.is_link_local() || ip.is_broadcast(),
             IpAddr::V6(ip) => ip.is_unspecified() || ip.is_unicast_link_local(),
         };
+
         if is_special || ip.is_multicast() || address.port() == 0 {
             return Err(AddressError::NotUnicast(address));
         }
+
         if ip.is_loopback() && !self.allow_loopback {
             return Err(AddressError::Loopback(ip));
         }
-        let range = self.reserved.iter().find(|range| range.contains(&ip));
-        range.map_or(Ok(()), |range| Err(AddressError::Reserved(ip, *range)))
+
+        match self.reserved.iter().find(|range| range.contains(&ip)) {
+            Some(range) => Err(AddressError::Reserved(ip, *range)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -122,32 +128,46 @@ pub fn validate(
     others: &[&Member],
     reserved: &[IpNet],
 ) -> Result<(), AddressError> {
-    let is_on_loopback = |one: &Member| one.role == Role::Voter && one.addresses.iter().any(is_loopback);
-    let on_loopback = others.is_empty() || is_on_loopback(member) || others.iter().any(|one| is_on_loopback(one));
+    // Only a voter's record counts, so that a worker cannot declare the cluster to be on loopback.
+    let is_on_loopback = |member: &Member| member.role == Role::Voter && member.addresses.iter().any(is_loopback);
+    let on_loopback = others.is_empty() || is_on_loopback(member) || others.iter().any(|other| is_on_loopback(other));
+
     let endpoints = [
         (&member.addresses, &requested.control, on_loopback),
         // `--api-listen 127.0.0.1:6443` keeps a node's API private in any cluster.
         (&member.api_addresses, &requested.api, true),
         (&member.pod_addresses, &requested.pods, on_loopback),
     ];
+
     for (recorded, requested, allow_loopback) in endpoints {
         if requested.len() > ADDRESSES_MAX {
             return Err(AddressError::TooMany);
         }
+
         // A member that shares a machine or a NAT gateway with another one may use its control IP for all endpoints.
         let is_own = |ip| has_ip(recorded, ip) || has_ip(&member.addresses, ip);
         for address in requested.iter().filter(|address| address.port() == 0 || !is_own(address.ip())) {
             AddressPolicy { reserved, allow_loopback }.check(*address)?;
-            // Different sites may use the same private subnet.
-            let holder = others
-                .iter()
-                .find(|other| !is_translated(member) && !is_translated(other) && holds(other, address.ip()));
-            if let Some(holder) = holder.filter(|_| member.role != Role::Voter && !is_loopback(address)) {
-                return Err(AddressError::Taken(address.ip(), holder.name.clone()));
-            }
+            check_not_taken(member, address, others)?;
         }
     }
     Ok(())
+}
+
+fn check_not_taken(member: &Member, address: &SocketAddr, others: &[&Member]) -> Result<(), AddressError> {
+    if member.role == Role::Voter || is_loopback(address) {
+        return Ok(());
+    }
+
+    // Different sites may use the same private subnet, so addresses behind a NAT are not compared.
+    if is_translated(member) {
+        return Ok(());
+    }
+
+    match others.iter().find(|other| !is_translated(other) && holds(other, address.ip())) {
+        Some(holder) => Err(AddressError::Taken(address.ip(), holder.name.clone())),
+        None => Ok(()),
+    }
 }
 
 /// Returns the control addresses at which the member must prove its key before they are recorded.
@@ -159,6 +179,7 @@ pub fn needing_proof(member: &Member, requested: &Addresses) -> Vec<SocketAddr> 
     requested.control.iter().copied().filter(is_new).collect()
 }
 
+/// Returns whether other members may be unable to use the member's own addresses, because of a NAT or a firewall.
 fn is_translated(member: &Member) -> bool {
     member.is_closed() || !member.reachability.public.is_empty()
 }

@@ -3,16 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
-use store::{Body, Command, Guard, Op, RequestId, View};
+use store::{Command, Guard, Op, RequestId, View};
 
 use crate::addresses::{self, AddressError, Addresses};
 use crate::id::{KeyFingerprint, NodeId, Role};
 use crate::member::{Cluster, Member, VoterPreference, cluster, member, members, put};
 use crate::reachability::Reachability;
 use crate::token::{TokenRecord, tokens};
-use crate::{features, former, keys, ranges, sites};
+use crate::{features, former, keys, ranges, sites, trust};
 
 /// A node that wants to join. `key` was proven by the handshake; the rest is as the node presented it.
 #[derive(Clone, Debug)]
@@ -105,18 +106,24 @@ pub enum AdmissionError {
 /// Returns the reason for the rejection.
 pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -> Result<Admission, AdmissionError> {
     let cluster = cluster(view).ok_or(AdmissionError::NotReady)?;
+
+    // This comes before the token check, so that a node whose response was lost can retry with a used or expired token.
     if let Some(known) = member(view, candidate.id).filter(|known| known.key == candidate.key) {
         return Ok(Admission::AlreadyMember(known));
     }
+
     let token = check_token(view, candidate, now)?;
     reject_removed(view, candidate)?;
+
     let members = members(view);
     let retired = retired(&members, candidate)?;
     if let Some(voter) = retired.filter(|old| token.worker && old.voter.may_vote()) {
         return Err(AdmissionError::WorkerOnly(voter.name.clone()));
     }
+
     let voter = token.grants(candidate.voter);
     let mut member = Member { voter, ..new_member(view, &members, candidate)? };
+    // The rank is a part of the reachability, which members below this level do not understand.
     if features::level(view) >= features::RELAYS {
         sites::rank_last(&mut member, &members);
     }
@@ -124,22 +131,26 @@ pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -
     // The holder of any other token can become a voter, and with that sign any certificate.
     if token.worker {
         let others: Vec<_> = members.iter().filter(|other| retired.is_none_or(|old| old.id != other.id)).collect();
-        let pod_ranges = ranges::pools(view).into_iter().map(|pool| pool.range);
-        let reserved: Vec<_> = pod_ranges.chain(cluster.service_ranges).collect();
-        let newcomer = Addresses::default().apply_to(&member);
-        addresses::validate(&newcomer, &Addresses::of(&member), &others, &reserved).map_err(AdmissionError::Address)?;
+        check_addresses(view, &cluster, &member, &others).map_err(AdmissionError::Address)?;
     }
+
+    // The token's guard fails if the token is used up or deleted in the meantime. The name and the pod ranges need no
+    // guard, because `entry` claims them.
     let mut guards = vec![Guard::Absent(keys::member(candidate.id)), token_guard(view, &token)];
     let mut ops = Vec::new();
+
+    // The removal comes first, because it releases the name that the new member claims.
     if let Some(old) = retired {
         guards.push(Guard::Present(keys::member(old.id)));
         ops.extend(removal(old));
     }
+
     ops.extend(entry(&member));
     if token.once {
         let used = TokenRecord { used_by: Some(member.name.clone()), ..token };
         ops.push(put(keys::token(&used.id), &used));
     }
+
     let command = Command { request, guards, ops };
     Ok(Admission::Admit { member: Box::new(member), command, retired: retired.map(|old| old.id) })
 }
@@ -148,13 +159,7 @@ pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -
 pub fn bootstrap(cluster: &Cluster, first: &Member, secrets: &[(&str, Vec<u8>)], request: RequestId) -> Command {
     let mut ops = vec![put(keys::CLUSTER.into(), cluster)];
     ops.extend(entry(first));
-    ops.extend(secrets.iter().map(|(name, sealed)| Op::Put {
-        key: keys::secret(name),
-        body: Body { head: sealed.clone().into(), tail: Default::default() },
-        labels: Vec::new(),
-        fields: Vec::new(),
-        indexes: Vec::new(),
-    }));
+    ops.extend(secrets.iter().map(|(name, sealed)| trust::put_secret(name, sealed.clone())));
     Command { request, guards: vec![Guard::Absent(keys::CLUSTER.into())], ops }
 }
 
@@ -171,6 +176,7 @@ pub fn first_pod_ranges(cluster: &Cluster) -> Vec<IpNet> {
 fn check_token(view: &View, candidate: &Candidate, now: i64) -> Result<TokenRecord, AdmissionError> {
     let token =
         tokens(view).into_iter().find(|token| token.id == candidate.token_id).ok_or(AdmissionError::UnknownToken)?;
+
     if token.secret_hash != candidate.token_hash {
         return Err(AdmissionError::WrongSecret);
     }
@@ -180,6 +186,7 @@ fn check_token(view: &View, candidate: &Candidate, now: i64) -> Result<TokenReco
     if !token.is_current(now) {
         return Err(AdmissionError::Expired);
     }
+
     Ok(token)
 }
 
@@ -187,15 +194,29 @@ fn token_guard(view: &View, token: &TokenRecord) -> Guard {
     let key = keys::token(&token.id);
     match view.get(&key) {
         Some(record) => Guard::Unchanged(key, record.modified),
+        // A token that is not stored under its own ID must not admit anything, and this guard then fails.
         None => Guard::Present(key),
     }
 }
 
-fn reject_removed(view: &View, candidate: &Candidate) -> Result<(), AdmissionError> {
-    let former = former::is_former(view, candidate.id, candidate.key);
-    if former { Err(AdmissionError::Removed(candidate.id)) } else { Ok(()) }
+/// Checks all addresses of a joining member.
+fn check_addresses(view: &View, cluster: &Cluster, member: &Member, others: &[&Member]) -> Result<(), AddressError> {
+    let pod_ranges = ranges::pools(view).into_iter().map(|pool| pool.range);
+    let reserved: Vec<_> = pod_ranges.chain(cluster.service_ranges.iter().copied()).collect();
+
+    // `validate` skips the addresses that a member already has, so it gets a record without any.
+    let newcomer = Addresses::default().apply_to(member);
+    addresses::validate(&newcomer, &Addresses::of(member), others, &reserved)
 }
 
+fn reject_removed(view: &View, candidate: &Candidate) -> Result<(), AdmissionError> {
+    if former::is_former(view, candidate.id, candidate.key) {
+        return Err(AdmissionError::Removed(candidate.id));
+    }
+    Ok(())
+}
+
+/// Returns the member that the candidate replaces, if its name is taken.
 fn retired<'a>(members: &'a [Member], candidate: &Candidate) -> Result<Option<&'a Member>, AdmissionError> {
     let holder = members.iter().find(|member| member.name == candidate.name);
     match holder {
@@ -207,12 +228,14 @@ fn retired<'a>(members: &'a [Member], candidate: &Candidate) -> Result<Option<&'
 }
 
 fn new_member(view: &View, members: &[Member], candidate: &Candidate) -> Result<Member, AdmissionError> {
+    // A replaced member's ranges still count as taken, so its successor gets other ones.
     let taken = members.iter().flat_map(|member| member.pod_ranges.iter().copied()).collect();
     let pools = ranges::pools(view);
     let pod_ranges = ranges::free(&pools, &taken).ok_or_else(|| {
         let all: Vec<String> = pools.iter().map(|pool| pool.range.to_string()).collect();
         AdmissionError::NoPodRange(all.join(", "))
     })?;
+
     Ok(Member {
         id: candidate.id,
         name: candidate.name.clone(),
@@ -232,20 +255,23 @@ fn new_member(view: &View, members: &[Member], candidate: &Candidate) -> Result<
 
 /// Returns the operations that store a member's record and its claims.
 pub(crate) fn entry(member: &Member) -> Vec<Op> {
-    let id: std::sync::Arc<str> = member.id.to_string().into();
-    let claim = |name, owner: &std::sync::Arc<str>| Op::Claim { name, owner: owner.clone() };
+    let id: Arc<str> = member.id.to_string().into();
+    let claim = |name, owner: &Arc<str>| Op::Claim { name, owner: owner.clone() };
+
     let mut ops = vec![
         put(keys::member(member.id), member),
         claim(keys::name_claim(&member.name), &id),
         claim(keys::id_claim(member.id), &member.key.to_string().into()),
         claim(keys::key_claim(member.key), &id),
     ];
+
     ops.extend(member.pod_ranges.iter().map(|range| claim(keys::pod_range_claim(*range), &id)));
     ops
 }
 
+/// The claims on the ID and the key are not released. They are what keeps a former member out.
 fn removal(member: &Member) -> Vec<Op> {
-    let owner: std::sync::Arc<str> = member.id.to_string().into();
+    let owner: Arc<str> = member.id.to_string().into();
     let mut ops = vec![
         Op::Delete(keys::member(member.id)),
         Op::Delete(keys::features(member.id)),
@@ -253,6 +279,7 @@ fn removal(member: &Member) -> Vec<Op> {
         former::removal_record(member.id),
         Op::Release { name: keys::name_claim(&member.name), owner: owner.clone() },
     ];
+
     let ranges = member.pod_ranges.iter().map(|range| keys::pod_range_claim(*range));
     ops.extend(ranges.map(|name| Op::Release { name, owner: owner.clone() }));
     ops

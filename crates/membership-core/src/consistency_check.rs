@@ -6,6 +6,7 @@
 //!
 //! Claims, counters and flags are not covered, because they have no history.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -43,8 +44,11 @@ pub fn begin(number: u64) -> Op {
 /// Returns the revision whose hash this voter has not written yet.
 pub fn due(view: &View, voter: NodeId) -> Option<Revision> {
     let round = view.get(keys::CONSISTENCY_CHECK)?.modified;
-    let found: Option<VoterHash> = view.get(&keys::state_hash(voter)).and_then(|record| decode(record));
-    found.is_none_or(|found| found.revision < round).then_some(round)
+    voter_hash(view, voter).is_none_or(|reported| reported.revision < round).then_some(round)
+}
+
+fn voter_hash(view: &View, voter: NodeId) -> Option<VoterHash> {
+    decode(view.get(&keys::state_hash(voter))?)
 }
 
 /// Returns the operation that records a voter's hash.
@@ -54,18 +58,20 @@ pub fn record_hash(voter: NodeId, revision: Revision, hash: String) -> Op {
 
 /// Passes all compared data to a hash function, in order.
 pub fn hash_state(view: &View, mut hash: impl FnMut(&[u8])) {
-    let mut take = |bytes: &[u8]| {
+    // Each field has its length in front, so that bytes that move between fields change the hash.
+    let mut add_field = |bytes: &[u8]| {
         hash(&(bytes.len() as u64).to_le_bytes());
         hash(bytes);
     };
+
     for record in view.range("", None) {
-        take(record.key.as_bytes());
-        take(&record.body.head);
-        take(&record.body.tail);
-        take(&[record.created.0.to_le_bytes(), record.modified.0.to_le_bytes()].concat());
+        add_field(record.key.as_bytes());
+        add_field(&record.body.head);
+        add_field(&record.body.tail);
+        add_field(&[record.created.0.to_le_bytes(), record.modified.0.to_le_bytes()].concat());
         for (name, value) in [&record.labels, &record.fields, &record.indexes].into_iter().flatten() {
-            take(name.as_bytes());
-            take(value.as_bytes());
+            add_field(name.as_bytes());
+            add_field(value.as_bytes());
         }
     }
 }
@@ -74,17 +80,20 @@ pub fn hash_state(view: &View, mut hash: impl FnMut(&[u8])) {
 pub fn compare(view: &View, voters: &BTreeSet<NodeId>) -> Option<Comparison> {
     let mut rounds: BTreeMap<Revision, BTreeMap<String, Vec<NodeId>>> = BTreeMap::new();
     for voter in voters {
-        if let Some(VoterHash { revision, hash }) =
-            view.get(&keys::state_hash(*voter)).and_then(|record| decode(record))
-        {
+        if let Some(VoterHash { revision, hash }) = voter_hash(view, *voter) {
             rounds.entry(revision).or_default().entry(hash).or_default().push(*voter);
         }
     }
-    let (revision, found) = rounds.into_iter().rfind(|(_, found)| found.values().map(Vec::len).sum::<usize>() > 1)?;
-    let mut groups: Vec<Vec<NodeId>> = found.into_values().collect();
-    groups.sort_by_key(|group| (std::cmp::Reverse(group.len()), group[0]));
-    let others = groups.split_off(1).into_iter().flatten().collect();
-    Some(Comparison { revision, same: groups.remove(0), others })
+
+    let (revision, by_hash) =
+        rounds.into_iter().rfind(|(_, by_hash)| by_hash.values().map(Vec::len).sum::<usize>() > 1)?;
+
+    // The largest group comes first. A tie goes to the lowest ID, so that every reader names the same voters.
+    let mut groups: Vec<Vec<NodeId>> = by_hash.into_values().collect();
+    groups.sort_by_key(|group| (Reverse(group.len()), group[0]));
+
+    let same = groups.remove(0);
+    Some(Comparison { revision, same, others: groups.concat() })
 }
 
 #[cfg(test)]
@@ -104,14 +113,15 @@ mod tests {
     /// Runs rounds with the given hashes of voters 1 to 3 (0 means none), and checks which voters differ.
     fn check(rounds: &[[u64; 3]], expect: Option<&[u64]>) {
         let mut state = State::default();
-        for (number, found) in (1..).zip(rounds) {
+        for (number, hashes) in (1..).zip(rounds) {
             apply(&mut state, begin(number));
-            for (voter, hash) in (1..).map(NodeId).zip(found).filter(|(_, hash)| **hash > 0) {
+            for (voter, hash) in (1..).map(NodeId).zip(hashes).filter(|(_, hash)| **hash > 0) {
                 let revision = due(&state.view(), voter).unwrap();
                 apply(&mut state, record_hash(voter, revision, hash.to_string()));
                 assert_eq!(due(&state.view(), voter), None);
             }
         }
+
         let voters = (1..=3).map(NodeId).collect();
         let found = compare(&state.view(), &voters).map(|found| found.others);
         let expect = expect.map(|ids| ids.iter().copied().map(NodeId).collect::<Vec<_>>());
@@ -135,11 +145,13 @@ mod tests {
     #[test]
     fn hash_input_differs_only_for_different_records() {
         let bytes = |ops: &[Op]| {
-            let (mut state, mut all) = (State::default(), Vec::new());
+            let mut state = State::default();
+            let mut all = Vec::new();
             ops.iter().for_each(|op| apply(&mut state, op.clone()));
             hash_state(&state.view(), |bytes| all.extend_from_slice(bytes));
             all
         };
+
         assert_eq!(bytes(&[begin(1)]), bytes(&[begin(1)]));
         assert_ne!(bytes(&[begin(1)]), bytes(&[begin(2)]));
         assert_ne!(bytes(&[begin(1)]), bytes(&[begin(2), begin(1)]), "the revision differs");

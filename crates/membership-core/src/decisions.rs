@@ -67,6 +67,7 @@ impl Decisions {
         let mut changes: Vec<_> = prefixes.into_iter().flat_map(|prefix| view.range(prefix, None)).collect();
         changes.sort_by_key(|record| Reverse(record.modified));
 
+        // Only changes after `since` are included. The cut therefore never splits the records of one transaction.
         let mut since = Revision(0);
         let mut size = 0;
         for record in &changes {

@@ -89,8 +89,10 @@ pub fn report(member: NodeId, level: u32) -> Op {
 
 /// Returns the level to raise to, if all members and this release support a higher one than `now`.
 pub fn raise(members: impl IntoIterator<Item = NodeId>, known: &BTreeMap<NodeId, u32>, now: u32) -> Option<u32> {
-    let levels = members.into_iter().map(|member| known.get(&member).copied().unwrap_or(OLDEST));
-    levels.min().map(|lowest| lowest.min(AUTOMATIC)).filter(|level| *level > now)
+    let lowest = members.into_iter().map(|member| known.get(&member).copied().unwrap_or(OLDEST)).min()?;
+
+    let level = lowest.min(AUTOMATIC);
+    (level > now).then_some(level)
 }
 
 /// Returns the precondition and operation that activate a level, unless the level changes concurrently.
@@ -124,6 +126,7 @@ mod tests {
     use store::{Entry, Outcome, RequestId, State};
 
     use super::*;
+    use crate::{Role, fixture};
 
     #[test]
     fn raises_once_all_members_support_level_and_never_lowers() {
@@ -140,11 +143,12 @@ mod tests {
             (&[7, 7, 7], AUTOMATIC, None),
             (&[], 1, None),
         ];
-        for (reported_after, now, expected) in rows {
-            let reported_after = (1..).map(NodeId).zip(reported_after.iter().copied());
-            let known = reported_after.clone().filter(|(_, level)| *level > 0).collect();
-            let members: Vec<_> = reported_after.clone().map(|(id, _)| id).collect();
-            assert_eq!(raise(members, &known, *now), *expected, "{:?} at {now}", reported_after.collect::<Vec<_>>());
+
+        for (levels, now, expected) in rows {
+            let reported = (1..).map(NodeId).zip(levels.iter().copied());
+            let known = reported.clone().filter(|(_, level)| *level > 0).collect();
+            let members = reported.map(|(id, _)| id);
+            assert_eq!(raise(members, &known, *now), *expected, "{levels:?} at {now}");
         }
     }
 
@@ -158,13 +162,46 @@ mod tests {
     fn level_is_activated_once() {
         let mut state = State::default();
         assert_eq!((level(&state.view()), known(&state.view())), (OLDEST, BTreeMap::new()));
+
         let (guard, op) = activate(&state.view(), 2);
         let outcomes = [1, 2].map(|request| {
-            let (guards, ops) = (vec![guard.clone()], vec![op.clone(), report(NodeId(5), 2)]);
+            let guards = vec![guard.clone()];
+            let ops = vec![op.clone(), report(NodeId(5), 2)];
             let command = Command { request: RequestId(request), guards, ops };
             state.apply(Entry { index: request as u64, term: 1 }, &command).outcome
         });
+
         assert!(matches!(outcomes, [Outcome::Applied { .. }, Outcome::Refused(_)]), "{outcomes:?}");
         assert_eq!((level(&state.view()), known(&state.view())), (2, BTreeMap::from([(NodeId(5), 2)])));
+    }
+
+    fn state_after(ops: Vec<Op>) -> State {
+        let mut state = State::default();
+        state.apply(Entry { index: 1, term: 1 }, &Command { request: RequestId(1), guards: Vec::new(), ops });
+        state
+    }
+
+    #[test]
+    fn member_supports_levels_up_to_the_one_it_reported() {
+        let mut ops = vec![report(NodeId(1), 5), report(NodeId(2), 4)];
+        ops.extend((1..=3).map(|id| put(keys::member(NodeId(id)), &fixture::member(id, Role::Worker))));
+        let view = state_after(ops).view();
+        let reported: Vec<_> = known(&view).into_iter().collect();
+
+        assert_eq!([1, 2, 3].map(|id| supports(&reported, NodeId(id), 5)), [true, false, false]);
+        assert_eq!(lacking(&view, 5), ["n2", "n3"]);
+    }
+
+    #[test]
+    fn requiring_a_level_never_lowers_it() {
+        let view = state_after(vec![set_level(4)]).view();
+
+        for (needed, activates) in [(3, false), (4, false), (5, true)] {
+            let mut command = Command { request: RequestId(2), guards: Vec::new(), ops: Vec::new() };
+            require(&view, needed, &mut command);
+
+            assert_eq!(command.ops, Vec::from_iter(activates.then(|| set_level(needed))));
+            assert_eq!(command.guards.len(), usize::from(activates));
+        }
     }
 }

@@ -4,9 +4,10 @@
 //! learn of the removal. Older ones move into a Bloom filter. It has no false negatives; a node that hits a false
 //! positive joins with a new identity.
 
-use store::{Body, Guard, Op, Revision, View};
+use store::{Guard, Op, Revision, View};
 
 use crate::id::{KeyFingerprint, NodeId};
+use crate::member::{put_bytes, unchanged};
 use crate::{features, keys};
 
 /// The feature level from which voters support the filter. An older voter would admit the nodes in it.
@@ -32,12 +33,14 @@ pub fn removed(view: &View) -> Vec<(NodeId, KeyFingerprint)> {
         let id = name.strip_prefix(keys::ID_CLAIMS)?.parse().ok()?;
         Some((id, key))
     });
+
     let without_record = parsed.filter(|(id, _)| view.get(&keys::member(*id)).is_none());
     without_record.filter_map(|(id, key)| Some((id, key.parse().ok()?))).collect()
 }
 
 /// Returns whether a member was removed after revision `after`.
 pub fn is_removed_after(view: &View, after: Revision) -> bool {
+    // A fold deletes removal records, and may have deleted one that is newer than `after`.
     view.range(keys::FORMERS, None).any(|record| record.modified > after)
         || view.get(keys::FORMER).is_some_and(|record| record.modified > after)
 }
@@ -56,7 +59,7 @@ pub fn knows_key(view: &View, key: KeyFingerprint) -> bool {
 
 /// Returns the extra operation of a removal, which records the order of removals.
 pub(crate) fn removal_record(id: NodeId) -> Op {
-    put(keys::former(id), Vec::new())
+    put_bytes(keys::former(id), Vec::new())
 }
 
 /// Moves the oldest former members into the filter if too many are stored individually.
@@ -65,14 +68,16 @@ pub fn fold(view: &View) -> Option<(Vec<Guard>, Vec<Op>)> {
     if former.len() <= FOLD_THRESHOLD || features::level(view) < LEVEL {
         return None;
     }
+
     // Members without a removal record were removed before those records existed.
     former.sort_by_key(|(id, _)| view.get(&keys::former(*id)).map(|record| record.modified));
-    let guard = match view.get(keys::FORMER) {
-        Some(record) => Guard::Unchanged(keys::FORMER.into(), record.modified),
-        None => Guard::Absent(keys::FORMER.into()),
-    };
+
+    // Two concurrent folds would overwrite each other's bits, and forget members.
+    let guard = unchanged(view, keys::FORMER.into());
+
     let mut filter = Filter::of(view).unwrap_or_default();
     let mut ops = Vec::new();
+    // The bits are set in the transaction that releases the claims, so no former member is ever in neither place.
     for (id, key) in &former[..former.len() - RETAINED] {
         filter.add(seed_of_id(*id));
         filter.add(seed_of_key(*key));
@@ -82,13 +87,9 @@ pub fn fold(view: &View) -> Option<(Vec<Guard>, Vec<Op>)> {
             Op::Delete(keys::former(*id)),
         ]);
     }
-    ops.push(put(keys::FORMER.into(), filter.0));
-    Some((vec![guard], ops))
-}
 
-fn put(key: store::Key, bytes: Vec<u8>) -> Op {
-    let body = Body { head: bytes.into(), tail: Default::default() };
-    Op::Put { key, body, labels: Vec::new(), fields: Vec::new(), indexes: Vec::new() }
+    ops.push(put_bytes(keys::FORMER.into(), filter.0));
+    Some((vec![guard], ops))
 }
 
 /// A Bloom filter: a grow-only set in constant space. The bits are stored, so the hashing must never change.
@@ -117,7 +118,11 @@ impl Filter {
 
     /// Derives all bit positions from two hashes (Kirsch and Mitzenmacher, 2006).
     fn bits(&self, seed: u64) -> impl Iterator<Item = usize> + use<> {
-        let (first, second, size) = (mix(seed), mix(!seed) | 1, self.0.len() as u64 * 8);
+        let first = mix(seed);
+        // The size is a power of two, so an odd step never repeats a position.
+        let second = mix(!seed) | 1;
+        let size = self.0.len() as u64 * 8;
+
         (0..BITS).map(move |turn| (first.wrapping_add(second.wrapping_mul(turn)) % size) as usize)
     }
 }

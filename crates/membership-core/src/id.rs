@@ -49,10 +49,13 @@ impl FromStr for NodeId {
     type Err = NodeIdError;
 
     fn from_str(text: &str) -> Result<Self, NodeIdError> {
-        let digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if text.len() != 16 || !text.bytes().all(digit) {
+        // `from_str_radix` alone would accept upper case and a leading `+`. IDs are parts of store keys, so each must
+        // have one spelling.
+        let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
+        if text.len() != 16 || !text.bytes().all(is_digit) {
             return Err(NodeIdError);
         }
+
         u64::from_str_radix(text, 16).map(Self).map_err(|_| NodeIdError)
     }
 }
@@ -145,9 +148,11 @@ mod tests {
         let id = NodeId::from_random(u64::MAX);
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(id.0 >> RANDOM_BITS, 0);
+
         let fingerprint = KeyFingerprint([0xab; 32]);
         assert_eq!(fingerprint.to_string().parse(), Ok(fingerprint));
         assert_eq!("é".repeat(32).parse::<KeyFingerprint>(), Err(KeyFingerprintError));
+
         let json = serde_json::to_string(&(id, fingerprint)).unwrap();
         assert_eq!(serde_json::from_str::<(NodeId, KeyFingerprint)>(&json).unwrap(), (id, fingerprint));
     }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use store::{Body, Key, Op, Record, Revision, View};
+use store::{Body, Guard, Key, Op, Record, Revision, View};
 
 use crate::id::{KeyFingerprint, NodeId, Role};
 use crate::keys;
@@ -134,8 +134,15 @@ pub fn changed(view: &View, after: Revision) -> Vec<Member> {
 /// Returns whether the members are unchanged since revision `since`, when there were `count` of them.
 pub fn are_unchanged(view: &View, since: Revision, count: usize) -> bool {
     let mut seen = 0;
-    let mut records = view.range(keys::MEMBERS, None).inspect(|_| seen += 1);
-    records.all(|record| record.modified <= since) && seen == count
+    for record in view.range(keys::MEMBERS, None) {
+        if record.modified > since {
+            return false;
+        }
+        seen += 1;
+    }
+
+    // A removal leaves no record behind, so only the count shows it.
+    seen == count
 }
 
 /// Returns the number of member records written after revision `after`.
@@ -165,9 +172,21 @@ pub fn decode<T: DeserializeOwned>(record: &Record) -> Option<T> {
 
 /// Returns the operation that stores a value as JSON.
 pub fn put<T: Serialize>(key: Key, value: &T) -> Op {
-    let head = serde_json::to_vec(value).expect("records have string keys and finite numbers");
-    let body = Body { head: head.into(), tail: Default::default() };
+    put_bytes(key, serde_json::to_vec(value).expect("records have string keys and finite numbers"))
+}
+
+/// Returns the operation that stores bytes as they are.
+pub(crate) fn put_bytes(key: Key, bytes: Vec<u8>) -> Op {
+    let body = Body { head: bytes.into(), tail: Default::default() };
     Op::Put { key, body, labels: Vec::new(), fields: Vec::new(), indexes: Vec::new() }
+}
+
+/// Returns the precondition that a key is still as in `view`, which includes being absent.
+pub(crate) fn unchanged(view: &View, key: Key) -> Guard {
+    match view.get(&key) {
+        Some(record) => Guard::Unchanged(key, record.modified),
+        None => Guard::Absent(key),
+    }
 }
 
 #[cfg(test)]

@@ -88,6 +88,7 @@ impl Reachability {
 pub fn is_private(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => {
+            // 100.64.0.0/10, which carrier-grade NATs use.
             let is_shared = ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64;
             ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared
         }
@@ -108,12 +109,14 @@ impl Member {
 
     /// Returns the control addresses at which it can be dialed from the internet.
     pub fn public_addresses(&self) -> Vec<SocketAddr> {
-        let recorded = self.addresses.iter().filter(|address| !is_private(address.ip()));
-        match self.reachability.public.as_slice() {
-            _ if self.is_closed() => Vec::new(),
-            [] => recorded.copied().collect(),
-            mapped => mapped.to_vec(),
+        if self.is_closed() {
+            return Vec::new();
         }
+        if !self.reachability.public.is_empty() {
+            return self.reachability.public.clone();
+        }
+
+        self.addresses.iter().copied().filter(|address| !is_private(address.ip())).collect()
     }
 
     /// Returns whether an unmetered member can relay in place of this one.
@@ -121,6 +124,7 @@ impl Member {
         let is_public = |member: &Self| !member.public_addresses().is_empty();
         let mut relays = members.filter(|other| other.id != self.id && other.is_relay() && !other.reachability.metered);
 
+        // A relay without a public address can stand in only for another one without.
         relays.any(|relay| is_public(relay) || !is_public(self))
     }
 
@@ -152,13 +156,14 @@ impl Layout {
         if !members.clone().any(|member| member.is_closed() || !member.reachability.public.is_empty()) {
             return Self::Flat;
         }
+
         if members.any(|member| !member.public_addresses().is_empty()) { Self::Internet } else { Self::Private }
     }
 
     /// Returns whether some member cannot reach this member's own address.
     pub fn hides(self, member: &Member) -> bool {
         let has_only_private = || member.addresses.iter().all(|address| is_private(address.ip()));
-        member.is_closed() || self == Self::Internet && has_only_private()
+        member.is_closed() || (self == Self::Internet && has_only_private())
     }
 }
 
@@ -176,16 +181,19 @@ mod tests {
 
     #[test]
     fn hides_addresses_that_some_member_cannot_reach() {
-        let (lan, server) = (member("10.0.0.1", None, &[]), member("203.0.113.1", None, &[]));
-        let (home, mapped) =
-            (member("192.168.1.2", Some(Barrier::Nat), &[]), member("10.0.0.2", None, &["203.0.113.2"]));
+        let lan = member("10.0.0.1", None, &[]);
+        let server = member("203.0.113.1", None, &[]);
+        let home = member("192.168.1.2", Some(Barrier::Nat), &[]);
+        let mapped = member("10.0.0.2", None, &["203.0.113.2"]);
         let firewalled = member("203.0.113.3", Some(Barrier::Firewall), &[]);
+
         let rows: &[(&[&Member], Layout, &[bool])] = &[
             (&[&lan, &server], Layout::Flat, &[false, false]),
             (&[&lan, &home], Layout::Private, &[false, true]),
             (&[&server, &home, &firewalled], Layout::Internet, &[false, true, true]),
             (&[&mapped, &lan, &home], Layout::Internet, &[true, true, true]),
         ];
+
         for (members, layout, hidden) in rows {
             assert_eq!(Layout::of(members.iter().copied()), *layout);
             assert_eq!(members.iter().map(|member| layout.hides(member)).collect::<Vec<_>>(), *hidden, "{layout:?}");
@@ -221,6 +229,7 @@ mod tests {
     #[test]
     fn stored_form_is_stable_and_absent_by_default() {
         assert!(!serde_json::to_string(&member("10.0.0.1", None, &[])).unwrap().contains("reachability"));
+
         let stored = r#"{"barrier":"strictNat","public":["203.0.113.2:7443"],"noRelay":true,"site":"n2"}"#;
         let read: Reachability = serde_json::from_str(stored).unwrap();
         assert_eq!((read.barrier, serde_json::to_string(&read).unwrap().as_str()), (Some(Barrier::StrictNat), stored));

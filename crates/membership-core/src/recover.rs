@@ -1,5 +1,5 @@
-//! The transactions that start a new history after disks were lost: [`from_survivor`] on an existing member, and [`restore`]
-//! on a new node. The `consensus` crate provides the starting state and advances its revision.
+//! The transactions that start a new history after disks were lost: [`from_survivor`] on an existing member, and
+//! [`restore`] on a new node. The `consensus` crate provides the starting state and advances its revision.
 
 use std::collections::BTreeSet;
 
@@ -48,15 +48,20 @@ pub fn from_survivor(
     let cluster = Cluster { incarnation, ..cluster(view).ok_or(RecoveryError::NoCluster)? };
     let own = member(view, survivor).ok_or(RecoveryError::NotMember(survivor))?;
     let voter = Member { role: Role::Voter, leaving: false, ..own };
+
+    // A member's recorded role lags behind Raft's voter set, so a member counts as a voter if either says so.
     let others = members(view).into_iter().filter(|member| member.id != survivor);
     let (forgotten, remaining): (Vec<_>, Vec<_>) =
         others.partition(|member| member.role == Role::Voter || voters.contains(&member.id));
+
     let mut ops = vec![put(keys::CLUSTER.into(), &cluster), put(keys::member(survivor), &voter)];
     ops.extend(forgotten.iter().flat_map(|member| removal(member, request)));
+
     // None of the remaining members holds a log of the new history.
     ops.extend(
         remaining.into_iter().map(|member| put(keys::member(member.id), &Member { role: Role::Worker, ..member })),
     );
+
     Ok(Recovery { command: Command { request, guards: Vec::new(), ops }, voter, forgotten, cluster })
 }
 
@@ -68,8 +73,12 @@ pub fn from_survivor(
 pub fn restore(view: &View, voter: Member, incarnation: u64, request: RequestId) -> Result<Recovery, RecoveryError> {
     let cluster = Cluster { incarnation, ..cluster(view).ok_or(RecoveryError::NoCluster)? };
     let forgotten = members(view);
+
+    // The removals come first, because they release the names and ranges that the new member may claim. Only the
+    // operations of `bootstrap` are used: its guard would reject the existing cluster record.
     let mut ops: Vec<Op> = forgotten.iter().flat_map(|member| removal(member, request)).collect();
     ops.extend(bootstrap(&cluster, &voter, &[], request).ops);
+
     Ok(Recovery { command: Command { request, guards: Vec::new(), ops }, voter, forgotten, cluster })
 }
 

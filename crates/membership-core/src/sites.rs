@@ -94,18 +94,23 @@ impl SiteChooser {
     ) -> Option<String> {
         let older = older(own, members);
         let current = &own.reachability.site;
+
+        // Taking the time resets it. Only the last case below puts it back, so any other measurement restarts the wait.
         let far_since = self.far_since.take().unwrap_or(now);
 
         let is_near = |anchor: &&&Member| {
             let limit = if anchor.reachability.site == *current { STAY_WITHIN } else { JOIN_WITHIN };
             matches!(distances.get(&anchor.id), Some(Distance::Measured(round_trip)) if *round_trip <= limit)
         };
+
         if let Some(anchor) = older.iter().find(is_near) {
             return Some(anchor.reachability.site.clone());
         }
 
         let mut in_own_site = older.iter().filter(|member| member.reachability.site == *current);
         match in_own_site.find_map(|member| distances.get(&member.id)) {
+            // Without a measurement, the member is the oldest of its site or the older ones are down. Neither is a
+            // reason to move.
             None => Some(current.clone()),
             Some(Distance::Remote) => Some(name_for(own, members)),
             Some(Distance::Measured(_)) => {

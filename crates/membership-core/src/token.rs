@@ -36,8 +36,8 @@ impl TokenRecord {
         self.is_current(now) && self.used_by.is_none()
     }
 
-    /// Returns whether `now` is within the token's lifetime. Without the lower bound, a clock that is behind would revive
-    /// expired tokens, and one that was ahead would prolong new ones.
+    /// Returns whether `now` is within the token's lifetime. Without the lower bound, a clock that is behind would
+    /// revive expired tokens, and one that was ahead would prolong new ones.
     pub fn is_current(&self, now: i64) -> bool {
         /// How far another voter's clock may be ahead, as for certificates.
         const SKEW_SECONDS: i64 = 3600;
@@ -47,8 +47,8 @@ impl TokenRecord {
 
     /// Returns the voter preference of a node that joins with this token and requests `requested`.
     pub fn grants(&self, requested: VoterPreference) -> VoterPreference {
-        let right = if self.worker { VoterPreference::Barred } else { VoterPreference::Auto };
-        right.with_request(requested)
+        let granted = if self.worker { VoterPreference::Barred } else { VoterPreference::Auto };
+        granted.with_request(requested)
     }
 }
 

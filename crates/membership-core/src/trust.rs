@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use store::{Body, Op, View};
+use store::{Op, View};
 
 use crate::id::KeyFingerprint;
 use crate::{keys, member};
@@ -74,6 +74,5 @@ pub fn revoked_certificates(view: &View) -> BTreeSet<String> {
 
 /// Returns the operation that stores an already encrypted secret.
 pub fn put_secret(name: &str, sealed: Vec<u8>) -> Op {
-    let body = Body { head: sealed.into(), tail: Default::default() };
-    Op::Put { key: keys::secret(name), body, labels: Vec::new(), fields: Vec::new(), indexes: Vec::new() }
+    member::put_bytes(keys::secret(name), sealed)
 }

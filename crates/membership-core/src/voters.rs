@@ -108,61 +108,80 @@ pub fn check_removable(
     if rest.is_empty() {
         return Err(RemovalError::Last(leaver.name.clone()));
     }
+
     let voters = desired_voters(&rest, quorum, unreachable, max);
     let lost = rest.iter().filter(|member| voters.contains(&member.id) && unreachable.contains(&member.id));
     let lost: Vec<String> = lost.map(|member| member.name.clone()).collect();
-    let (total, alive) = (voters.len(), voters.len() - lost.len());
+
+    let total = voters.len();
+    let alive = total - lost.len();
     if alive * 2 > total {
         return Ok(());
     }
+
     Err(RemovalError::Quorum { name: leaver.name.clone(), alive, total, unreachable: lost })
 }
 
 /// Returns the next step toward the desired voter set, or `None` if there is nothing to do. `dead` are the members that
 /// have been unreachable long enough to be replaced.
 pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<Step> {
+    // This comes first, because a rolled-back voter abstains until it has been a learner.
     if let Some(rest) = without_rolled_back(quorum, dead) {
         return Some(Step::SetVoters(rest));
     }
+
     let voters = desired_voters(members, quorum, dead, max);
     let learners = desired_learners(members, quorum, &voters, dead);
-    let known = |id: &NodeId| quorum.voters.contains(id) || quorum.learners.contains(id);
-    if let Some(id) = voters.union(&learners).find(|id| !known(id)) {
+
+    let has_raft_role = |id: &NodeId| quorum.voters.contains(id) || quorum.learners.contains(id);
+    if let Some(id) = voters.union(&learners).find(|id| !has_raft_role(id)) {
         return Some(Step::AddLearner(*id));
     }
+
     // Voters reject Raft calls from a node recorded as a worker, so a newcomer's role must be in the log before it
     // votes.
-    let newcomer = |member: &&Member| quorum.learners.contains(&member.id) && member.role == Role::Worker;
-    if let Some(member) = members.iter().find(newcomer) {
+    let is_newcomer = |member: &&Member| quorum.learners.contains(&member.id) && member.role == Role::Worker;
+    if let Some(member) = members.iter().find(is_newcomer) {
         return Some(Step::SetRole(member.id, Role::Standby));
     }
-    let ready =
-        has_live_majority(&voters, dead) && voters.difference(&quorum.voters).all(|id| quorum.caught_up.contains(id));
-    if voters != quorum.voters && ready && !voters.is_empty() {
-        return Some(Step::SetVoters(voters));
+
+    // A voter that lacks the log cannot acknowledge writes, so new voters must have caught up.
+    let are_caught_up = voters.difference(&quorum.voters).all(|id| quorum.caught_up.contains(id));
+    if are_caught_up && has_live_majority(&voters, dead) {
+        if voters != quorum.voters {
+            return Some(Step::SetVoters(voters));
+        }
+    } else if let Some(interim) = interim_voters(members, quorum, dead, max) {
+        return Some(Step::SetVoters(interim));
     }
-    if let Some(interim_voters) = interim_voters(members, quorum, dead, max).filter(|_| !ready) {
-        return Some(Step::SetVoters(interim_voters));
+
+    if let Some(id) = quorum.learners.iter().find(|id| !voters.contains(id) && !learners.contains(id)) {
+        return Some(retire_learner(members, *id, dead));
     }
-    let needed = |id: &NodeId| voters.contains(id) || learners.contains(id);
-    if let Some(id) = quorum.learners.iter().find(|id| !needed(id)) {
-        // A former voter should see its demotion while it still receives the log, so that it stops its API server
-        // immediately.
-        let was_voter = members.iter().any(|member| member.id == *id && member.role == Role::Voter);
-        return Some(if was_voter && !dead.contains(id) {
-            Step::SetRole(*id, Role::Standby)
-        } else {
-            Step::DropLearner(*id)
-        });
-    }
+
     set_roles(members, quorum)
+}
+
+/// Returns the next step for a learner that is no longer needed.
+fn retire_learner(members: &[Member], id: NodeId, dead: &BTreeSet<NodeId>) -> Step {
+    // A former voter should see its demotion while it still receives the log, so that it stops its API server
+    // immediately.
+    let was_voter = members.iter().any(|member| member.id == id && member.role == Role::Voter);
+    if was_voter && !dead.contains(&id) {
+        return Step::SetRole(id, Role::Standby);
+    }
+
+    Step::DropLearner(id)
 }
 
 /// Returns the voter that should take over from a leader that has become a standby. Raft lets such a leader continue,
 /// so under [`Placement::OneSite`] every write would still pass through another site.
 pub fn successor(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<NodeId> {
-    let is_demoted = !quorum.voters.contains(&quorum.leader?);
-    quorum.voters.difference(dead).copied().find(|id| is_demoted && quorum.caught_up.contains(id))
+    if quorum.voters.contains(&quorum.leader?) {
+        return None;
+    }
+
+    quorum.voters.difference(dead).copied().find(|id| quorum.caught_up.contains(id))
 }
 
 /// Returns whether a majority of `voters` is alive. A joint change needs both majorities (Raft, section 6), so changing
@@ -188,38 +207,53 @@ fn interim_voters(
 ) -> Option<BTreeSet<NodeId>> {
     // A leaving member keeps its vote a little longer.
     let is_suitable = |member: &&Member| {
-        quorum.voters.contains(&member.id) || is_eligible(member) && quorum.caught_up.contains(&member.id)
+        quorum.voters.contains(&member.id) || (is_eligible(member) && quorum.caught_up.contains(&member.id))
     };
+
     let holders = members.iter().filter(is_suitable).collect();
+
     // Keep the current size, even if it is even.
     let voters = choose_best(holders, max.min(quorum.voters.len()), quorum, dead);
+
     let lost = |voters: &BTreeSet<NodeId>| voters.intersection(dead).count();
     (voters.len() == quorum.voters.len() && lost(&voters) < lost(&quorum.voters)).then_some(voters)
 }
 
+/// Returns the step that makes a member's record match its role in Raft, or that removes a member that has left.
 fn set_roles(members: &[Member], quorum: &Quorum) -> Option<Step> {
-    let actual = |id: &NodeId| match () {
-        () if quorum.voters.contains(id) => Role::Voter,
-        () if quorum.learners.contains(id) => Role::Standby,
-        () => Role::Worker,
-    };
-    let wrong = members.iter().find(|member| member.role != actual(&member.id));
-    if let Some(member) = wrong {
-        return Some(Step::SetRole(member.id, actual(&member.id)));
+    if let Some(member) = members.iter().find(|member| member.role != raft_role(quorum, member.id)) {
+        return Some(Step::SetRole(member.id, raft_role(quorum, member.id)));
     }
+
+    // All records match Raft at this point, so a worker holds no vote and receives no log.
     let departed = members.iter().find(|member| member.leaving && member.role == Role::Worker);
     departed.map(|member| Step::Remove(member.id))
+}
+
+fn raft_role(quorum: &Quorum, id: NodeId) -> Role {
+    if quorum.voters.contains(&id) {
+        Role::Voter
+    } else if quorum.learners.contains(&id) {
+        Role::Standby
+    } else {
+        Role::Worker
+    }
 }
 
 fn desired_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> BTreeSet<NodeId> {
     let staying = members.iter().filter(|member| !member.leaving).count();
     let eligible: Vec<&Member> = members.iter().filter(is_eligible).collect();
+
     // Three voters that reach each other directly are better than five that depend on a relay or a metered line.
     let well_connected = eligible.iter().filter(|member| !member.is_poorly_connected() && !member.avoids_log()).count();
+
     // Likewise, three voters in the home site are better than five that span sites.
     let home = home_site(&eligible, quorum);
     let at_home = eligible.iter().filter(|member| home.is_none_or(|home| home == member.site())).count();
-    let size = largest_odd(quorum_size(staying, max).min(eligible.len()).min(well_connected.min(at_home).max(3)));
+
+    // Those two preferences never reduce the set below three.
+    let preferred = well_connected.min(at_home).max(3);
+    let size = largest_odd(quorum_size(staying, max).min(eligible.len()).min(preferred));
     choose_best(eligible, size, quorum, dead)
 }
 
@@ -228,18 +262,26 @@ fn is_eligible(member: &&Member) -> bool {
 }
 
 /// Chooses `size` members by their [`rank`].
-fn choose_best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let mut sites = BTreeMap::<&str, usize>::new();
+fn choose_best(
+    mut candidates: Vec<&Member>,
+    size: usize,
+    quorum: &Quorum,
+    dead: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
+    let mut voters_by_site = BTreeMap::<&str, usize>::new();
     let mut chosen = BTreeSet::new();
-    let home = home_site(&left, quorum);
+    let home = home_site(&candidates, quorum);
+
+    // Members are chosen one at a time, because each choice changes the rank of the others in its site.
     while chosen.len() < size {
         let rank = |member: &&Member| {
-            let site_voters = sites.get(member.site()).copied().unwrap_or(0);
+            let site_voters = voters_by_site.get(member.site()).copied().unwrap_or(0);
             rank(member, quorum, dead, home.is_some_and(|home| home != member.site()), site_voters)
         };
-        let Some(at) = (0..left.len()).min_by_key(|at| rank(&left[*at])) else { break };
-        let member = left.swap_remove(at);
-        *sites.entry(member.site()).or_default() += 1;
+
+        let Some(index) = (0..candidates.len()).min_by_key(|index| rank(&candidates[*index])) else { break };
+        let member = candidates.swap_remove(index);
+        *voters_by_site.entry(member.site()).or_default() += 1;
         chosen.insert(member.id);
     }
     chosen
@@ -248,49 +290,76 @@ fn choose_best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTre
 /// Returns the site that holds the voters under [`Placement::OneSite`]: the one with the most preferred members, then
 /// the most candidates, then the most current voters. Dead members count, so that an outage does not move the quorum.
 fn home_site<'a>(candidates: &[&'a Member], quorum: &Quorum) -> Option<&'a str> {
-    let mut sites = BTreeMap::<&str, (usize, usize, usize)>::new();
-    for member in candidates.iter().filter(|_| quorum.placement == Placement::OneSite) {
-        let (preferred, all, voters) = sites.entry(member.site()).or_default();
-        *preferred += usize::from(member.voter == VoterPreference::Prefer);
-        *all += 1;
-        *voters += usize::from(quorum.voters.contains(&member.id));
+    /// The fields are compared in this order.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+    struct SiteCounts {
+        preferred: usize,
+        candidates: usize,
+        voters: usize,
     }
+
+    if quorum.placement != Placement::OneSite {
+        return None;
+    }
+
+    let mut sites = BTreeMap::<&str, SiteCounts>::new();
+    for member in candidates {
+        let counts = sites.entry(member.site()).or_default();
+        counts.preferred += usize::from(member.voter == VoterPreference::Prefer);
+        counts.candidates += 1;
+        counts.voters += usize::from(quorum.voters.contains(&member.id));
+    }
+
     sites.into_iter().max_by_key(|(_, counts)| *counts).map(|(site, _)| site)
 }
 
 /// An even number of voters tolerates no more failures than the odd number below it.
 fn largest_odd(count: usize) -> usize {
-    if count == 0 { 0 } else { count - (count + 1) % 2 }
+    if count % 2 == 1 { count } else { count.saturating_sub(1) }
 }
 
-/// Ranks a candidate; lower is better. The criteria in order are: alive; if dead, already a voter (no other dead node
-/// can catch up); not metered; in the home site; the leader (deposing it costs an election); `Prefer`; direct paths; a
-/// site with fewer voters; already a voter (each change has a cost); having the log. A set that is already spread stays
-/// unchanged, because its voters come first within each site.
-fn rank(
-    member: &Member,
-    quorum: &Quorum,
-    dead: &BTreeSet<NodeId>,
+/// How suitable a member is as a voter. Lower is better, and the fields are compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_dead: bool,
+    /// A dead member cannot catch up, so a dead voter is better than any other dead member.
+    is_dead_non_voter: bool,
+    avoids_log: bool,
+    /// Whether it is outside the home site.
     is_away: bool,
+    /// Deposing the leader costs an election.
+    is_not_leader: bool,
+    is_not_preferred: bool,
+    is_poorly_connected: bool,
+    /// The number of voters that have been chosen in its site so far.
     site_voters: usize,
-) -> impl Ord + use<> {
+    /// Each change has a cost. A set that is already spread stays unchanged, because its voters come first within each
+    /// site.
+    is_not_voter: bool,
+    is_not_caught_up: bool,
+    is_not_learner: bool,
+    id: NodeId,
+}
+
+fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, is_away: bool, site_voters: usize) -> Rank {
     let id = member.id;
-    let preference = member.voter != VoterPreference::Prefer;
-    let dead = dead.contains(&id);
-    (
-        dead,
-        dead && !quorum.voters.contains(&id),
-        member.avoids_log(),
+    let is_dead = dead.contains(&id);
+    let is_not_voter = !quorum.voters.contains(&id);
+
+    Rank {
+        is_dead,
+        is_dead_non_voter: is_dead && is_not_voter,
+        avoids_log: member.avoids_log(),
         is_away,
-        quorum.leader != Some(id),
-        preference,
-        member.is_poorly_connected(),
+        is_not_leader: quorum.leader != Some(id),
+        is_not_preferred: member.voter != VoterPreference::Prefer,
+        is_poorly_connected: member.is_poorly_connected(),
         site_voters,
-        !quorum.voters.contains(&id),
-        !quorum.caught_up.contains(&id),
-        !quorum.learners.contains(&id),
+        is_not_voter,
+        is_not_caught_up: !quorum.caught_up.contains(&id),
+        is_not_learner: !quorum.learners.contains(&id),
         id,
-    )
+    }
 }
 
 /// Returns the desired learners: the future voters, and the standbys, preferring members that already have the log.
@@ -305,7 +374,9 @@ fn desired_learners(
         .filter(|member| !member.leaving && !voters.contains(&member.id) && !dead.contains(&member.id))
         .filter(|member| member.voter.may_vote() && !member.avoids_log())
         .collect();
+
     candidates.sort_by_key(|member| (member.is_poorly_connected(), !quorum.learners.contains(&member.id), member.id));
+
     let standbys = candidates.iter().take(STANDBYS).map(|member| member.id);
     standbys.chain(voters.difference(&quorum.voters).copied()).collect()
 }

@@ -48,15 +48,20 @@ fn worker_cannot_record_foreign_addresses() {
         ("ff02::1", "not unicast"),
         ("255.255.255.255", "not unicast"),
     ];
+
     for (ip, expected) in rows {
-        let (own, new) = (Addresses::of(&worker), at(ip));
+        let own = Addresses::of(&worker);
+        let new = at(ip);
         assert_eq!(outcome(&worker, &Addresses { control: new.control, ..own.clone() }, &others), expected, "{ip}");
         assert_eq!(outcome(&worker, &Addresses { pods: new.pods, ..own.clone() }, &others), expected, "pods at {ip}");
+
         let expected = if expected == "loopback" { "ok" } else { expected };
         assert_eq!(outcome(&worker, &Addresses { api: new.api, ..own }, &others), expected, "API at {ip}");
     }
+
     let many = Addresses { api: vec![worker.api_addresses[0]; ADDRESSES_MAX + 1], ..Addresses::of(&worker) };
     assert_eq!(outcome(&worker, &many, &others), "too many");
+
     let private_api = Member { api_addresses: at("127.0.0.1").api, ..worker };
     assert_eq!(outcome(&private_api, &at("127.0.0.1"), &others), "loopback", "only the API may be on loopback");
 }
@@ -66,18 +71,46 @@ fn voters_and_clusters_on_loopback_may_share_an_address() {
     let voter = member(1, Role::Voter, "10.0.0.1");
     assert_eq!(outcome(&voter, &at("10.0.0.2"), &[&member(2, Role::Worker, "10.0.0.2")]), "ok");
     assert_eq!(outcome(&voter, &at("10.43.0.1"), &[]), "reserved");
+
     let worker = member(2, Role::Worker, "127.0.0.2");
     assert_eq!(outcome(&worker, &at("127.0.0.1"), &[&member(1, Role::Voter, "127.0.0.1")]), "ok");
 }
 
 #[test]
 fn workers_swap_addresses_by_releasing_them() {
-    let (first, second) = (member(1, Role::Worker, "10.0.0.1"), member(2, Role::Worker, "10.0.0.2"));
+    let first = member(1, Role::Worker, "10.0.0.1");
+    let second = member(2, Role::Worker, "10.0.0.2");
     assert_eq!(outcome(&first, &at("10.0.0.2"), &[&second]), "taken");
+
     let first = Addresses::of(&first).retained_in(&at("10.0.0.2")).apply_to(&first);
     assert_eq!(Addresses::of(&first), Addresses::default());
     assert_eq!(outcome(&second, &at("10.0.0.1"), &[&first]), "ok");
     assert_eq!(outcome(&first, &at("10.0.0.2"), &[&at("10.0.0.1").apply_to(&second)]), "ok");
+}
+
+#[test]
+fn address_may_be_shared_if_either_member_is_behind_a_nat() {
+    let behind_nat = |mut member: Member| {
+        member.reachability.barrier = Some(crate::reachability::Barrier::Nat);
+        member
+    };
+    let worker = member(1, Role::Worker, "10.0.0.1");
+    let holder = member(2, Role::Worker, "10.0.0.2");
+
+    assert_eq!(outcome(&behind_nat(worker.clone()), &at("10.0.0.2"), &[&holder]), "ok");
+    assert_eq!(outcome(&worker, &at("10.0.0.2"), &[&behind_nat(holder)]), "ok");
+    assert!(needing_proof(&behind_nat(worker), &at("10.0.0.2")).is_empty());
+}
+
+#[test]
+fn own_address_still_needs_a_port_and_counts_toward_the_limit() {
+    let worker = member(1, Role::Worker, "10.0.0.1");
+    let cases = [(0, 1, "not unicast"), (7443, ADDRESSES_MAX, "ok"), (7443, ADDRESSES_MAX + 1, "too many")];
+
+    for (port, count, expected) in cases {
+        let control = vec![SocketAddr::new(worker.addresses[0].ip(), port); count];
+        assert_eq!(outcome(&worker, &Addresses { control, ..Addresses::of(&worker) }, &[]), expected, "{count}");
+    }
 }
 
 #[test]

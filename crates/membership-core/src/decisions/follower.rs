@@ -45,6 +45,7 @@ impl Follower {
             self.is_caught_up = false;
         }
 
+        // A poll that found no change leaves the roster's own revision behind.
         roster.revision = roster.revision.max(self.fetched);
         if !is_large
             && let Some(decisions) = decisions
@@ -70,9 +71,11 @@ impl Follower {
     }
 
     fn handle(&mut self, decisions: &Decisions, roster: &Roster, settings: SettingsHash) -> Option<Roster> {
+        // Gossip can repeat old decisions, and can still carry those from before a recovery.
         if decisions.revision <= self.handled || decisions.incarnation < roster.incarnation {
             return None;
         }
+
         if decisions.revision <= roster.revision {
             self.handled = decisions.revision;
             return None;
@@ -82,6 +85,8 @@ impl Follower {
         if next.is_some() {
             self.handled = decisions.revision;
         }
+
+        // Only a voter can fill a gap in the changes, or provide the settings themselves.
         if next.is_none() || decisions.settings != settings {
             self.is_caught_up = false;
         }

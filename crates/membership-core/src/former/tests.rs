@@ -39,6 +39,7 @@ fn space_is_bounded_and_no_member_is_forgotten() {
     let mut state = world(LEVEL);
     let (guards, ops) = fold(&state.view()).unwrap();
     apply(&mut state, guards, ops);
+
     let view = state.view();
     let mut retained: Vec<u64> = removed(&view).iter().map(|(id, _)| id.0).collect();
     retained.sort_unstable();
@@ -47,13 +48,41 @@ fn space_is_bounded_and_no_member_is_forgotten() {
         (REMOVED - RETAINED as u64 + 1..=REMOVED).collect::<Vec<_>>(),
         "the most recent are stored individually"
     );
+
     assert!(fold(&view).is_none());
     for id in 1..=REMOVED {
         assert!(is_former(&view, NodeId(id), key(0)) && is_former(&view, NodeId(0), key(id)), "{id} may come back");
     }
+
     let unknown = (REMOVED + 1..REMOVED + 10_000).filter(|id| is_former(&view, NodeId(*id), key(*id)));
     assert_eq!(unknown.count(), 0);
+
     assert!(view.range("mesh/", None).count() <= RETAINED + 1, "the removal records of folded members are deleted");
+}
+
+#[test]
+fn fold_from_an_outdated_view_is_rejected() {
+    let mut state = world(LEVEL);
+    let (guards, ops) = fold(&state.view()).unwrap();
+    let outdated = Command { request: RequestId(0), guards: guards.clone(), ops: ops.clone() };
+    apply(&mut state, guards, ops);
+
+    let entry = Entry { index: state.applied().index + 1, term: 1 };
+    assert!(matches!(state.apply(entry, &outdated).outcome, Outcome::Refused(_)));
+}
+
+#[test]
+fn fold_keeps_the_bits_of_earlier_folds() {
+    let earlier = NodeId(REMOVED + 1);
+    let mut filter = Filter::default();
+    filter.add(seed_of_id(earlier));
+
+    let mut state = world(LEVEL);
+    apply(&mut state, Vec::new(), vec![put_bytes(keys::FORMER.into(), filter.0)]);
+    let (guards, ops) = fold(&state.view()).unwrap();
+    apply(&mut state, guards, ops);
+
+    assert!(is_former(&state.view(), earlier, key(0)));
 }
 
 #[test]

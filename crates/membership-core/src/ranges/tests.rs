@@ -56,15 +56,28 @@ fn allocates_from_added_range() {
     let mut state = bootstrapped();
     let mut taken = BTreeSet::from([net("10.42.0.0/24"), net("10.42.1.0/24")]);
     assert_eq!(free(&pools(&state.view()), &taken), None);
+
     let more = add(&state.view(), net("10.44.0.9/22"), Some(25), &[]).unwrap();
     assert!(put_in(&mut state, 2, more.clone()));
     assert!(!put_in(&mut state, 3, more), "a command built from an older view does not undo it");
+
     for expected in ["10.44.0.0/25", "10.44.0.128/25"] {
         let free = free(&pools(&state.view()), &taken).unwrap();
         assert_eq!(free, [net(expected)]);
         taken.extend(free);
     }
     assert_eq!(pools(&state.view())[1].nodes_max(), 8);
+}
+
+#[test]
+fn number_of_added_pools_is_limited() {
+    let mut state = bootstrapped();
+    for number in 0..ADDED_MAX as u64 {
+        let transaction = add(&state.view(), net(&format!("10.50.{number}.0/24")), None, &[]).unwrap();
+        assert!(put_in(&mut state, number + 2, transaction));
+    }
+
+    assert_eq!(add(&state.view(), net("10.51.0.0/24"), None, &[]), Err(RangeError::TooMany));
 }
 
 #[test]
@@ -76,8 +89,10 @@ fn existing_members_get_added_family() {
         None,
         "no member lacks a family that the cluster does not have"
     );
+
     let six = add(&state.view(), net("fd42::/48"), None, &[]).unwrap();
     assert!(put_in(&mut state, 2, six));
+
     let given = assign_missing_ranges(&state.view(), &members(&state)).unwrap();
     assert!(put_in(&mut state, 3, given.clone()) && !put_in(&mut state, 4, given), "once");
     assert_eq!(members(&state)[0].pod_ranges, [net("10.42.0.0/24"), net("fd42::/64")]);

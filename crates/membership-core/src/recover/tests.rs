@@ -52,11 +52,13 @@ fn survivor_becomes_sole_voter_and_removes_other_voters() {
     // The survivor, the voters according to its log, and the members that are removed.
     let rows: [(u64, &[u64], &[u64]); 3] =
         [(1, &[1, 2, 3], &[2, 3]), (2, &[1, 2, 4], &[1, 3, 4]), (5, &[], &[1, 2, 3])];
+
     for (survivor, voters, forgotten) in rows {
         let mut state = state();
         let voters = voters.iter().copied().map(NodeId).collect();
         let recovery = from_survivor(&state.view(), NodeId(survivor), &voters, 7, RequestId(99)).unwrap();
         apply(&mut state, &recovery.command);
+
         let expected = (1..=5).filter(|id| !forgotten.contains(id));
         let expected: Vec<_> =
             expected.map(|id| (id, if id == survivor { Role::Voter } else { Role::Worker })).collect();
@@ -66,11 +68,24 @@ fn survivor_becomes_sole_voter_and_removes_other_voters() {
 }
 
 #[test]
+fn survivor_that_was_leaving_stays() {
+    let mut state = state();
+    let leaving = Member { leaving: true, ..with_pods(1, Role::Voter) };
+    let ops = vec![put(keys::member(leaving.id), &leaving)];
+    apply(&mut state, &Command { request: RequestId(98), guards: Vec::new(), ops });
+
+    let recovery = from_survivor(&state.view(), leaving.id, &BTreeSet::new(), 1, RequestId(99)).unwrap();
+
+    assert!(!recovery.voter.leaving);
+}
+
+#[test]
 fn restore_leaves_one_new_member_that_may_reuse_name() {
     let mut state = state();
     let new = Member { id: NodeId(9), key: KeyFingerprint([9; 32]), ..with_pods(2, Role::Voter) };
     let recovery = restore(&state.view(), new.clone(), 3, RequestId(99)).unwrap();
     apply(&mut state, &recovery.command);
+
     assert_eq!(members(&state.view()), [new]);
     assert_eq!(gone(&state), [1, 2, 3, 4, 5]);
     assert_eq!(cluster(&state.view()).unwrap().incarnation, 3);
@@ -78,9 +93,11 @@ fn restore_leaves_one_new_member_that_may_reuse_name() {
 
 #[test]
 fn rejects_missing_cluster_or_member() {
-    let (none, some) = (State::default(), state());
+    let none = State::default();
+    let some = state();
     let survive =
         |state: &State| from_survivor(&state.view(), NodeId(8), &BTreeSet::new(), 1, RequestId(1)).unwrap_err();
+
     assert_eq!(survive(&none), RecoveryError::NoCluster);
     assert_eq!(survive(&some), RecoveryError::NotMember(NodeId(8)));
 }

@@ -53,8 +53,10 @@ fn promotes_two_caught_up_learners_in_one_step() {
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Standby)).collect();
     let mut state = quorum(&[1], &[2, 3]);
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2, 3]))));
+
     state.caught_up.remove(&NodeId(3));
     assert!(!matches!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(_))));
+
     members[1].role = Role::Worker;
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetRole(NodeId(2), Role::Standby)));
 }
@@ -65,6 +67,7 @@ fn replaces_dead_voter_only_with_standby() {
     let mut state = quorum(&[1, 2, 3], &[4]);
     settle(&mut members, &mut state, &ids(&[2]));
     assert_eq!(state.voters, ids(&[1, 3, 4]));
+
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
     let mut state = quorum(&[1, 2, 3], &[]);
     settle(&mut members, &mut state, &ids(&[2]));
@@ -76,6 +79,7 @@ fn leaving_member_is_demoted_and_removed() {
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
     members[0].leaving = true;
     let mut state = quorum(&[1, 2, 3], &[]);
+
     let steps = settle(&mut members, &mut state, &ids(&[]));
     assert_eq!(steps.last(), Some(&Step::Remove(NodeId(1))));
     assert_eq!(members.len(), 2);
@@ -89,8 +93,10 @@ fn zones_and_preferences_are_respected() {
         member.zone = zone.into();
     }
     members[3].voter = VoterPreference::Never;
+
     let state = Quorum { leader: Some(NodeId(1)), voters: ids(&[1]), ..Quorum::default() };
     assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[1, 5, 6]));
+
     members[1].voter = VoterPreference::Prefer;
     assert!(desired_voters(&members, &state, &ids(&[]), 3).contains(&NodeId(2)));
 }
@@ -175,6 +181,7 @@ fn caught_up_standby_replaces_dead_voter_before_better_candidate() {
     (0..4).for_each(|at| members[at].zone = "a".into());
     members[4].zone = "b".into();
     members.push(Member { voter: VoterPreference::Never, ..member(6, Role::Worker) });
+
     let mut state = quorum(&[1, 2, 3], &[4, 5]);
     state.caught_up = ids(&[4]);
     assert_eq!(plan(&members, &state, &ids(&[3]), 3), Some(Step::SetVoters(ids(&[1, 2, 4]))));
@@ -211,6 +218,7 @@ fn dead_member_is_not_promoted() {
     let mut members = vec![member(1, Role::Voter), member(2, Role::Standby)];
     members[0].leaving = true;
     let state = quorum(&[1], &[2]);
+
     assert_eq!(plan(&members, &state, &ids(&[2]), 5), None, "the leaving member waits for a successor");
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[2]))));
 }
@@ -234,11 +242,13 @@ fn rolled_back_voter_is_demoted_and_promoted_again() {
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
     let mut state = Quorum { rolled_back: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2]))));
+
     // As a learner it has no vote to lose. It first receives the log.
     state = Quorum { caught_up: ids(&[]), ..quorum(&[1, 2], &[3]) };
     assert_eq!(settle(&mut members, &mut state, &ids(&[])), [Step::SetRole(NodeId(3), Role::Standby)]);
     state.caught_up = ids(&[3]);
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2, 3]))));
+
     // Without it, the remaining voters would have no quorum.
     let state = Quorum { rolled_back: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
     let voters: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
@@ -263,9 +273,11 @@ fn places_voters_by_site_and_connection() {
         member.reachability.site = site.into();
     }
     members[4].reachability.barrier = Some(Barrier::StrictNat);
+
     let mut state = quorum(&[1], &[]);
     assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[1, 2, 6]));
     assert_eq!(desired_voters(&members[..5], &state, &ids(&[]), 5), ids(&[1, 2, 3]), "a fifth voter would be relayed");
+
     state.placement = Placement::OneSite;
     assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[2, 3, 4]));
     assert_eq!(desired_voters(&members, &state, &ids(&[3]), 3), ids(&[1, 2, 4]), "another site fills in");
@@ -289,8 +301,10 @@ fn one_site_has_no_voters_elsewhere_if_it_has_three_members() {
 fn demoted_leader_is_succeeded_by_a_live_voter_with_the_log() {
     let mut state = Quorum { caught_up: ids(&[1, 2, 3, 4]), ..quorum(&[2, 3, 4], &[1]) };
     assert_eq!(successor(&state, &ids(&[])), None);
+
     state.leader = Some(NodeId(1));
     assert_eq!(successor(&state, &ids(&[])), Some(NodeId(2)));
+
     state.caught_up.remove(&NodeId(3));
     assert_eq!(successor(&state, &ids(&[2])), Some(NodeId(4)));
 }
@@ -304,4 +318,39 @@ fn metered_member_gets_the_log_only_if_the_quorum_needs_it() {
         settle(&mut members, &mut quorum(&[1], &[]), &ids(&[]));
         assert_eq!(members[0].role, role, "{count} members");
     }
+}
+
+#[test]
+fn half_of_the_voters_is_no_majority() {
+    for (dead, expected) in [(&[][..], true), (&[4], true), (&[3, 4], false), (&[5, 6], true)] {
+        assert_eq!(has_live_majority(&ids(&[1, 2, 3, 4]), &ids(dead)), expected, "{dead:?}");
+    }
+    assert!(!has_live_majority(&ids(&[]), &ids(&[])));
+}
+
+#[test]
+fn former_voter_sees_its_demotion_before_it_loses_the_log() {
+    let demote = Step::SetRole(NodeId(2), Role::Standby);
+    let drop_learner = Step::DropLearner(NodeId(2));
+    let cases =
+        [(Role::Voter, &[][..], &demote), (Role::Voter, &[2], &drop_learner), (Role::Standby, &[], &drop_learner)];
+
+    for (role, dead, expected) in cases {
+        let members = [member(1, Role::Voter), Member { leaving: true, ..member(2, role) }];
+        assert_eq!(plan(&members, &quorum(&[1], &[2]), &ids(dead), 5).as_ref(), Some(expected), "{role:?} {dead:?}");
+    }
+}
+
+#[test]
+fn member_that_may_not_vote_never_receives_the_log() {
+    for voter in [VoterPreference::Never, VoterPreference::Barred] {
+        let members = [member(1, Role::Voter), Member { voter, ..member(2, Role::Worker) }];
+        assert_eq!(plan(&members, &quorum(&[1], &[]), &ids(&[]), 5), None, "{voter:?}");
+    }
+}
+
+#[test]
+fn voters_that_may_not_vote_stay_if_no_other_member_can() {
+    let members = [Member { voter: VoterPreference::Never, ..member(1, Role::Voter) }];
+    assert_eq!(plan(&members, &quorum(&[1], &[]), &ids(&[]), 5), None);
 }
