@@ -59,7 +59,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
 
     let devices = claim.status().allocation().devices().results();
-    let until = devices.iter().filter_map(|device| eviction_time(view, device)).min();
+    let until = devices.iter().filter_map(|device| eviction_time(view, device, now)).min();
     match until {
         Some(at) if at <= now => {
             let pods = consumers.iter().filter_map(|consumer| view.pods().get(&key.namespace, consumer.name()));
@@ -72,7 +72,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns when the claim stops tolerating the allocated device's taints.
-fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult) -> Option<Timestamp> {
+fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult, now: Timestamp) -> Option<Timestamp> {
     let slices: Vec<_> = view.resource_slices().by_index(POOL_INDEX, &pool_of(allocated.as_value())).collect();
     let generation = |slice: &ResourceSlice| slice.spec().pool().generation_opt();
     let newest = slices.iter().map(generation).max()?;
@@ -82,7 +82,7 @@ fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult) -> 
     // Devices have the same taints and tolerations as nodes and pods.
     let taints: Vec<&Taint> = device.taints().iter().filter(evicts).map(|taint| Taint::of(taint.as_value())).collect();
     let tolerating = json!({ "spec": { "tolerations": allocated.tolerations() } });
-    match Tolerance::of(view, Pod::of(&tolerating), &taints) {
+    match Tolerance::of(view, Pod::of(&tolerating), &taints, now) {
         Tolerance::Until(at) if !taints.is_empty() => Some(at),
         _ => None,
     }

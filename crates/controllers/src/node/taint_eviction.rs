@@ -12,9 +12,10 @@ use std::cell::LazyCell;
 
 use api::kinds::node::NODE;
 use api::kinds::pod::{Condition, NODE_INDEX, POD, set_condition};
+use api::meta;
 use api_json::json;
-use api_views::{Pod, Taint};
-use jiff::Timestamp;
+use api_views::{Node, Pod, Taint};
+use jiff::{SignedDuration, Timestamp};
 pub(crate) use tolerance::Tolerance;
 
 use crate::resource_ext::ResourceExt;
@@ -68,7 +69,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
     let mut early_pods = Vec::new();
     for pod in pods {
-        let Tolerance::Until(at) = Tolerance::of(view, &pod, &taints) else { continue };
+        let Tolerance::Until(at) = Tolerance::of(view, &pod, &taints, now) else { continue };
         let at = at.max(local_deadline(view, key, &pod, &taints));
         if at > now {
             plan.wake_at = sooner(plan.wake_at, Some(at));
@@ -92,7 +93,38 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         plan.actions.extend(early_plan.actions);
         plan.wake_at = sooner(plan.wake_at, early_plan.wake_at);
     }
+
+    // Only a waiting pod needs the time, so a node without one is left as its owner wrote it.
+    if plan.wake_at.is_some() {
+        plan.actions.extend(date_taints(&node, now));
+    }
     plan
+}
+
+/// Sets `timeAdded` on the node's NoExecute taints that lack it, as those from `kubectl taint` do. Upstream counts from
+/// a timer in memory instead. A stored time also survives a change of leader.
+fn date_taints(node: &Node, now: Timestamp) -> Option<Action> {
+    let is_undated = |taint: &Taint| taint.effect() == "NoExecute" && taint.time_added().is_empty();
+    if !node.spec().taints().iter().any(is_undated) {
+        return None;
+    }
+
+    // The field holds whole seconds. Round up, so that no toleration is cut short.
+    let rounded_up = now.checked_add(SignedDuration::new(0, 999_999_999)).unwrap_or(now);
+    let mut taints = node.spec().taints().to_vec();
+    for taint in &mut taints {
+        if is_undated(taint) {
+            taint.set_time_added(meta::time(rounded_up));
+        }
+    }
+
+    Some(Action::Patch {
+        target: Target::of(&NODE, node.as_value()),
+        part: "",
+        patch: Patch::Merge(json!({ "spec": { "taints": taints } })),
+        // The patch replaces the whole list, and must not undo a concurrent change to it.
+        only: Preconditions::unchanged(node.as_value()),
+    })
 }
 
 /// Returns whether a taint evicts. The unreachable taint is ignored while this leader can reach the node.
@@ -204,6 +236,49 @@ mod tests {
         check(&world(own(), exists(json!(8)), None), false, Some(3));
         check(&world(own(), exists(json!(5)), None), true, None);
         check(&world(own(), json!([{ "key": "other", "operator": "Exists" }]), None), true, None);
+    }
+
+    fn tolerating(seconds: i64) -> Value {
+        json!([{ "key": "k", "operator": "Exists", "tolerationSeconds": seconds }])
+    }
+
+    #[test]
+    fn taint_without_a_time_counts_from_when_it_is_seen() {
+        let key = Key::new("", "a");
+        let undated = json!({ "key": "k", "effect": "NoExecute" });
+        let patient = json!({ "spec": { "nodeName": "a", "tolerations": tolerating(3600) } });
+        let seen = world(undated, tolerating(12), None).with(&POD, "n", "patient", patient).at(100);
+
+        let dated = json!({ "key": "k", "effect": "NoExecute", "timeAdded": "1970-01-01T00:01:40Z" });
+        let patch = json!({ "spec": { "taints": [dated] } });
+        assert_eq!(seen.planned(&CONTROLLER, &key), [format!("patch nodes a {patch}")]);
+
+        let waiting = seen.with(&NODE, "", "a", patch).at(111);
+        check(&waiting, false, Some(112));
+
+        let due = waiting.at(112);
+        check(&due, true, Some(3700));
+        assert!(due.planned(&CONTROLLER, &key)[0].ends_with("Pod n/p"));
+    }
+
+    #[test]
+    fn taint_is_not_dated_unless_a_pod_waits() {
+        let undated = || json!({ "key": "k", "effect": "NoExecute" });
+        check(&world(undated(), json!([]), None), true, None);
+        check(&world(undated(), tolerating(0), None), true, None);
+        check(&world(undated(), json!([{ "operator": "Exists" }]), None), false, None);
+    }
+
+    #[test]
+    fn dating_rounds_up_and_keeps_other_taints() {
+        let other = json!({ "key": "k", "effect": "NoSchedule" });
+        let old = taint("old", "NoExecute");
+        let node = Node::from(json!({ "spec": { "taints": [other, old, { "key": "k", "effect": "NoExecute" }] } }));
+
+        let action = date_taints(&node, Timestamp::from_millisecond(1).unwrap());
+        let Some(Action::Patch { patch: Patch::Merge(patch), .. }) = action else { panic!("expected a patch") };
+        let dated = json!({ "key": "k", "effect": "NoExecute", "timeAdded": "1970-01-01T00:00:01Z" });
+        assert_eq!(patch["spec"]["taints"], json!([other, old, dated]));
     }
 
     #[test]

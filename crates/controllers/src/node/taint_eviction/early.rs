@@ -32,7 +32,7 @@ pub(super) fn is_early(view: &dyn View, pod: &Pod, taints: &[&Taint], due: Times
     if !is_replaced_at_once(pod) || Tolerance::wait(pod, &unreachable) != Some(defaults.replaceable) {
         return false;
     }
-    if matches!(Tolerance::of(view, pod, &others), Tolerance::Until(at) if at <= now) {
+    if matches!(Tolerance::of(view, pod, &others, now), Tolerance::Until(at) if at <= now) {
         return false;
     }
 

@@ -16,11 +16,11 @@ pub(crate) enum Tolerance {
 }
 
 impl Tolerance {
-    /// Evaluates a pod against all the taints.
-    pub(crate) fn of(view: &dyn View, pod: &Pod, taints: &[&Taint]) -> Self {
+    /// Evaluates a pod against all the taints. A taint without `timeAdded` counts from `now`.
+    pub(crate) fn of(view: &dyn View, pod: &Pod, taints: &[&Taint], now: Timestamp) -> Self {
         let deadlines = taints.iter().filter_map(|taint| match tolerated(pod, taint) {
             Tolerated::Never => Some(Timestamp::MIN),
-            Tolerated::For(wait) => Some(added(view, taint).checked_add(wait).unwrap_or(Timestamp::MAX)),
+            Tolerated::For(wait) => Some(added(view, taint).unwrap_or(now).checked_add(wait).unwrap_or(Timestamp::MAX)),
             Tolerated::Forever => None,
         });
         deadlines.min().map_or(Self::Forever, Self::Until)
@@ -59,8 +59,8 @@ fn tolerated(pod: &Pod, taint: &Taint) -> Tolerated {
     }
 }
 
-fn added(view: &dyn View, taint: &Taint) -> Timestamp {
-    meta::parse_time(taint.time_added()).map_or(Timestamp::MIN, |at| view.rebase(at))
+fn added(view: &dyn View, taint: &Taint) -> Option<Timestamp> {
+    meta::parse_time(taint.time_added()).map(|at| view.rebase(at))
 }
 
 /// Returns whether a toleration matches a taint. An empty key or effect matches all.
