@@ -262,6 +262,23 @@ mod tests {
     }
 
     #[test]
+    fn pod_that_arrives_after_the_taint_gets_its_full_toleration() {
+        let tolerations = json!([{ "operator": "Exists", "tolerationSeconds": 12 }]);
+        let bound = json!([{ "type": "PodScheduled", "status": "True", "lastTransitionTime": "1970-01-01T00:00:20Z" }]);
+        let cases = [("k", json!([]), Some(22)), ("k", bound.clone(), Some(32)), (NOT_READY, bound, None)];
+
+        for (key, conditions, wake) in cases {
+            let pod = json!({
+                "metadata": { "creationTimestamp": "1970-01-01T00:00:10Z" },
+                "spec": { "nodeName": "a", "tolerations": tolerations },
+                "status": { "conditions": conditions },
+            });
+            let world = world(taint(key, "NoExecute"), json!([]), None).with(&POD, "n", "p", pod).at(20);
+            check(&world, wake.is_none(), wake);
+        }
+    }
+
+    #[test]
     fn taint_is_not_dated_unless_a_pod_waits() {
         let undated = || json!({ "key": "k", "effect": "NoExecute" });
         check(&world(undated(), json!([]), None), true, None);

@@ -4,7 +4,9 @@ use api::meta;
 use api_views::{Pod, Taint, Toleration};
 use jiff::{SignedDuration, Timestamp};
 
+use super::{NOT_READY, UNREACHABLE};
 use crate::View;
+use crate::resource_ext::ResourceExt;
 
 /// How long a pod tolerates a set of NoExecute taints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +22,9 @@ impl Tolerance {
     pub(crate) fn of(view: &dyn View, pod: &Pod, taints: &[&Taint], now: Timestamp) -> Self {
         let deadlines = taints.iter().filter_map(|taint| match tolerated(pod, taint) {
             Tolerated::Never => Some(Timestamp::MIN),
-            Tolerated::For(wait) => Some(added(view, taint).unwrap_or(now).checked_add(wait).unwrap_or(Timestamp::MAX)),
+            Tolerated::For(wait) => {
+                Some(exposed_since(view, pod, taint, now).checked_add(wait).unwrap_or(Timestamp::MAX))
+            }
             Tolerated::Forever => None,
         });
         deadlines.min().map_or(Self::Forever, Self::Until)
@@ -59,8 +63,21 @@ fn tolerated(pod: &Pod, taint: &Taint) -> Tolerated {
     }
 }
 
-fn added(view: &dyn View, taint: &Taint) -> Option<Timestamp> {
-    meta::parse_time(taint.time_added()).map(|at| view.rebase(at))
+/// Returns the time from which a pod's toleration of a taint counts.
+fn exposed_since(view: &dyn View, pod: &Pod, taint: &Taint, now: Timestamp) -> Timestamp {
+    let stored_time = |text: &str| meta::parse_time(text).map(|at| view.rebase(at));
+    let added = stored_time(taint.time_added()).unwrap_or(now);
+
+    // These count from the start of the outage for all pods. Their NoSchedule twins keep new pods away.
+    if matches!(taint.key(), NOT_READY | UNREACHABLE) {
+        return added;
+    }
+
+    // The scheduler ignores `tolerationSeconds`, so it may put a replacement on the same node. As upstream, that pod
+    // gets its full toleration. Otherwise, pods would be evicted and replaced in a tight loop.
+    let created = stored_time(pod.metadata().creation_timestamp());
+    let bound = pod.condition("PodScheduled").and_then(|condition| stored_time(condition.last_transition_time()));
+    [created, bound].into_iter().flatten().fold(added, Timestamp::max)
 }
 
 /// Returns whether a toleration matches a taint. An empty key or effect matches all.
