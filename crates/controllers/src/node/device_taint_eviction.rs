@@ -7,7 +7,10 @@
 use api::kinds::resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of};
 use api::kinds::resource_slice::RESOURCE_SLICE;
 use api_json::json;
-use api_views::{DeviceRequestAllocationResult, DeviceTaint, Pod, ResourceClaim, ResourceSlice, Taint};
+use api_views::{
+    DeviceRequestAllocationResult, DeviceTaint, Pod, ResourceClaim, ResourceClaimConsumerReference, ResourceSlice,
+    Taint,
+};
 use jiff::Timestamp;
 
 use crate::resource_ext::ResourceExt;
@@ -62,13 +65,22 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let until = devices.iter().filter_map(|device| eviction_time(view, device, now)).min();
     match until {
         Some(at) if at <= now => {
-            let pods = consumers.iter().filter_map(|consumer| view.pods().get(&key.namespace, consumer.name()));
+            let pods = consumers.iter().filter_map(|consumer| pod_of(view, &key.namespace, consumer));
             let pods = pods.filter(|pod| !pod.is_being_deleted());
             plan.actions = pods.flat_map(|pod| evict(&pod, now, &MANAGER)).collect();
         }
         until => plan.wake_at = until,
     }
     plan
+}
+
+/// Returns the pod that a consumer refers to. A reservation can outlive its pod, and another pod can have the name.
+fn pod_of(view: &dyn View, namespace: &str, consumer: &ResourceClaimConsumerReference) -> Option<Pod> {
+    if !consumer.api_group().is_empty() || consumer.resource() != "pods" {
+        return None;
+    }
+
+    view.pods().get(namespace, consumer.name()).filter(|pod| pod.uid() == consumer.uid())
 }
 
 /// Returns when the claim stops tolerating the allocated device's taints.
@@ -96,22 +108,34 @@ mod tests {
     use super::*;
     use crate::world::World;
 
-    fn check(effect: &str, tolerations: Value, evicted: bool, wake: Option<i64>) {
+    fn slice(effect: &str) -> Value {
         let taint = json!({ "key": "k", "effect": effect, "timeAdded": "1970-01-01T00:00:00Z" });
         let devices = json!([{ "name": "0" }, { "name": "1", "taints": [taint] }]);
-        let slice = json!({ "spec": { "driver": "d", "pool": { "name": "p", "generation": 1 }, "devices": devices } });
+        json!({ "spec": { "driver": "d", "pool": { "name": "p", "generation": 1 }, "devices": devices } })
+    }
+
+    /// Returns a world with the pod `a`, whose UID is `u-a`, and a claim on the tainted device.
+    fn world(effect: &str, tolerations: Value, consumer: Value) -> World {
         let result = json!({ "driver": "d", "pool": "p", "device": "1", "tolerations": tolerations });
         let allocation = json!({ "devices": { "results": [result] } });
-        let claim =
-            json!({ "status": { "allocation": allocation, "reservedFor": [{ "resource": "pods", "name": "a" }] } });
-        let world = World::default()
-            .with(&RESOURCE_SLICE, "", "s", slice.clone())
-            .with(&RESOURCE_CLAIM, "n", "c", claim)
-            .with(&POD, "n", "a", json!({}));
+        let claim = json!({ "status": { "allocation": allocation, "reservedFor": [consumer] } });
+
+        World::default().with(&RESOURCE_SLICE, "", "s", slice(effect)).with(&RESOURCE_CLAIM, "n", "c", claim).with(
+            &POD,
+            "n",
+            "a",
+            json!({}),
+        )
+    }
+
+    fn check(effect: &str, tolerations: Value, evicted: bool, wake: Option<i64>) {
+        let world = world(effect, tolerations, json!({ "resource": "pods", "name": "a", "uid": "u-a" }));
+
         let plan = world.plan(&CONTROLLER, &Key::new("n", "c"));
         let wake = wake.map(|at| Timestamp::from_second(at).unwrap());
         assert_eq!((plan.actions.len(), plan.wake_at), (if evicted { 2 } else { 0 }, wake));
-        let woken = world.enqueued(&CONTROLLER, &RESOURCE_SLICE, "", "s", None, Some(slice));
+
+        let woken = world.enqueued(&CONTROLLER, &RESOURCE_SLICE, "", "s", None, Some(slice(effect)));
         assert_eq!(woken.len(), usize::from(effect == "NoExecute"));
     }
 
@@ -122,5 +146,19 @@ mod tests {
         check("NoExecute", json!([]), true, None);
         check("NoExecute", exists(Value::Null), false, None);
         check("NoExecute", exists(json!(5)), false, Some(5));
+    }
+
+    #[test]
+    fn spares_a_pod_that_only_has_the_consumers_name() {
+        let consumers = [
+            json!({ "resource": "pods", "name": "a", "uid": "u-earlier" }),
+            json!({ "resource": "services", "name": "a", "uid": "u-a" }),
+            json!({ "apiGroup": "example.com", "resource": "pods", "name": "a", "uid": "u-a" }),
+        ];
+
+        for consumer in consumers {
+            let plan = world("NoExecute", json!([]), consumer.clone()).plan(&CONTROLLER, &Key::new("n", "c"));
+            assert!(plan.actions.is_empty(), "{consumer}");
+        }
     }
 }
