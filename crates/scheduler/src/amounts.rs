@@ -44,12 +44,12 @@ impl Amounts {
         }
     }
 
-    /// Adds `other`.
+    /// Adds `other`. A sum that would overflow saturates.
     pub fn add(&mut self, other: &Self) {
         self.combine(other, i64::saturating_add);
     }
 
-    /// Subtracts `other`.
+    /// Subtracts `other`. This undoes [`Self::add`] only if the sum has not saturated.
     pub fn subtract(&mut self, other: &Self) {
         self.combine(other, i64::saturating_sub);
         self.extended.retain(|_, amount| *amount != 0);
@@ -65,6 +65,12 @@ impl Amounts {
         let mut maximum = other.clone();
         maximum.raise_to(self);
         maximum != *other
+    }
+
+    /// Returns whether any resource has reached the limit of its type, so that the true sum may be larger.
+    pub(crate) fn is_saturated(&self) -> bool {
+        let standard = [self.milli_cpu, self.memory, self.ephemeral_storage];
+        standard.iter().chain(self.extended.values()).any(|amount| *amount == i64::MAX)
     }
 
     fn combine(&mut self, other: &Self, operation: fn(i64, i64) -> i64) {

@@ -71,6 +71,26 @@ pub struct NodeState {
     pub(crate) slot: Slot,
 }
 
+impl NodeState {
+    /// Updates the totals for a pod that has been removed from `pods`.
+    fn subtract_requests(&mut self, removed: &Pod) {
+        if !self.requested.is_saturated() && !self.scoring_requested.is_saturated() {
+            self.requested.subtract(&removed.requests);
+            self.scoring_requested.subtract(&removed.scoring_requests);
+            return;
+        }
+
+        // A pod that sets `nodeName` can request any amount. A saturated total has lost part of the sum, so subtracting
+        // from it would free too much.
+        self.requested = Amounts::default();
+        self.scoring_requested = Amounts::default();
+        for pod in self.pods.values() {
+            self.requested.add(&pod.requests);
+            self.scoring_requested.add(&pod.scoring_requests);
+        }
+    }
+}
+
 /// A pod that is bound to, or assumed on, a node.
 #[derive(Clone, Debug)]
 pub(crate) struct BoundPod {
@@ -135,9 +155,8 @@ impl ClusterSnapshot {
         let bound = self.pods.remove(key)?;
 
         let state = &mut self.slots[bound.slot];
-        state.requested.subtract(&bound.pod.requests);
-        state.scoring_requested.subtract(&bound.pod.scoring_requests);
         state.pods.remove(key);
+        state.subtract_requests(&bound.pod);
 
         for port in &bound.pod.ports {
             if let Some(count) = state.ports.get_mut(port) {

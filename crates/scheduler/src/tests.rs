@@ -274,6 +274,41 @@ fn totals_follow_incremental_updates() {
     assert_eq!((free_cpu(&snapshot), snapshot.holds("n/p")), (Some(0), false));
 }
 
+#[test]
+fn removing_a_huge_request_keeps_the_other_pods_counted() {
+    let totals = |snapshot: &ClusterSnapshot| {
+        let (state, _) = snapshot.nodes().next().unwrap();
+        [state.requested.clone(), state.scoring_requested.clone()]
+    };
+
+    for resource in ["cpu", "memory", "ephemeral-storage", "example.com/gpu"] {
+        let requesting = |name: &str, amount: i64| {
+            let resources = json!({ "requests": { (resource): amount.to_string() } });
+            pod(name, &on("a", json!({ "containers": [{ "resources": resources }] })))
+        };
+        let mut snapshot = cluster(&[json!({})]);
+        snapshot.set_pod(requesting("small", 1));
+        let before = totals(&snapshot);
+
+        snapshot.set_pod(requesting("huge", i64::MAX));
+        snapshot.remove_pod("n/huge");
+        assert_eq!(totals(&snapshot), before, "{resource}");
+    }
+}
+
+#[test]
+fn huge_request_does_not_overflow_filters_or_scores() {
+    let huge = i64::MAX.to_string();
+    let mut snapshot = cluster(&[json!({}), json!({})]);
+    snapshot.set_pod(pod("huge", &on("a", requests(&huge, &huge))));
+    snapshot.nominate(&Arc::new(pod("nominated", &requests("1", "1Gi"))), "a");
+
+    // The first pod is filtered out of `a`. The second requests nothing, so both nodes are scored.
+    for spec in [requests("1", "1Gi"), json!({ "containers": [{}] })] {
+        assert_eq!(place(&pod("p", &spec), &snapshot).unwrap().node, "b", "{spec}");
+    }
+}
+
 /// Returns the node and the victims that preemption selects for a pod of this priority.
 fn preempted(nodes: &[Value], bound: &[(&str, i32, Value)], priority: i32, spec: &Value, budget: &Value) -> String {
     let mut snapshot = cluster(nodes);

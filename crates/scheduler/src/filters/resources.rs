@@ -39,19 +39,19 @@ fn resource_fits<'a>(cycle: &'a Cycle<'_>, on: &'a Candidate<'_>) -> impl Iterat
             name: "cpu",
             amount: requests.milli_cpu,
             allocatable: allocatable.milli_cpu,
-            taken: taken.milli_cpu + nominated.milli_cpu,
+            taken: taken.milli_cpu.saturating_add(nominated.milli_cpu),
         },
         ResourceFit {
             name: "memory",
             amount: requests.memory,
             allocatable: allocatable.memory,
-            taken: taken.memory + nominated.memory,
+            taken: taken.memory.saturating_add(nominated.memory),
         },
         ResourceFit {
             name: "ephemeral-storage",
             amount: requests.ephemeral_storage,
             allocatable: allocatable.ephemeral_storage,
-            taken: taken.ephemeral_storage + nominated.ephemeral_storage,
+            taken: taken.ephemeral_storage.saturating_add(nominated.ephemeral_storage),
         },
     ];
 
@@ -61,7 +61,7 @@ fn resource_fits<'a>(cycle: &'a Cycle<'_>, on: &'a Candidate<'_>) -> impl Iterat
         name,
         amount: *requested,
         allocatable: extended_amount(allocatable, name),
-        taken: extended_amount(taken, name) + extended_amount(&nominated, name),
+        taken: extended_amount(taken, name).saturating_add(extended_amount(&nominated, name)),
     });
 
     standard.into_iter().chain(extended)

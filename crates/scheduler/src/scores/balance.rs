@@ -21,7 +21,9 @@ fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
 fn score(requests: &Amounts, on: &Candidate<'_>) -> i64 {
     let allocatable = &on.node.allocatable;
     let taken = &on.state.requested;
-    let Some(cpu) = share(taken.milli_cpu + requests.milli_cpu, allocatable.milli_cpu) else { return MAX };
+    let Some(cpu) = share(taken.milli_cpu.saturating_add(requests.milli_cpu), allocatable.milli_cpu) else {
+        return MAX;
+    };
     let Some(memory) = share(taken.memory.saturating_add(requests.memory), allocatable.memory) else { return MAX };
 
     let standard_deviation = (cpu - memory).abs() / 2.0;

@@ -16,7 +16,7 @@ fn score(cycle: &Cycle<'_>, on: &Candidate<'_>) -> i64 {
     let allocatable = &on.node.allocatable;
     let taken = &on.state.scoring_requested;
 
-    let cpu = free_share(taken.milli_cpu + requests.milli_cpu, allocatable.milli_cpu);
+    let cpu = free_share(taken.milli_cpu.saturating_add(requests.milli_cpu), allocatable.milli_cpu);
     let memory = free_share(taken.memory.saturating_add(requests.memory), allocatable.memory);
     match (cpu, memory) {
         (Some(cpu), Some(memory)) => (cpu + memory) / 2,
