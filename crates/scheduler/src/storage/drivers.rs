@@ -10,6 +10,7 @@ use api::selector::Labels;
 use api_json::Value;
 use api_views::{CSIDriver, CSINode, CSINodeDriver, CSIStorageCapacity, PersistentVolumeClaim};
 
+use crate::labels::label;
 use crate::node::Node;
 
 /// The limits and capacity that CSI drivers publish.
@@ -97,24 +98,32 @@ impl Drivers {
     }
 }
 
-/// The volume labels that restrict it to a zone or region.
-const ZONES: [&str; 4] = [
-    "topology.kubernetes.io/zone",
-    "topology.kubernetes.io/region",
-    "failure-domain.beta.kubernetes.io/zone",
-    "failure-domain.beta.kubernetes.io/region",
-];
+const ZONE: &str = "topology.kubernetes.io/zone";
+const REGION: &str = "topology.kubernetes.io/region";
+const BETA_ZONE: &str = "failure-domain.beta.kubernetes.io/zone";
+const BETA_REGION: &str = "failure-domain.beta.kubernetes.io/region";
 
-/// Returns whether the node is in the volume's zone. Missing labels do not restrict. A label can list several zones
-/// separated by `__`.
+/// The volume labels that restrict it to a zone or region.
+const TOPOLOGY_LABELS: [&str; 4] = [ZONE, REGION, BETA_ZONE, BETA_REGION];
+
+/// Returns whether the node is in the volume's zone. A node without any topology label is in every zone. A volume's
+/// label can list several zones separated by `__`.
 pub(crate) fn is_in_zone(volume: &Value, node: &Node) -> bool {
-    let node_label = |key: &str| crate::labels::label(&node.labels, key);
-    if ZONES.iter().all(|key| node_label(key).is_none()) {
+    if TOPOLOGY_LABELS.iter().all(|key| label(&node.labels, key).is_none()) {
         return true;
     }
 
-    ZONES.iter().all(|key| {
+    TOPOLOGY_LABELS.iter().all(|key| {
         let Some(zones) = meta::label(volume, key) else { return true };
-        zones.split("__").any(|zone| node_label(key) == Some(zone))
+        topology_label(node, key).is_some_and(|actual| zones.split("__").any(|zone| zone == actual))
+    })
+}
+
+/// Returns a node's zone or region. As upstream, a missing beta label falls back to the GA label, but not the reverse.
+fn topology_label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
+    label(&node.labels, key).or_else(|| match key {
+        BETA_ZONE => label(&node.labels, ZONE),
+        BETA_REGION => label(&node.labels, REGION),
+        _ => None,
     })
 }

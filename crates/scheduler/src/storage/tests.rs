@@ -260,3 +260,24 @@ fn respects_volume_zone() {
     assert!(!drivers::is_in_zone(&volume, &node("eu-3")));
     assert!(drivers::is_in_zone(&json!({}), &node("eu-3")));
 }
+
+#[test]
+fn beta_label_of_a_volume_falls_back_to_the_ga_label_of_a_node() {
+    for level in ["zone", "region"] {
+        let beta = format!("failure-domain.beta.kubernetes.io/{level}");
+        let ga = format!("topology.kubernetes.io/{level}");
+        let cases = [
+            (&beta, vec![(&ga, "x")], true),
+            (&beta, vec![(&ga, "y")], false),
+            (&beta, vec![(&beta, "y"), (&ga, "x")], false),
+            (&ga, vec![(&beta, "x")], false),
+        ];
+
+        for (key, node_labels, expected) in cases {
+            let volume = json!({ "metadata": { "labels": { (key.as_str()): "x" } } });
+            let labels = node_labels.into_iter().map(|(key, value)| (key.clone(), value.to_owned())).collect();
+            let node = Node { labels, ..Node::default() };
+            assert_eq!(drivers::is_in_zone(&volume, &node), expected, "{key} on {:?}", node.labels);
+        }
+    }
+}
