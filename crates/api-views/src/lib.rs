@@ -5,11 +5,13 @@
 //! instead. The core types also have `set_` and `_mut` accessors. [`Typed::as_value`] is for code that handles any kind.
 
 mod read;
+mod taints;
 mod typed;
 mod write;
 
 use api_json::support::ToValue;
 use api_json::{Map, Value};
+pub use taints::{TaintRef, TolerationRef};
 pub use typed::Typed;
 
 include!(concat!(env!("OUT_DIR"), "/views.rs"));

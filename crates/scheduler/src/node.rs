@@ -1,6 +1,7 @@
 //! The scheduler's view of a node.
 
 use api_json::Value;
+use api_views::TaintRef;
 use serde::Deserialize;
 
 use crate::amounts::Amounts;
@@ -16,6 +17,12 @@ pub struct Taint {
     pub value: String,
     /// `NoSchedule`, `PreferNoSchedule` or `NoExecute`.
     pub effect: String,
+}
+
+impl<'a> From<&'a Taint> for TaintRef<'a> {
+    fn from(taint: &'a Taint) -> Self {
+        Self { key: &taint.key, value: &taint.value, effect: &taint.effect }
+    }
 }
 
 /// The fields of a Node that scheduling uses.

@@ -7,6 +7,7 @@ use std::iter;
 
 use api::selector::{self, Operator, Requirement};
 use api_json::Value;
+use api_views::TolerationRef;
 
 use crate::labels::{Labels, label};
 use crate::node::{Node, Taint};
@@ -195,22 +196,7 @@ impl Toleration {
     /// Returns whether the toleration matches a taint.
     #[must_use]
     pub fn covers(&self, taint: &Taint) -> bool {
-        let value_matches = match self.operator.as_str() {
-            "" | "Equal" => self.value == taint.value,
-            "Exists" => true,
-            "Gt" => self.compares(taint, |taint, tolerated| taint > tolerated),
-            "Lt" => self.compares(taint, |taint, tolerated| taint < tolerated),
-            _ => false,
-        };
-
-        let matches = |tolerated: &str, actual: &str| tolerated.is_empty() || tolerated == actual;
-        matches(&self.effect, &taint.effect) && matches(&self.key, &taint.key) && value_matches
-    }
-
-    fn compares(&self, taint: &Taint, holds: fn(i64, i64) -> bool) -> bool {
-        match (taint.value.parse(), self.value.parse()) {
-            (Ok(actual), Ok(tolerated)) => holds(actual, tolerated),
-            _ => false,
-        }
+        let Self { key, operator, value, effect } = self;
+        TolerationRef { key, operator, value, effect }.tolerates(taint.into())
     }
 }

@@ -10,8 +10,7 @@ use api::kinds::read;
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::{Operator, Requirement};
-use api_json::json;
-use api_views::{Affinity, Node, NodeSelectorRequirement, NodeSelectorTerm, PodOS, Taint, Toleration};
+use api_views::{Affinity, Node, NodeSelectorRequirement, NodeSelectorTerm, PodOS, TaintRef, Toleration};
 
 use crate::eviction::{self, is_critical};
 use crate::model::Pod;
@@ -74,7 +73,7 @@ pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Result<(), PodFailu
     if others.iter().any(|other| have_port_conflict(pod, other)) {
         return predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports");
     }
-    if node.spec().taints().iter().any(|taint| taint.effect() == "NoExecute" && !is_tolerated(taint, pod)) {
+    if node.spec().taints().iter().any(|taint| taint.effect() == "NoExecute" && !is_tolerated(taint.into(), pod)) {
         return predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate");
     }
 
@@ -104,8 +103,8 @@ fn pressure(pod: &Pod, node: &Node) -> Option<PodFailure> {
         return None;
     }
 
-    let taint = Taint::from(json!({ "key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule" }));
-    if active == [MEMORY] && (qos(pod) != Qos::BestEffort || is_tolerated(&taint, pod)) {
+    let taint = TaintRef { key: "node.kubernetes.io/memory-pressure", value: "", effect: "NoSchedule" };
+    if active == [MEMORY] && (qos(pod) != Qos::BestEffort || is_tolerated(taint, pod)) {
         return None;
     }
 
@@ -253,25 +252,6 @@ fn holds(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
     Requirement::new(requirement.key(), operator, values).is_ok_and(|requirement| requirement.holds(value))
 }
 
-fn is_tolerated(taint: &Taint, pod: &Pod) -> bool {
-    Toleration::of_slice(&pod.spec.tolerations).iter().any(|toleration| tolerates(toleration, taint))
-}
-
-fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let matches_any_key = toleration.key().is_empty() && toleration.operator() == "Exists";
-    if !matches_any_key && toleration.key() != taint.key() {
-        return false;
-    }
-    if !toleration.effect().is_empty() && toleration.effect() != taint.effect() {
-        return false;
-    }
-
-    let numbers = taint.value().parse::<i64>().ok().zip(toleration.value().parse::<i64>().ok());
-    match toleration.operator() {
-        "Exists" => true,
-        "" | "Equal" => toleration.value() == taint.value(),
-        "Gt" => numbers.is_some_and(|(value, bound)| value > bound),
-        "Lt" => numbers.is_some_and(|(value, bound)| value < bound),
-        _ => false,
-    }
+fn is_tolerated(taint: TaintRef<'_>, pod: &Pod) -> bool {
+    Toleration::of_slice(&pod.spec.tolerations).iter().any(|toleration| toleration.tolerates(taint))
 }

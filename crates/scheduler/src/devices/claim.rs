@@ -6,16 +6,14 @@ use std::sync::Arc;
 
 use api::meta;
 use api_json::Value;
-use api_views::OwnerReference;
+use api_views::{OwnerReference, Toleration};
 use serde::Deserialize;
 
 use super::capacity::{Amount, Consumed};
 use super::error::BindingFailure;
 use super::selector::Selector;
 use super::slice::{id, qualified, terms};
-use crate::node::Node;
-use crate::raw;
-use crate::terms::Toleration;
+use crate::node::{Node, Taint};
 
 /// The maximum number of pods that can reserve a claim.
 const PODS_MAX: usize = 256;
@@ -241,9 +239,9 @@ impl SubRequest {
         (self.allocation_mode != "All").then_some(self.count)
     }
 
-    pub(super) fn tolerates(&self, taint: &crate::node::Taint) -> bool {
-        let read = |value: &Value| raw::Toleration::deserialize(value).ok().map(Toleration::of);
-        self.tolerations.iter().filter_map(read).any(|toleration| toleration.covers(taint))
+    pub(super) fn tolerates(&self, taint: &Taint) -> bool {
+        // A device toleration has the same fields as a pod's.
+        Toleration::of_slice(&self.tolerations).iter().any(|toleration| toleration.tolerates(taint.into()))
     }
 
     /// Returns whether `names` includes this subrequest or its parent request.

@@ -1,7 +1,7 @@
 //! Computes how long a pod tolerates a node's taints.
 
 use api::meta;
-use api_views::{Pod, Taint, Toleration};
+use api_views::{Pod, Taint, TaintRef, Toleration};
 use jiff::{SignedDuration, Timestamp};
 
 use super::{NOT_READY, UNREACHABLE};
@@ -52,7 +52,8 @@ enum Tolerated {
 }
 
 fn tolerated(pod: &Pod, taint: &Taint) -> Tolerated {
-    let mut covering = pod.spec().tolerations().iter().filter(|toleration| covers(toleration, taint)).peekable();
+    let taint = TaintRef::from(taint);
+    let mut covering = pod.spec().tolerations().iter().filter(|toleration| toleration.tolerates(taint)).peekable();
     if covering.peek().is_none() {
         return Tolerated::Never;
     }
@@ -78,16 +79,4 @@ fn exposed_since(view: &dyn View, pod: &Pod, taint: &Taint, now: Timestamp) -> T
     let created = stored_time(pod.metadata().creation_timestamp());
     let bound = pod.condition("PodScheduled").and_then(|condition| stored_time(condition.last_transition_time()));
     [created, bound].into_iter().flatten().fold(added, Timestamp::max)
-}
-
-/// Returns whether a toleration matches a taint. An empty key or effect matches all.
-fn covers(toleration: &Toleration, taint: &Taint) -> bool {
-    let effect_matches = toleration.effect().is_empty() || toleration.effect() == taint.effect();
-    let key_matches = toleration.key().is_empty() || toleration.key() == taint.key();
-    let value_matches = match toleration.operator() {
-        "Exists" => true,
-        "" | "Equal" => toleration.value() == taint.value(),
-        _ => false,
-    };
-    effect_matches && key_matches && value_matches
 }
