@@ -19,7 +19,6 @@ mod node;
 mod place;
 mod pod;
 mod preempt;
-mod raw;
 mod relocation;
 mod scores;
 mod snapshot;

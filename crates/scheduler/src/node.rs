@@ -1,12 +1,10 @@
 //! The scheduler's view of a node.
 
 use api_json::Value;
-use api_views::TaintRef;
-use serde::Deserialize;
+use api_views::{ContainerImage, TaintRef};
 
 use crate::amounts::Amounts;
-use crate::labels::{Labels, sorted};
-use crate::raw;
+use crate::labels::{Labels, labels_of, owned_strings, strings};
 
 /// A node taint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +15,17 @@ pub struct Taint {
     pub value: String,
     /// `NoSchedule`, `PreferNoSchedule` or `NoExecute`.
     pub effect: String,
+}
+
+impl Taint {
+    pub(crate) fn of(taint: &api_views::Taint) -> Self {
+        Self { key: taint.key().to_owned(), value: taint.value().to_owned(), effect: taint.effect().to_owned() }
+    }
+
+    /// Returns whether the taint keeps away the new pods that do not tolerate it.
+    pub(crate) fn blocks_scheduling(&self) -> bool {
+        matches!(self.effect.as_str(), "NoSchedule" | "NoExecute")
+    }
 }
 
 impl<'a> From<&'a Taint> for TaintRef<'a> {
@@ -46,32 +55,30 @@ pub struct Node {
 
 /// An error from parsing a Node.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot parse the node: {0}")]
-pub struct NodeError(serde_json::Error);
+#[error("cannot parse the node: it is not an object")]
+#[non_exhaustive]
+pub struct NodeError;
 
 impl Node {
     /// Parses a Node object.
     ///
     /// # Errors
-    /// Fails if a field has the wrong type.
+    /// Fails if the value is not a JSON object.
     pub fn read(object: &Value) -> Result<Self, NodeError> {
-        let raw = raw::Node::deserialize(object).map_err(NodeError)?;
-        let taint = |raw: raw::Taint| Taint { key: raw.key, value: raw.value, effect: raw.effect };
+        if !object.is_object() {
+            return Err(NodeError);
+        }
 
-        // `Self::image` searches them by name.
-        let names = |image: raw::Image| image.names.into_iter().map(move |name| (name, image.size_bytes));
-        let mut images: Vec<(String, i64)> = raw.status.images.into_iter().flat_map(names).collect();
-        images.sort();
-        images.dedup_by(|(name, _), (previous, _)| name == previous);
-
+        let node = api_views::Node::of(object);
+        let status = node.status();
         Ok(Self {
-            name: raw.metadata.name,
-            labels: sorted(raw.metadata.labels),
-            taints: raw.spec.taints.into_iter().map(taint).collect(),
-            unschedulable: raw.spec.unschedulable,
-            allocatable: Amounts::of(&raw.status.allocatable),
-            images,
-            declared_features: raw.status.declared_features,
+            name: node.metadata().name().to_owned(),
+            labels: labels_of(node.metadata().labels()),
+            taints: node.spec().taints().iter().map(Taint::of).collect(),
+            unschedulable: node.spec().unschedulable(),
+            allocatable: Amounts::of(status.allocatable()),
+            images: sizes_by_name(status.images()),
+            declared_features: owned_strings(status.declared_features()),
         })
     }
 
@@ -90,4 +97,16 @@ impl Node {
         let (_, bytes) = self.images[index];
         Some(bytes)
     }
+}
+
+/// Lists each name of each image with its size. The result is sorted, because [`Node::image`] searches it.
+fn sizes_by_name(images: &[ContainerImage]) -> Vec<(String, i64)> {
+    let mut sizes = Vec::new();
+    for image in images {
+        sizes.extend(strings(image.names()).map(|name| (name.to_owned(), image.size_bytes())));
+    }
+
+    sizes.sort();
+    sizes.dedup_by(|(name, _), (previous, _)| name == previous);
+    sizes
 }

@@ -1,30 +1,21 @@
-//! The scheduler's view of a pod.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/> and, for effective requests,
-//! <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers>.
-//!
-//! During a resize, a pod counts with the larger of its desired requests and the ones that it still holds.
-
-use std::borrow::Cow;
+//! The parts of a pod that scheduling uses, computed once so that filters and scores do not read JSON for each node.
+//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
 use api::kinds::pod::amounts::reserved_spec;
 use api::kinds::pod::{ephemeral_claim, features};
-use api_json::{Map, Value};
-use serde::Deserialize;
+use api_json::Value;
+use api_views::{
+    Affinity, Container, ContainerPort, PodAffinityTerm, PodCondition, PodResourceClaim, PodSpec, PodStatus, Volume,
+};
 
 use crate::amounts::Amounts;
 use crate::devices::ExtendedRequest;
-use crate::labels::{Labels, label, sorted};
+use crate::labels::{Labels, label, labels_of};
 use crate::node::{Node, Taint};
-use crate::raw;
 use crate::terms::{NodeTerm, PodTerm, Preference, Spread, Toleration};
 
 mod change;
-
-/// The CPU request assumed for scoring if a container has none, so that such pods do not all go to one node.
-const DEFAULT_MILLI_CPU: i64 = 100;
-
-/// The memory request in bytes assumed for scoring if a container has none.
-const DEFAULT_MEMORY: i64 = 200 << 20;
+mod requests;
 
 /// The `DisruptionTarget` reason of a preempted pod.
 pub const PREEMPTED: &str = "PreemptionByScheduler";
@@ -118,21 +109,37 @@ pub struct HostPort {
 
 /// An error from parsing a Pod.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot parse the pod: {0}")]
-pub struct PodError(serde_json::Error);
+#[error("cannot parse the pod: it is not an object")]
+#[non_exhaustive]
+pub struct PodError;
+
+impl DeviceClaim {
+    /// Returns `None` if the pod's status says that no claim is needed.
+    fn of(reference: &PodResourceClaim, status: &PodStatus) -> Option<Self> {
+        if let Some(name) = reference.resource_claim_name_opt() {
+            return Some(Self { claim: Some(name.to_owned()), is_generated: false });
+        }
+
+        let statuses = status.resource_claim_statuses();
+        let Some(generated) = statuses.iter().find(|generated| generated.name() == reference.name()) else {
+            return Some(Self { claim: None, is_generated: true });
+        };
+
+        let name = generated.resource_claim_name_opt()?;
+        Some(Self { claim: Some(name.to_owned()), is_generated: true })
+    }
+}
 
 impl HostPort {
     /// The wildcard address.
     const ANY: &'static str = "0.0.0.0";
 
-    fn of(raw: &raw::Port) -> Option<Self> {
-        if raw.host_port == 0 {
-            return None;
-        }
+    fn of(port: &ContainerPort) -> Option<Self> {
+        let number = u16::try_from(port.host_port()).ok().filter(|number| *number != 0)?;
+        let protocol = if port.protocol().is_empty() { "TCP" } else { port.protocol() };
+        let address = if port.host_ip().is_empty() { Self::ANY } else { port.host_ip() };
 
-        let protocol = if raw.protocol.is_empty() { "TCP" } else { &raw.protocol };
-        let address = if raw.host_ip.is_empty() { Self::ANY } else { &raw.host_ip };
-        Some(Self { port: raw.host_port, protocol: protocol.to_owned(), address: address.to_owned() })
+        Some(Self { port: number, protocol: protocol.to_owned(), address: address.to_owned() })
     }
 
     /// Returns whether the two ports conflict.
@@ -148,84 +155,95 @@ impl Pod {
     /// Parses a Pod object.
     ///
     /// # Errors
-    /// Fails if a field has the wrong type.
+    /// Fails if the value is not a JSON object.
     pub fn read(object: &Value) -> Result<Self, PodError> {
-        let mut raw = raw::Pod::deserialize(object).map_err(PodError)?;
-        if let Cow::Owned(spec) = reserved_spec(object) {
-            raw.spec = raw::PodSpec::deserialize(&spec).map_err(PodError)?;
+        if !object.is_object() {
+            return Err(PodError);
         }
 
-        let mut pod = Self::of(raw);
-        pod.required_features = features::required_to_run(object);
+        // `Pod::is_unchanged` must compare every field of the metadata and status that is read here.
+        let metadata = api_views::Pod::of(object).metadata();
+        let status = api_views::Pod::of(object).status();
 
-        if let Some(affinity) = api_views::Pod::of(object).spec().affinity_opt() {
-            let rules =
-                [affinity.pod_affinity().as_value().to_string(), affinity.pod_anti_affinity().as_value().to_string()];
-            pod.affinity_key = rules.join(" ");
+        // During a resize, a pod counts with the larger of its desired requests and the ones that it still holds.
+        let reserved = reserved_spec(object);
+        let spec = PodSpec::of(&reserved);
+
+        let labels = labels_of(metadata.labels());
+        let controller = metadata.owner_references().iter().find(|owner| owner.controller());
+        let deleting = metadata.deletion_timestamp_opt().is_some();
+        let containers = spec.init_containers().iter().chain(spec.containers());
+
+        let device_claims: Vec<DeviceClaim> =
+            spec.resource_claims().iter().filter_map(|reference| DeviceClaim::of(reference, status)).collect();
+        let waits_for_claims = device_claims.iter().any(|reference| reference.claim.is_none());
+
+        let mut pod = Self {
+            namespace: metadata.namespace().to_owned(),
+            name: metadata.name().to_owned(),
+            uid: metadata.uid().to_owned(),
+            controller: controller.map(|owner| owner.uid().to_owned()).unwrap_or_default(),
+            node: spec.node_name().to_owned(),
+            priority: i32::try_from(spec.priority()).unwrap_or_default(),
+            preempts: spec.preemption_policy() != "Never",
+            finished: matches!(status.phase(), "Succeeded" | "Failed"),
+            deleting,
+            preempted: deleting && status.conditions().iter().any(is_preemption),
+            nominated: status.nominated_node_name().to_owned(),
+            started: status.start_time().to_owned(),
+            gated: !spec.scheduling_gates().is_empty() || waits_for_claims,
+            device_claims,
+            extended: requests::extended(spec),
+            requests: requests::effective(spec),
+            scoring_requests: requests::for_scoring(spec),
+            ports: host_ports(spec),
+            images: containers.map(|container| tagged(container.image())).collect(),
+            tolerations: spec.tolerations().iter().map(Toleration::of).collect(),
+            node_selector: labels_of(spec.node_selector()),
+            spread: spec.topology_spread_constraints().iter().map(|spread| Spread::of(spread, &labels)).collect(),
+            claims: spec.volumes().iter().filter_map(|volume| claim_of(volume, metadata.name())).collect(),
+            required_features: features::required_to_run(object),
+            labels,
+            ..Self::default()
+        };
+
+        if let Some(affinity) = spec.affinity_opt() {
+            pod.read_node_affinity(affinity);
+            pod.read_pod_affinity(affinity);
         }
         Ok(pod)
     }
 
-    fn of(raw: raw::Pod) -> Self {
-        let raw::Pod { metadata, spec, status } = raw;
-        let labels = sorted(metadata.labels);
-        let controller = metadata.owner_references.iter().find(|owner| owner.controller);
-        let deleting = metadata.deletion_timestamp.is_some();
+    fn read_node_affinity(&mut self, affinity: &Affinity) {
+        let required = affinity.node_affinity().required_during_scheduling_ignored_during_execution_opt();
+        self.node_terms = required.map(NodeTerm::of_selector);
 
-        let affinity = &spec.affinity;
-        let node_terms = affinity.node_affinity.required.as_ref();
-        let term = |raw: &raw::AffinityTerm| PodTerm::of(raw, &metadata.namespace, &labels);
-
-        let preferences = affinity.pod_affinity.preferred.len() + affinity.pod_anti_affinity.preferred.len();
-        let mut preferred_pods = Vec::with_capacity(preferences);
-        for preferred in &affinity.pod_affinity.preferred {
-            preferred_pods.push(Preference { weight: preferred.weight, term: term(&preferred.pod_affinity_term) });
+        for preferred in affinity.node_affinity().preferred_during_scheduling_ignored_during_execution() {
+            let term = NodeTerm::of(preferred.preference());
+            self.preferred_nodes.push(Preference { weight: preferred.weight(), term });
         }
-        for avoided in &affinity.pod_anti_affinity.preferred {
-            preferred_pods.push(Preference { weight: -avoided.weight, term: term(&avoided.pod_affinity_term) });
+    }
+
+    /// The terms refer to the pod's namespace and labels, which must already be set.
+    fn read_pod_affinity(&mut self, affinity: &Affinity) {
+        let together = affinity.pod_affinity();
+        let apart = affinity.pod_anti_affinity();
+        let parse = |term: &PodAffinityTerm| PodTerm::of(term, &self.namespace, &self.labels);
+
+        self.pod_affinity = together.required_during_scheduling_ignored_during_execution().iter().map(parse).collect();
+        self.pod_anti_affinity =
+            apart.required_during_scheduling_ignored_during_execution().iter().map(parse).collect();
+
+        for preferred in together.preferred_during_scheduling_ignored_during_execution() {
+            let term = parse(preferred.pod_affinity_term());
+            self.preferred_pods.push(Preference { weight: preferred.weight(), term });
+        }
+        for avoided in apart.preferred_during_scheduling_ignored_during_execution() {
+            let term = parse(avoided.pod_affinity_term());
+            self.preferred_pods.push(Preference { weight: -avoided.weight(), term });
         }
 
-        let device_claims: Vec<DeviceClaim> =
-            spec.resource_claims.iter().filter_map(|claim| claim.read(&status.resource_claim_statuses)).collect();
-
-        Self {
-            controller: controller.map(|owner| owner.uid.clone()).unwrap_or_default(),
-            preempts: spec.preemption_policy != "Never",
-            finished: matches!(status.phase.as_str(), "Succeeded" | "Failed"),
-            deleting,
-            preempted: deleting && status.conditions.iter().any(raw::Condition::is_preemption),
-            nominated: status.nominated_node_name,
-            started: status.start_time,
-            gated: !spec.scheduling_gates.is_empty() || device_claims.iter().any(|reference| reference.claim.is_none()),
-            device_claims,
-            extended: spec.extended(),
-            requests: spec.requests(0, 0),
-            scoring_requests: spec.requests(DEFAULT_MILLI_CPU, DEFAULT_MEMORY),
-            ports: spec.host_ports(),
-            images: spec
-                .init_containers
-                .iter()
-                .chain(&spec.containers)
-                .map(|container| tagged(&container.image))
-                .collect(),
-            node_terms: node_terms.map(|terms| terms.node_selector_terms.iter().map(NodeTerm::of).collect()),
-            preferred_nodes: affinity.node_affinity.preferred.iter().map(raw::PreferredNode::read).collect(),
-            pod_affinity: affinity.pod_affinity.required.iter().map(term).collect(),
-            pod_anti_affinity: affinity.pod_anti_affinity.required.iter().map(term).collect(),
-            preferred_pods,
-            spread: spec.topology_spread_constraints.iter().map(|raw| Spread::of(raw, &labels)).collect(),
-            claims: spec.volumes.iter().filter_map(|volume| volume.claim(&metadata.name)).collect(),
-            node: spec.node_name,
-            priority: spec.priority,
-            tolerations: spec.tolerations.into_iter().map(Toleration::of).collect(),
-            node_selector: sorted(spec.node_selector),
-            namespace: metadata.namespace,
-            name: metadata.name,
-            uid: metadata.uid,
-            labels,
-            required_features: Vec::new(),
-            affinity_key: String::new(),
-        }
+        self.affinity_key = format!("{} {}", together.as_value(), apart.as_value());
     }
 
     /// Returns `namespace/name`.
@@ -243,9 +261,7 @@ impl Pod {
     /// Returns the node's first NoSchedule or NoExecute taint that the pod does not tolerate.
     #[must_use]
     pub fn untolerated_taint<'a>(&self, node: &'a Node) -> Option<&'a Taint> {
-        let repels =
-            |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute") && !self.tolerates(taint);
-        node.taints.iter().find(repels)
+        node.taints.iter().find(|taint| taint.blocks_scheduling() && !self.tolerates(taint))
     }
 
     /// Returns whether a node matches the node selector and required node affinity.
@@ -256,124 +272,29 @@ impl Pod {
     }
 }
 
-impl raw::Condition {
-    fn is_preemption(&self) -> bool {
-        self.r#type == "DisruptionTarget" && self.status == "True" && self.reason == PREEMPTED
-    }
+fn is_preemption(condition: &PodCondition) -> bool {
+    condition.type_() == "DisruptionTarget" && condition.status() == "True" && condition.reason() == PREEMPTED
 }
 
-impl raw::PreferredNode {
-    fn read(&self) -> Preference<NodeTerm> {
-        Preference { weight: self.weight, term: NodeTerm::of(&self.preference) }
+/// Returns the name of the volume's PVC, and whether it is ephemeral.
+fn claim_of(volume: &Volume, pod: &str) -> Option<(String, bool)> {
+    if let Some(source) = volume.persistent_volume_claim_opt() {
+        return Some((source.claim_name().to_owned(), false));
     }
+
+    volume.ephemeral_opt().map(|_| (ephemeral_claim(pod, volume.name()), true))
 }
 
-impl raw::ClaimOfPod {
-    /// Returns `None` if the status says that no claim is needed.
-    fn read(&self, statuses: &[raw::ClaimStatus]) -> Option<DeviceClaim> {
-        if let Some(name) = &self.resource_claim_name {
-            return Some(DeviceClaim { claim: Some(name.clone()), is_generated: false });
-        }
-
-        let Some(status) = statuses.iter().find(|status| status.name == self.name) else {
-            return Some(DeviceClaim { claim: None, is_generated: true });
-        };
-        let name = status.resource_claim_name.clone()?;
-        Some(DeviceClaim { claim: Some(name), is_generated: true })
-    }
+/// Returns whether an init container keeps running alongside the containers.
+fn is_sidecar(init_container: &Container) -> bool {
+    init_container.restart_policy() == "Always"
 }
 
-impl raw::Volume {
-    /// Returns the name of the volume's PVC, and whether it is ephemeral.
-    fn claim(&self, pod: &str) -> Option<(String, bool)> {
-        if let Some(source) = &self.persistent_volume_claim {
-            return Some((source.claim_name.clone(), false));
-        }
-        if self.ephemeral.is_some() {
-            return Some((ephemeral_claim(pod, &self.name), true));
-        }
-        None
-    }
-}
-
-impl raw::Container {
-    fn is_sidecar(&self) -> bool {
-        self.restart_policy == "Always"
-    }
-
-    fn requests(&self, default_milli_cpu: i64, default_memory: i64) -> Amounts {
-        let requests = &self.resources.requests;
-        let mut amounts = Amounts::of(requests);
-
-        if !requests.contains_key("cpu") {
-            amounts.milli_cpu = default_milli_cpu;
-        }
-        if !requests.contains_key("memory") {
-            amounts.memory = default_memory;
-        }
-        amounts
-    }
-}
-
-impl raw::PodSpec {
-    /// Computes the effective requests. Containers and sidecars run together; each init container runs alongside the
-    /// sidecars before it.
-    fn requests(&self, default_milli_cpu: i64, default_memory: i64) -> Amounts {
-        let mut total = Amounts::default();
-        for container in &self.containers {
-            total.add(&container.requests(default_milli_cpu, default_memory));
-        }
-
-        let mut sidecars = Amounts::default();
-        let mut init_peak = Amounts::default();
-        for container in &self.init_containers {
-            let requests = container.requests(default_milli_cpu, default_memory);
-            if container.is_sidecar() {
-                total.add(&requests);
-                sidecars.add(&requests);
-                init_peak.raise_to(&sidecars);
-            } else {
-                let mut with_sidecars = sidecars.clone();
-                with_sidecars.add(&requests);
-                init_peak.raise_to(&with_sidecars);
-            }
-        }
-
-        total.raise_to(&init_peak);
-        self.apply_pod_level(&mut total);
-        total.add(&Amounts::of(&self.overhead));
-        total
-    }
-
-    /// Returns the host ports of the containers that keep running.
-    fn host_ports(&self) -> Vec<HostPort> {
-        let sidecars = self.init_containers.iter().filter(|container| container.is_sidecar());
-        let running = self.containers.iter().chain(sidecars);
-        running.flat_map(|container| &container.ports).filter_map(HostPort::of).collect()
-    }
-
-    fn extended(&self) -> Vec<ExtendedRequest> {
-        let mut requests = Vec::new();
-        for (index, container) in self.init_containers.iter().chain(&self.containers).enumerate() {
-            let is_init = index < self.init_containers.len() && !container.is_sidecar();
-            requests.extend(ExtendedRequest::of(index, container, is_init));
-        }
-        requests
-    }
-
-    /// Pod-level requests replace the sum over the containers.
-    fn apply_pod_level(&self, total: &mut Amounts) {
-        let pod_level: &Map = &self.resources.requests;
-        let amounts = Amounts::of(pod_level);
-
-        if pod_level.contains_key("cpu") {
-            total.milli_cpu = amounts.milli_cpu;
-        }
-        if pod_level.contains_key("memory") {
-            total.memory = amounts.memory;
-        }
-        total.extended.extend(amounts.extended);
-    }
+/// Returns the host ports of the containers that keep running.
+fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
+    let sidecars = spec.init_containers().iter().filter(|container| is_sidecar(container));
+    let running = spec.containers().iter().chain(sidecars);
+    running.flat_map(Container::ports).filter_map(HostPort::of).collect()
 }
 
 /// Normalizes an image name to the form that nodes report.

@@ -7,11 +7,12 @@ use std::iter;
 
 use api::selector::{self, Operator, Requirement};
 use api_json::Value;
-use api_views::TolerationRef;
+use api_views::{
+    NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm, TolerationRef, TopologySpreadConstraint,
+};
 
-use crate::labels::{Labels, label};
+use crate::labels::{Labels, label, owned_strings, strings};
 use crate::node::{Node, Taint};
-use crate::raw;
 
 /// A node selector term. All its requirements must hold; an empty term matches no node.
 #[derive(Clone, Debug, Default)]
@@ -26,20 +27,25 @@ pub struct NodeTerm {
 }
 
 impl NodeTerm {
-    pub(crate) fn of(raw: &raw::NodeSelectorTerm) -> Self {
-        let mut term =
-            Self { broken: raw.match_expressions.is_empty() && raw.match_fields.is_empty(), ..Self::default() };
+    /// Parses a node selector's terms, of which one must match.
+    pub(crate) fn of_selector(selector: &NodeSelector) -> Vec<Self> {
+        selector.node_selector_terms().iter().map(Self::of).collect()
+    }
 
-        for expression in &raw.match_expressions {
+    pub(crate) fn of(source: &NodeSelectorTerm) -> Self {
+        let is_empty = source.match_expressions().is_empty() && source.match_fields().is_empty();
+        let mut term = Self { broken: is_empty, ..Self::default() };
+
+        for expression in source.match_expressions() {
             match requirement(expression) {
                 Some(requirement) => term.labels.push(requirement),
                 None => term.broken = true,
             }
         }
 
-        for field in &raw.match_fields {
-            let values = field.values.iter().cloned().collect();
-            match (field.key.as_str(), field.operator.as_str()) {
+        for field in source.match_fields() {
+            let values = owned_strings(field.values());
+            match (field.key(), field.operator()) {
                 ("metadata.name", "In") => term.names_in.push(values),
                 ("metadata.name", "NotIn") => term.names_not_in.push(values),
                 _ => term.broken = true,
@@ -65,8 +71,8 @@ impl NodeTerm {
     }
 }
 
-fn requirement(raw: &raw::Requirement) -> Option<Requirement> {
-    let operator = match raw.operator.as_str() {
+fn requirement(expression: &NodeSelectorRequirement) -> Option<Requirement> {
+    let operator = match expression.operator() {
         "In" => Operator::In,
         "NotIn" => Operator::NotIn,
         "Exists" => Operator::Exists,
@@ -75,7 +81,9 @@ fn requirement(raw: &raw::Requirement) -> Option<Requirement> {
         "Lt" => Operator::LessThan,
         _ => return None,
     };
-    Requirement::new(&raw.key, operator, raw.values.clone()).ok()
+
+    let values: Vec<String> = owned_strings(expression.values());
+    Requirement::new(expression.key(), operator, values).ok()
 }
 
 /// A preferred term and its weight.
@@ -99,19 +107,20 @@ pub struct PodTerm {
 
 impl PodTerm {
     /// Parses a term of a pod with this namespace and these labels.
-    pub(crate) fn of(raw: &raw::AffinityTerm, namespace: &str, labels: &Labels) -> Self {
-        let mut namespaces: BTreeSet<String> = raw.namespaces.iter().cloned().collect();
-        if namespaces.is_empty() && raw.namespace_selector.is_none() {
+    pub(crate) fn of(term: &PodAffinityTerm, namespace: &str, labels: &Labels) -> Self {
+        let namespace_selector = term.namespace_selector_opt().map(|selector| read(selector.as_value(), iter::empty()));
+        let mut namespaces: BTreeSet<String> = owned_strings(term.namespaces());
+        if namespaces.is_empty() && namespace_selector.is_none() {
             namespaces.insert(namespace.to_owned());
         }
 
-        let same = values_of(&raw.match_label_keys, labels, Operator::In);
-        let other = values_of(&raw.mismatch_label_keys, labels, Operator::NotIn);
+        let same = values_of(term.match_label_keys(), labels, Operator::In);
+        let other = values_of(term.mismatch_label_keys(), labels, Operator::NotIn);
         Self {
-            selector: read(&raw.label_selector, same.chain(other)),
+            selector: read(term.label_selector().as_value(), same.chain(other)),
             namespaces,
-            namespace_selector: raw.namespace_selector.as_ref().map(|selector| read(selector, iter::empty())),
-            topology_key: raw.topology_key.clone(),
+            namespace_selector,
+            topology_key: term.topology_key().to_owned(),
         }
     }
 
@@ -138,8 +147,8 @@ pub(crate) fn read(object: &Value, more: impl Iterator<Item = Requirement>) -> s
 }
 
 /// Returns a requirement for each key that compares it with its value in `labels`.
-fn values_of<'a>(keys: &'a [String], labels: &'a Labels, operator: Operator) -> impl Iterator<Item = Requirement> + 'a {
-    keys.iter().filter_map(move |key| {
+fn values_of<'a>(keys: &'a [Value], labels: &'a Labels, operator: Operator) -> impl Iterator<Item = Requirement> + 'a {
+    strings(keys).filter_map(move |key| {
         let value = label(labels, key)?;
         Requirement::new(key, operator, vec![value.to_owned()]).ok()
     })
@@ -165,15 +174,17 @@ pub struct Spread {
 }
 
 impl Spread {
-    pub(crate) fn of(raw: &raw::SpreadConstraint, labels: &Labels) -> Self {
+    pub(crate) fn of(constraint: &TopologySpreadConstraint, labels: &Labels) -> Self {
+        let same_values = values_of(constraint.match_label_keys(), labels, Operator::In);
         Self {
-            topology_key: raw.topology_key.clone(),
-            max_skew: raw.max_skew.max(1),
-            min_domains: raw.min_domains.unwrap_or(1),
-            required: raw.when_unsatisfiable == "DoNotSchedule",
-            honors_affinity: raw.node_affinity_policy != "Ignore",
-            honors_taints: raw.node_taints_policy == "Honor",
-            selector: read(&raw.label_selector, values_of(&raw.match_label_keys, labels, Operator::In)),
+            topology_key: constraint.topology_key().to_owned(),
+            max_skew: constraint.max_skew().max(1),
+            min_domains: constraint.min_domains_opt().unwrap_or(1),
+            required: constraint.when_unsatisfiable() == "DoNotSchedule",
+            // The two policies have opposite defaults.
+            honors_affinity: constraint.node_affinity_policy() != "Ignore",
+            honors_taints: constraint.node_taints_policy() == "Honor",
+            selector: read(constraint.label_selector().as_value(), same_values),
         }
     }
 }
@@ -188,9 +199,13 @@ pub struct Toleration {
 }
 
 impl Toleration {
-    pub(crate) fn of(raw: raw::Toleration) -> Self {
-        let raw::Toleration { key, operator, value, effect } = raw;
-        Self { key, operator, value, effect }
+    pub(crate) fn of(toleration: &api_views::Toleration) -> Self {
+        Self {
+            key: toleration.key().to_owned(),
+            operator: toleration.operator().to_owned(),
+            value: toleration.value().to_owned(),
+            effect: toleration.effect().to_owned(),
+        }
     }
 
     /// Returns whether the toleration matches a taint.

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use api::quantity::Quantity;
 use api::quota::GENERATED_CLAIM;
 use api_json::{Value, json};
-use api_views::DeviceRequest;
+use api_views::{Container, DeviceRequest};
 
 use super::Devices;
 use super::claim::Claim;
 use crate::node::Node;
 use crate::place::mix;
 use crate::pod::Pod;
-use crate::raw::Container;
 
 /// The prefix of each DeviceClass's implicit extended resource name.
 const BY_CLASS: &str = "deviceclass.resource.kubernetes.io/";
@@ -50,7 +49,7 @@ impl ExtendedRequest {
     /// Returns a container's extended resource requests. Their names contain the container's index and the resource's
     /// sorted index.
     pub(crate) fn of(container_index: usize, container: &Container, is_init: bool) -> Vec<Self> {
-        let mut resources: Vec<_> = container.resources.requests.iter().collect();
+        let mut resources: Vec<_> = container.resources().requests().iter().collect();
         resources.sort_by_key(|(name, _)| *name);
 
         let mut requests = Vec::new();
@@ -62,7 +61,7 @@ impl ExtendedRequest {
             let count = Quantity::from_json(amount).map_or(0, |amount| amount.value());
             if count > 0 {
                 requests.push(Self {
-                    container: container.name.clone(),
+                    container: container.name().to_owned(),
                     is_init,
                     resource: name.clone(),
                     request: format!("container-{container_index}-request-{index}"),

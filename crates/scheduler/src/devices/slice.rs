@@ -6,13 +6,13 @@ use std::sync::{Mutex, PoisonError};
 
 use api::quantity::Quantity;
 use api_json::Value;
+use api_views::NodeSelector;
 use serde::Deserialize;
 
 use super::capacity::{Amount, Capacity};
 use super::error::AllocationError;
 use super::selector::DeviceMatches;
 use crate::node::{Node, Taint};
-use crate::raw;
 use crate::terms::NodeTerm;
 
 /// The maximum number of cached selector results per slice. Few selectors are in use, and the cache is dropped with the
@@ -87,7 +87,7 @@ pub(super) struct Device {
     node_name: String,
     all_nodes: bool,
     node_selector: Option<Value>,
-    taints: Vec<raw::Taint>,
+    taints: Vec<Value>,
     pub(super) binds_to_node: bool,
     pub(super) binding_conditions: Vec<String>,
     pub(super) binding_failure_conditions: Vec<String>,
@@ -204,10 +204,10 @@ impl Device {
         }
         self.capacity = qualify(std::mem::take(&mut self.capacity), driver);
 
-        let taints = std::mem::take(&mut self.taints).into_iter();
-        let blocking = taints.filter(|taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute"));
+        // A device taint has the same fields as a node's.
+        let taints = std::mem::take(&mut self.taints);
         self.blocking =
-            blocking.map(|taint| Taint { key: taint.key, value: taint.value, effect: taint.effect }).collect();
+            api_views::Taint::of_slice(&taints).iter().map(Taint::of).filter(Taint::blocks_scheduling).collect();
     }
 }
 
@@ -239,6 +239,5 @@ impl NodeAccess {
 
 /// Parses a node selector's terms, of which one must match.
 pub(super) fn terms(selector: &Value) -> Vec<NodeTerm> {
-    let raw = raw::NodeSelector::deserialize(selector).unwrap_or_default();
-    raw.node_selector_terms.iter().map(NodeTerm::of).collect()
+    NodeTerm::of_selector(NodeSelector::of(selector))
 }

@@ -6,10 +6,8 @@ use api::kinds::storage_class::LOCAL_HOLD;
 use api::meta;
 use api_json::Value;
 use api_views::PersistentVolume;
-use serde::Deserialize;
 
 use crate::node::Node;
-use crate::raw;
 use crate::terms::NodeTerm;
 
 /// A PersistentVolume with its parsed node affinity.
@@ -29,11 +27,7 @@ impl AsRef<Value> for Volume {
 impl Volume {
     pub(super) fn new(object: Value) -> Self {
         let object = PersistentVolume::from(object);
-        let required = object.spec().node_affinity().required_opt();
-        let terms = required.map(|required| {
-            let selector = raw::NodeSelector::deserialize(required.as_value()).unwrap_or_default();
-            selector.node_selector_terms.iter().map(NodeTerm::of).collect()
-        });
+        let terms = object.spec().node_affinity().required_opt().map(NodeTerm::of_selector);
         Self { object, terms }
     }
 
