@@ -97,6 +97,7 @@ fn select_victims(
         return None;
     }
 
+    // Each pod is put back in turn, and becomes a victim only if the preemptor then no longer fits.
     let mut evicted = Vec::new();
     let mut violations = 0;
     for RemovedPod { bound, violates_budget } in removed {
@@ -110,6 +111,8 @@ fn select_victims(
 
     let mut victims: Vec<Arc<Pod>> = evicted.iter().map(|bound| bound.pod.clone()).collect();
     victims.sort_by(|left, right| importance(left).cmp(&importance(right)));
+
+    // This was only a simulation. The victims stay in the snapshot until their deletion is observed.
     evicted.into_iter().for_each(|bound| snapshot.put(bound));
     if victims.is_empty() {
         return None;
@@ -137,6 +140,7 @@ fn remove_lower_priority_pods(pod: &Pod, node: &str, snapshot: &mut ClusterSnaps
     for (other, violates_budget) in snapshot.budget_violations(&lower) {
         removed.extend(snapshot.take(&other.key()).map(|bound| RemovedPod { bound, violates_budget }));
     }
+    // The sort is stable, so the order of importance holds within each group.
     removed.sort_by_key(|removed| !removed.violates_budget);
     removed
 }

@@ -126,6 +126,7 @@ impl ClusterSnapshot {
     pub fn set_pod(&mut self, pod: Pod) {
         let key = pod.key();
         let is_assumed = self.pods.get(&key).is_some_and(|bound| bound.assumed && bound.pod.uid == pod.uid);
+        // An update from before the binding must not free the room that the binding is about to take.
         if pod.node.is_empty() && !pod.finished && is_assumed {
             return;
         }

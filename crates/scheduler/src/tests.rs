@@ -394,8 +394,10 @@ fn terms_match_only_their_namespaces() {
         merge(&mut term, &json!({ "labelSelector": {}, "topologyKey": "kubernetes.io/hostname" }));
         let affinity = json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } });
         let object = json!({ "metadata": { "name": "w", "namespace": "m" }, "spec": { "affinity": affinity } });
-        let (wishing, plain) = (Arc::new(Pod::read(&object).unwrap()), Arc::new(pod("p", &json!({}))));
-        for (first, second) in [(&wishing, &plain), (&plain, &wishing)] {
+        let with_term = Arc::new(Pod::read(&object).unwrap());
+        let plain = Arc::new(pod("p", &json!({})));
+
+        for (first, second) in [(&with_term, &plain), (&plain, &with_term)] {
             let mut snapshot = cluster(&[json!({})]);
             snapshot.assume(first.clone(), "a");
             assert_eq!(place(second, &snapshot).is_err(), expect, "{term}, {} first", first.key());

@@ -60,6 +60,7 @@ struct Range {
 impl Capacity {
     /// Returns the amount that a request consumes, or `None` if the policy does not allow it.
     fn consumed_by(&self, requested: Option<&Quantity>) -> Option<Quantity> {
+        // A request that does not name a capacity consumes all of it, unless the policy has a default.
         let Some(policy) = &self.request_policy else {
             return Some(requested.unwrap_or(&self.value.0).clone());
         };

@@ -68,6 +68,7 @@ impl<'a> PodClaims<'a> {
             if claim.allocation.is_some() {
                 pod_claims.allocated.push((key, claim));
             } else if devices.assumed.contains_key(&key) {
+                // Another pod that shares the claim has allocated it, and that write has not been observed yet.
                 return Err(ClaimError::BeingAllocated(key));
             } else {
                 pod_claims.check_classes(claim)?;

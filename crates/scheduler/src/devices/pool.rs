@@ -63,11 +63,13 @@ impl Pools {
             .filter_map(|id| self.all.get_key_value(id))
             .filter(|(_, pool)| pool.current.iter().any(|slice| slice.concerns(node)))
             .collect();
+        // The sort is stable, so pools are otherwise searched by driver and name.
         pools.sort_by_key(|(_, pool)| pool.has_binding_conditions);
         pools
     }
 
     fn change(&mut self, id: PoolId, change: impl FnOnce(&mut Pool)) {
+        // The index is derived from the pool's current slices, so the old entries must go before those change.
         self.index(&id, Delta::Remove);
 
         let pool = self.all.entry(id.clone()).or_default();

@@ -128,6 +128,7 @@ fn candidates<'a>(
 
     let mut offers = Vec::new();
     for (id, pool) in pools {
+        // A request for a number of devices can do without this pool. A request for all devices cannot.
         if let Some(problem) = pool.problem {
             if subrequest.count().is_none() {
                 let (driver, name) = id;
@@ -160,6 +161,7 @@ fn candidates<'a>(
             offers.retain(is_free);
             count
         }
+        // A request for all devices fails if any matching device is not free.
         None if offers.iter().all(is_free) => offers.len(),
         None => return Ok(None),
     };

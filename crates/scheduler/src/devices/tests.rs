@@ -182,8 +182,9 @@ fn uses_only_complete_pools_of_newest_generation() {
         let pool = json!({ "generation": generation, "resourceSliceCount": count });
         slice(json!([{ "name": device }]), &json!({ "spec": { "pool": pool } }))
     };
-    let (one, all) =
-        (json!({ "deviceClassName": "any" }), json!({ "deviceClassName": "any", "allocationMode": "All" }));
+    let one = json!({ "deviceClassName": "any" });
+    let all = json!({ "deviceClassName": "any", "allocationMode": "All" });
+
     gets(&[of(1, 1, "old"), of(2, 1, "new")], &one, "a: new");
     gets(&[of(1, 2, "x")], &one, NONE);
     gets(&[of(1, 2, "x")], &all, "asks for all devices, but resource pool d/p is currently being updated");

@@ -135,6 +135,7 @@ fn first_violation(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Option<Violation> {
         return Some(Violation::Affinity);
     }
 
+    // A nominee on this node shares every domain that the node has a label for.
     let repels = |pod: &Pod, other: &Pod| {
         repelling_keys(pod, other, cycle.snapshot).any(|key| label(&on.node.labels, key).is_some())
     };

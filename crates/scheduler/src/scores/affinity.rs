@@ -2,6 +2,8 @@
 //! Spec:
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
 
+use std::collections::BTreeSet;
+
 use rustc_hash::FxHashMap;
 
 use super::{MAX, Score};
@@ -26,13 +28,14 @@ fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
         return None;
     }
 
-    let keys: std::collections::BTreeSet<&str> = sums.keys().map(|(key, _)| *key).collect();
+    let keys: BTreeSet<&str> = sums.keys().map(|(key, _)| *key).collect();
     let score = |candidate: &Candidate<'_>| -> i64 {
         let node_domains = keys.iter().filter_map(|key| Some((*key, label(&candidate.node.labels, key)?)));
         node_domains.filter_map(|domain| sums.get(&domain)).sum()
     };
     let scores: Vec<i64> = nodes.iter().map(score).collect();
 
+    // Sums can be negative, so the lowest maps to 0 and the highest to `MAX`.
     let min = scores.iter().copied().min()?;
     let max = scores.iter().copied().max()?;
     let stretch = |score: i64| if max > min { MAX * (score - min) / (max - min) } else { 0 };

@@ -132,6 +132,7 @@ fn constraint<'a>(
         }
     }
 
+    // Adding 2 keeps the logarithm positive, however few domains there are.
     Constraint { key, max_skew: spread.max_skew, domains, nodes, weight: ((domain_count + 2) as f64).ln() }
 }
 
@@ -153,6 +154,7 @@ impl Constraint<'_> {
             HOSTNAME => self.nodes.get(&on.state.slot).copied().unwrap_or_default(),
             _ => self.domains.get(domain).copied().unwrap_or_default(),
         };
+        // A larger allowed skew raises all scores alike, which shrinks their differences after normalization.
         Some(count as f64 * self.weight + (self.max_skew - 1) as f64)
     }
 }

@@ -136,6 +136,7 @@ impl Classes {
 
     /// Returns the classes whose affinity terms may match pods in this namespace.
     pub(crate) fn affecting<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Class> {
+        // The classes of this namespace are left out of the second part, so that none is returned twice.
         let others = self.cross_namespace.iter().filter_map(|id| self.all.get(id));
         self.lookup(&self.with_terms, namespace)
             .chain(others.filter(move |class| class.representative.namespace != namespace))
