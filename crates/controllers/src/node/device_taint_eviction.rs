@@ -6,15 +6,15 @@
 
 use api::kinds::resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of};
 use api::kinds::resource_slice::RESOURCE_SLICE;
-use api_json::json;
+use api::meta;
 use api_views::{
     DeviceRequestAllocationResult, DeviceTaint, Pod, ResourceClaim, ResourceClaimConsumerReference, ResourceSlice,
-    Taint,
+    Taint, Toleration,
 };
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::resource_ext::ResourceExt;
-use crate::taint_eviction::{Evictor, Tolerance, evict};
+use crate::taint_eviction::{Evictor, evict};
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The device taint eviction controller.
@@ -91,19 +91,34 @@ fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult, now
     let current = slices.iter().filter(|slice| generation(slice) == newest);
     let device = current.flat_map(|slice| slice.spec().devices()).find(|device| device.name() == allocated.device())?;
 
-    // Devices have the same taints and tolerations as nodes and pods.
-    let taints: Vec<&Taint> = device.taints().iter().filter(evicts).map(|taint| Taint::of(taint.as_value())).collect();
-    let tolerating = json!({ "spec": { "tolerations": allocated.tolerations() } });
-    match Tolerance::of(view, Pod::of(&tolerating), &taints, now) {
-        Tolerance::Until(at) if !taints.is_empty() => Some(at),
-        _ => None,
-    }
+    device.taints().iter().filter(evicts).filter_map(|taint| tolerated_until(view, allocated, taint, now)).min()
+}
+
+/// Returns when the claim stops tolerating one taint, or `None` if it never does.
+fn tolerated_until(
+    view: &dyn View,
+    allocated: &DeviceRequestAllocationResult,
+    taint: &DeviceTaint,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    // The taints and tolerations of devices have the same fields as those of nodes and pods.
+    let taint = Taint::of(taint.as_value());
+    let tolerations = allocated.tolerations().iter().map(|toleration| Toleration::of(toleration.as_value()));
+    let matching = tolerations.filter(|toleration| toleration.tolerates(taint.into()));
+
+    // Upstream's rule differs from the one for nodes: any unlimited toleration wins, and otherwise the shortest.
+    let limits: Vec<i64> = matching.map(Toleration::toleration_seconds_opt).collect::<Option<_>>()?;
+    let Some(seconds) = limits.into_iter().min() else { return Some(Timestamp::MIN) };
+
+    // The API sets `timeAdded` on every device taint.
+    let added = meta::parse_time(taint.time_added()).map_or(now, |at| view.rebase(at));
+    Some(added.checked_add(SignedDuration::from_secs(seconds.max(0))).unwrap_or(Timestamp::MAX))
 }
 
 #[cfg(test)]
 mod tests {
     use api::kinds::pod::POD;
-    use api_json::Value;
+    use api_json::{Value, json};
 
     use super::*;
     use crate::world::World;
@@ -160,5 +175,13 @@ mod tests {
             let plan = world("NoExecute", json!([]), consumer.clone()).plan(&CONTROLLER, &Key::new("n", "c"));
             assert!(plan.actions.is_empty(), "{consumer}");
         }
+    }
+
+    #[test]
+    fn unlimited_toleration_wins_and_otherwise_the_shortest() {
+        let exists = |seconds: Option<i64>| json!({ "key": "k", "operator": "Exists", "tolerationSeconds": seconds });
+
+        check("NoExecute", json!([exists(Some(5)), exists(None)]), false, None);
+        check("NoExecute", json!([exists(Some(9)), exists(Some(5))]), false, Some(5));
     }
 }

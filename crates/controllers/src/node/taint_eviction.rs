@@ -6,7 +6,7 @@
 
 mod early;
 mod rate_limit;
-pub(crate) mod tolerance;
+mod tolerance;
 
 use std::cell::LazyCell;
 
@@ -16,7 +16,7 @@ use api::meta;
 use api_json::json;
 use api_views::{Node, Pod, Taint};
 use jiff::{SignedDuration, Timestamp};
-pub(crate) use tolerance::Tolerance;
+use tolerance::Tolerance;
 
 use crate::resource_ext::ResourceExt;
 use crate::workload::{PendingEvent, sooner};
@@ -275,6 +275,16 @@ mod tests {
             });
             let world = world(taint(key, "NoExecute"), json!([]), None).with(&POD, "n", "p", pod).at(20);
             check(&world, wake.is_none(), wake);
+        }
+    }
+
+    #[test]
+    fn first_matching_toleration_decides() {
+        let exists = |seconds: Option<i64>| json!({ "key": "k", "operator": "Exists", "tolerationSeconds": seconds });
+        let cases = [(None, Some(8), None), (Some(8), None, Some(3)), (Some(9), Some(8), Some(4))];
+
+        for (first, second, wake) in cases {
+            check(&world(taint("k", "NoExecute"), json!([exists(first), exists(second)]), None), false, wake);
         }
     }
 

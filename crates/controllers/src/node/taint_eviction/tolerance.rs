@@ -1,7 +1,7 @@
 //! Computes how long a pod tolerates a node's taints.
 
 use api::meta;
-use api_views::{Pod, Taint, TaintRef, Toleration};
+use api_views::{Pod, Taint, TaintRef};
 use jiff::{SignedDuration, Timestamp};
 
 use super::{NOT_READY, UNREACHABLE};
@@ -10,7 +10,7 @@ use crate::resource_ext::ResourceExt;
 
 /// How long a pod tolerates a set of NoExecute taints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tolerance {
+pub(super) enum Tolerance {
     /// The pod is never evicted.
     Forever,
     /// The pod is evicted at this time, which may be in the past.
@@ -19,7 +19,7 @@ pub(crate) enum Tolerance {
 
 impl Tolerance {
     /// Evaluates a pod against all the taints. A taint without `timeAdded` counts from `now`.
-    pub(crate) fn of(view: &dyn View, pod: &Pod, taints: &[&Taint], now: Timestamp) -> Self {
+    pub(super) fn of(view: &dyn View, pod: &Pod, taints: &[&Taint], now: Timestamp) -> Self {
         let deadlines = taints.iter().filter_map(|taint| match tolerated(pod, taint) {
             Tolerated::Never => Some(Timestamp::MIN),
             Tolerated::For(wait) => {
@@ -31,7 +31,7 @@ impl Tolerance {
     }
 
     /// Returns the shortest toleration, or `None` if all are unlimited or a taint is not tolerated.
-    pub(crate) fn wait(pod: &Pod, taints: &[&Taint]) -> Option<SignedDuration> {
+    pub(super) fn wait(pod: &Pod, taints: &[&Taint]) -> Option<SignedDuration> {
         let mut shortest = None;
         for taint in taints {
             match tolerated(pod, taint) {
@@ -53,12 +53,13 @@ enum Tolerated {
 
 fn tolerated(pod: &Pod, taint: &Taint) -> Tolerated {
     let taint = TaintRef::from(taint);
-    let mut covering = pod.spec().tolerations().iter().filter(|toleration| toleration.tolerates(taint)).peekable();
-    if covering.peek().is_none() {
-        return Tolerated::Never;
-    }
 
-    match covering.filter_map(Toleration::toleration_seconds_opt).min() {
+    // As upstream, the first matching toleration decides, even if a later one is shorter or longer.
+    let Some(toleration) = pod.spec().tolerations().iter().find(|toleration| toleration.tolerates(taint)) else {
+        return Tolerated::Never;
+    };
+
+    match toleration.toleration_seconds_opt() {
         Some(seconds) => Tolerated::For(SignedDuration::from_secs(seconds.max(0))),
         None => Tolerated::Forever,
     }
