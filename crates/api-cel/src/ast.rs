@@ -202,7 +202,8 @@ impl CompileError {
     pub(crate) fn render(&self, source: &str) -> String {
         let before = source.get(..self.at).unwrap_or(source);
         let start = before.rfind('\n').map_or(0, |end| end + 1);
-        let (number, column) = (before.matches('\n').count() + 1, before[start..].chars().count());
+        let number = before.matches('\n').count() + 1;
+        let column = before[start..].chars().count();
         let head = format!("ERROR: <input>:{number}:{}: {}", column + 1, self.message);
         let line = source[start..].split('\n').next().unwrap_or_default();
         if line.len() > RENDERED_MAX {

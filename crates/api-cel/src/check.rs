@@ -198,7 +198,8 @@ impl<'r, 'a> Checker<'r, 'a> {
             return self.report(expr.at, undeclared(name));
         };
         let bindings = &mut self.annotations.bindings;
-        let (mut matching, mut result) = (Vec::new(), None);
+        let mut matching = Vec::new();
+        let mut result = None;
         for overload in all.iter().filter(|one| one.is_method == is_method && one.parameters.len() == arguments.len()) {
             let mut variables = [None, None];
             let mut instantiate = |ty| instantiate(ty, &mut variables, bindings);
@@ -264,9 +265,11 @@ impl<'r, 'a> Checker<'r, 'a> {
     }
 
     fn map(&mut self, entries: &'r [(Expr, Element)]) -> Type<'a> {
-        let (mut keys, mut values) = (None, None);
+        let mut keys = None;
+        let mut values = None;
         for (key, value) in entries {
-            let (key, value) = (self.check(key), self.element(value));
+            let key = self.check(key);
+            let value = self.element(value);
             self.merge(&mut keys, key);
             self.merge(&mut values, value);
         }
@@ -279,7 +282,8 @@ impl<'r, 'a> Checker<'r, 'a> {
         }
         let message = Type::Named(name.clone());
         for (key, value) in entries {
-            let (field, found) = (key.as_text().unwrap_or_default(), self.element(value));
+            let field = key.as_text().unwrap_or_default();
+            let found = self.element(value);
             let expected = self.member(key.at, &message, field, Selection::Plain);
             if !self.fits(&expected, &found) {
                 let why = format!("expected type of field '{field}' is '{expected}' but provided type is '{found}'");
@@ -310,7 +314,8 @@ impl<'r, 'a> Checker<'r, 'a> {
     }
 
     fn comprehension(&mut self, expr: &Expr, parts: &'r Comprehension) -> Type<'a> {
-        let (range, outer) = (self.check(&parts.range), self.scope.len());
+        let range = self.check(&parts.range);
+        let outer = self.scope.len();
         let first = self.declare_loop_variables(parts, &range);
         let filter = parts.filter.as_ref().map(|filter| self.check(filter));
         let body = self.check(&parts.body);

@@ -51,7 +51,8 @@ struct Entries {
 
 impl Entries {
     fn union(one: Option<Self>, other: Option<Self>) -> Option<Self> {
-        let (one, other) = (one?, other?);
+        let one = one?;
+        let other = other?;
         Some(Self { key: one.key.union(other.key), value: one.value.union(other.value), ..one })
     }
 }
@@ -153,7 +154,8 @@ impl<'r> Estimator<'r, '_> {
     }
 
     fn index(&mut self, expr: &Expr, [operand, index]: [&'r Expr; 2], optional: bool) -> Node<'r> {
-        let (base, index) = (self.estimate(operand), self.estimate(index));
+        let base = self.estimate(operand);
+        let index = self.estimate(index);
         let mut item = node(sum([base.cost, index.cost, 1]), None, None);
         if !optional && !matches!(self.annotations.type_of(operand), Type::Optional(_)) {
             (item.size, item.path) = (base.entries.map(|entries| entries.value), base.path.child("@items"));
@@ -171,7 +173,9 @@ impl<'r> Estimator<'r, '_> {
     }
 
     fn conditional(&mut self, [condition, then, otherwise]: &'r [Expr; 3]) -> Node<'r> {
-        let (condition, then, otherwise) = (self.estimate(condition), self.measured(then), self.measured(otherwise));
+        let condition = self.estimate(condition);
+        let then = self.measured(then);
+        let otherwise = self.measured(otherwise);
         let size = then.size.unwrap_or(Size::UNKNOWN).union(otherwise.size.unwrap_or(Size::UNKNOWN));
         let cost = sum([condition.cost, then.cost.max(otherwise.cost)]);
         node(cost, Some(size), Entries::union(then.entries, otherwise.entries))
@@ -211,7 +215,8 @@ impl<'r> Estimator<'r, '_> {
     }
 
     fn list(&mut self, items: &'r [Element]) -> Node<'r> {
-        let (mut cost, mut values) = (LIST, None);
+        let mut cost = LIST;
+        let mut values = None;
         for item in items {
             self.element(&item.value, &mut cost, &mut values);
         }
@@ -220,7 +225,8 @@ impl<'r> Estimator<'r, '_> {
     }
 
     fn map(&mut self, all: &'r [(Expr, Element)], mut cost: u64) -> Node<'r> {
-        let (mut keys, mut values) = (None, None);
+        let mut keys = None;
+        let mut values = None;
         for (key, element) in all {
             self.element(key, &mut cost, &mut keys);
             self.element(&element.value, &mut cost, &mut values);
@@ -245,7 +251,8 @@ impl<'r> Estimator<'r, '_> {
     }
 
     fn comprehension(&mut self, expr: &Expr, parts: &'r Comprehension) -> Node<'r> {
-        let (range, outer) = (self.estimate(&parts.range), self.locals.len());
+        let range = self.estimate(&parts.range);
+        let outer = self.locals.len();
         self.declare_loop_variables(parts, &range);
         let filter = parts.filter.as_ref().map_or(0, |filter| self.estimate(filter).cost);
         let mut body = self.measured(&parts.body);

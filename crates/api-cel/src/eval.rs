@@ -92,7 +92,8 @@ impl<'a> Evaluator<'a> {
 
     fn index(&mut self, operand: &'a Expr, index: &'a Expr, optional: bool, base_cost: u64) -> Outcome {
         self.meter.charge(1)?;
-        let (operand, index) = (self.attribute(operand, base_cost)?, self.attribute(index, 0)?);
+        let operand = self.attribute(operand, base_cost)?;
+        let index = self.attribute(index, 0)?;
         self.count_access(operators::index(self.meter, &operand, &index, optional))
     }
 
@@ -256,7 +257,8 @@ impl<'a> Evaluator<'a> {
     }
 
     fn iterate(&mut self, parts: &'a Comprehension, range: &Value) -> Outcome {
-        let (mut accumulator, outer) = (Accumulator::default(), self.locals.len());
+        let mut accumulator = Accumulator::default();
+        let outer = self.locals.len();
         let mut at = 0;
         while let Some((first, second)) = bindings(range, at, parts.second.is_some())? {
             self.meter.charge(1)?;
@@ -273,7 +275,8 @@ impl<'a> Evaluator<'a> {
             }
         }
         if parts.fold == Fold::SortBy {
-            let (count, first) = (accumulator.entries.len(), accumulator.entries.first().map(|(key, _)| key));
+            let count = accumulator.entries.len();
+            let first = accumulator.entries.first().map(|(key, _)| key);
             self.meter.add_cost(if self.has_dyn_variables { 1 } else { cost::of_sort(count, first) })?;
         }
         accumulator.finish(self.meter, parts.fold)

@@ -29,7 +29,8 @@ impl FieldUsage {
     }
 
     fn record(&mut self, tree: &Expr, variables: &[&str]) {
-        let (mut base, mut path) = (tree, Vec::new());
+        let mut base = tree;
+        let mut path = Vec::new();
         while let Kind::Select { operand, field, .. } = &*base.kind {
             path.push(key(field).into_owned());
             base = operand;

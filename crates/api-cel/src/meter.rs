@@ -111,7 +111,8 @@ impl Steps {
 
     /// Runs with a meter that allows at most `limit` units of this budget.
     pub(crate) fn metered<T>(&self, limit: u64, run: impl FnOnce(&Meter<'_>) -> Outcome<T>) -> Result<T, String> {
-        let (work, cost) = (self.left().min(limit), self.cost_left().min(limit));
+        let work = self.left().min(limit);
+        let cost = self.cost_left().min(limit);
         let meter = Meter { left: Cell::new(work), cost_left: Cell::new(cost), regexes: &self.regexes };
         let outcome = run(&meter);
         self.spend(work - meter.left.get());

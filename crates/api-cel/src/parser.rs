@@ -144,7 +144,8 @@ impl<'a> Parser<'a> {
 
     /// A chain of `||` if `decisive` is true, else of `&&`. Chains are flat, so their length adds no height.
     fn logic(&mut self, decisive: bool) -> Parsed {
-        let (mut operands, mut at) = (Vec::new(), None);
+        let mut operands = Vec::new();
+        let mut at = None;
         loop {
             let operand = if decisive { self.logic(false) } else { self.binary(1) }?;
             let here = self.at();
@@ -171,7 +172,8 @@ impl<'a> Parser<'a> {
     }
 
     fn unary(&mut self) -> Parsed {
-        let (at, symbol) = (self.at(), if self.sees("!") { "!" } else { "-" });
+        let at = self.at();
+        let symbol = if self.sees("!") { "!" } else { "-" };
         let mut is_odd = false;
         while self.eat(symbol) {
             is_odd = !is_odd;
@@ -224,7 +226,8 @@ impl<'a> Parser<'a> {
 
     /// A variable, or a call of a global function.
     fn name(&mut self) -> Parsed {
-        let (at, name) = (self.at(), self.identifier()?);
+        let at = self.at();
+        let name = self.identifier()?;
         if names::is_reserved(name) {
             return Err(CompileError::new(at, format!("reserved identifier: {name}")));
         }
@@ -239,7 +242,8 @@ impl<'a> Parser<'a> {
     fn postfix(&mut self, operand: Expr) -> Parsed {
         let at = self.at();
         if self.eat("[") {
-            let (optional, index) = (self.eat("?"), self.expression()?);
+            let optional = self.eat("?");
+            let index = self.expression()?;
             self.expect("]")?;
             return node(at, Kind::Index { operand, index, optional });
         }
@@ -247,7 +251,8 @@ impl<'a> Parser<'a> {
             return self.message(&operand);
         }
         self.expect(".")?;
-        let (optional, field) = (self.eat("?"), self.identifier()?);
+        let optional = self.eat("?");
+        let field = self.identifier()?;
         if !optional && self.sees("(") { self.call(field, Some(operand)) } else { select(at, operand, field, optional) }
     }
 
@@ -265,7 +270,8 @@ impl<'a> Parser<'a> {
     }
 
     fn call(&mut self, name: &str, receiver: Option<Expr>) -> Parsed {
-        let (at, mut arguments) = (self.at(), Vec::new());
+        let at = self.at();
+        let mut arguments = Vec::new();
         self.expect("(")?;
         while !self.eat(")") {
             if !arguments.is_empty() {

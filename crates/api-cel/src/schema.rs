@@ -89,7 +89,8 @@ impl SchemaType {
             [("apiVersion", text.clone()), ("kind", text), ("metadata", metadata)]
         });
         properties.extend(implied.iter().flatten().map(|(name, one)| (*name, one)));
-        let (mut fields, mut min_bytes) = (BTreeMap::new(), 2);
+        let mut fields = BTreeMap::new();
+        let mut min_bytes = 2;
         for (name, property) in properties {
             let Some(field) = Self::of(property, false) else { continue };
             if required.contains(name) && property["default"].is_null() {

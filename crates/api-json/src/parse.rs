@@ -19,7 +19,8 @@ struct Builder {
 /// Parses JSON text. Returns `None` if it is malformed or an object repeats a key.
 #[must_use]
 pub fn parse_unique(json: &[u8]) -> Option<Value> {
-    let (mut reader, mut builder) = (serde_json::Deserializer::from_slice(json), Builder::default());
+    let mut reader = serde_json::Deserializer::from_slice(json);
+    let mut builder = Builder::default();
     let value = reader.deserialize_any(&mut builder).ok()?;
     (reader.end().is_ok() && !builder.has_duplicates).then_some(value)
 }

@@ -46,7 +46,8 @@ proptest! {
     /// Long runs outgrow the vector layout.
     #[test]
     fn changes_like_a_btree_map_and_leaves_clones_alone(steps in prop::collection::vec((0..6, KEY), 0..300)) {
-        let (mut map, mut model) = (Map::new(), BTreeMap::new());
+        let mut map = Map::new();
+let mut model = BTreeMap::new();
         let mut clones = Vec::new();
         for (number, (step, key)) in steps.into_iter().enumerate() {
             let value = Value::from(number);
@@ -112,7 +113,8 @@ fn interning_shares_equal_objects_until_they_change() {
         map.intern();
         map
     };
-    let (first, mut second) = (interned(0), interned(0));
+    let first = interned(0);
+    let mut second = interned(0);
     assert!(first.is_same(&second));
     second["interned"] = Value::Null;
     assert_eq!(first["interned"], json!({"a": [0]}));

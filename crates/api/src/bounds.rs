@@ -102,7 +102,9 @@ pub fn parse_stored(json: &[u8]) -> serde_json::Result<Value> {
 /// Replaces each object or list below [`CUT_DEPTH`] with `null`, without recursion.
 fn cut(json: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(json.len());
-    let (mut level, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut level = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     for &byte in json {
         let before = level;
         match byte {

@@ -166,6 +166,7 @@ fn start(date: Date, zone: &TimeZone) -> Option<i64> {
 
 /// If both the day and the weekday are restricted, a date needs to match only one of them.
 fn day_matches(date: Date, day: &Field, weekday: &Field) -> bool {
-    let (by_day, by_weekday) = (day.has(date.day()), weekday.has(date.weekday().to_sunday_zero_offset()));
+    let by_day = day.has(date.day());
+    let by_weekday = weekday.has(date.weekday().to_sunday_zero_offset());
     if day.is_star() || weekday.is_star() { by_day && by_weekday } else { by_day || by_weekday }
 }

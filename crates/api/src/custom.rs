@@ -85,7 +85,8 @@ pub fn stored(definition: &Value) -> Option<&'static Kind> {
 
 fn interned(definition: &Value, version: &Value, stored: Option<&'static Kind>) -> &'static Kind {
     static INTERNED: LazyLock<Mutex<HashMap<&'static str, &'static Kind>>> = LazyLock::new(Mutex::default);
-    let (spec, names) = (&definition["spec"], &definition["status"]["acceptedNames"]);
+    let spec = &definition["spec"];
+    let names = &definition["status"]["acceptedNames"];
     let stored_version = stored.map(|kind| kind.version);
     let converts = text(definition, "/spec/conversion/strategy") == "Webhook";
     let has_changed = meta::generation(definition) > 1;
@@ -113,11 +114,14 @@ fn leak_slice<T>(all: Vec<T>) -> &'static [T] {
 }
 
 fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, source: &'static str) -> &'static Kind {
-    let (spec, names) = (&definition["spec"], &definition["status"]["acceptedNames"]);
+    let spec = &definition["spec"];
+    let names = &definition["status"]["acceptedNames"];
     let name_list =
         |field: &str| leak_slice(items(names, field).iter().filter_map(Value::as_str).map(leak_str).collect());
-    let (group, plural) = (text(spec, "/group"), text(names, "/plural"));
-    let (kind, name) = (leak_str(text(names, "/kind")), leak_str(text(version, "/name")));
+    let group = text(spec, "/group");
+    let plural = text(names, "/plural");
+    let kind = leak_str(text(names, "/kind"));
+    let name = leak_str(text(version, "/name"));
     let type_name = leak_str(&type_name(group, name, kind));
     let schema = Schema::read(&version["schema"]["openAPIV3Schema"]);
     let printed = items(version, "/additionalPrinterColumns");

@@ -41,7 +41,8 @@ pub(crate) fn check<'a>(
     expected: &[Type<'a>],
 ) -> Result<Type<'a>, String> {
     compile(text, variables, extension, |_, checked| {
-        let (names, found) = (expected.iter().map(Type::full_name).collect::<Vec<_>>(), checked.ty.full_name());
+        let names = expected.iter().map(Type::full_name).collect::<Vec<_>>();
+        let found = checked.ty.full_name();
         match names.as_slice() {
             _ if expected.is_empty() || expected.contains(&checked.ty) => Ok(checked.ty.clone()),
             [name] => Err(format!("must evaluate to {name} but got {found}")),
@@ -75,7 +76,9 @@ pub(crate) fn conditions(all: &[Value], known: &[(&str, Type<'_>)], path: &Path<
     }
     let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
-        let (path, name, written) = (path.index(index), text(one, "/name"), text(one, "/expression"));
+        let path = path.index(index);
+        let name = text(one, "/name");
+        let written = text(one, "/expression");
         if written.trim().is_empty() {
             errors.required(&path.child("expression"), "");
         } else if let Err(why) = check(written, known, Extension::None, &[Type::Bool]) {

@@ -242,7 +242,8 @@ impl Errors {
         if self.is_full() {
             return;
         }
-        let (field, detail) = (path.to_string(), detail.into());
+        let field = path.to_string();
+        let detail = detail.into();
         self.1 += field.len() + detail.len() + value.as_ref().map_or(0, |value| value.to_string().len());
         self.0.push(Error { kind, field, value, detail });
     }
@@ -316,7 +317,8 @@ impl Errors {
     /// Runs a check on `new`, and ignores the errors that `old` has too. A stored object that breaks a newer rule can
     /// therefore still be updated, and an invalid value may move within its list.
     pub fn ratchet(&mut self, check: impl Fn(&Value, &mut Self), new: &Value, old: Option<&Value>) {
-        let (mut found, mut stored) = (Self::new(), Self::new());
+        let mut found = Self::new();
+        let mut stored = Self::new();
         check(new, &mut found);
         if let Some(old) = old.filter(|_| !found.is_empty()) {
             check(old, &mut stored);
@@ -357,7 +359,8 @@ mod tests {
     use super::*;
 
     fn check(add: impl FnOnce(&mut Errors, &Path<'_>), expect: &str) {
-        let (mut errors, spec) = (Errors::new(), Path::new("spec"));
+        let mut errors = Errors::new();
+        let spec = Path::new("spec");
         add(&mut errors, &spec.child("list").index(2).child("x").key("k"));
         assert_eq!(errors.to_string(), format!("spec.list[2].x[k]: {expect}"));
     }
@@ -408,7 +411,8 @@ mod tests {
     #[test]
     fn brackets_and_deduplicates_several_errors() {
         let mut errors = Errors::new();
-        let (a, b) = (Path::new("a"), Path::new("b"));
+        let a = Path::new("a");
+        let b = Path::new("b");
         errors.required(&a, "");
         errors.required(&a, "");
         assert_eq!(errors.to_string(), "a: Required value");

@@ -112,7 +112,8 @@ mod tests {
     fn drops_a_field_unless_the_stored_object_uses_it() {
         let pod =
             |container: Value| json!({ "spec": { "nodeSelector": { "stopSignal": "a" }, "containers": [container] } });
-        let (with, without) = (pod(json!({ "lifecycle": { "stopSignal": "SIGINT" } })), pod(json!({})));
+        let with = pod(json!({ "lifecycle": { "stopSignal": "SIGINT" } }));
+        let without = pod(json!({}));
         for (old, expected) in [(None, &without), (Some(&without), &without), (Some(&with), &with)] {
             let mut object = with.clone();
             drop_disabled(&POD, &mut object, old);

@@ -45,7 +45,9 @@ pub struct Parts<'a> {
 pub fn parse(key: &str) -> Option<Parts<'_>> {
     let mut segments = key.splitn(4, '/');
     let group = segments.next().filter(|group| !group.is_empty())?;
-    let (plural, namespace, name) = (segments.next()?, segments.next()?, segments.next()?);
+    let plural = segments.next()?;
+    let namespace = segments.next()?;
+    let name = segments.next()?;
     let group = if group == CORE { "" } else { group };
     (!plural.is_empty() && !name.is_empty() && !name.contains('/')).then_some(Parts { group, plural, namespace, name })
 }

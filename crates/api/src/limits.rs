@@ -24,7 +24,8 @@ pub fn fill(range: &Value, pod: &mut Value) {
     let collect = |part: &str| -> BTreeMap<String, Value> {
         items().flat_map(|item| entries(item, part)).map(|(name, amount)| (name.into(), amount.clone())).collect()
     };
-    let (requests, limits) = (collect("/defaultRequest"), collect("/default"));
+    let requests = collect("/defaultRequest");
+    let limits = collect("/default");
     let mut summary = Vec::new();
     for (list, label) in LISTS.iter().zip(["container", "init container"]) {
         let containers = pod.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut);

@@ -120,7 +120,8 @@ fn decode_entry(entry: &Value) -> Option<Entry> {
         None | Some(Value::Null) => Set::new(),
         Some(fields) => Set::from_json(fields)?,
     };
-    let (manager, api_version) = (text("manager"), text("apiVersion"));
+    let manager = text("manager");
+    let api_version = text("apiVersion");
     Some(Entry { manager, operation, api_version, time: text("time"), subresource: text("subresource"), fields })
 }
 

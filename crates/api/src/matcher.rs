@@ -117,7 +117,8 @@ impl Regexes {
         if let Some(regex) = self.compiled.get(&source) {
             return Ok(regex.clone());
         }
-        let (folding, mut reason) = (folded_classes(pattern) * CASE_FOLD_BYTES, String::new());
+        let folding = folded_classes(pattern) * CASE_FOLD_BYTES;
+        let mut reason = String::new();
         for size in REGEX_SIZE_STEPS {
             self.charge(size + folding)?;
             match RegexBuilder::new(&source).size_limit(size).dfa_size_limit(2 * size).build() {

@@ -98,7 +98,8 @@ impl Size {
     }
 
     fn of_object(map: &Map) -> Self {
-        let (note, depths) = (usize::from(map.note(SIZE)), 1 << Self::DEPTH_BITS);
+        let note = usize::from(map.note(SIZE));
+        let depths = 1 << Self::DEPTH_BITS;
         if note != 0 {
             return Self { depth: note % depths, list_objects: note / depths };
         }

@@ -36,7 +36,8 @@ pub fn validate(object: &Value, namespaced: bool, name_check: NameCheck, errors:
             errors.invalid(&METADATA.child("generateName"), generate_name, message);
         }
     }
-    let (name, path) = (meta::name(object), METADATA.child("name"));
+    let name = meta::name(object);
+    let path = METADATA.child("name");
     if name.is_empty() {
         errors.required(&path, "name or generateName is required");
     } else {
@@ -146,14 +147,16 @@ fn check_maps(object: &Value, errors: &mut Errors) {
 }
 
 fn check_owners(object: &Value, errors: &mut Errors) {
-    let (owners, path) = (meta::owner_references(object), METADATA.child("ownerReferences"));
+    let owners = meta::owner_references(object);
+    let path = METADATA.child("ownerReferences");
     let mut controller: Option<String> = None;
     for owner in owners {
         if errors.is_full() {
             return;
         }
         let field = |name: &str| owner.get(name).and_then(Value::as_str).unwrap_or_default();
-        let (api_version, kind) = (field("apiVersion"), field("kind"));
+        let api_version = field("apiVersion");
+        let kind = field("kind");
         if api_version.is_empty() || api_version.ends_with('/') || api_version.matches('/').count() > 1 {
             errors.invalid(&path.child("apiVersion"), api_version, "version must not be empty");
         }

@@ -45,7 +45,8 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
     let patch: json_patch::Patch =
         api_json::from_value(patch).map_err(|error| Status::bad_request(error.to_string()))?;
     let mut result = object.clone();
-    let (mut copied, mut budget) = (0, Budget::new());
+    let mut copied = 0;
+    let mut budget = Budget::new();
     for operation in patch.0 {
         if !quirk::tests_absence(&result, &operation) {
             let operation = quirk::allow_missing(&result, quirk::resolve_negative_indexes(&result, operation));
@@ -241,26 +242,27 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn merge_patch_is_idempotent(before in object(), patch in object()) {
-            let (mut once, bytes) = (before, patch.to_string());
-            merge(&mut once, bytes.as_bytes()).unwrap();
-            let mut duplicates = once.clone();
-            merge(&mut duplicates, bytes.as_bytes()).unwrap();
-            prop_assert_eq!(once, duplicates);
-        }
+            #[test]
+            fn merge_patch_is_idempotent(before in object(), patch in object()) {
+                let mut once = before;
+    let bytes = patch.to_string();
+                merge(&mut once, bytes.as_bytes()).unwrap();
+                let mut duplicates = once.clone();
+                merge(&mut duplicates, bytes.as_bytes()).unwrap();
+                prop_assert_eq!(once, duplicates);
+            }
 
-        #[test]
-        fn empty_merge_patch_changes_nothing(before in object()) {
-            let mut after = before.clone();
-            merge(&mut after, b"{}").unwrap();
-            prop_assert_eq!(before, after);
-        }
+            #[test]
+            fn empty_merge_patch_changes_nothing(before in object()) {
+                let mut after = before.clone();
+                merge(&mut after, b"{}").unwrap();
+                prop_assert_eq!(before, after);
+            }
 
-        #[test]
-        fn merge_patch_null_removes_field(mut before in object()) {
-            merge(&mut before, br#"{"a":null}"#).unwrap();
-            prop_assert!(before.get("a").is_none());
+            #[test]
+            fn merge_patch_null_removes_field(mut before in object()) {
+                merge(&mut before, br#"{"a":null}"#).unwrap();
+                prop_assert!(before.get("a").is_none());
+            }
         }
-    }
 }

@@ -266,7 +266,8 @@ fn write_decimal(nanos: i128, exponent_form: bool, f: &mut fmt::Formatter<'_>) -
     if nanos == 0 {
         return f.write_str("0");
     }
-    let (mut number, mut exponent) = (nanos, -9);
+    let mut number = nanos;
+    let mut exponent = -9;
     while number % 1000 == 0 && exponent < 18 {
         number /= 1000;
         exponent += 3;
@@ -279,7 +280,8 @@ fn write_decimal(nanos: i128, exponent_form: bool, f: &mut fmt::Formatter<'_>) -
 }
 
 fn write_binary(units: i128, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let (mut number, mut step) = (units, 0);
+    let mut number = units;
+    let mut step = 0;
     while number % 1024 == 0 && step + 1 < BINARY.len() {
         number /= 1024;
         step += 1;

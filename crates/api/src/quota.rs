@@ -153,7 +153,8 @@ pub fn usage_end(pod: &Value) -> Option<Timestamp> {
 fn of_pod(pod: &Value, used: &mut Amounts) {
     let spec = &*amounts::reserved_spec(pod);
     used.insert("pods".into(), number(1));
-    let (requests, limits) = (amounts::effective_requests(spec), amounts::effective_limits(spec));
+    let requests = amounts::effective_requests(spec);
+    let limits = amounts::effective_limits(spec);
     compute(requests.into_iter(), limits.into_iter(), used);
 }
 

@@ -75,7 +75,8 @@ impl Requirement {
     /// # Errors
     /// Fails if the key or a value is malformed, or the number of values is wrong for the operator.
     pub fn new(key: &str, operator: Operator, mut values: Vec<String>) -> Result<Self, SelectorError> {
-        let (mut errors, path) = (Errors::new(), Path::new("values"));
+        let mut errors = Errors::new();
+        let path = Path::new("values");
         let messages = names::qualified_name(key);
         if !messages.is_empty() {
             errors.invalid(&Path::new("key"), key, messages.join("; "));
@@ -302,7 +303,8 @@ pub fn validate_label(requirement: &Value, path: &Path<'_>, errors: &mut Errors)
 
 impl fmt::Display for Requirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (key, values) = (&self.key, self.values.join(","));
+        let key = &self.key;
+        let values = self.values.join(",");
         match self.operator {
             Operator::In => write!(f, "{key} in ({values})"),
             Operator::NotIn => write!(f, "{key} notin ({values})"),

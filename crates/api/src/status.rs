@@ -100,7 +100,8 @@ impl<'a> GroupResource<'a> {
     }
 
     fn details(self, name: &str) -> Details {
-        let (group, kind) = (self.group.to_owned(), self.resource.to_owned());
+        let group = self.group.to_owned();
+        let kind = self.resource.to_owned();
         Details { name: name.to_owned(), group, kind, ..Details::default() }
     }
 }

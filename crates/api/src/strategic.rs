@@ -157,7 +157,8 @@ fn merge_ordered(
     let Value::Array(order) = order else { return Err(BAD_ORDER) };
     let child = node.child(field);
     let key = child.patch.merge_key;
-    let (old, new) = (take_list(original, field)?, take_list(patch, field)?);
+    let old = take_list(original, field)?;
+    let new = take_list(patch, field)?;
     if let Some(new) = &new {
         check_order(new, &order, key)?;
     }
@@ -187,7 +188,8 @@ fn check_order(patch: &[Value], order: &[Value], key: Option<&str>) -> Result<()
     for item in patch.iter().filter(|item| item.get(PATCH).is_none()) {
         let id = identity(item, key)?;
         if !order.is_empty() && !rest.any(|one| identity(one, key).ok() == Some(id)) {
-            let (patch, order) = (print_list(patch), print_list(order));
+            let patch = print_list(patch);
+            let order = print_list(order);
             let message = format!("The order in patch list:\n{patch}\n doesn't match {SET_ORDER} list:\n{order}\n");
             return Err(StrategicError::Other(message));
         }
@@ -233,7 +235,8 @@ fn merge_keyed(
     budget: &mut Budget,
 ) -> Result<Vec<Value>, StrategicError> {
     let (mut merged, patch) = apply_directives(original, patch, key)?;
-    let (live, order) = (positions(&merged, Some(key)), positions(&patch, Some(key)));
+    let live = positions(&merged, Some(key));
+    let order = positions(&patch, Some(key));
     let mut changed = Positions::new();
     for change in patch {
         let id = identity(&change, Some(key))?.clone();
@@ -269,7 +272,8 @@ fn apply_directives(
     patch: Vec<Value>,
     key: &str,
 ) -> Result<(Vec<Value>, Vec<Value>), StrategicError> {
-    let (mut rest, mut replace) = (Vec::with_capacity(patch.len()), false);
+    let mut rest = Vec::with_capacity(patch.len());
+    let mut replace = false;
     let mut deleted = HashSet::new();
     for item in patch {
         let Some(directive) = item.get(PATCH) else {
@@ -296,7 +300,8 @@ fn arrange(
     live: &Positions,
     key: Option<&str>,
 ) -> Result<Vec<Value>, StrategicError> {
-    let (mut named, mut others) = (Vec::new(), Vec::new());
+    let mut named = Vec::new();
+    let mut others = Vec::new();
     for item in items {
         let id = identity(&item, key)?;
         let at_live = live.get(id).copied();

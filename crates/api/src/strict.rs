@@ -273,7 +273,9 @@ impl Walk<'_> {
             Value::Number(number) if matches!(shape, Shape::Int32 | Shape::Int64) => format!("number {number}"),
             other => json_kind(other).to_owned(),
         };
-        let (owner, fields, target) = (short_name(place.owner), fields.join("."), go_type(shape));
+        let owner = short_name(place.owner);
+        let fields = fields.join(".");
+        let target = go_type(shape);
         DecodeError::Type(format!(
             "json: cannot unmarshal {found} into Go struct field {owner}.{fields} of type {target}"
         ))
@@ -316,7 +318,8 @@ fn time(text: &str, shape: Shape) -> Result<String, DecodeError> {
     const MICRO_LAYOUT: &str = "2006-01-02T15:04:05.000000Z07:00";
     let is_micro = shape == Shape::MicroTime;
     let error = |rest: &str, expected: &str| {
-        let (layout, [text, rest]) = (if is_micro { MICRO_LAYOUT } else { LAYOUT }, [text, rest].map(gotext::quote));
+        let layout = if is_micro { MICRO_LAYOUT } else { LAYOUT };
+        let [text, rest] = [text, rest].map(gotext::quote);
         DecodeError::Type(format!("parsing time {text} as \"{layout}\": cannot parse {rest} as \"{expected}\""))
     };
     let at = meta::parse_time(text).ok_or_else(|| error(text, "2006"))?;
@@ -366,7 +369,8 @@ fn short_name(ty: &Type) -> &'static str {
 /// Returns a type's Go name, such as `v1.Pod`.
 fn go_name(ty: &'static Type) -> String {
     let mut parts = ty.name.rsplit('.');
-    let (name, package) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let name = parts.next().unwrap_or_default();
+    let package = parts.next().unwrap_or_default();
     format!("{package}.{name}")
 }
 

@@ -186,7 +186,8 @@ pub fn described_by<'a>(group: &str, version: &'a str) -> &'a str {
 /// Looks up the type of a kind. The core group is the empty string.
 #[must_use]
 pub fn of_kind(group: &str, version: &str, kind: &str) -> Option<&'static Type> {
-    let (kinds, version) = (&table().kinds, described_by(group, version));
+    let kinds = &table().kinds;
+    let version = described_by(group, version);
     let found = kinds.binary_search_by(|(known, _)| known.cmp(&(group, version, kind))).ok()?;
     Some(kinds[found].1.get())
 }

@@ -86,7 +86,8 @@ impl<'a> Validator<'_, 'a> {
     }
 
     fn format(&self, at: usize, template: &str, values: &[Element]) -> Result<(), CompileError> {
-        let (mut rest, mut count) = (template, 0);
+        let mut rest = template;
+        let mut count = 0;
         while let (_, Some(clause)) = format::next_clause(&mut rest).map_err(|why| CompileError::new(at, why))? {
             if clause.verb != '%' {
                 let missing = || CompileError::new(at, format!("index {count} out of range"));

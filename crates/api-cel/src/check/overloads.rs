@@ -144,7 +144,8 @@ pub(super) static OVERLOADS: LazyLock<BTreeMap<&str, Vec<Overload>>> = LazyLock:
         for (name, choice) in names.split_whitespace().flat_map(|name| choices.split(' ').map(move |one| (name, one))) {
             let types = signature.replace('T', choice);
             let mut parameters: Vec<_> = types.split_whitespace().filter(|word| *word != "->").map(parse).collect();
-            let (result, is_method) = (parameters.pop().unwrap_or(Type::Error), name.starts_with('.'));
+            let result = parameters.pop().unwrap_or(Type::Error);
+            let is_method = name.starts_with('.');
             all.entry(name.trim_start_matches('.')).or_default().push(Overload { is_method, parameters, result });
         }
     }

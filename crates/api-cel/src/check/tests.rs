@@ -22,7 +22,8 @@ fn check(text: &str) -> Result<(String, u64), String> {
 }
 
 fn check_with(schema: &Value, text: &str, extension: Extension) -> Result<(String, u64), String> {
-    let (this, rule) = (SchemaType::of(schema, true).unwrap(), Rule::read(text).unwrap());
+    let this = SchemaType::of(schema, true).unwrap();
+    let rule = Rule::read(text).unwrap();
     let found = rule.check(text, &[("self", this.ty()), ("oldSelf", this.ty())], extension)?;
     found.check_constants()?;
     Ok((found.ty.to_string(), found.cost(&|path| this.max_size(path))))

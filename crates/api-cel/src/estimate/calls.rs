@@ -47,7 +47,8 @@ impl<'a> Call<'_, '_, 'a> {
 
     /// The functions for which the size of the result is known.
     fn with_size(&self, parameters: &[Type<'_>]) -> Option<(u64, Size)> {
-        let (first, second) = (self.size(0), self.size(1));
+        let first = self.size(0);
+        let second = self.size(1);
         let list = |size: u64, factor| (list_operation(size, factor), Size::up_to(size));
         let pairs = first.max.saturating_mul(first.max);
         Some(match (self.name, parameters) {
@@ -86,7 +87,8 @@ impl<'a> Call<'_, '_, 'a> {
     }
 
     fn cost(&self, parameters: &[Type<'_>]) -> u64 {
-        let (first, second) = (self.size(0).max, self.size(1).max);
+        let first = self.size(0).max;
+        let second = self.size(1).max;
         let parsing = || if parameters.last() == Some(&Type::Text) { traversal(second) } else { 0 };
         match (self.name, parameters) {
             ("_==_", _) => self.library_equality().unwrap_or_else(|| traversal(first.min(second))),

@@ -25,7 +25,8 @@ pub(crate) struct Clause {
 /// Consumes the text before the next clause, and that clause if there is one.
 pub(crate) fn next_clause<'a>(rest: &mut &'a str) -> Result<(&'a str, Option<Clause>), String> {
     let Some((literal, mut clause)) = rest.split_once('%') else { return Ok((std::mem::take(rest), None)) };
-    let (invalid, mut precision) = ("could not parse formatting clause", None);
+    let invalid = "could not parse formatting clause";
+    let mut precision = None;
     if let Some(digits) = clause.strip_prefix('.') {
         clause = digits.trim_start_matches(|digit: char| digit.is_ascii_digit());
         let number = digits[..digits.len() - clause.len()].parse().ok().filter(|number| *number <= PRECISION_MAX);
@@ -62,7 +63,9 @@ pub(crate) fn check_type(verb: char, name: &str) -> Result<(), String> {
 
 pub(super) fn call(meter: &Meter<'_>, _: &str, arguments: &[Value]) -> Outcome {
     let [Value::String(template), Value::List(values)] = arguments else { return Err(Error::NoOverload) };
-    let (mut rest, mut count, mut out) = (&**template, 0, String::new());
+    let mut rest = &**template;
+    let mut count = 0;
+    let mut out = String::new();
     loop {
         let (literal, clause) = next_clause(&mut rest)?;
         out.push_str(literal);
@@ -100,7 +103,8 @@ impl Clause {
             (_, Value::Bytes(bytes)) => hex(bytes),
             _ => {
                 let number = integer(value).ok_or(Error::NoOverload)?;
-                let (sign, magnitude) = (if number < 0 { "-" } else { "" }, number.unsigned_abs());
+                let sign = if number < 0 { "-" } else { "" };
+                let magnitude = number.unsigned_abs();
                 match self.verb {
                     'd' => number.to_string(),
                     'b' => format!("{sign}{magnitude:b}"),
@@ -118,7 +122,9 @@ impl Clause {
             other => double(other),
         };
         let number: f64 = number.ok_or("error during formatting: this clause can only be used on doubles")?;
-        let (sign, magnitude, precision) = (if number < 0.0 { "-" } else { "" }, number.abs(), self.precision);
+        let sign = if number < 0.0 { "-" } else { "" };
+        let magnitude = number.abs();
+        let precision = self.precision;
         let digits = match self.verb {
             _ if number.is_nan() => "NaN".to_owned(),
             _ if number.is_infinite() => "∞".to_owned(),
@@ -132,7 +138,8 @@ impl Clause {
 }
 
 fn with_thousands_separators(digits: &str) -> String {
-    let (point, mut out) = (digits.find('.').unwrap_or(digits.len()), String::new());
+    let point = digits.find('.').unwrap_or(digits.len());
+    let mut out = String::new();
     for (at, digit) in digits.char_indices() {
         out.extend((at > 0 && at < point && (point - at).is_multiple_of(3)).then_some(',').into_iter().chain([digit]));
     }

@@ -69,7 +69,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
 
 fn parse_range(text: &str) -> Option<(IpAddr, u8)> {
     let (address, length) = text.split_once('/')?;
-    let (address, bits) = (parse_address(address)?, length.parse::<u8>().ok()?);
+    let address = parse_address(address)?;
+    let bits = length.parse::<u8>().ok()?;
     (bits <= if address.is_ipv4() { 32 } else { 128 } && bits.to_string() == length).then_some((address, bits))
 }
 

@@ -51,7 +51,8 @@ impl Semver {
         let is_valid = build.iter().chain(&prerelease).all(|parts| parts.split('.').all(is_identifier))
             && !prerelease.is_some_and(|parts| parts.split('.').any(has_leading_zero));
         let may_be_short = normalize && build.or(prerelease).is_none();
-        let (mut parts, mut numbers) = (core.split('.'), [0; 3]);
+        let mut parts = core.split('.');
+        let mut numbers = [0; 3];
         for number in &mut numbers {
             let part = parts.next().or(may_be_short.then_some("0"))?;
             *number = part.parse().ok().filter(|_| normalize || !has_leading_zero(part))?;

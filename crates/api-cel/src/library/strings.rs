@@ -96,7 +96,9 @@ fn index(text: &str, offset: Option<usize>) -> Value {
 
 fn find_all<'a>(meter: &Meter<'_>, text: &'a str, pattern: &str, limit: usize) -> Outcome<Vec<&'a str>> {
     let compiled = meter.regex(pattern)?;
-    let (mut matches, mut found, mut end) = (compiled.regex.find_iter(text), Vec::new(), 0);
+    let mut matches = compiled.regex.find_iter(text);
+    let mut found = Vec::new();
+    let mut end = 0;
     while found.len() < limit {
         // Each search may read all the remaining text, even if its match is short.
         meter.charge(compiled.search_cost(text.len() - end))?;

@@ -86,7 +86,8 @@ pub(crate) fn parse_schema_duration(text: &str) -> Option<i64> {
         (&["w", "wk"], "week", 7 * 86_400 * SECOND),
     ];
     parse_duration(text).or_else(|| {
-        let (mut rest, mut total) = (text, None::<i64>);
+        let mut rest = text;
+        let mut total = None::<i64>;
         while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
             let number = &rest[start..];
             rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit());

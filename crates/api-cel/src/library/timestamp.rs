@@ -38,7 +38,8 @@ impl Timestamp {
         let offset = match zone.strip_prefix(['+', '-']) {
             None if zone == "Z" => 0,
             Some(digits) if fits(digits, "00:00") => {
-                let (hours, minutes): (i32, i32) = (digits[..2].parse().ok()?, digits[3..].parse().ok()?);
+                let hours: i32 = digits[..2].parse().ok()?;
+                let minutes: i32 = digits[3..].parse().ok()?;
                 let sign = if zone.starts_with('-') { -1 } else { 1 };
                 (hours <= 24 && minutes <= 60).then_some(sign * (hours * 3600 + minutes * 60))?
             }
@@ -77,7 +78,8 @@ impl Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ((year, local), minutes) = (self.local(None), self.offset.abs() / 60);
+        let (year, local) = self.local(None);
+        let minutes = self.offset.abs() / 60;
         write!(f, "{year:04}-{:02}-{:02}T{}", local.month(), local.day(), local.time())?;
         match self.offset {
             0 => f.write_str("Z"),

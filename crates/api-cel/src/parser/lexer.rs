@@ -21,7 +21,8 @@ pub(super) enum Token<'a> {
 
 /// The tokens with their byte offsets. The last one is [`Token::End`].
 pub(super) fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, CompileError> {
-    let (mut all, mut rest) = (Vec::new(), source);
+    let mut all = Vec::new();
+    let mut rest = source;
     loop {
         rest = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
         let at = source.len() - rest.len();
@@ -92,7 +93,8 @@ fn number(text: &str) -> Option<(Token<'_>, usize)> {
 /// A string or bytes literal. `text` starts at the opening quote.
 fn string(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Value, usize), String> {
     let quote = &text[..if text.starts_with("'''") || text.starts_with(r#"""""#) { 3 } else { 1 }];
-    let (mut rest, mut content) = (&text[quote.len()..], Vec::new());
+    let mut rest = &text[quote.len()..];
+    let mut content = Vec::new();
     while !rest.starts_with(quote) {
         let next = rest.chars().next().filter(|next| quote.len() == 3 || !matches!(next, '\n' | '\r'));
         let next = next.ok_or("unterminated string")?;

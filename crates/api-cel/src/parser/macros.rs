@@ -44,17 +44,21 @@ impl Macro {
                 _ => return Err(CompileError::new(first.at, "invalid argument to has() macro")),
             },
             Self::Bind(mode) => {
-                let (second, body) = (next()?, next()?);
+                let second = next()?;
+                let body = next()?;
                 let (name, value) = if mode == Binding::Plain { (first, second) } else { (second, first) };
                 Kind::Bind { name: variable(&name)?, value, body, mode }
             }
             Self::Filter => {
-                let (body, filter) = (next()?, next().ok());
-                let (range, first) = (first, variable(&body)?);
+                let body = next()?;
+                let filter = next().ok();
+                let range = first;
+                let first = variable(&body)?;
                 Kind::Comprehension(Comprehension { fold: Fold::List, range, first, second: None, filter, body })
             }
             Self::Comprehension { fold, two_variables } => {
-                let (range, first) = (first, variable(&next()?)?);
+                let range = first;
+                let first = variable(&next()?)?;
                 let second = if two_variables { Some(variable(&next()?)?) } else { None };
                 let (body, filter) = match (next()?, next()) {
                     (filter, Ok(body)) => (body, Some(filter)),

@@ -138,7 +138,8 @@ impl Class {
     }
 
     fn add_unicode(&mut self, rest: &mut &str, is_negated: bool) -> Result<(), String> {
-        let (whole, after) = (*rest, &rest[2..]);
+        let whole = *rest;
+        let after = &rest[2..];
         let parts = after.strip_prefix('{').map_or_else(|| after.split_at_checked(1), |inner| inner.split_once('}'));
         let (name, after) = parts.ok_or_else(|| error("invalid character class range", whole))?;
         let is_negated = is_negated != name.starts_with('^');

@@ -101,21 +101,24 @@ fn types_of_exponential_size_are_cut_off() {
 
 #[test]
 fn large_sets_are_compared_and_merged_in_linear_time() {
-    let (left, right) = (Datum::set((0..20_000).map(Datum::int)), Datum::list((0..20_000).rev().map(Datum::int)));
+    let left = Datum::set((0..20_000).map(Datum::int));
+    let right = Datum::list((0..20_000).rev().map(Datum::int));
     let rule = Rule::read("left == right && size(left + right) == size(left)").unwrap();
     assert_eq!(rule.evaluate(&[("left", &left), ("right", &right)], &Steps::new(BUDGET)), Ok(Datum::bool(true)));
 }
 
 #[test]
 fn evaluations_share_a_budget() {
-    let (rule, steps) = (Rule::read("lists.range(900).size()").unwrap(), Steps::new(2000));
+    let rule = Rule::read("lists.range(900).size()").unwrap();
+    let steps = Steps::new(2000);
     assert_eq!([(); 4].map(|()| rule.evaluate(&[], &steps).is_ok()), [true, true, false, false]);
     assert!(steps.is_exhausted());
 }
 
 #[test]
 fn the_deepest_expressions_fit_in_half_the_stack_of_a_worker() {
-    let (nesting, height) = (NESTING_MAX as usize, HEIGHT_MAX as usize);
+    let nesting = NESTING_MAX as usize;
+    let height = HEIGHT_MAX as usize;
     let deep_value = format!("[1]{}", ".map(a, [a])".repeat(DEPTH_MAX as usize - 2));
     let deep_regex = format!("'a'.matches('{}a{}')", "(b|c".repeat(32), ")*".repeat(32));
     // The text before and after the innermost expression, that expression, and how many levels are legal.
@@ -213,10 +216,12 @@ fn memory_is_bounded_by_the_counted_cost() {
         "[a]",
         "1e308",
     ];
-    let (inputs, functions) = (Inputs::new(), library::FUNCTIONS.keys().copied().collect::<Vec<_>>());
+    let inputs = Inputs::new();
+    let functions = library::FUNCTIONS.keys().copied().collect::<Vec<_>>();
     let mut given = HashSet::new();
     inputs.0.iter().for_each(|(_, value)| _ = allocated(&value.0, &mut given));
-    let (mut cancelled, mut largest) = (0, 0);
+    let mut cancelled = 0;
+    let mut largest = 0;
     for seed in 1..=24_u64 {
         let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let mut chain = format!("[{}]", random.pick(&["text", "numbers", "words", "table"]));

@@ -56,7 +56,9 @@ pub(super) fn definition(resource: &Resource, dialect: Dialect) -> Option<(Strin
 fn simplify(schema: &mut Value) {
     let Some(fields) = schema.as_object_mut() else { return };
     let is_free = |name: &str| fields.get(name) == Some(&Value::Bool(true));
-    let (either, free, null) = (is_free("x-kubernetes-int-or-string"), is_free(PRESERVE), is_free("nullable"));
+    let either = is_free("x-kubernetes-int-or-string");
+    let free = is_free(PRESERVE);
+    let null = is_free("nullable");
     if either || free || null {
         fields.retain(|name, _| name.starts_with("x-") || name == "description");
     }

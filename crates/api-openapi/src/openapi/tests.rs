@@ -167,7 +167,8 @@ fn custom_kinds_have_common_fields() {
             "status": { "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }] },
         }));
         let resources = [Resource::from(kinds[0])];
-        let (two, three) = (v2(&resources, "v1.36.0"), v3(&resources, "v1.36.0"));
+        let two = v2(&resources, "v1.36.0");
+        let three = v3(&resources, "v1.36.0");
         [&two["definitions"], &three["components"]["schemas"]].map(|all| all["com.example.v1.Note"].clone())
     };
     for schema in definitions(json!({ "type": "object", "properties": { "text": { "type": "string" } } })) {

@@ -44,13 +44,17 @@ fn merge_lists(live: &[Value], config: &[Value], node: Node) -> Vec<Value> {
     let name = |(index, item): (usize, &Value)| element(item, index, node);
     let left: Vec<String> = live.iter().enumerate().map(name).collect();
     let right: Vec<String> = config.iter().enumerate().map(name).collect();
-    let (in_live, in_config) = (group(live, node), group(config, node));
+    let in_live = group(live, node);
+    let in_config = group(config, node);
     let mut shared: VecDeque<&String> = right.iter().filter(|one| in_live.contains_key(*one)).collect();
     let mut next = shared.pop_front();
-    let (mut l, mut r, mut done) = (0, 0, BTreeSet::new());
+    let mut l = 0;
+    let mut r = 0;
+    let mut done = BTreeSet::new();
     let mut merged = Vec::with_capacity(live.len().max(config.len()));
     while l < left.len() || r < right.len() {
-        let (ours, theirs) = (left.get(l), right.get(r));
+        let ours = left.get(l);
+        let theirs = right.get(r);
         if let Some(ours) = ours {
             if Some(ours) != theirs && !in_config.contains_key(ours) {
                 merged.push(live[l].clone());
@@ -90,7 +94,8 @@ pub(super) fn find_ambiguous_item(config: &Value, node: Node) -> Option<(String,
             find_ambiguous_item(value, node.child(name)).map(|(below, why)| (format!(".{name}{below}"), why))
         }),
         Value::Array(items) => {
-            let (mut seen, has_keys) = (BTreeSet::new(), matches!(node.kind, Kind::Set(_) | Kind::Keyed(..)));
+            let mut seen = BTreeSet::new();
+            let has_keys = matches!(node.kind, Kind::Set(_) | Kind::Keyed(..));
             items.iter().enumerate().find_map(|(index, item)| {
                 let name = element(item, index, node);
                 let (below, why) = if item.is_null() && matches!(node.kind, Kind::Keyed(..)) {

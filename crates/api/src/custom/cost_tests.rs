@@ -11,7 +11,9 @@ use crate::kinds::device_class::DEVICE_CLASS;
 fn validate(schema: &Value, spec: Value) -> (String, u64) {
     let schema = json!({ "type": "object", "properties": { "spec": schema } });
     assert_eq!(schema_errors(&schema), "");
-    let (schema, steps, mut errors) = (Schema::read(&schema), values::budget(), Errors::new());
+    let schema = Schema::read(&schema);
+    let steps = values::budget();
+    let mut errors = Errors::new();
     let mut object = json!({ "spec": spec });
     prune::default(&mut object, &schema);
     values::check(&object, None, &schema, None, &steps, &mut errors);

@@ -27,7 +27,8 @@ const NAMES: [&str; 4] = ["plural", "singular", "kind", "listKind"];
 
 /// Validates a CRD.
 pub(crate) fn check(definition: &Value, errors: &mut Errors) {
-    let (group, plural) = (text(definition, "/spec/group"), text(definition, "/spec/names/plural"));
+    let group = text(definition, "/spec/group");
+    let plural = text(definition, "/spec/names/plural");
     if meta::name(definition) != format!("{plural}.{group}") {
         let why = "must be spec.names.plural+\".\"+spec.group";
         errors.invalid(&Path::new("metadata").child("name"), meta::name(definition), why);
@@ -77,7 +78,8 @@ fn check_group(definition: &Value, group: &str, errors: &mut Errors) {
 /// Validates the syntax of the names that are set.
 fn check_names(all: &Value, path: &Path<'_>, errors: &mut Errors) {
     for field in NAMES {
-        let (name, is_kind) = (text(&all[field], ""), matches!(field, "kind" | "listKind"));
+        let name = text(&all[field], "");
+        let is_kind = matches!(field, "kind" | "listKind");
         let wrong = names::dns1035_label(&if is_kind { name.to_lowercase() } else { name.to_owned() });
         if !name.is_empty() && !wrong.is_empty() {
             let mixed = if is_kind { "may have mixed case, but should otherwise match: " } else { "" };
@@ -100,7 +102,8 @@ fn check_names(all: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_versions(definition: &Value, errors: &mut Errors) {
-    let (versions, path) = (items(definition, "/spec/versions"), SPEC.child("versions"));
+    let versions = items(definition, "/spec/versions");
+    let path = SPEC.child("versions");
     if versions.iter().filter(|version| is_true(version, "/storage")).count() != 1 {
         errors.invalid(&path, Value::from(versions), "must have exactly one version marked as storage version");
     }
@@ -131,9 +134,11 @@ fn check_stored_versions(definition: &Value, errors: &mut Errors) {
 /// Validates `spec.conversion`.
 fn check_conversion(conversion: &Value, errors: &mut Errors) {
     let path = SPEC.child("conversion");
-    let (strategy, allowed) = (text(conversion, "/strategy"), ["None", "Webhook"]);
+    let strategy = text(conversion, "/strategy");
+    let allowed = ["None", "Webhook"];
     let client = conversion.pointer("/webhook/clientConfig").filter(|client| client.is_object());
-    let (at, reviews) = (path.child("webhookClientConfig"), path.child("conversionReviewVersions"));
+    let at = path.child("webhookClientConfig");
+    let reviews = path.child("conversionReviewVersions");
     let review_versions = items(conversion, "/webhook/conversionReviewVersions");
     match (strategy, client) {
         ("Webhook", None) => errors.required(&at, "required when strategy is set to Webhook"),
@@ -164,13 +169,15 @@ pub(crate) fn check_update(new: &Value, old: &Value, errors: &mut Errors) {
         ("/spec/names/kind", established),
     ];
     for (pointer, _) in fixed.iter().filter(|(pointer, fixed)| *fixed && new.pointer(pointer) != old.pointer(pointer)) {
-        let (names, path) = (SPEC.child("names"), pointer.rsplit('/').next().unwrap_or_default());
+        let names = SPEC.child("names");
+        let path = pointer.rsplit('/').next().unwrap_or_default();
         let parent = if pointer.contains("/names/") { &names } else { &SPEC };
         errors.invalid(&parent.child(path), text(new, pointer), WHY);
     }
     // Charts create the CRD with a placeholder, which a controller replaces later.
     let bundle_of = |crd: &Value| text(crd, "/spec/conversion/webhook/clientConfig/caBundle").to_owned();
-    let (bundle, conversion) = (bundle_of(new), SPEC.child("conversion"));
+    let bundle = bundle_of(new);
+    let conversion = SPEC.child("conversion");
     if established && parts::is_bundle(&bundle_of(old)) && !parts::is_bundle(&bundle) {
         let why = "unable to load root certificates: unable to parse bytes as PEM block";
         errors.invalid(&conversion.child("webhookClientConfig").child("caBundle"), bundle, why);

@@ -18,7 +18,8 @@ pub(super) fn warning(definition: &Value, version: &Value) -> Option<String> {
     if !own.is_empty() {
         return Some(own.to_owned());
     }
-    let (group, kind) = (text(definition, "/spec/group"), text(definition, "/spec/names/kind"));
+    let group = text(definition, "/spec/group");
+    let kind = text(definition, "/spec/names/kind");
     let name = text(version, "/name");
     let is_current = |other: &&Value| is_true(other, "/served") && !is_true(other, "/deprecated");
     let others = items(definition, "/spec/versions").iter().filter(is_current).map(|other| text(other, "/name"));

@@ -200,7 +200,8 @@ fn is_rgb_color(text: &str) -> bool {
 
 /// Returns a UUID's version digit, and whether it has the standard variant. Each hyphen is optional.
 fn uuid_version(text: &str) -> Option<(u8, bool)> {
-    let (mut rest, mut first) = (text, [0; 5]);
+    let mut rest = text;
+    let mut first = [0; 5];
     for (index, length) in [8, 4, 4, 4, 12].into_iter().enumerate() {
         let unread = rest.strip_prefix('-').filter(|_| index > 0).unwrap_or(rest);
         let (group, after) = unread.split_at_checked(length).filter(|(group, _)| is_hex(group))?;

@@ -78,7 +78,8 @@ pub(super) fn status(kind: &'static str, type_name: &'static str) -> Subresource
 }
 
 fn only_status(new: &mut Value, old: &Value) {
-    let (status, managed) = (new.get("status").cloned(), meta::get(new).and_then(|m| m.get("managedFields")).cloned());
+    let status = new.get("status").cloned();
+    let managed = meta::get(new).and_then(|m| m.get("managedFields")).cloned();
     let version = meta::resource_version(new).to_owned();
     *new = old.clone();
     meta::set(new, "managedFields", managed);

@@ -115,7 +115,8 @@ fn steps(mut rest: &str) -> Option<Vec<Step>> {
 
 /// Returns the position of the matching `]`, ignoring brackets in quotes.
 fn closing(text: &str) -> Option<usize> {
-    let (mut quote, mut depth) = (None, 0);
+    let mut quote = None;
+    let mut depth = 0;
     for (at, letter) in text.char_indices() {
         match (quote, letter) {
             (Some(open), letter) if open == letter => quote = None,

@@ -30,7 +30,9 @@ pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors
         return;
     }
     if errors.0.iter().any(|error| BLOCKING.contains(&error.kind)) {
-        let (kind, field, value) = (Kind::Invalid, "<nil>".to_owned(), Some(Value::Null));
+        let kind = Kind::Invalid;
+        let field = "<nil>".to_owned();
+        let value = Some(Value::Null);
         errors.0.push(Error { kind, field, value, detail: NOT_CHECKED.to_owned() });
         return;
     }
@@ -158,7 +160,8 @@ fn datum(value: &Value, schema: &Schema, is_resource: bool, seen: &FieldUsage, s
             }
         }
         Value::Object(fields) => {
-            let (free, is_map) = (Schema::default(), schema.additional.is_some() && schema.properties.is_empty());
+            let free = Schema::default();
+            let is_map = schema.additional.is_some() && schema.properties.is_empty();
             // A null field counts as absent.
             let present = fields.iter().filter(|(_, value)| is_map || !value.is_null());
             let entries = present.filter_map(|(name, value)| {

@@ -63,7 +63,8 @@ pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut E
 }
 
 fn level(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
-    let (kind, flag) = (text(schema, "/type"), |name: &str| schema.get(name) == Some(&Value::Bool(true)));
+    let kind = text(schema, "/type");
+    let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
     for name in UNSUPPORTED.iter().filter(|name| schema.get(**name).is_some()) {
         errors.forbidden(&at.child(name), format!("{name} is not supported"));
     }
@@ -108,9 +109,12 @@ fn pattern(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
 
 /// Checks that a schema has a type, and that the root and embedded resources are objects.
 fn typed(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
-    let (kind, flag) = (text(schema, "/type"), |name: &str| schema.get(name) == Some(&Value::Bool(true)));
-    let (free, either) = (flag("x-kubernetes-preserve-unknown-fields"), flag("x-kubernetes-int-or-string"));
-    let (embedded, path) = (flag("x-kubernetes-embedded-resource"), at.child("type"));
+    let kind = text(schema, "/type");
+    let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
+    let free = flag("x-kubernetes-preserve-unknown-fields");
+    let either = flag("x-kubernetes-int-or-string");
+    let embedded = flag("x-kubernetes-embedded-resource");
+    let path = at.child("type");
     if embedded && !free && schema.get("properties").is_none() {
         let why =
             "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";

@@ -121,7 +121,8 @@ impl Validation {
         let variables = [("self", &subject.this), ("oldSelf", &old)];
         let path = subject.path.copied().unwrap_or(Path::new("<nil>"));
         let mut fail = |detail: String| errors.invalid(&path, subject.type_name, detail);
-        let (stop, name) = ("no further validation rules will be run due to call cost exceeds limit", self.name());
+        let stop = "no further validation rules will be run due to call cost exceeds limit";
+        let name = self.name();
         match self.rule.evaluate(&variables, steps) {
             _ if steps.is_exhausted() => {
                 fail(OVER_BUDGET.to_owned());

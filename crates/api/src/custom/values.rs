@@ -85,7 +85,8 @@ fn walk(
     }
     if !has_type(value, schema.json_type) {
         if let Some(at) = at {
-            let (found, expected) = (name(value), schema.json_type.name());
+            let found = name(value);
+            let expected = schema.json_type.name();
             errors.type_invalid(
                 at,
                 found,

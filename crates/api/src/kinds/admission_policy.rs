@@ -175,7 +175,8 @@ fn prepare_create(policy: &mut Value, _: &Ctx) {
 
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
-    let (generation, types) = (meta::generation(new), type_check::built_in(new));
+    let generation = meta::generation(new);
+    let types = type_check::built_in(new);
     if let Some(status) = child(new, "status") {
         status.insert("observedGeneration", generation.into());
         status.insert("typeChecking", types);

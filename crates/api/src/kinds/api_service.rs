@@ -98,7 +98,8 @@ fn prepare_create(one: &mut Value, ctx: &Ctx) {
 }
 
 fn validate(one: &Value, errors: &mut Errors) {
-    let (group, version) = (text(one, "/spec/group"), text(one, "/spec/version"));
+    let group = text(one, "/spec/group");
+    let version = text(one, "/spec/version");
     let expected = name_of(group, version);
     if meta::name(one) != expected {
         let why = format!("must be `spec.version+\".\"+spec.group`: {expected:?}");
@@ -117,7 +118,8 @@ fn validate(one: &Value, errors: &mut Errors) {
             errors.invalid(&SPEC.child(field), number, format!("must be positive and less than {most}"));
         }
     }
-    let (bundle, skip_verify) = (text(one, "/spec/caBundle"), is_true(one, "/spec/insecureSkipTLSVerify"));
+    let bundle = text(one, "/spec/caBundle");
+    let skip_verify = is_true(one, "/spec/insecureSkipTLSVerify");
     match one.pointer("/spec/service").filter(|service| service.is_object()) {
         Some(service) => remote(service, !bundle.is_empty() && skip_verify, errors),
         None => {

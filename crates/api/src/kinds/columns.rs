@@ -98,8 +98,10 @@ pub fn age(time: &str, now: Timestamp) -> String {
 #[must_use]
 pub fn human_duration(millis: i64) -> String {
     let seconds = millis / 1000;
-    let (minutes, hours) = (seconds / 60, seconds / 3600);
-    let (days, years) = (hours / 24, hours / 24 / 365);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = hours / 24;
+    let years = hours / 24 / 365;
     match seconds {
         ..-1 => "<invalid>".to_owned(),
         -1 => "0s".to_owned(),

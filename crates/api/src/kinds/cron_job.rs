@@ -153,7 +153,8 @@ fn spec(object: &Value, old: Option<&Value>, errors: &mut Errors) {
 }
 
 fn schedule(object: &Value, old: Option<&Value>, errors: &mut Errors) {
-    let (path, schedule) = (SPEC.child("schedule"), text(object, "/spec/schedule"));
+    let path = SPEC.child("schedule");
+    let schedule = text(object, "/spec/schedule");
     if schedule.is_empty() {
         return errors.required(&path, "");
     }
@@ -196,7 +197,8 @@ fn time_zone(object: &Value, errors: &mut Errors) {
 }
 
 fn template(object: &Value, errors: &mut Errors) {
-    let (none, path) = (Value::Null, SPEC.child("jobTemplate"));
+    let none = Value::Null;
+    let path = SPEC.child("jobTemplate");
     let path = path.child("spec");
     let spec = object.pointer("/spec/jobTemplate/spec").unwrap_or(&none);
     job::validate::spec(spec, &path, errors);

@@ -125,9 +125,11 @@ fn validate_ratcheted(driver: &Value, errors: &mut Errors) {
 }
 
 fn tokens(requests: &[Value], errors: &mut Errors) {
-    let (mut seen, parent) = (BTreeSet::new(), SPEC.child("tokenRequests"));
+    let mut seen = BTreeSet::new();
+    let parent = SPEC.child("tokenRequests");
     for (index, request) in requests.iter().enumerate() {
-        let (path, audience) = (parent.index(index), text(request, "/audience"));
+        let path = parent.index(index);
+        let audience = text(request, "/audience");
         if !seen.insert(audience) {
             errors.duplicate(&path.child("audience"), audience);
             continue;

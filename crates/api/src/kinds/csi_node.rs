@@ -39,9 +39,11 @@ const NODE_ID_MAX: usize = 256;
 
 fn validate(node: &Value, errors: &mut Errors) {
     let spec = Path::new("spec");
-    let (parent, mut seen) = (spec.child("drivers"), BTreeSet::new());
+    let parent = spec.child("drivers");
+    let mut seen = BTreeSet::new();
     for (index, one) in items(node, "/spec/drivers").iter().enumerate() {
-        let (path, name) = (parent.index(index), text(one, "/name"));
+        let path = parent.index(index);
+        let name = text(one, "/name");
         driver(name, &path.child("name"), errors);
         match text(one, "/nodeID") {
             "" => errors.required(&path.child("nodeID"), ""),

@@ -36,7 +36,8 @@ fn validate(capacity: &Value, errors: &mut Errors) {
     if let Some(topology) = capacity.get("nodeTopology") {
         selector::validate(topology, &Path::new("nodeTopology"), errors);
     }
-    let (class, path) = (text(capacity, "/storageClassName"), Path::new("storageClassName"));
+    let class = text(capacity, "/storageClassName");
+    let path = Path::new("storageClassName");
     names::dns1123_subdomain(class).into_iter().for_each(|why| errors.invalid(&path, class, why));
     let amount = capacity.get("capacity").and_then(|amount| Quantity::from_json(amount).ok());
     if let Some(amount) = amount.filter(|amount| amount.nanos() < 0) {

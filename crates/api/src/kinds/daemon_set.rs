@@ -147,7 +147,8 @@ fn validate(object: &Value, errors: &mut Errors) {
 }
 
 fn validate_strategy(object: &Value, errors: &mut Errors) {
-    let (at, empty) = (SPEC.child("updateStrategy"), json!({}));
+    let at = SPEC.child("updateStrategy");
+    let empty = json!({});
     let strategy = object.pointer("/spec/updateStrategy").unwrap_or(&empty);
     match (text(strategy, "/type"), strategy.get("rollingUpdate").filter(|rolling| rolling.is_object())) {
         ("OnDelete", _) => {}
@@ -159,7 +160,8 @@ fn validate_strategy(object: &Value, errors: &mut Errors) {
 
 /// Exactly one of `maxUnavailable` and `maxSurge` must be non-zero.
 fn validate_rolling(rolling: &Value, errors: &mut Errors) {
-    let (strategy, nothing) = (SPEC.child("updateStrategy"), Value::from(0));
+    let strategy = SPEC.child("updateStrategy");
+    let nothing = Value::from(0);
     let at = strategy.child("rollingUpdate");
     let value = |field: &str| rolling.get(field).unwrap_or(&nothing);
     let fields = ["maxUnavailable", "maxSurge"];

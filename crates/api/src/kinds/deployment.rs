@@ -131,7 +131,8 @@ fn validate(object: &Value, errors: &mut Errors) {
 }
 
 fn validate_strategy(object: &Value, errors: &mut Errors) {
-    let (at, empty) = (SPEC.child("strategy"), json!({}));
+    let at = SPEC.child("strategy");
+    let empty = json!({});
     let strategy = object.pointer("/spec/strategy").unwrap_or(&empty);
     let rolling = strategy.get("rollingUpdate").filter(|rolling| rolling.is_object());
     match (text(strategy, "/type"), rolling) {
@@ -149,10 +150,12 @@ fn validate_strategy(object: &Value, errors: &mut Errors) {
 }
 
 fn validate_rolling(rolling: &Value, errors: &mut Errors) {
-    let (strategy, nothing) = (SPEC.child("strategy"), Value::from(0));
+    let strategy = SPEC.child("strategy");
+    let nothing = Value::from(0);
     let at = strategy.child("rollingUpdate");
     let value = |field: &str| rolling.get(field).unwrap_or(&nothing);
-    let (unavailable, surge) = (value("maxUnavailable"), value("maxSurge"));
+    let unavailable = value("maxUnavailable");
+    let surge = value("maxSurge");
     percent::validate(unavailable, &at.child("maxUnavailable"), errors);
     percent::validate(surge, &at.child("maxSurge"), errors);
     if percent::plain(unavailable) == 0 && percent::plain(surge) == 0 {

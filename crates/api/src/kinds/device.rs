@@ -58,7 +58,8 @@ pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
             errors.required(&path, "");
             continue;
         };
-        let (path, source) = (path.child("expression"), text(cel, "/expression"));
+        let path = path.child("expression");
+        let source = text(cel, "/expression");
         if source.len() > TEXT_MAX {
             errors.too_long(&path, TEXT_MAX);
             continue;
@@ -150,7 +151,9 @@ pub(super) fn fully_qualified(name: &str, path: &Path<'_>, errors: &mut Errors) 
 
 /// Validates a device taint.
 pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (key, value, effect) = (text(taint, "/key"), text(taint, "/value"), text(taint, "/effect"));
+    let key = text(taint, "/key");
+    let value = text(taint, "/value");
+    let effect = text(taint, "/effect");
     names::qualified_name(key).into_iter().for_each(|why| errors.invalid(&path.child("key"), key, why));
     names::label_value(value).into_iter().for_each(|why| errors.invalid(&path.child("value"), value, why));
     match effect {
@@ -164,7 +167,9 @@ pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
 pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
     for (index, one) in all.iter().enumerate() {
         let path = path.index(index);
-        let (key, value, effect) = (text(one, "/key"), text(one, "/value"), text(one, "/effect"));
+        let key = text(one, "/key");
+        let value = text(one, "/value");
+        let effect = text(one, "/effect");
         if !key.is_empty() {
             names::qualified_name(key).into_iter().for_each(|why| errors.invalid(&path.child("key"), key, why));
         }
@@ -185,7 +190,8 @@ pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates `bindingConditions` and `bindingFailureConditions`.
 pub(super) fn binding(of: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (required, failed) = (items(of, "/bindingConditions"), items(of, "/bindingFailureConditions"));
+    let required = items(of, "/bindingConditions");
+    let failed = items(of, "/bindingFailureConditions");
     for (field, all) in [("bindingConditions", required), ("bindingFailureConditions", failed)] {
         let path = path.child(field);
         let names = || bounded(all, CONDITIONS_MAX, &path, &mut Errors::new()).iter().filter_map(Value::as_str);

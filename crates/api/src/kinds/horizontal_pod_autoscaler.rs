@@ -143,7 +143,8 @@ fn target(spec: &Value, status: Option<&Value>) -> String {
     let Some((field, _)) = SOURCES.iter().find(|(_, sort)| *sort == text(spec, "/type")) else {
         return "<unknown type>".to_owned();
     };
-    let (goal, now) = (&spec[field]["target"], status.map(|status| &status[field]["current"]));
+    let goal = &spec[field]["target"];
+    let now = status.map(|status| &status[field]["current"]);
     let of = |value: Option<&Value>, name: &str| value.and_then(|value| value.get(name)).map(plain);
     let is_resource = field.ends_with("esource");
     let (name, unit, after) = match (of(Some(goal), "averageValue").is_some(), is_resource) {

@@ -85,7 +85,8 @@ fn prepare_update(new: &mut Value, old: &Value) {
 }
 
 fn validate(class: &Value, errors: &mut Errors) {
-    let (controller, path) = (text(class, "/spec/controller"), SPEC.child("controller"));
+    let controller = text(class, "/spec/controller");
+    let path = SPEC.child("controller");
     if controller.len() > CONTROLLER_MAX {
         errors.too_long(&path, CONTROLLER_MAX);
     }
@@ -93,7 +94,8 @@ fn validate(class: &Value, errors: &mut Errors) {
     let path = SPEC.child("parameters");
     let Some(parameters) = given(class) else { return };
     check_reference(parameters, &path, errors);
-    let (namespace, at) = (parameters.get("namespace").and_then(Value::as_str), path.child("namespace"));
+    let namespace = parameters.get("namespace").and_then(Value::as_str);
+    let at = path.child("namespace");
     match (text(parameters, "/scope"), namespace) {
         ("Namespace", None) => errors.required(&at, "`parameters.scope` is set to 'Namespace'"),
         ("Namespace", Some(name)) => {

@@ -135,7 +135,8 @@ fn state(job: &Value) -> &'static str {
 }
 
 fn completions(job: &Value) -> String {
-    let (succeeded, parallel) = (count(job, "/status/succeeded"), count(job, "/spec/parallelism"));
+    let succeeded = count(job, "/status/succeeded");
+    let parallel = count(job, "/spec/parallelism");
     match job.pointer("/spec/completions").and_then(Value::as_i64) {
         Some(desired) => format!("{succeeded}/{desired}"),
         None if parallel > 1 => format!("{succeeded}/1 of {parallel}"),
@@ -210,7 +211,8 @@ fn prepare_create(job: &mut Value, _: &Ctx) {
 /// Generates the selector and labels that tie pods to this Job. Values set by the user are left for validation to
 /// check.
 fn generate_selector(job: &mut Value) {
-    let (uid, name) = (Value::from(meta::uid(job)), Value::from(meta::name(job)));
+    let uid = Value::from(meta::uid(job));
+    let name = Value::from(meta::name(job));
     let Some(spec) = job.get_mut("spec") else { return };
     if child(spec, "template").is_none() || child(&mut spec["template"], "metadata").is_none() {
         return;
@@ -253,7 +255,8 @@ pub(super) fn name_warnings(object: &Value) -> Vec<String> {
 
 /// Adds the warnings for a Job spec at `path`.
 pub(super) fn spec_warnings(spec: &Value, path: &crate::field::Path<'_>, messages: &mut Vec<String>) {
-    let (completions, parallel) = (count(spec, "/completions"), count(spec, "/parallelism"));
+    let completions = count(spec, "/completions");
+    let parallel = count(spec, "/parallelism");
     if text(spec, "/completionMode") == "Indexed" && completions > MANY_COMPLETIONS && parallel > MANY_PARALLEL {
         messages.push(format!(
             "{path}: In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \

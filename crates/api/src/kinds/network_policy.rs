@@ -94,7 +94,8 @@ fn validate(policy: &Value, errors: &mut Errors) {
             all.enumerate().for_each(|(index, peer)| check_peer(peer, &side.index(index), errors));
         }
     }
-    let (types, path) = (items(policy, "/spec/policyTypes"), SPEC.child("policyTypes"));
+    let types = items(policy, "/spec/policyTypes");
+    let path = SPEC.child("policyTypes");
     if types.len() > DIRECTIONS.len() {
         errors.invalid(&path, Value::from(types), "may not specify more than two policyTypes");
         return;

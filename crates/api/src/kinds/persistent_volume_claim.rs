@@ -160,7 +160,8 @@ fn pair_sources(spec: &mut Map) {
 
 fn warnings(claim: &Value) -> Vec<String> {
     let mut messages = warnings::annotations(claim, &[(CLASS_ANNOTATION, "v1.8", "storageClassName")]);
-    let (spec, empty) = (Path::new("spec"), json!({}));
+    let spec = Path::new("spec");
+    let empty = json!({});
     spec_warnings(claim.get("spec").unwrap_or(&empty), &spec, &mut messages);
     messages
 }
@@ -172,7 +173,8 @@ pub(super) fn spec_warnings(spec: &Value, path: &Path<'_>, messages: &mut Vec<St
         let amount = spec.pointer(&format!("/resources/{part}/storage"));
         let amount = amount.and_then(|amount| Quantity::from_json(amount).ok());
         if let Some(amount) = amount.filter(|amount| amount.milli_value() % 1000 != 0) {
-            let (path, amount) = (path.child(part), amount.to_string());
+            let path = path.child(part);
+            let amount = amount.to_string();
             messages.push(format!(
                 "{}: fractional byte value {amount:?} is invalid, must be an integer",
                 path.key("storage")

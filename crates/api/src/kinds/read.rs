@@ -10,7 +10,8 @@ use crate::field::{Errors, Path};
 #[must_use]
 pub fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     crate::bounds::count_read();
-    let (mut found, mut rest) = (object, pointer);
+    let mut found = object;
+    let mut rest = pointer;
     while let (Value::Object(fields), Some(path)) = (found, rest.strip_prefix('/')) {
         let (name, after) = path.split_at(path.bytes().position(|byte| b"/~".contains(&byte)).unwrap_or(path.len()));
         if after.starts_with('~') {

@@ -96,7 +96,8 @@ fn validate(slice: &Value, errors: &mut Errors) {
     }
     if let Some(selector) = spec.get("nodeSelector").filter(|selector| items(selector, "/nodeSelectorTerms").len() != 1)
     {
-        let (path, terms) = (SPEC.child("nodeSelector"), selector["nodeSelectorTerms"].clone());
+        let path = SPEC.child("nodeSelector");
+        let terms = selector["nodeSelectorTerms"].clone();
         errors.invalid(&path.child("nodeSelectorTerms"), terms, "must have exactly one node selector term");
     }
     let why = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
@@ -115,7 +116,8 @@ fn validate(slice: &Value, errors: &mut Errors) {
 }
 
 fn devices(spec: &Value, errors: &mut Errors) {
-    let (path, all) = (SPEC.child("devices"), items(spec, "/devices"));
+    let path = SPEC.child("devices");
+    let all = items(spec, "/devices");
     let is_rich = |one: &Value| !items(one, "/taints").is_empty() || !items(one, "/consumesCounters").is_empty();
     let most = DEVICES_MAX[usize::from(all.iter().any(is_rich))];
     let per_device = spec["perDeviceNodeSelection"] == true;

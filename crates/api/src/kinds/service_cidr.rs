@@ -108,7 +108,9 @@ fn validate(range: &Value, errors: &mut Errors) {
 /// CIDRs are immutable, but one of the other IP family may be appended to enable dual-stack Services.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     const WHY: &str = "field is immutable";
-    let (path, is, was) = (SPEC.child("cidrs"), ranges(new), ranges(old));
+    let path = SPEC.child("cidrs");
+    let is = ranges(new);
+    let was = ranges(old);
     if is.len() != was.len() && (was.len(), is.len()) != (1, 2) {
         return errors.invalid(&path, items(new, "/spec/cidrs").to_vec(), WHY);
     }
@@ -133,7 +135,8 @@ mod tests {
             let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
             assert_eq!(messages, expect, "{old:?} {new:?}");
         };
-        let (four, six) = ("10.43.0.0/16", "fd00:43::/112");
+        let four = "10.43.0.0/16";
+        let six = "fd00:43::/112";
         check(&[four], &[four], &[]);
         check(&[four], &[four, six], &[]);
         check(&[four, six], &[four], &[r#"spec.cidrs: Invalid value: ["10.43.0.0/16"]: field is immutable"#]);

@@ -159,7 +159,8 @@ fn default(class: &mut Value) {
 }
 
 fn warnings(class: &Value) -> Vec<String> {
-    let (mut messages, root) = (Vec::new(), Path::new("allowedTopologies"));
+    let mut messages = Vec::new();
+    let root = Path::new("allowedTopologies");
     for (index, term) in items(class, "/allowedTopologies").iter().enumerate() {
         let path = root.index(index);
         let list = path.child("matchLabelExpressions");

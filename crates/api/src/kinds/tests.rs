@@ -158,7 +158,8 @@ fn validates_roles_and_bindings() {
 
 #[test]
 fn new_namespace_is_active_with_finalizer() {
-    let (kind, now) = (&namespace::NAMESPACE, Timestamp::UNIX_EPOCH);
+    let kind = &namespace::NAMESPACE;
+    let now = Timestamp::UNIX_EPOCH;
     let mut object = json!({ "metadata": { "name": "a" }, "status": { "phase": "Odd" } });
     (kind.hooks.prepare_create)(&mut object, &Ctx { now });
     assert_eq!(
@@ -319,8 +320,8 @@ fn validates_status_written_by_other_controllers() {
     let conditions = |condition: Value| json!({ "conditions": [condition] });
     let standard = json!({ "type": "A", "status": "True", "lastTransitionTime": "2001-02-03T04:05:06Z" });
     let warning = json!({ "typeChecking": { "expressionWarnings": [{ "fieldRef": " ", "warning": "w" }] } });
-    let (policy, crd) =
-        (&admission_policy::VALIDATING_ADMISSION_POLICY, &custom_resource_definition::CUSTOM_RESOURCE_DEFINITION);
+    let policy = &admission_policy::VALIDATING_ADMISSION_POLICY;
+    let crd = &custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
     let rows = [
         (&api_service::API_SERVICE, conditions(json!({ "type": "A", "status": "Yes" })), "conditions[0].status"),
         (&flow_control::FLOW_SCHEMA, conditions(json!({ "status": "True" })), "conditions[0].type"),

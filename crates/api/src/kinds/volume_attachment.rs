@@ -109,7 +109,8 @@ fn validate_errors(attachment: &Value, errors: &mut Errors) {
     const MESSAGE_MAX: usize = 1024;
     let status = Path::new("status");
     for field in ["attachError", "detachError"] {
-        let (error, path) = (&attachment["status"][field], status.child(field));
+        let error = &attachment["status"][field];
+        let path = status.child(field);
         if text(error, "/message").len() > MESSAGE_MAX {
             errors.too_long(&path.child("message"), MESSAGE_MAX);
         }

@@ -115,7 +115,8 @@ fn validate_ratcheted(object: &Value, errors: &mut Errors) {
         if let Some(policy) = webhook["reinvocationPolicy"].as_str().filter(|policy| !POLICIES.contains(policy)) {
             errors.not_supported(&path.child("reinvocationPolicy"), policy, POLICIES);
         }
-        let (path, mut seen) = (path.child("admissionReviewVersions"), BTreeSet::new());
+        let path = path.child("admissionReviewVersions");
+        let mut seen = BTreeSet::new();
         for (index, version) in items(webhook, "/admissionReviewVersions").iter().filter_map(Value::as_str).enumerate()
         {
             let wrong =
@@ -135,7 +136,8 @@ fn validate(object: &Value, errors: &mut Errors) {
     let parent = Path::new("webhooks");
     let mut known = BTreeSet::new();
     for (index, webhook) in items(object, "/webhooks").iter().enumerate() {
-        let (path, name) = (parent.index(index), text(webhook, "/name"));
+        let path = parent.index(index);
+        let name = text(webhook, "/name");
         if !known.insert(name) {
             errors.duplicate(&path.child("name"), name);
         }

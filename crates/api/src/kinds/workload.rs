@@ -145,7 +145,8 @@ pub(super) const REPLICATED: SelectorMessages = SelectorMessages {
 
 /// Validates the selector and template of a workload whose pods run until they are deleted.
 pub(super) fn validate_pods(object: &Value, messages: &SelectorMessages, errors: &mut Errors) {
-    let (at, raw_selector) = (SPEC.child("selector"), object.pointer("/spec/selector").filter(|one| one.is_object()));
+    let at = SPEC.child("selector");
+    let raw_selector = object.pointer("/spec/selector").filter(|one| one.is_object());
     match raw_selector {
         None if messages.required => errors.required(&at, ""),
         None => {}
@@ -172,7 +173,8 @@ fn is_empty_selector(raw_selector: &Value) -> bool {
 
 /// Validates the template of a workload whose pods run until they are deleted. The selector must match its labels.
 pub(super) fn validate_template(object: &Value, selector: &selector::Labels, kind: &str, errors: &mut Errors) {
-    let (at, empty) = (SPEC.child("template"), json!({}));
+    let at = SPEC.child("template");
+    let empty = json!({});
     let template = object.pointer("/spec/template").unwrap_or(&empty);
     let labels: Vec<(&str, &str)> = meta::labels(template).collect();
     if !selector.is_everything() && !selector.matches(&labels) {
@@ -181,7 +183,8 @@ pub(super) fn validate_template(object: &Value, selector: &selector::Labels, kin
         errors.invalid(&at.child("metadata").child("labels"), own, why);
     }
     template::validate(template, &at, errors);
-    let (spec, policy) = (at.child("spec"), text(template, "/spec/restartPolicy"));
+    let spec = at.child("spec");
+    let policy = text(template, "/spec/restartPolicy");
     if policy != "Always" {
         errors.not_supported(&spec.child("restartPolicy"), policy, &["Always"]);
     }

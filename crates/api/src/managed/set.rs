@@ -112,7 +112,8 @@ impl Set {
                 None => _ = self.0.insert(element, theirs.clone()),
                 Some(ours) if ours == theirs => {}
                 Some(_) => {
-                    let (mut entry, theirs) = (self.take(element), Entry::from(theirs.clone()));
+                    let mut entry = self.take(element);
+                    let theirs = Entry::from(theirs.clone());
                     entry.member |= theirs.member;
                     entry.below.extend(&theirs.below);
                     self.attach(element, entry);
@@ -126,7 +127,8 @@ impl Set {
     pub fn difference(&self, other: &Self) -> Self {
         let mut left = self.clone();
         for element in self.common(other) {
-            let (ours, theirs) = (self.entry(element), other.entry(element));
+            let ours = self.entry(element);
+            let theirs = other.entry(element);
             let entry = Entry { member: ours.member && !theirs.member, below: ours.below.difference(&theirs.below) };
             if entry.member != ours.member || !entry.below.0.is_same(&ours.below.0) {
                 left.0.remove(element);
@@ -141,7 +143,8 @@ impl Set {
     pub fn intersection(&self, other: &Self) -> Self {
         let mut both = Self::new();
         for element in self.common(other) {
-            let (ours, theirs) = (self.entry(element), other.entry(element));
+            let ours = self.entry(element);
+            let theirs = other.entry(element);
             let below = ours.below.intersection(&theirs.below);
             both.attach(element, Entry { member: ours.member && theirs.member, below });
         }
@@ -165,7 +168,8 @@ impl Set {
     }
 
     fn map_below(&self, parents: &[&str], rule: &dyn Fn(&[&str]) -> bool) -> Self {
-        let (mut mapped, mut path) = (Self::new(), parents.to_vec());
+        let mut mapped = Self::new();
+        let mut path = parents.to_vec();
         for (element, entry) in self.entries() {
             path.push(element);
             let member = entry.member || rule(&path);

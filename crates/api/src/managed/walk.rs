@@ -94,7 +94,8 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
     match node.kind {
         Kind::Object(_) | Kind::Map(_) if !both_empty && maps(old) && maps(new) => {
             let fields = |value: Option<&'a Value>| value.and_then(Value::as_object);
-            let (before, after) = (fields(old), fields(new));
+            let before = fields(old);
+            let after = fields(new);
             let get = |map: Option<&'a Map>, name: &str| map?.get(name);
             let kept = before.into_iter().flatten().map(|(name, old)| (name, Some(old), get(after, name)));
             let added = after.into_iter().flatten().filter(|(name, _)| get(before, name).is_none());
@@ -120,11 +121,13 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
 }
 
 fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Node, delta: &mut Delta) {
-    let (before, after) = (group(items(old), node), group(items(new), node));
+    let before = group(items(old), node);
+    let after = group(items(new), node);
     let added = after.keys().filter(|element| !before.contains_key(*element));
     for element in before.keys().chain(added) {
         let none = Vec::new();
-        let (old, new) = (before.get(element).unwrap_or(&none), after.get(element).unwrap_or(&none));
+        let old = before.get(element).unwrap_or(&none);
+        let new = after.get(element).unwrap_or(&none);
         let mut item = Delta::default();
         if old.len() <= 1 && new.len() <= 1 {
             item = compare_at(old.first().copied(), new.first().copied(), node.item());

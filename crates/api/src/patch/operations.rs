@@ -75,29 +75,31 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            cases: 3_000,
-            rng_seed: prop::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::default()
-        })]
+            #![proptest_config(ProptestConfig {
+                cases: 3_000,
+                rng_seed: prop::test_runner::RngSeed::Fixed(1),
+                ..ProptestConfig::default()
+            })]
 
-        #[test]
-        fn agrees_with_the_json_patch_crate(
-            start in document(),
-            value in document(),
-            op in "add|remove|replace|move|copy|test",
-            [from, path] in ["(/(a|0|1|00|-|~1)){0,2}"; 2],
-        ) {
-            let operation = json!({"op": op, "from": from, "path": path, "value": value});
-            let operation: PatchOperation = serde_json::from_value(operation).unwrap();
-            let (mut ours, mut theirs) = (Value::from(start.clone()), start.clone());
-            let expected = json_patch::patch(&mut theirs, std::slice::from_ref(&operation)).ok();
-            prop_assert_eq!(apply(&mut ours, operation).map(|()| ours), expected.map(|()| theirs.into()));
+            #[test]
+            fn agrees_with_the_json_patch_crate(
+                start in document(),
+                value in document(),
+                op in "add|remove|replace|move|copy|test",
+                [from, path] in ["(/(a|0|1|00|-|~1)){0,2}"; 2],
+            ) {
+                let operation = json!({"op": op, "from": from, "path": path, "value": value});
+                let operation: PatchOperation = serde_json::from_value(operation).unwrap();
+                let mut ours = Value::from(start.clone());
+    let mut theirs = start.clone();
+                let expected = json_patch::patch(&mut theirs, std::slice::from_ref(&operation)).ok();
+                prop_assert_eq!(apply(&mut ours, operation).map(|()| ours), expected.map(|()| theirs.into()));
 
-            let (mut ours, mut theirs) = (Value::from(start.clone()), start);
-            json_patch::merge(&mut theirs, &value);
-            merge(&mut ours, &value.into());
-            prop_assert_eq!(ours, Value::from(theirs));
+                let mut ours = Value::from(start.clone());
+    let mut theirs = start;
+                json_patch::merge(&mut theirs, &value);
+                merge(&mut ours, &value.into());
+                prop_assert_eq!(ours, Value::from(theirs));
+            }
         }
-    }
 }

@@ -45,7 +45,9 @@ pub enum DecodeError {
 /// Fails if the body is not a single encoded object of a built-in kind.
 pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     let envelope = body.strip_prefix(MAGIC).ok_or(DecodeError::NotProtobuf)?;
-    let (mut api_version, mut kind, mut raw) = (String::new(), String::new(), &[][..]);
+    let mut api_version = String::new();
+    let mut kind = String::new();
+    let mut raw = &[][..];
     for field in Reader::new(envelope) {
         match field? {
             (1, value) => (api_version, kind) = type_meta(value.bytes()?)?,
@@ -84,7 +86,8 @@ fn keep_bytes(secret: &[u8], object: &mut Map) -> Result<(), DecodeError> {
 }
 
 fn type_meta(bytes: &[u8]) -> Result<(String, String), DecodeError> {
-    let (mut api_version, mut kind) = (String::new(), String::new());
+    let mut api_version = String::new();
+    let mut kind = String::new();
     for field in Reader::new(bytes) {
         match field? {
             (1, value) => api_version = value.text()?,
@@ -173,7 +176,8 @@ fn list_message(element: Shape, bytes: &[u8], depth: usize) -> Result<Value, Dec
 
 fn map_entry(element: Shape, wrapped: bool, bytes: &[u8], depth: usize) -> Result<(String, Value), DecodeError> {
     // An omitted key or value is empty.
-    let (mut key, mut content) = (String::new(), wire::Value::Bytes(&[]));
+    let mut key = String::new();
+    let mut content = wire::Value::Bytes(&[]);
     for part in Reader::new(bytes) {
         match part? {
             (1, value) => key = value.text()?,
@@ -223,7 +227,8 @@ fn part<'a>(value: &wire::Value<'a>, field_number: u32) -> Result<Option<wire::V
 fn time(bytes: &[u8], micros: bool) -> Result<Value, DecodeError> {
     let value = wire::Value::Bytes(bytes);
     let number = |field| part(&value, field)?.map_or(Ok(0), |value| value.number());
-    let (seconds, nanos) = (number(1)? as i64, number(2)? as i32);
+    let seconds = number(1)? as i64;
+    let nanos = number(2)? as i32;
     if (seconds, nanos) == (0, 0) {
         return Ok(Value::Null);
     }

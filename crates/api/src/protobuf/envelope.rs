@@ -24,7 +24,8 @@ const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 /// Encodes an object with its envelope. Returns `None` if its `apiVersion` and `kind` are not built in.
 #[must_use]
 pub fn encode(object: &Value) -> Option<Vec<u8>> {
-    let (api_version, kind) = (meta::api_version(object), meta::kind(object));
+    let api_version = meta::api_version(object);
+    let kind = meta::kind(object);
     let raw = match (api_version, kind) {
         ("meta.k8s.io/v1", "PartialObjectMetadata") => partial(object),
         _ => message(ty(api_version, kind)?, object),

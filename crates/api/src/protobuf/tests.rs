@@ -85,7 +85,8 @@ fn embedded_messages_are_flat_in_json() {
 
 /// Asserts an object's encoding against bytes derived by hand from the API's `.proto` files.
 fn check_written(object: Value, raw: &[u8]) {
-    let (api_version, kind) = (object["apiVersion"].as_str().expect("said"), object["kind"].as_str().expect("said"));
+    let api_version = object["apiVersion"].as_str().expect("said");
+    let kind = object["kind"].as_str().expect("said");
     let written = encode(&object).expect("a known kind");
     assert_eq!(written, [body(api_version, kind, raw), b"\x1a\0\x22\0".to_vec()].concat(), "{object}");
     assert_eq!(decode(&written), Ok(object));

@@ -86,7 +86,8 @@ pub(super) fn add_by_extended_resource(lookup: &dyn Lookup, claim: &Value, now: 
 /// Returns the pod for which a claim was generated. Any client can set the annotation and the owner, so at most one
 /// claim per pod qualifies: the one in the pod's status or, until the status is written, its only generated claim.
 fn generated_for(lookup: &dyn Lookup, claim: &Value) -> Option<Arc<Value>> {
-    let (namespace, name) = (meta::namespace(claim), meta::name(claim));
+    let namespace = meta::namespace(claim);
+    let name = meta::name(claim);
     let owner = generated_claim_owner(claim)?;
     let pod = lookup.get(&POD, namespace, text(owner, "/name")).filter(|pod| owner["uid"] == meta::uid(pod))?;
     let is_rival = |other: &Arc<Value>| {

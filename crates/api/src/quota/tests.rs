@@ -172,10 +172,8 @@ fn claims_count_in_total_and_per_class() {
     assert_eq!(used(claim("", "1Gi")), plain);
     let mut given = claim("gold", "1Gi");
     given["status"] = json!({ "allocatedResources": { "storage": "2Gi" } });
-    let (count, size) = (
-        "gold.storageclass.storage.k8s.io/persistentvolumeclaims",
-        "gold.storageclass.storage.k8s.io/requests.storage",
-    );
+    let count = "gold.storageclass.storage.k8s.io/persistentvolumeclaims";
+    let size = "gold.storageclass.storage.k8s.io/requests.storage";
     let expect = json!({
         "count/persistentvolumeclaims": "1", "persistentvolumeclaims": "1", "requests.storage": "2Gi", count: "1", size: "2Gi",
     });
@@ -244,7 +242,8 @@ fn device_claims_count_toward_extended_resource_unless_their_pod_does() {
         total_usage(&Objects(objects), &RESOURCE_CLAIM, &claim, NOW)[GPU].to_string()
     };
     let recorded = |name: &str| json!({ "extendedResourceClaimStatus": { "resourceClaimName": name } });
-    let (generated, second) = (|| claim("c", "u", "true"), || Some(claim("d", "u", "true")));
+    let generated = || claim("c", "u", "true");
+    let second = || Some(claim("d", "u", "true"));
     assert!(tracks(&RESOURCE_CLAIM, GPU) && !tracks(&RESOURCE_CLAIM, "requests.hugepages-2Mi"));
     assert_eq!(used(generated(), json!({}), None), "1");
     assert_eq!(used(generated(), recorded("c"), second()), "1");

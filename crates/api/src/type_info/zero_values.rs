@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn templates_get_no_zeros() {
         let templates = ["io.k8s.api.core.v1.PodTemplateSpec", "io.k8s.api.core.v1.PersistentVolumeClaim"];
-        let (mut waiting, mut seen) = (templates.map(|name| ty(name).expect(name)).to_vec(), BTreeSet::new());
+        let mut waiting = templates.map(|name| ty(name).expect(name)).to_vec();
+        let mut seen = BTreeSet::new();
         while let Some(ty) = waiting.pop() {
             assert!(!has_zeros(ty), "{}", ty.name);
             waiting

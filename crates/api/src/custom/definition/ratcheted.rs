@@ -11,9 +11,11 @@ use crate::{gotext, names};
 
 /// Validates the versions. As in `version`, a field that is identical in all of them is reported once.
 pub(crate) fn check(definition: &Value, errors: &mut Errors) {
-    let (versions, parent) = (items(definition, "/spec/versions"), SPEC.child("versions"));
+    let versions = items(definition, "/spec/versions");
+    let parent = SPEC.child("versions");
     let is_shared = |field: &str| versions.windows(2).all(|two| two[0].get(field) == two[1].get(field));
-    let (shared_columns, shared_schema) = (is_shared("additionalPrinterColumns"), is_shared("schema"));
+    let shared_columns = is_shared("additionalPrinterColumns");
+    let shared_schema = is_shared("schema");
     for (index, version) in versions.iter().enumerate() {
         let own = parent.index(index);
         deprecation_warning(version, &own.child("deprecationWarning"), errors);
@@ -22,7 +24,8 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
         }
         if !shared_schema || index == 0 {
             let at = if shared_schema { SPEC.child("validation") } else { own.child("schema") };
-            let (root, at) = (&version["schema"]["openAPIV3Schema"], at.child("openAPIV3Schema"));
+            let root = &version["schema"]["openAPIV3Schema"];
+            let at = at.child("openAPIV3Schema");
             if root["nullable"] == true {
                 errors.forbidden(&at.child("nullable"), "nullable cannot be true at the root");
             }
@@ -50,7 +53,8 @@ fn deprecation_warning(version: &Value, at: &Path<'_>, errors: &mut Errors) {
 }
 
 fn review_versions(definition: &Value, errors: &mut Errors) {
-    let (conversion, mut seen) = (SPEC.child("conversion"), BTreeSet::new());
+    let conversion = SPEC.child("conversion");
+    let mut seen = BTreeSet::new();
     let list = conversion.child("conversionReviewVersions");
     let versions = items(definition, "/spec/conversion/webhook/conversionReviewVersions");
     for (index, version) in versions.iter().filter_map(Value::as_str).enumerate() {

@@ -21,7 +21,8 @@ pub(super) fn check_all(versions: &[Value], errors: &mut Errors) {
     let is_shared = |field: &&str| versions.windows(2).all(|two| two[0].get(*field) == two[1].get(*field));
     let fields = ["subresources", "additionalPrinterColumns", "selectableFields", "schema"];
     let shared: Vec<&str> = fields.into_iter().filter(is_shared).collect();
-    let (alike, steps) = (|field: &str| shared.contains(&field), values::budget());
+    let alike = |field: &str| shared.contains(&field);
+    let steps = values::budget();
     for (index, version) in versions.iter().enumerate() {
         let own = parent.index(index);
         let wrong = names::dns1035_label(text(version, "/name"));
@@ -41,7 +42,8 @@ pub(super) fn check_all(versions: &[Value], errors: &mut Errors) {
 }
 
 fn schema(version: &Value, own: &Path<'_>, shared: Option<usize>, steps: &Steps, errors: &mut Errors) {
-    let (own, common) = (own.child("schema"), SPEC.child("validation"));
+    let own = own.child("schema");
+    let common = SPEC.child("validation");
     match (version.pointer("/schema/openAPIV3Schema"), shared) {
         (None, _) => errors.required(&own.child("openAPIV3Schema"), "schemas are required"),
         (Some(written), None) => structural::check(written, &own.child("openAPIV3Schema"), steps, errors),
@@ -57,7 +59,8 @@ fn scale(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (field, below, needed) in
         [("specReplicasPath", ".spec", true), ("statusReplicasPath", ".status", true), ("labelSelectorPath", "", false)]
     {
-        let (json_path, path) = (text(scale, &format!("/{field}")), path.child(field));
+        let json_path = text(scale, &format!("/{field}"));
+        let path = path.child(field);
         if json_path.is_empty() && needed {
             errors.required(&path, "");
         } else if !json_path.is_empty() && !json_path.starts_with('.') {
@@ -79,7 +82,9 @@ fn columns(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     const FORMATS: &[&str] = &["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
     let parent = path.child("additionalPrinterColumns");
     for (index, column) in items(version, "/additionalPrinterColumns").iter().enumerate() {
-        let (path, sort, format) = (parent.index(index), text(column, "/type"), text(column, "/format"));
+        let path = parent.index(index);
+        let sort = text(column, "/type");
+        let format = text(column, "/format");
         if text(column, "/name").is_empty() {
             errors.required(&path.child("name"), "");
         }
@@ -99,13 +104,15 @@ fn columns(version: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn selectable(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     const KINDS: &[&str] = &["boolean", "integer", "string"];
-    let (all, parent) = (items(version, "/selectableFields"), path.child("selectableFields"));
+    let all = items(version, "/selectableFields");
+    let parent = path.child("selectableFields");
     if all.len() > SELECTABLE_MAX {
         errors.too_many(&parent, all.len(), SELECTABLE_MAX);
     }
     let mut seen = std::collections::BTreeSet::new();
     for (index, field) in all.iter().enumerate() {
-        let (json_path, own) = (text(field, "/jsonPath"), parent.index(index));
+        let json_path = text(field, "/jsonPath");
+        let own = parent.index(index);
         let path = own.child("jsonPath");
         if json_path.is_empty() {
             errors.required(&path, "");

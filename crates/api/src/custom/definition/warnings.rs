@@ -19,7 +19,8 @@ pub(crate) fn has_new(new: &Value, old: &Value) -> bool {
 
 fn unrecognized_formats(definition: &Value) -> BTreeSet<&str> {
     let roots = items(definition, "/spec/versions").iter().map(|version| &version["schema"]["openAPIV3Schema"]);
-    let (mut pending, mut found) = (Vec::from_iter(roots), BTreeSet::new());
+    let mut pending = Vec::from_iter(roots);
+    let mut found = BTreeSet::new();
     while let Some(schema) = pending.pop() {
         let format = text(schema, "/format");
         if !format.is_empty() && !formats::is_recognized(format, text(schema, "/type")) {

@@ -136,7 +136,8 @@ fn rule(one: &Value, this: &SchemaType, at: &Path<'_>, nesting: &Nesting<'_>, to
             false => Err(wrong_type.to_owned()),
         })
     };
-    let (source, path) = (text(one, "/rule"), at.child("rule"));
+    let source = text(one, "/rule");
+    let path = at.child("rule");
     if source.trim().is_empty() {
         return errors.required(&path, "rule is not specified");
     }
@@ -226,7 +227,8 @@ mod tests {
 
     #[test]
     fn estimates_accept_and_reject_as_upstream_does() {
-        let (text, short) = (json!({ "type": "string" }), json!({ "type": "string", "maxLength": 63 }));
+        let text = json!({ "type": "string" });
+        let short = json!({ "type": "string", "maxLength": 63 });
         let labels = json!({ "type": "object", "maxProperties": 4096, "additionalProperties": short });
         let list = |most: u64| json!({ "type": "array", "maxItems": most, "items": text });
         let object = json!({ "type": "object", "properties": { "namespace": text } });

@@ -11,7 +11,8 @@ use crate::names;
 
 /// Validates a policy or a binding.
 pub(super) fn check(object: &Value, errors: &mut Errors) {
-    let (spec, path) = (&object["spec"], Path::new("spec"));
+    let spec = &object["spec"];
+    let path = Path::new("spec");
     param_kind(&spec["paramKind"], &path.child("paramKind"), errors);
     for matcher in ["matchConstraints", "matchResources"] {
         let path = path.child(matcher);
@@ -42,7 +43,8 @@ fn param_kind(kind: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid(&path.child(field), value, format!("{prefix}{}", wrong.join(",")));
         }
     };
-    let (api_version, name) = (text(kind, "/apiVersion"), text(kind, "/kind"));
+    let api_version = text(kind, "/apiVersion");
+    let name = text(kind, "/kind");
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     report("apiVersion", group, "", names::dns1123_subdomain(group));
     match version {

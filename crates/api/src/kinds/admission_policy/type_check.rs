@@ -70,12 +70,14 @@ pub fn check_types(policy: &mut Value, kinds: &[&Kind], definition_of: &dyn Fn(&
 }
 
 fn warnings(policy: &Value, kinds: &[&Kind], definition_of: &dyn Fn(&Kind) -> Option<Value>) -> Value {
-    let (version, name) = (text(policy, "/spec/paramKind/apiVersion"), text(policy, "/spec/paramKind/kind"));
+    let version = text(policy, "/spec/paramKind/apiVersion");
+    let name = text(policy, "/spec/paramKind/kind");
     let parameters = kinds.iter().find(|kind| kind.kind == name && kind.api_version() == version);
     let parameters = parameters.and_then(|kind| Resource::of(kind, definition_of));
     let scope = |kind: &Kind| Some(Scope::new(policy, kind, Resource::of(kind, definition_of)?, parameters.as_ref()));
     let scopes: Vec<Scope<'_>> = matched_kinds(policy, kinds).into_iter().filter_map(scope).collect();
-    let (mut all, mut bytes) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
     for (index, one) in items(policy, "/spec/validations").iter().enumerate() {
         for field in ["expression", "messageExpression"] {
             let Some(source) = one[field].as_str().filter(|_| bytes < WARNING_BYTES_MAX) else { continue };

@@ -22,7 +22,8 @@ const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge", "Una
 /// Validates a ValidatingAdmissionPolicy.
 pub(super) fn validating(policy: &Value, errors: &mut Errors) {
     let scope = common(policy, errors);
-    let (rules, annotations) = (items(policy, "/spec/validations"), items(policy, "/spec/auditAnnotations"));
+    let rules = items(policy, "/spec/validations");
+    let annotations = items(policy, "/spec/auditAnnotations");
     if rules.is_empty() && annotations.is_empty() {
         let why = "validations or auditAnnotations must contain at least one item";
         ["validations", "auditAnnotations"].iter().for_each(|field| errors.required(&SPEC.child(field), why));
@@ -36,7 +37,8 @@ pub(super) fn validating(policy: &Value, errors: &mut Errors) {
     }
     let mut seen = BTreeSet::new();
     for (index, note) in annotations.iter().enumerate() {
-        let (path, key) = (path.index(index), text(note, "/key"));
+        let path = path.index(index);
+        let key = text(note, "/key");
         let whole = format!("{}/{key}", meta::name(policy));
         names::qualified_name(&whole)
             .into_iter()
@@ -70,14 +72,16 @@ fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) 
 pub(super) fn mutating(policy: &Value, errors: &mut Errors) {
     let scope = common(policy, errors);
     check_mutating_operations(policy, "/spec/matchConstraints/resourceRules", "matchConstraints", errors);
-    let (path, all) = (SPEC.child("mutations"), items(policy, "/spec/mutations"));
+    let path = SPEC.child("mutations");
+    let all = items(policy, "/spec/mutations");
     if all.is_empty() {
         errors.required(&path, "mutations must contain at least one item");
     }
     for (index, one) in all.iter().enumerate() {
         mutation(one, &scope, &path.index(index), errors);
     }
-    let (again, allowed) = (text(policy, "/spec/reinvocationPolicy"), ["IfNeeded", "Never"]);
+    let again = text(policy, "/spec/reinvocationPolicy");
+    let allowed = ["IfNeeded", "Never"];
     if again.is_empty() {
         errors.required(&SPEC.child("reinvocationPolicy"), "");
     } else if !allowed.contains(&again) {
@@ -118,7 +122,8 @@ fn check_mutating_operations(of: &Value, pointer: &str, parent: &str, errors: &m
 
 /// Validates the fields that both policy kinds have. Returns the names that its other expressions can use.
 fn common(policy: &Value, errors: &mut Errors) -> Scope {
-    let (failure, allowed) = (text(policy, "/spec/failurePolicy"), ["Fail", "Ignore"]);
+    let failure = text(policy, "/spec/failurePolicy");
+    let allowed = ["Fail", "Ignore"];
     if !allowed.contains(&failure) {
         errors.not_supported(&SPEC.child("failurePolicy"), failure, &allowed);
     }
@@ -148,7 +153,8 @@ fn common(policy: &Value, errors: &mut Errors) -> Scope {
     expression::conditions(items(policy, "/spec/matchConditions"), &known, &SPEC.child("matchConditions"), errors);
     let path = SPEC.child("variables");
     for (index, one) in items(policy, "/spec/variables").iter().enumerate() {
-        let (path, name) = (path.index(index), text(one, "/name"));
+        let path = path.index(index);
+        let name = text(one, "/name");
         if name.trim().is_empty() {
             errors.required(&path.child("name"), "name is not specified");
         } else if !is_identifier(name) {
@@ -226,7 +232,8 @@ impl Scope {
 }
 
 fn resources(constraints: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (policy, allowed) = (text(constraints, "/matchPolicy"), ["Equivalent", "Exact"]);
+    let policy = text(constraints, "/matchPolicy");
+    let allowed = ["Equivalent", "Exact"];
     if !allowed.contains(&policy) {
         errors.not_supported(&path.child("matchPolicy"), policy, &allowed);
     }
@@ -262,7 +269,8 @@ pub(super) fn binding(binding: &Value, is_validating: bool, errors: &mut Errors)
 }
 
 fn parameters(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (name, chosen) = (text(reference, "/name"), reference.get("selector"));
+    let name = text(reference, "/name");
+    let chosen = reference.get("selector");
     match (name.is_empty(), chosen) {
         (true, None) => errors.required(path, "one of name or selector must be specified"),
         (false, Some(_)) => {
@@ -275,7 +283,8 @@ fn parameters(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
             names::path_segment(name).into_iter().for_each(|why| errors.invalid(&path.child("name"), name, why));
         }
     }
-    let (missing, allowed) = (text(reference, "/parameterNotFoundAction"), ["Deny", "Allow"]);
+    let missing = text(reference, "/parameterNotFoundAction");
+    let allowed = ["Deny", "Allow"];
     match missing {
         "" => errors.required(&path.child("parameterNotFoundAction"), ""),
         _ if !allowed.contains(&missing) => {
@@ -287,7 +296,8 @@ fn parameters(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn actions(all: &[Value], errors: &mut Errors) {
     const ALLOWED: &[&str] = &["Audit", "Deny", "Warn"];
-    let (path, mut seen) = (SPEC.child("validationActions"), BTreeSet::new());
+    let path = SPEC.child("validationActions");
+    let mut seen = BTreeSet::new();
     for (index, action) in all.iter().filter_map(Value::as_str).enumerate() {
         if !ALLOWED.contains(&action) {
             errors.not_supported(&path.index(index), action, ALLOWED);

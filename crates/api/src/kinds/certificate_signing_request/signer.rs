@@ -131,8 +131,8 @@ mod tests {
 
     #[test]
     fn signers_accept_only_their_usages() {
-        let (node, jane) =
-            (|hosts: &[&str]| request("system:node:a", &["system:nodes"], hosts), request("jane", &["devs"], &[]));
+        let node = |hosts: &[&str]| request("system:node:a", &["system:nodes"], hosts);
+        let jane = request("jane", &["devs"], &[]);
         assert_eq!(client(&jane, &["client auth"]), Ok(Purpose::Client));
         assert!(client(&jane, &["client auth", "server auth"]).is_err());
         assert_eq!(kubelet(&node(&[]), &["client auth", "digital signature"]), Ok(Purpose::Client));

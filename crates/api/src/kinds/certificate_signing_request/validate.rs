@@ -50,7 +50,9 @@ pub(super) fn whole(one: &Value, errors: &mut Errors) {
     if let Err(why) = read(one) {
         errors.invalid(&SPEC.child("request"), text(one, "/spec/request"), why);
     }
-    let (usages, path, mut seen) = (items(one, "/spec/usages"), SPEC.child("usages"), BTreeSet::new());
+    let usages = items(one, "/spec/usages");
+    let path = SPEC.child("usages");
+    let mut seen = BTreeSet::new();
     if usages.is_empty() {
         errors.required(&path, "");
     }
@@ -102,9 +104,12 @@ fn signer(name: &str, errors: &mut Errors) {
 }
 
 fn conditions(all: &[Value], errors: &mut Errors) {
-    let (path, mut seen) = (STATUS.child("conditions"), BTreeSet::new());
+    let path = STATUS.child("conditions");
+    let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
-        let (path, sort, status) = (path.index(index), text(one, "/type"), text(one, "/status"));
+        let path = path.index(index);
+        let sort = text(one, "/type");
+        let status = text(one, "/status");
         if sort.is_empty() {
             errors.required(&path.child("type"), "");
         }
@@ -153,7 +158,8 @@ pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
         items(one, "/status/conditions").iter().filter(|known| text(known, "/type") == sort).cloned().collect()
     };
     for sort in DECIDED {
-        let (before, now) = (of(old, sort), of(new, sort));
+        let before = of(old, sort);
+        let now = of(new, sort);
         if now.len() < before.len() {
             errors.forbidden(&path, format!("updates may not remove a condition of type {sort:?}"));
         } else if part != APPROVAL && sort != "Failed" && now.len() > before.len() {

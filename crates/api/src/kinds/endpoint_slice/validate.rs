@@ -36,7 +36,8 @@ pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 fn check_endpoints(slice: &Value, errors: &mut Errors) {
-    let (path, all) = (Path::new("endpoints"), items(slice, "/endpoints"));
+    let path = Path::new("endpoints");
+    let all = items(slice, "/endpoints");
     if all.len() > MAX_ENDPOINTS {
         return errors.too_many(&path, all.len(), MAX_ENDPOINTS);
     }
@@ -46,7 +47,8 @@ fn check_endpoints(slice: &Value, errors: &mut Errors) {
 }
 
 fn check_endpoint(endpoint: &Value, kind: &str, path: &Path<'_>, errors: &mut Errors) {
-    let (at, addresses) = (path.child("addresses"), items(endpoint, "/addresses"));
+    let at = path.child("addresses");
+    let addresses = items(endpoint, "/addresses");
     match addresses.len() {
         0 => errors.required(&at, "must contain at least 1 address"),
         1..=MAX_ADDRESSES => {}
@@ -102,7 +104,8 @@ fn check_address(text: &str, kind: &str, list: &Path<'_>, index: usize, errors: 
 
 fn check_hints(endpoint: &Value, path: &Path<'_>, errors: &mut Errors) {
     for field in ["forZones", "forNodes"] {
-        let (path, hints) = (path.child(field), items(endpoint, &format!("/hints/{field}")));
+        let path = path.child(field);
+        let hints = items(endpoint, &format!("/hints/{field}"));
         if hints.len() > MAX_HINTS {
             return errors.too_many(&path, hints.len(), MAX_HINTS);
         }
@@ -119,13 +122,15 @@ fn check_hints(endpoint: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_ports(slice: &Value, errors: &mut Errors) {
-    let (path, all) = (Path::new("ports"), items(slice, "/ports"));
+    let path = Path::new("ports");
+    let all = items(slice, "/ports");
     if all.len() > MAX_PORTS {
         return errors.too_many(&path, all.len(), MAX_PORTS);
     }
     let mut names = std::collections::BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
-        let (path, name) = (path.index(index), text(one, "/name"));
+        let path = path.index(index);
+        let name = text(one, "/name");
         port::check_name(name, false, false, &path.child("name"), errors);
         if !names.insert(name) {
             errors.duplicate(&path.child("name"), name);

@@ -25,7 +25,8 @@ fn check_subset(subset: &Value, path: &Path<'_>, errors: &mut Errors) {
             check_address(address, &path.index(index), errors);
         }
     }
-    let (path, ports) = (path.child("ports"), items(subset, "/ports"));
+    let path = path.child("ports");
+    let ports = items(subset, "/ports");
     for (index, one) in ports.iter().enumerate() {
         let path = path.index(index);
         // Names may repeat here, unlike those of a Service.

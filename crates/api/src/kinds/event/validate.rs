@@ -73,7 +73,8 @@ pub(super) fn events_update(new: &Value, old: &Value, errors: &mut Errors) {
     let is_unset =
         |value: &Value| value.is_null() || value == "" || value.as_object().is_some_and(|map| map.is_empty());
     for (field, reported) in IMMUTABLE {
-        let (new, old) = (&new[field], &old[field]);
+        let new = &new[field];
+        let old = &old[field];
         // `related` is the only one for which empty differs from absent.
         if new != old && (*field == "related" || !(is_unset(new) && is_unset(old))) {
             errors.invalid(&Path::new(reported), new.clone(), "field is immutable");

@@ -44,9 +44,11 @@ pub(super) fn urls(schema: &Value, errors: &mut Errors) {
 
 /// Validates the status of a FlowSchema or a priority level.
 pub(super) fn status(object: &Value, errors: &mut Errors) {
-    let (list, mut seen) = (STATUS.child("conditions"), std::collections::BTreeSet::new());
+    let list = STATUS.child("conditions");
+    let mut seen = std::collections::BTreeSet::new();
     for (index, condition) in items(object, "/status/conditions").iter().enumerate() {
-        let (name, at) = (text(condition, "/type"), list.index(index));
+        let name = text(condition, "/type");
+        let at = list.index(index);
         if !seen.insert(name) {
             errors.duplicate(&at.child("type"), name);
         }
@@ -58,7 +60,8 @@ pub(super) fn status(object: &Value, errors: &mut Errors) {
 
 /// Validates a FlowSchema.
 pub(super) fn schema(schema: &Value, errors: &mut Errors) {
-    let (precedence, path) = (count(schema, "/spec/matchingPrecedence"), SPEC.child("matchingPrecedence"));
+    let precedence = count(schema, "/spec/matchingPrecedence");
+    let path = SPEC.child("matchingPrecedence");
     if precedence <= 0 {
         errors.invalid(&path, precedence, "must be a positive value");
     }
@@ -92,7 +95,8 @@ fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
         errors.required(&at, "subjects must contain at least one value");
     }
     subjects.iter().enumerate().for_each(|(index, one)| subject(one, &at.index(index), errors));
-    let (resources, others) = (items(rule, "/resourceRules"), items(rule, "/nonResourceRules"));
+    let resources = items(rule, "/resourceRules");
+    let others = items(rule, "/nonResourceRules");
     if resources.is_empty() && others.is_empty() {
         errors.required(path, "at least one of resourceRules and nonResourceRules has to be non-empty");
     }
@@ -224,7 +228,8 @@ fn response(response: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn queues(queuing: &Value, path: &Path<'_>, errors: &mut Errors) {
     let number = |field: &str| queuing.get(field).and_then(Value::as_i64).unwrap_or_default();
-    let (queues, hand) = (number("queues"), number("handSize"));
+    let queues = number("queues");
+    let hand = number("handSize");
     for field in ["queueLengthLimit", "queues", "handSize"] {
         if number(field) <= 0 {
             errors.invalid(&path.child(field), number(field), "must be positive");

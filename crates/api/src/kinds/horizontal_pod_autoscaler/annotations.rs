@@ -80,7 +80,8 @@ fn convert_sources(metrics: &Value, amounts: &'static str, convert: fn(&str, &Va
 fn fields(source: &str, amounts: &'static str) -> Vec<(String, Option<&'static str>, &'static str)> {
     let plain = |flat: &str, parent, name| (flat.to_owned(), parent, name);
     let amount = |suffix: &str, name| (format!("{amounts}{suffix}"), Some(amounts), name);
-    let (value, average) = (amount("Value", "value"), amount("AverageValue", "averageValue"));
+    let value = amount("Value", "value");
+    let average = amount("AverageValue", "averageValue");
     let name = plain("metricName", Some("metric"), "name");
     let selector = |flat| plain(flat, Some("metric"), "selector");
     match source {
@@ -174,7 +175,8 @@ mod tests {
             metric[name] = source;
             json!([metric])
         };
-        let (selector, service) = (json!({ "matchLabels": { "a": "b" } }), json!({ "kind": "Service", "name": "a" }));
+        let selector = json!({ "matchLabels": { "a": "b" } });
+        let service = json!({ "kind": "Service", "name": "a" });
         let cases = [
             (
                 Carried::Metrics,

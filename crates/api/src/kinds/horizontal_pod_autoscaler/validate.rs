@@ -20,7 +20,8 @@ const WINDOW_MAX: i64 = 3600;
 /// Validates an autoscaler.
 pub(super) fn autoscaler(one: &Value, errors: &mut Errors) {
     let number = |field: &str| one["spec"].get(field).and_then(Value::as_i64);
-    let (min, max) = (number("minReplicas"), number("maxReplicas").unwrap_or_default());
+    let min = number("minReplicas");
+    let max = number("maxReplicas").unwrap_or_default();
     if let Some(min) = min.filter(|min| *min < 1) {
         errors.invalid(&SPEC.child("minReplicas"), min, "must be greater than or equal to 1");
     }
@@ -110,7 +111,8 @@ fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
         "resource" | "containerResource" => resource(field, source, path, errors),
         _ => name(&source["metric"], "name", "must specify a metric name", &path.child("metric"), errors),
     }
-    let (at, metric_target) = (path.child("target"), &source["target"]);
+    let at = path.child("target");
+    let metric_target = &source["target"];
     target(metric_target, &at, errors);
     let has = |name: &str| metric_target.get(name).is_some();
     let both = |first: &str, second: &str| has(first) && has(second);
@@ -192,7 +194,8 @@ fn behavior(rules: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(tolerance) = tolerance.filter(|own| own.nanos() < 0) {
         errors.invalid(&path.child("tolerance"), tolerance.to_string(), "must be greater than or equal to 0");
     }
-    let (select, allowed) = (text(rules, "/selectPolicy"), ["Disabled", "Max", "Min"]);
+    let select = text(rules, "/selectPolicy");
+    let allowed = ["Disabled", "Max", "Min"];
     if !allowed.contains(&select) {
         errors.not_supported(&path.child("selectPolicy"), select, &allowed);
     }
@@ -205,7 +208,8 @@ fn behavior(rules: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn policy(one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (sort, allowed) = (text(one, "/type"), ["Percent", "Pods"]);
+    let sort = text(one, "/type");
+    let allowed = ["Percent", "Pods"];
     if !allowed.contains(&sort) {
         errors.not_supported(&path.child("type"), sort, &allowed);
     }

@@ -56,7 +56,8 @@ fn check_host(host: &str, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (host, at) = (text(rule, "/host"), path.child("host"));
+    let host = text(rule, "/host");
+    let at = path.child("host");
     if host.parse::<IpAddr>().is_ok() {
         errors.invalid(&at, host, "must be a DNS name, not an IP address");
     }
@@ -65,7 +66,8 @@ fn check_rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
     let Some(http) = rule.get("http").filter(|http| http.is_object()) else { return };
     let path = path.child("http");
-    let (path, paths) = (path.child("paths"), items(http, "/paths"));
+    let path = path.child("paths");
+    let paths = items(http, "/paths");
     if paths.is_empty() {
         errors.required(&path, "");
     }
@@ -73,7 +75,9 @@ fn check_rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_path(one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (url_path, at, kind) = (text(one, "/path"), path.child("path"), path.child("pathType"));
+    let url_path = text(one, "/path");
+    let at = path.child("path");
+    let kind = path.child("pathType");
     match one.get("pathType").and_then(Value::as_str) {
         None => errors.required(&kind, "pathType must be specified"),
         Some("Exact" | "Prefix") => {
@@ -109,7 +113,9 @@ fn check_backend(backend: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn check_service(service: &Value, path: &Path<'_>, errors: &mut Errors) {
     let at = path.child("service");
-    let (name, name_at, port_at) = (text(service, "/name"), at.child("name"), at.child("port"));
+    let name = text(service, "/name");
+    let name_at = at.child("name");
+    let port_at = at.child("port");
     match name {
         "" => errors.required(&name_at, ""),
         name => names::dns1123_label(name).into_iter().for_each(|message| errors.invalid(&name_at, name, message)),
@@ -131,7 +137,8 @@ fn check_tls(tls: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, host) in items(tls, "/hosts").iter().enumerate() {
         check_host(host.as_str().unwrap_or_default(), &hosts.index(index), errors);
     }
-    let (secret, at) = (text(tls, "/secretName"), path.child("secretName"));
+    let secret = text(tls, "/secretName");
+    let at = path.child("secretName");
     if !secret.is_empty() {
         names::dns1123_subdomain(secret).into_iter().for_each(|message| errors.invalid(&at, secret, message));
     }
@@ -143,7 +150,8 @@ pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let path = path.child("loadBalancer");
     let path = path.child("ingress");
     for (index, point) in items(new, "/status/loadBalancer/ingress").iter().enumerate() {
-        let (ip, host) = (text(point, "/ip"), text(point, "/hostname"));
+        let ip = text(point, "/ip");
+        let host = text(point, "/hostname");
         let at = path.index(index);
         if let (false, Err(why)) = (ip.is_empty(), address::ip(ip)) {
             errors.invalid(&at.child("ip"), ip, why);

@@ -107,7 +107,8 @@ impl fmt::Display for Indexes {
 /// # Errors
 /// Fails with upstream's message if the list is invalid.
 pub(super) fn check(text: &str, completions: i64) -> Result<i64, String> {
-    let (mut before, mut total) = (None, 0);
+    let mut before = None;
+    let mut total = 0;
     if text.is_empty() {
         return Ok(0);
     }
@@ -143,7 +144,8 @@ fn range(part: &str, completions: i64) -> Result<(i64, i64), String> {
     match ends[..] {
         [one] => index(one).map(|one| (one, one)),
         [one, other] => {
-            let (first, last) = (index(one)?, index(other)?);
+            let first = index(one)?;
+            let last = index(other)?;
             if first >= last {
                 return Err(format!("non-increasing order, previous: {first}, current: {last}"));
             }

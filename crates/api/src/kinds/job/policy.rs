@@ -34,7 +34,8 @@ const STATUSES: &[&str] = &["False", "True", "Unknown"];
 /// Validates `podFailurePolicy`.
 pub(super) fn failure(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(policy) = spec.get("podFailurePolicy").filter(|policy| policy.is_object()) else { return };
-    let (rules, path) = (items(policy, "/rules"), path.child("rules"));
+    let rules = items(policy, "/rules");
+    let path = path.child("rules");
     if rules.len() > RULES {
         errors.too_many(&path, rules.len(), RULES);
     }
@@ -97,7 +98,8 @@ fn exit_codes(spec: &Value, requirement: &Value, path: &Path<'_>, errors: &mut E
         let why = "must be one of the container or initContainer names in the pod template";
         errors.invalid(&path.child("containerName"), name, why);
     }
-    let (values, path) = (items(requirement, "/values"), path.child("values"));
+    let values = items(requirement, "/values");
+    let path = path.child("values");
     if values.is_empty() {
         errors.invalid(&path, requirement.get("values").cloned().unwrap_or_default(), "at least one value is required");
     } else if values.len() > CODES {
@@ -123,7 +125,8 @@ pub(super) fn success(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if text(spec, "/completionMode") != "Indexed" {
         return errors.invalid(path, policy.clone(), "requires indexed completion mode");
     }
-    let (rules, path) = (items(policy, "/rules"), path.child("rules"));
+    let rules = items(policy, "/rules");
+    let path = path.child("rules");
     if rules.is_empty() {
         errors.required(&path, "at least one rules must be specified when the successPolicy is specified");
     }

@@ -70,7 +70,8 @@ impl StatusUpdate<'_> {
     }
 
     fn terminal_conditions(&self, errors: &mut Errors) {
-        let (complete, other) = (has_condition(self.new, "Complete"), |condition| has_condition(self.new, condition));
+        let complete = has_condition(self.new, "Complete");
+        let other = |condition| has_condition(self.new, condition);
         if (self.flips("Complete") || self.flips("Failed")) && complete && other("Failed") {
             wrong_conditions("cannot set Complete=True and Failed=true conditions", errors);
         }
@@ -87,7 +88,8 @@ impl StatusUpdate<'_> {
     }
 
     fn times(&self, errors: &mut Errors) {
-        let (complete, at) = (has_condition(self.new, "Complete"), STATUS.child("completionTime"));
+        let complete = has_condition(self.new, "Complete");
+        let at = STATUS.child("completionTime");
         let end = self.value("completionTime");
         if self.flips("Complete") || self.changes("completionTime") {
             if !end.is_null() && !complete {
@@ -100,7 +102,8 @@ impl StatusUpdate<'_> {
         }
         if self.changes("startTime") || self.changes("completionTime") {
             let time = |field: &str| meta::parse_time(text(self.new, field));
-            let (start, ended) = (time("/status/startTime"), time("/status/completionTime"));
+            let start = time("/status/startTime");
+            let ended = time("/status/completionTime");
             if ended.zip(start).is_some_and(|(ended, start)| ended < start) {
                 errors.invalid(&at, end, "must be equal to or after `startTime`");
             }
@@ -114,7 +117,8 @@ impl StatusUpdate<'_> {
         if (turns || self.changes("active")) && active > 0 && finished {
             errors.invalid(&STATUS.child("active"), active, "active>0 is invalid for finished job");
         }
-        let (ready, terminating) = (count(self.new, "/status/ready"), count(self.new, "/status/terminating"));
+        let ready = count(self.new, "/status/ready");
+        let terminating = count(self.new, "/status/terminating");
         if (self.changes("ready") || self.changes("active")) && ready > active.max(0) {
             errors.invalid(&STATUS.child("ready"), ready, "cannot set more ready pods than active");
         }
@@ -135,11 +139,14 @@ impl StatusUpdate<'_> {
     }
 
     fn indexes(&self, errors: &mut Errors) {
-        let (completed, failed) = (text(self.new, "/status/completedIndexes"), self.value("failedIndexes"));
-        let (done_change, failed_change) = (self.changes("completedIndexes"), self.changes("failedIndexes"));
+        let completed = text(self.new, "/status/completedIndexes");
+        let failed = self.value("failedIndexes");
+        let done_change = self.changes("completedIndexes");
+        let failed_change = self.changes("failedIndexes");
         let completions = self.new.pointer("/spec/completions").and_then(Value::as_i64);
         let per_index = self.new.pointer("/spec/backoffLimitPerIndex").is_some_and(Value::is_number);
-        let (done_at, failed_at) = (STATUS.child("completedIndexes"), STATUS.child("failedIndexes"));
+        let done_at = STATUS.child("completedIndexes");
+        let failed_at = STATUS.child("failedIndexes");
         if let (true, Some(Err(why))) = (done_change, completions.map(|all| indexes::check(completed, all))) {
             errors.invalid(&done_at, completed, format!("error parsing completedIndexes: {why}"));
         }
@@ -165,7 +172,8 @@ impl StatusUpdate<'_> {
     }
 
     fn criteria(&self, errors: &mut Errors) {
-        let (met, is) = (has_condition(self.new, "SuccessCriteriaMet"), |condition| has_condition(self.new, condition));
+        let met = has_condition(self.new, "SuccessCriteriaMet");
+        let is = |condition| has_condition(self.new, condition);
         if met && is("Failed") {
             wrong_conditions("cannot set SuccessCriteriaMet=True and Failed=true conditions", errors);
         }

@@ -33,7 +33,8 @@ fn field(job: &Value, name: &str) -> Value {
 }
 
 fn check_immutable(new: &Value, old: &Value, name: &str, errors: &mut Errors) {
-    let (now, before) = (field(new, name), field(old, name));
+    let now = field(new, name);
+    let before = field(old, name);
     if now != before {
         errors.invalid(&SPEC.child(name), now, IMMUTABLE);
     }
@@ -52,7 +53,8 @@ fn completions(new: &Value, old: &Value, errors: &mut Errors) {
 
 /// The template is immutable, except for scheduling directives and resources while a suspended Job has no active pods.
 fn template(new: &Value, old: &Value, errors: &mut Errors) {
-    let (now, mut before) = (field(new, "template"), field(old, "template"));
+    let now = field(new, "template");
+    let mut before = field(old, "template");
     let is_idle = text(old, "/status/startTime").is_empty() || has_condition(old, "Suspended");
     if is_true(old, "/spec/suspend") && is_idle && count(old, "/status/active") == 0 {
         copy_mutable(&mut before, &now);
@@ -66,8 +68,10 @@ fn template(new: &Value, old: &Value, errors: &mut Errors) {
 fn copy_mutable(before: &mut Value, now: &Value) {
     let part =
         |template: &Value, name: &str| template.get(name).and_then(Value::as_object).cloned().unwrap_or_default();
-    let (mut metadata, mut spec) = (part(before, "metadata"), part(before, "spec"));
-    let (new_metadata, new_spec) = (part(now, "metadata"), part(now, "spec"));
+    let mut metadata = part(before, "metadata");
+    let mut spec = part(before, "spec");
+    let new_metadata = part(now, "metadata");
+    let new_spec = part(now, "spec");
     ["labels", "annotations"].iter().for_each(|name| copy_field(&mut metadata, &new_metadata, name));
     DIRECTIVES.iter().for_each(|name| copy_field(&mut spec, &new_spec, name));
     affinity(&mut spec, &new_spec);
@@ -90,7 +94,8 @@ fn copy_field(old: &mut Map, new: &Map, name: &str) {
 /// Copies the node affinity. Other affinities are immutable.
 fn affinity(old: &mut Map, new: &Map) {
     let of = |spec: &Map| spec.get("affinity").and_then(Value::as_object).cloned();
-    let (given, requested) = (of(old), of(new));
+    let given = of(old);
+    let requested = of(new);
     let mut merged = given.unwrap_or_default();
     copy_field(&mut merged, requested.as_ref().unwrap_or(&Map::new()), "nodeAffinity");
     if merged.is_empty() && requested.is_none() {

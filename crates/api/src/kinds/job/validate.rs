@@ -84,7 +84,8 @@ fn generated(job: &Value, errors: &mut Errors) {
     if is_true(job, "/spec/manualSelector") {
         return;
     }
-    let (uid, name) = (meta::uid(job), meta::name(job));
+    let uid = meta::uid(job);
+    let name = meta::name(job);
     if uid.is_empty() {
         errors.required(&Path::new("metadata").child("uid"), "");
     }
@@ -123,7 +124,8 @@ pub(in crate::kinds) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors)
     policy::failure(spec, &path.child("podFailurePolicy"), errors);
     policy::success(spec, &path.child("successPolicy"), errors);
     replacement(spec, &path.child("podReplacementPolicy"), errors);
-    let (path, none) = (path.child("template"), Value::Null);
+    let path = path.child("template");
+    let none = Value::Null;
     let template = spec.get("template").unwrap_or(&none);
     template::validate(template, &path, errors);
     let path = path.child("spec");
@@ -173,8 +175,10 @@ fn managed_by(manager: &str, path: &Path<'_>, errors: &mut Errors) {
 
 fn indexed(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let number = |field: &str| spec.get(field).and_then(Value::as_i64);
-    let (parallel, failing) = (number("parallelism"), number("maxFailedIndexes"));
-    let (parallel_at, failing_at) = (path.child("parallelism"), path.child("maxFailedIndexes"));
+    let parallel = number("parallelism");
+    let failing = number("maxFailedIndexes");
+    let parallel_at = path.child("parallelism");
+    let failing_at = path.child("maxFailedIndexes");
     let completions = number("completions");
     if completions.is_none() {
         errors.required(&path.child("completions"), "when completion mode is Indexed");

@@ -62,7 +62,8 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
 /// Pod CIDRs are immutable once set, and each changed CIDR gives one error. Unlike upstream, a CIDR of the other IP
 /// family may be appended, so that a running cluster can become dual-stack.
 fn pod_cidr_update(new: &Value, old: &Value, errors: &mut Errors) {
-    let (new, old) = (items(new, "/spec/podCIDRs"), items(old, "/spec/podCIDRs"));
+    let new = items(new, "/spec/podCIDRs");
+    let old = items(old, "/spec/podCIDRs");
     let differing = match old {
         [] => 0,
         [first] if new.len() == 2 && new[0] == *first => 0,
@@ -82,7 +83,9 @@ fn taints(node: &Value, errors: &mut Errors) {
     let mut seen = BTreeSet::new();
     for (index, taint) in taints.iter().enumerate() {
         let path = path.index(index);
-        let (key, value, effect) = (text(taint, "/key"), text(taint, "/value"), text(taint, "/effect"));
+        let key = text(taint, "/key");
+        let value = text(taint, "/value");
+        let effect = text(taint, "/effect");
         for message in names::qualified_name(key) {
             errors.invalid(&path.child("key"), key, message);
         }

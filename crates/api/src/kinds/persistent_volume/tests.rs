@@ -36,7 +36,8 @@ fn check(change: Value, expect: &[&str]) {
 }
 
 fn check_update(old: Value, new: Value, expect: &[&str]) {
-    let (old, new) = (created(&old), created(&new));
+    let old = created(&old);
+    let new = created(&new);
     assert_eq!(error_messages(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{new}");
 }
 

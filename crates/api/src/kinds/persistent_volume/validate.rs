@@ -163,7 +163,8 @@ fn attributes(spec: &Value, errors: &mut Errors) {
 
 /// Validates an update. The source, volume mode and node affinity are immutable.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
-    let (mut before, mut fixed) = (sources(old), sources(new));
+    let mut before = sources(old);
+    let mut fixed = sources(new);
     // `readOnly: false` equals an absent `readOnly`. Which one is stored depends on the client that wrote the volume.
     let both = [&mut before, &mut fixed].into_iter().filter_map(Value::as_object_mut).flat_map(|all| all.values_mut());
     both.filter_map(Value::as_object_mut).for_each(|source| source.retain(|_, value| *value != false));
@@ -199,7 +200,8 @@ fn sources(object: &Value) -> Value {
 /// Mesh's local volumes.
 fn affinity_update(new: &Value, old: &Value, errors: &mut Errors) {
     let affinity = |object: &Value| object.pointer("/spec/nodeAffinity").cloned().unwrap_or_default();
-    let (mut before, after) = (affinity(old), affinity(new));
+    let mut before = affinity(old);
+    let after = affinity(new);
     let is_moved = text(old, "/spec/csi/driver") == LOCAL
         && meta::annotation(old, LOCAL_NODE) != meta::annotation(new, LOCAL_NODE);
     if before.is_null() || is_moved {

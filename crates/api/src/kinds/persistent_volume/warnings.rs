@@ -27,7 +27,8 @@ const REMOVED_SOURCES: &[(&str, &str, &str, &str)] = &[
 
 /// Returns the warnings for a volume.
 pub(super) fn of(volume: &Value) -> Vec<String> {
-    let (mut messages, spec) = (annotations(volume, ANNOTATIONS), Path::new("spec"));
+    let mut messages = annotations(volume, ANNOTATIONS);
+    let spec = Path::new("spec");
     if text(volume, "/spec/persistentVolumeReclaimPolicy") == "Recycle" {
         let path = spec.child("persistentVolumeReclaimPolicy");
         messages.push(format!("{path}: The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."));

@@ -28,13 +28,15 @@ const RESIZES: &[&str] = &[
 
 /// Validates an update of the main resource.
 pub(super) fn whole(new: &Value, old: &Value, errors: &mut Errors) {
-    let (mut after, before) = (spec(new), spec(old));
+    let mut after = spec(new);
+    let before = spec(old);
     class(new, old, &mut after, errors);
     volume(&mut after, &before);
     if text(new, "/status/phase") == "Bound" {
         resizable(&mut after, &before);
     }
-    let (after, before) = (Value::Object(after), Value::Object(before));
+    let after = Value::Object(after);
+    let before = Value::Object(before);
     if after != before {
         let diff = difference(&before, &after);
         let why = format!(
@@ -83,7 +85,8 @@ fn class(new: &Value, old: &Value, after: &mut Map, errors: &mut Errors) {
     const FIELD: &str = "storageClassName";
     let field =
         |claim| -> Option<String> { Some(Value::pointer(claim, "/spec/storageClassName")?.as_str()?.to_owned()) };
-    let (was, is) = (meta::annotation(old, CLASS_ANNOTATION), meta::annotation(new, CLASS_ANNOTATION));
+    let was = meta::annotation(old, CLASS_ANNOTATION);
+    let is = meta::annotation(new, CLASS_ANNOTATION);
     let (None, Some(given)) = (field(old), field(new)) else { return check_class_annotation(was, is, errors) };
     if was == Some(&given) && is.is_none_or(|is| is == given) {
         after.remove(FIELD);

@@ -35,7 +35,8 @@ pub(super) fn whole(claim: &Value, errors: &mut Errors) {
 
 /// Validates the claim template of an ephemeral volume. Its metadata may have only labels and annotations.
 pub(in crate::kinds) fn template(template: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (empty, at) = (json!({}), path.child("metadata"));
+    let empty = json!({});
+    let at = path.child("metadata");
     let metadata = template.get("metadata").unwrap_or(&empty);
     let map = |name: &str| metadata.get(name).and_then(Value::as_object);
     object_meta::check_annotations(map("annotations"), &at.child("annotations"), errors);
@@ -74,7 +75,8 @@ fn size(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 /// Validates `dataSource` and `dataSourceRef`.
 fn sources(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let given = |field: &str| spec.get(field).filter(|source| source.is_object());
-    let (old, new) = (given("dataSource"), given("dataSourceRef"));
+    let old = given("dataSource");
+    let new = given("dataSourceRef");
     for (field, source) in [("dataSource", old), ("dataSourceRef", new)] {
         source.into_iter().for_each(|source| self::source(source, &path.child(field), errors));
     }
@@ -92,7 +94,9 @@ fn sources(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn source(source: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (kind, group, namespace) = (text(source, "/kind"), text(source, "/apiGroup"), text(source, "/namespace"));
+    let kind = text(source, "/kind");
+    let group = text(source, "/apiGroup");
+    let namespace = text(source, "/namespace");
     for field in ["name", "kind"] {
         if text(source, &format!("/{field}")).is_empty() {
             errors.required(&path.child(field), "");

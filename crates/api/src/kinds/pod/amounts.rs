@@ -100,7 +100,8 @@ fn reserved_amounts(spec: &Value, status: &Value, infeasible: bool) -> Vec<(&'st
     let parse = |amount: &Value| Quantity::from_json(amount).ok();
     let zero = || Quantity::from_nanos(0, Format::DecimalSi);
     let reserved = |(part, name): (&'static str, &'static str)| {
-        let (desired, actual) = (desired[part].get(name)?, &actual[part][name]);
+        let desired = desired[part].get(name)?;
+        let actual = &actual[part][name];
         let allocated = if part == "requests" { &status["allocatedResources"][name] } else { actual };
         if desired == actual && desired == allocated {
             return None;

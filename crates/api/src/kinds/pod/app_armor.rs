@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn converts_an_annotation_unless_a_field_covers_it() {
-        let (unconfined, local) =
-            (json!({ "type": "Unconfined" }), json!({ "type": "Localhost", "localhostProfile": "a" }));
+        let unconfined = json!({ "type": "Unconfined" });
+        let local = json!({ "type": "Localhost", "localhostProfile": "a" });
         let cases = [
             ("localhost/a", &Value::Null, &Value::Null, &local),
             ("localhost/a", &unconfined, &Value::Null, &local),

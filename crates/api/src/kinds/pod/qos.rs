@@ -23,7 +23,9 @@ pub fn class(pod: &Value) -> &'static str {
         Some(whole) => vec![whole],
         None => parts.filter_map(|container| container.get("resources").or(Some(&Value::Null))).collect(),
     };
-    let (mut requests, mut limits, mut guaranteed) = (Amounts::new(), Amounts::new(), true);
+    let mut requests = Amounts::new();
+    let mut limits = Amounts::new();
+    let mut guaranteed = true;
     for part in parts {
         add(&mut requests, part, "/requests");
         guaranteed &= add(&mut limits, part, "/limits") == COUNTED.len();

@@ -71,7 +71,8 @@ fn keep_resources(new: &mut Value, old: &Value) {
     }
     for list in ["containers", "initContainers"] {
         let pointer = format!("/spec/{list}");
-        let (desired, stored) = (items(&requested, &format!("/{list}")), items(old, &pointer));
+        let desired = items(&requested, &format!("/{list}"));
+        let stored = items(old, &pointer);
         if !desired.iter().map(|one| text(one, "/name")).eq(stored.iter().map(|one| text(one, "/name"))) {
             set(new, list, requested.get(list).cloned());
             continue;

@@ -85,7 +85,8 @@ impl Summary {
     /// Processes init containers up to the first that has not completed or, for a sidecar, started. Returns the
     /// restarts of all of them and of the sidecars only.
     fn initialize(&mut self, pod: &Value, init: &[Value]) -> (Restarts, Restarts) {
-        let (mut all, mut of_sidecars) = (Restarts::default(), Restarts::default());
+        let mut all = Restarts::default();
+        let mut of_sidecars = Restarts::default();
         let sidecars: BTreeSet<&str> =
             init.iter().filter(|one| is_sidecar(one)).map(|one| text(one, "/name")).collect();
         for (index, status) in items(pod, "/status/initContainerStatuses").iter().enumerate() {

@@ -19,7 +19,8 @@ pub fn validate(template: &Value, path: &Path<'_>, errors: &mut Errors) {
     object_meta::check_labels(map("labels"), &path.child("labels"), errors);
     object_meta::check_annotations(map("annotations"), &path.child("annotations"), errors);
     super::validate::annotations(template, &path.child("annotations"), errors);
-    let (none, path) = (Value::Null, path.child("spec"));
+    let none = Value::Null;
+    let path = path.child("spec");
     let spec = template.get("spec").unwrap_or(&none);
     super::validate::spec(spec, None, &path, errors);
     if spec.get("ephemeralContainers").is_some() {

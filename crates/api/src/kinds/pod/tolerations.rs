@@ -29,7 +29,8 @@ pub(super) fn carry_over(new: &mut Value, old: &Value) {
 }
 
 fn covers(toleration: &Value, key: &str) -> bool {
-    let (known, effect) = (text(toleration, "/key"), text(toleration, "/effect"));
+    let known = text(toleration, "/key");
+    let effect = text(toleration, "/effect");
     (known.is_empty() || known == key) && (effect.is_empty() || effect == "NoExecute")
 }
 

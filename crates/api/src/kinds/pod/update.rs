@@ -41,7 +41,8 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut Errors) {
     tolerations(new, old, errors);
     gates(new, old, errors);
     let munged = munged(new, old, errors);
-    let (left, right) = (old.get("spec").unwrap_or(&Value::Null), munged.get("spec").unwrap_or(&Value::Null));
+    let left = old.get("spec").unwrap_or(&Value::Null);
+    let right = munged.get("spec").unwrap_or(&Value::Null);
     if left != right {
         let why = format!("pod updates may not change fields other than {CHANGEABLE}\n{}", difference(left, right));
         errors.forbidden(&SPEC, why);
@@ -73,8 +74,10 @@ fn annotations(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 fn same_containers(new: &Value, old: &Value, list: &str, errors: &mut Errors) -> bool {
-    let (pointer, path) = (format!("/spec/{list}"), SPEC.child(list));
-    let (now, before) = (items(new, &pointer).len(), items(old, &pointer).len());
+    let pointer = format!("/spec/{list}");
+    let path = SPEC.child(list);
+    let now = items(new, &pointer).len();
+    let before = items(old, &pointer).len();
     if now != before {
         errors.forbidden(&path, "pod updates may not add or remove containers");
     }
@@ -103,7 +106,8 @@ fn deadline(new: &Value, old: &Value, errors: &mut Errors) -> bool {
 }
 
 fn tolerations(new: &Value, old: &Value, errors: &mut Errors) {
-    let (path, list) = (SPEC.child("tolerations"), items(new, "/spec/tolerations"));
+    let path = SPEC.child("tolerations");
+    let list = items(new, "/spec/tolerations");
     let without_time = |toleration: &Value| {
         let mut plain = toleration.clone();
         plain.as_object_mut().map(|fields| fields.remove("tolerationSeconds"));
@@ -117,7 +121,8 @@ fn tolerations(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 fn gates(new: &Value, old: &Value, errors: &mut Errors) {
-    let (path, before) = (SPEC.child("schedulingGates"), texts(items(old, "/spec/schedulingGates"), "/name"));
+    let path = SPEC.child("schedulingGates");
+    let before = texts(items(old, "/spec/schedulingGates"), "/name");
     for (index, gate) in items(new, "/spec/schedulingGates").iter().enumerate() {
         let name = text(gate, "/name");
         if !before.contains(name) {
@@ -169,7 +174,8 @@ fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
     }
     restore(spec, before, "nodeSelector");
     node_affinity(spec, before, errors);
-    let (own, other) = (spec.get("affinity").cloned(), before.get("affinity"));
+    let own = spec.get("affinity").cloned();
+    let other = before.get("affinity");
     let mut affinity = own.unwrap_or_else(|| json!({}));
     restore(&mut affinity, other.unwrap_or(&empty), "nodeAffinity");
     if other.is_none() && affinity == empty {
@@ -181,11 +187,13 @@ fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
 
 fn node_affinity(spec: &Value, before: &Value, errors: &mut Errors) {
     const TERMS: &str = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
-    let (affinity, list) = (SPEC.child("affinity"), "requiredDuringSchedulingIgnoredDuringExecution");
+    let affinity = SPEC.child("affinity");
+    let list = "requiredDuringSchedulingIgnoredDuringExecution";
     let path = affinity.child("nodeAffinity");
     let path = path.child(list);
     let path = path.child("nodeSelectorTerms");
-    let (new, old) = (items(spec, TERMS), items(before, TERMS));
+    let new = items(spec, TERMS);
+    let old = items(before, TERMS);
     if !old.is_empty() && old.len() != new.len() {
         let why = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
         return errors.invalid(&path, new.to_vec(), why);
@@ -193,7 +201,8 @@ fn node_affinity(spec: &Value, before: &Value, errors: &mut Errors) {
     for (index, (new, old)) in new.iter().zip(old).enumerate() {
         let was_empty = ["/matchExpressions", "/matchFields"].iter().all(|list| items(old, list).is_empty());
         let only_more = ["/matchExpressions", "/matchFields"].iter().all(|list| {
-            let (new, old) = (items(new, list), items(old, list));
+            let new = items(new, list);
+            let old = items(old, list);
             if was_empty { new.is_empty() } else { new.starts_with(old) }
         });
         if !only_more {
@@ -209,7 +218,8 @@ fn ephemeral(new: &Value, old: &Value, errors: &mut Errors) {
         errors.0.clear();
         return errors.forbidden(&Path::new(""), "static pods do not support ephemeral containers");
     }
-    let (path, list) = (SPEC.child("ephemeralContainers"), indexed(items(new, "/spec/ephemeralContainers"), "/name"));
+    let path = SPEC.child("ephemeralContainers");
+    let list = indexed(items(new, "/spec/ephemeralContainers"), "/name");
     for before in items(old, "/spec/ephemeralContainers") {
         let name = gotext::quote(text(before, "/name"));
         match list.get(text(before, "/name")).copied() {

@@ -64,7 +64,8 @@ const SEARCH_CHARACTERS_MAX: usize = 2048;
 /// Validates a pod.
 pub(super) fn pod(pod: &Value, errors: &mut Errors) {
     annotations(pod, &Path::new("metadata").child("annotations"), errors);
-    let (path, none) = (Path::new("spec"), Value::Null);
+    let path = Path::new("spec");
+    let none = Value::Null;
     let body = pod.get("spec").unwrap_or(&none);
     spec(body, Some(pod), &path, errors);
     if text(body, "/serviceAccountName").is_empty() {
@@ -109,8 +110,10 @@ fn is_padded(text: &str) -> bool {
 fn no_tokens(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let list = path.child("volumes");
     for (index, volume) in items(spec, "/volumes").iter().enumerate() {
-        let (path, source) = (list.index(index), "serviceAccountToken");
-        let (path, sources) = (path.child("projected"), items(volume, "/projected/sources"));
+        let path = list.index(index);
+        let source = "serviceAccountToken";
+        let path = path.child("projected");
+        let sources = items(volume, "/projected/sources");
         let path = path.child("sources");
         for (index, _) in sources.iter().enumerate().filter(|(_, one)| one.get(source).is_some()) {
             let why = "must not be specified when serviceAccountName is not set";
@@ -175,7 +178,8 @@ fn rest(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
         primitives::choice(policy, &["PreemptLowerPriority", "Never"], &path.child("preemptionPolicy"), errors);
     }
     if spec.get("overhead").is_some() {
-        let (overhead, path) = (entries(spec, "/overhead"), path.child("overhead"));
+        let overhead = entries(spec, "/overhead");
+        let path = path.child("overhead");
         resources::amounts(overhead, resources::container_name, &path.child("limits"), errors);
     }
     if spec.get("os").is_some() {
@@ -199,7 +203,8 @@ fn host_ports(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Errors) {
         let path = path.child("ports");
         for (index, port) in items(container, "/ports").iter().enumerate() {
             let number = |field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
-            let (host, own) = (number("hostPort"), number("containerPort"));
+            let host = number("hostPort");
+            let own = number("containerPort");
             if host != own && (scope.pod.is_some() || host != 0) {
                 let why = "must match `containerPort` when `hostNetwork` is true";
                 errors.invalid(&path.index(index).child("hostPort"), host, why);
@@ -273,7 +278,8 @@ fn gates(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, gate) in items(spec, "/readinessGates").iter().enumerate() {
         primitives::qualified(text(gate, "/conditionType"), &list.index(index).child("conditionType"), errors);
     }
-    let (list, gates) = (path.child("schedulingGates"), items(spec, "/schedulingGates"));
+    let list = path.child("schedulingGates");
+    let gates = items(spec, "/schedulingGates");
     let mut seen = BTreeSet::new();
     for (index, gate) in gates.iter().enumerate() {
         let name = text(gate, "/name");

@@ -77,13 +77,15 @@ struct PodPaths {
 impl PodPaths {
     fn add_warnings(&self, pod: &Value, messages: &mut Vec<String>) {
         let nothing = Value::Null;
-        let (path, spec) = (&self.spec, pod.get("spec").unwrap_or(&nothing));
+        let path = &self.spec;
+        let spec = pod.get("spec").unwrap_or(&nothing);
         for (label, _) in entries(spec, "/nodeSelector") {
             messages.extend(renamed(label).map(|why| format!("{path}.nodeSelector[{label}]: {why}")));
         }
         self.affinity_to_nodes(spec, messages);
         for (index, constraint) in items(spec, "/topologySpreadConstraints").iter().enumerate() {
-            let (at, key) = (format!("{path}.topologySpreadConstraints[{index}]"), text(constraint, "/topologyKey"));
+            let at = format!("{path}.topologySpreadConstraints[{index}]");
+            let key = text(constraint, "/topologyKey");
             messages.extend(renamed(key).map(|why| format!("{at}.topologyKey: {key} is {why}")));
             no_selector(constraint, &at, messages);
         }
@@ -160,7 +162,8 @@ fn renamed(label: &str) -> Option<String> {
 /// preferred terms.
 fn node_term(term: &Value, at: &str, values: bool, messages: &mut Vec<String>) {
     for (index, one) in items(term, "/matchExpressions").iter().enumerate() {
-        let (at, key) = (format!("{at}.matchExpressions[{index}]"), text(one, "/key"));
+        let at = format!("{at}.matchExpressions[{index}]");
+        let key = text(one, "/key");
         messages.extend(renamed(key).map(|why| format!("{at}.key: {key} is {why}")));
         for (index, value) in items(one, "/values").iter().enumerate().filter(|_| values) {
             let value = value.as_str().unwrap_or_default();

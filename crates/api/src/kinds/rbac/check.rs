@@ -41,7 +41,8 @@ fn rule(rule: &Value, path: &Path<'_>, namespaced: bool, errors: &mut Errors) {
         errors.required(&path.child("verbs"), "verbs must contain at least one value");
     }
     if !empty("/nonResourceURLs") {
-        let (path, urls) = (path.child("nonResourceURLs"), &rule["nonResourceURLs"]);
+        let path = path.child("nonResourceURLs");
+        let urls = &rule["nonResourceURLs"];
         if namespaced {
             errors.invalid(&path, urls.clone(), "namespaced rules cannot apply to non-resource URLs");
         }
@@ -96,7 +97,9 @@ pub(super) fn binding_update(new: &Value, old: &Value, errors: &mut Errors) {
 fn role_ref(binding: &Value, kinds: &[&str], errors: &mut Errors) {
     let path = Path::new("roleRef");
     let get = |pointer: &str| text(binding, pointer).to_owned();
-    let (group, kind, name) = (get("/roleRef/apiGroup"), get("/roleRef/kind"), get("/roleRef/name"));
+    let group = get("/roleRef/apiGroup");
+    let kind = get("/roleRef/kind");
+    let name = get("/roleRef/name");
     if group != GROUP {
         errors.not_supported(&path.child("apiGroup"), group, &[GROUP]);
     }
@@ -119,7 +122,9 @@ fn subjects(binding: &Value, namespaced: bool, errors: &mut Errors) {
 }
 
 fn subject(subject: &Value, path: &Path<'_>, namespaced: bool, errors: &mut Errors) {
-    let (group, kind, name) = (text(subject, "/apiGroup"), text(subject, "/kind"), text(subject, "/name"));
+    let group = text(subject, "/apiGroup");
+    let kind = text(subject, "/kind");
+    let name = text(subject, "/name");
     if name.is_empty() {
         errors.required(&path.child("name"), "");
     }

@@ -22,7 +22,8 @@ const ALTERNATIVES_MAX: usize = 8;
 pub(super) type Names = BTreeSet<String>;
 
 pub(super) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (devices, known) = (path.child("devices"), names_of(spec));
+    let devices = path.child("devices");
+    let known = names_of(spec);
     let path = devices.child("requests");
     let all = bounded(items(spec, "/devices/requests"), LIST_MAX, &path, errors);
     all.iter().enumerate().for_each(|(index, one)| request(one, &path.index(index), errors));
@@ -30,7 +31,8 @@ pub(super) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let path = devices.child("constraints");
     let all = bounded(items(spec, "/devices/constraints"), LIST_MAX, &path, errors);
     all.iter().enumerate().for_each(|(index, one)| constraint(one, &known, &path.index(index), errors));
-    let (path, all) = (devices.child("config"), items(spec, "/devices/config"));
+    let path = devices.child("config");
+    let all = items(spec, "/devices/config");
     configs(all, LIST_MAX, &path, errors);
     all.iter()
         .take(LIST_MAX)

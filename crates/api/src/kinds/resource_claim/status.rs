@@ -36,7 +36,8 @@ fn allocated(claim: &Value) -> BTreeSet<Id<'_>> {
 
 /// Removes the status entries of devices that are no longer allocated.
 pub(super) fn drop_devices(new: &mut Value, old: &Value) {
-    let (before, now) = (allocated(old), allocated(new));
+    let before = allocated(old);
+    let now = allocated(new);
     let deallocated: BTreeSet<Id<'_>> = before.difference(&now).copied().collect();
     let left: Vec<Value> =
         items(new, "/status/devices").iter().filter(|one| !deallocated.contains(&id(one))).cloned().collect();
@@ -52,11 +53,13 @@ pub(super) fn drop_devices(new: &mut Value, old: &Value) {
 pub(super) fn validate(new: &Value, old: &Value, errors: &mut Errors) {
     let status = Path::new("status");
     users(new, old, &status.child("reservedFor"), errors);
-    let (path, known) = (status.child("devices"), allocated(new));
+    let path = status.child("devices");
+    let known = allocated(new);
     for (index, one) in items(new, "/status/devices").iter().enumerate() {
         device(one, &known, &path.index(index), errors);
     }
-    let (path, before) = (status.child("allocation"), old.pointer("/status/allocation"));
+    let path = status.child("allocation");
+    let before = old.pointer("/status/allocation");
     match new.pointer("/status/allocation") {
         Some(now) if before.is_some_and(|before| before != now) => {
             errors.invalid(&path, now.clone(), "field is immutable")
@@ -67,7 +70,8 @@ pub(super) fn validate(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 fn users(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (all, before) = (items(new, "/status/reservedFor"), items(old, "/status/reservedFor"));
+    let all = items(new, "/status/reservedFor");
+    let before = items(old, "/status/reservedFor");
     for (index, one) in bounded(all, USERS_MAX, path, errors).iter().enumerate() {
         for field in ["resource", "name", "uid"].into_iter().filter(|field| text(one, &format!("/{field}")).is_empty())
         {
@@ -101,7 +105,8 @@ fn device(one: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut E
 
 /// Validates what drivers report about their devices.
 pub(super) fn validate_ratcheted(claim: &Value, errors: &mut Errors) {
-    let (status, mut seen) = (Path::new("status"), BTreeSet::new());
+    let status = Path::new("status");
+    let mut seen = BTreeSet::new();
     let list = status.child("devices");
     for (index, device) in items(claim, "/status/devices").iter().enumerate() {
         let path = list.index(index);
@@ -162,7 +167,8 @@ fn allocation(allocation: &Value, known: &Names, path: &Path<'_>, errors: &mut E
             errors.invalid(&path.child("shareID"), share, "must be a UUID in lowercase, with hyphens");
         }
     }
-    let (list, all) = (devices.child("config"), items(allocation, "/devices/config"));
+    let list = devices.child("config");
+    let all = items(allocation, "/devices/config");
     // Configurations come from both the classes and the claim.
     configs(all, 2 * LIST_MAX, &list, errors);
     for (index, one) in all.iter().enumerate() {

@@ -38,7 +38,8 @@ static VERSION: LazyLock<Regex> = LazyLock::new(|| {
 /// Validates a device. `per_device` is the slice's `perDeviceNodeSelection`.
 pub(super) fn validate(device: &Value, per_device: bool, path: &Path<'_>, errors: &mut Errors) {
     label(text(device, "/name"), &path.child("name"), errors);
-    let (attributes, capacity) = (path.child("attributes"), path.child("capacity"));
+    let attributes = path.child("attributes");
+    let capacity = path.child("capacity");
     let count = entries(device, "/attributes").count() + entries(device, "/capacity").count();
     if count > ATTRIBUTES_MAX {
         let why = format!("the total number of attributes and capacities must not exceed {ATTRIBUTES_MAX}");
@@ -102,7 +103,8 @@ pub(super) fn counters(set: &Value, field: &str, path: &Path<'_>, errors: &mut E
         "" => errors.required(&path.child(field), ""),
         name => label(name, &path.child(field), errors),
     }
-    let (path, count) = (path.child("counters"), entries(set, "/counters").count());
+    let path = path.child("counters");
+    let count = entries(set, "/counters").count();
     match count {
         0 => errors.required(&path, ""),
         1..=COUNTERS_MAX => entries(set, "/counters").for_each(|(name, _)| label(name, &path, errors)),

@@ -18,8 +18,10 @@ pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, error
     if !is_shared {
         return errors.forbidden(&path, "allowMultipleAllocations must be true");
     }
-    let (all, default_value) = (amount(capacity, "value"), amount(policy, "default"));
-    let (values, range) = (items(policy, "/validValues"), policy.get("validRange"));
+    let all = amount(capacity, "value");
+    let default_value = amount(policy, "default");
+    let values = items(policy, "/validValues");
+    let range = policy.get("validRange");
     let required = |field: &str| format!("required when {field} is defined");
     match (values.is_empty(), range, default_value) {
         (false, Some(_), _) => {

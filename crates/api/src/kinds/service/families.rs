@@ -42,7 +42,8 @@ pub fn check(service: &Value, errors: &mut Errors) {
     }
     check_single(service, errors);
     let path = SPEC.child("ipFamilies");
-    let (all, mut seen) = (families(service), HashSet::new());
+    let all = families(service);
+    let mut seen = HashSet::new();
     for (index, family) in all.iter().enumerate() {
         if !FAMILIES.contains(family) {
             errors.not_supported(&path.index(index), *family, &FAMILIES);
@@ -60,7 +61,9 @@ pub fn check(service: &Value, errors: &mut Errors) {
 
 /// Checks that `clusterIP` is the first entry of `clusterIPs`.
 fn check_single(service: &Value, errors: &mut Errors) {
-    let (path, single, all) = (SPEC.child("clusterIPs"), text(service, "/spec/clusterIP"), cluster_ips(service));
+    let path = SPEC.child("clusterIPs");
+    let single = text(service, "/spec/clusterIP");
+    let all = cluster_ips(service);
     match (single, all.first()) {
         ("", None) => {}
         ("", Some(_)) => errors.invalid(&path, list(&all), "must be empty when `clusterIP` is not specified"),
@@ -73,7 +76,9 @@ fn check_single(service: &Value, errors: &mut Errors) {
 }
 
 fn check_addresses(service: &Value, errors: &mut Errors) {
-    let (path, all, mut valid) = (SPEC.child("clusterIPs"), cluster_ips(service), true);
+    let path = SPEC.child("clusterIPs");
+    let all = cluster_ips(service);
+    let mut valid = true;
     for (index, ip) in all.iter().enumerate() {
         if index == 0 && *ip == HEADLESS {
             if all.len() > 1 {
@@ -253,7 +258,9 @@ fn check_list_update(
     old: &Value,
     errors: &mut Errors,
 ) {
-    let (path, is, was) = (SPEC.child(field), of(new), of(old));
+    let path = SPEC.child(field);
+    let is = of(new);
+    let was = of(old);
     // An absent `ipFamilies` is filled in later.
     if was.is_empty() || (is.is_empty() && field == "ipFamilies") {
         return;

@@ -13,7 +13,8 @@ const MODES: &[&str] = &["Proxy", "VIP"];
 
 /// Validates an update of the status subresource.
 pub(super) fn validate(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
-    let (path, points) = (Path::new("status"), items(new, "/status/loadBalancer/ingress"));
+    let path = Path::new("status");
+    let points = items(new, "/status/loadBalancer/ingress");
     let path = path.child("loadBalancer");
     let path = path.child("ingress");
     if service_type(new) != "LoadBalancer" && !points.is_empty() {
@@ -25,7 +26,8 @@ pub(super) fn validate(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
 }
 
 fn check(point: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (ip, hostname) = (text(point, "/ip"), text(point, "/hostname"));
+    let ip = text(point, "/ip");
+    let hostname = text(point, "/hostname");
     if let (false, Err(why)) = (ip.is_empty(), address::ip(ip)) {
         errors.invalid(&path.child("ip"), ip, why);
     }

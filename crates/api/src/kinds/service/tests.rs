@@ -32,7 +32,8 @@ fn check(spec: Value, expect: &[&str]) {
 }
 
 fn updated(old: Value, new: Value) -> (Value, Vec<String>) {
-    let (old, mut new) = (defaulted(old), defaulted(new));
+    let old = defaulted(old);
+    let mut new = defaulted(new);
     (SERVICE.hooks.prepare_update)(&mut new, &old);
     let mut errors = Errors::new();
     (SERVICE.hooks.validate)(&new, &mut errors);

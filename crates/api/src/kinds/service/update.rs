@@ -91,7 +91,8 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
 
 /// Updates `clusterIPs` if only `clusterIP` was changed.
 fn align_addresses(new: &mut Value, old: &Value) {
-    let (single, former) = (text(new, "/spec/clusterIP").to_owned(), text(old, "/spec/clusterIP"));
+    let single = text(new, "/spec/clusterIP").to_owned();
+    let former = text(old, "/spec/clusterIP");
     if cluster_ips(new).is_empty() && !cluster_ips(old).is_empty() && single == former {
         keep(new, old, "clusterIPs");
     }

@@ -62,7 +62,8 @@ pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 fn check_topology(service: &Value, errors: &mut Errors) {
-    let (mode, hints) = (meta::annotation(service, MODE_ANNOTATION), meta::annotation(service, HINTS_ANNOTATION));
+    let mode = meta::annotation(service, MODE_ANNOTATION);
+    let hints = meta::annotation(service, HINTS_ANNOTATION);
     if let (Some(mode), Some(hints)) = (mode, hints)
         && mode != hints
     {
@@ -95,7 +96,8 @@ fn check_external_name(service: &Value, errors: &mut Errors) {
     if !text(service, "/spec/ipFamilyPolicy").is_empty() {
         errors.forbidden(&SPEC.child("ipFamilyPolicy"), WHY);
     }
-    let (path, name) = (SPEC.child("externalName"), text(service, "/spec/externalName"));
+    let path = SPEC.child("externalName");
+    let name = text(service, "/spec/externalName");
     let name = name.strip_suffix('.').unwrap_or(name);
     if name.is_empty() {
         return errors.required(&path, "");
@@ -104,7 +106,8 @@ fn check_external_name(service: &Value, errors: &mut Errors) {
 }
 
 fn check_ports(service: &Value, errors: &mut Errors) {
-    let (path, all) = (SPEC.child("ports"), ports(service));
+    let path = SPEC.child("ports");
+    let all = ports(service);
     let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
         let path = path.index(index);
@@ -162,7 +165,8 @@ fn check_external_ips(service: &Value, errors: &mut Errors) {
 }
 
 fn check_node_ports(service: &Value, errors: &mut Errors) {
-    let (path, all) = (SPEC.child("ports"), ports(service));
+    let path = SPEC.child("ports");
+    let all = ports(service);
     let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate().filter(|(_, one)| number(one, "nodePort") != 0) {
         if service_type(service) == "ClusterIP" {
@@ -176,7 +180,8 @@ fn check_node_ports(service: &Value, errors: &mut Errors) {
 }
 
 fn check_duplicate_ports(service: &Value, errors: &mut Errors) {
-    let (path, all) = (SPEC.child("ports"), ports(service));
+    let path = SPEC.child("ports");
+    let all = ports(service);
     let mut seen = BTreeSet::new();
     let key = |port: &Value| (number(port, "port"), text(port, "/protocol").to_owned());
     for (index, one) in all.iter().enumerate() {
@@ -240,7 +245,8 @@ fn check_range(range: &str, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_traffic(service: &Value, errors: &mut Errors) {
-    let (path, external) = (SPEC.child("externalTrafficPolicy"), text(service, "/spec/externalTrafficPolicy"));
+    let path = SPEC.child("externalTrafficPolicy");
+    let external = text(service, "/spec/externalTrafficPolicy");
     match (is_external(service), external) {
         (false, "") => {}
         (false, other) => errors.invalid(&path, other, "may only be set for externally-accessible services"),
@@ -248,7 +254,8 @@ fn check_traffic(service: &Value, errors: &mut Errors) {
         (true, known) if POLICIES.contains(&known) => {}
         (true, other) => errors.not_supported(&path, other, POLICIES),
     }
-    let (path, check) = (SPEC.child("healthCheckNodePort"), health_check_port(service));
+    let path = SPEC.child("healthCheckNodePort");
+    let check = health_check_port(service);
     if check != 0 && !needs_health_check(service) {
         let why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
         errors.invalid(&path, check, why);

@@ -56,7 +56,8 @@ fn validate_policy(object: &Value, errors: &mut Errors) {
 }
 
 fn validate_strategy(object: &Value, errors: &mut Errors) {
-    let (at, empty) = (SPEC.child("updateStrategy"), json!({}));
+    let at = SPEC.child("updateStrategy");
+    let empty = json!({});
     let strategy = object.pointer("/spec/updateStrategy").unwrap_or(&empty);
     match (text(strategy, "/type"), strategy.get("rollingUpdate").filter(|rolling| rolling.is_object())) {
         ("", _) => errors.required(&at, ""),
@@ -80,7 +81,8 @@ fn validate_claims(object: &Value, errors: &mut Errors) {
     }
     let at = SPEC.child("volumeClaimTemplates");
     for (index, claim) in items(object, "/spec/volumeClaimTemplates").iter().enumerate() {
-        let (at, empty) = (at.index(index), json!({}));
+        let at = at.index(index);
+        let empty = json!({});
         persistent_volume_claim::validate_spec(claim.get("spec").unwrap_or(&empty), &at.child("spec"), errors);
     }
 }

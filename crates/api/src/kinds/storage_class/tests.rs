@@ -92,7 +92,8 @@ fn the_newest_default_class_wins() {
     let check = |classes: Vec<Value>, expect: Option<&str>| {
         assert_eq!(default_of(classes).as_ref().map(meta::name), expect);
     };
-    let (early, late) = ("2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z");
+    let early = "2026-01-01T00:00:00Z";
+    let late = "2026-01-01T00:00:01Z";
     check(vec![class("a", early, false)], None);
     check(vec![class("a", early, true), class("b", late, true), class("c", late, false)], Some("b"));
     check(vec![class("b", late, true), class("a", late, true)], Some("a"));

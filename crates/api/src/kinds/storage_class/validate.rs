@@ -78,7 +78,8 @@ fn topologies(terms: &[Value], path: &Path<'_>, errors: &mut Errors) {
 fn term<'a>(term: &'a Value, path: &Path<'_>, errors: &mut Errors) -> Term<'a> {
     let mut labels = Term::new();
     for (index, one) in items(term, "/matchLabelExpressions").iter().enumerate() {
-        let (path, key) = (path.index(index), text(one, "/key"));
+        let path = path.index(index);
+        let key = text(one, "/key");
         let values = values(one, &path.child("values"), errors);
         names::qualified_name(key).into_iter().for_each(|why| errors.invalid(&path.child("key"), key, why));
         if labels.insert(key, values).is_some() {
@@ -89,7 +90,8 @@ fn term<'a>(term: &'a Value, path: &Path<'_>, errors: &mut Errors) -> Term<'a> {
 }
 
 fn values<'a>(requirement: &'a Value, path: &Path<'_>, errors: &mut Errors) -> BTreeSet<&'a str> {
-    let (mut seen, values) = (BTreeSet::new(), items(requirement, "/values"));
+    let mut seen = BTreeSet::new();
+    let values = items(requirement, "/values");
     if values.is_empty() {
         errors.required(path, "");
     }

@@ -15,7 +15,8 @@ const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 
 /// Validates the URL or Service of a webhook's `clientConfig`.
 pub(crate) fn client(client: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (address, service) = (text(client, "/url"), client.get("service").filter(|service| service.is_object()));
+    let address = text(client, "/url");
+    let service = client.get("service").filter(|service| service.is_object());
     match (client["url"].is_null(), service) {
         (true, None) | (false, Some(_)) => errors.required(path, "exactly one of url or service is required"),
         (false, None) => url(address, &path.child("url"), errors),
@@ -61,7 +62,8 @@ fn service(service: &Value, path: &Path<'_>, errors: &mut Errors) {
         let why = "port is not valid: must be between 1 and 65535, inclusive";
         errors.invalid(&path.child("port"), port, why);
     }
-    let (given, path) = (text(service, "/path"), path.child("path"));
+    let given = text(service, "/path");
+    let path = path.child("path");
     if ["", "/"].contains(&given) {
         return;
     }
@@ -85,7 +87,8 @@ pub(crate) fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (field, what) in
         [("operations", "operations"), ("apiGroups", "API groups"), ("apiVersions", "API versions"), ("resources", "")]
     {
-        let (given, path) = (items(rule, &format!("/{field}")), path.child(field));
+        let given = items(rule, &format!("/{field}"));
+        let path = path.child(field);
         if given.is_empty() {
             errors.required(&path, "");
         }
@@ -109,7 +112,8 @@ pub(crate) fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 /// Rejects resources that a wildcard in the same list already covers.
 fn resources(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
-    let (mut parts_of, mut part_of_all) = (BTreeSet::new(), BTreeSet::new());
+    let mut parts_of = BTreeSet::new();
+    let mut part_of_all = BTreeSet::new();
     let names: Vec<&str> = all.iter().filter_map(Value::as_str).collect();
     for (index, name) in names.iter().enumerate().filter(|(_, name)| **name != "*/*") {
         let Some((resource, part)) = name.split_once('/') else { continue };

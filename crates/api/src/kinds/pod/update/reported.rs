@@ -38,8 +38,8 @@ pub(super) fn check(pod: &Value, errors: &mut Errors) {
             let path = STATUS.child(list);
             let path = path.index(index);
             user(pod, &status["user"]["linux"], &path.child("user").child("linux"), errors);
-            let (resources, path) =
-                (items(status, "/allocatedResourcesStatus"), path.child("allocatedResourcesStatus"));
+            let resources = items(status, "/allocatedResourcesStatus");
+            let path = path.child("allocatedResourcesStatus");
             match &containers {
                 Some(containers) => devices(resources, containers.get(text(status, "/name")).copied(), &path, errors),
                 None if resources.is_empty() => {}
@@ -56,10 +56,12 @@ fn generation(owner: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn claims(pod: &Value, errors: &mut Errors) {
-    let (declared, mut seen) = (texts(items(pod, "/spec/resourceClaims"), "/name"), BTreeSet::new());
+    let declared = texts(items(pod, "/spec/resourceClaims"), "/name");
+    let mut seen = BTreeSet::new();
     let list = STATUS.child("resourceClaimStatuses");
     for (index, status) in items(pod, "/status/resourceClaimStatuses").iter().enumerate() {
-        let (name, path) = (text(status, "/name"), list.index(index));
+        let name = text(status, "/name");
+        let path = list.index(index);
         if !declared.contains(name) {
             errors.invalid(&path.child("name"), name, "must match the name of an entry in `spec.resourceClaims`");
         }
@@ -79,7 +81,8 @@ fn extended_resources(pod: &Value, errors: &mut Errors) {
     const FIELDS: [&str; 3] = ["containerName", "resourceName", "requestName"];
     let Some(status) = pod["status"].get("extendedResourceClaimStatus") else { return };
     let path = STATUS.child("extendedResourceClaimStatus");
-    let (mappings, list) = (items(status, "/requestMappings"), path.child("requestMappings"));
+    let mappings = items(status, "/requestMappings");
+    let list = path.child("requestMappings");
     if mappings.is_empty() {
         errors.required(&list, "at least one request mapping is required");
     }
@@ -87,7 +90,8 @@ fn extended_resources(pod: &Value, errors: &mut Errors) {
     containers.extend(indexed(items(pod, "/spec/containers"), "/name"));
     let mut seen = BTreeSet::new();
     for (index, mapping) in mappings.iter().enumerate() {
-        let (values, at) = (FIELDS.map(|field| text(&mapping[field], "")), list.index(index));
+        let values = FIELDS.map(|field| text(&mapping[field], ""));
+        let at = list.index(index);
         let [container, resource, request] = values;
         match containers.get(container) {
             None => errors.invalid(&at.child("containerName"), container, NO_CONTAINER),
@@ -126,7 +130,8 @@ fn devices(resources: &[Value], container: Option<&Value>, path: &Path<'_>, erro
     let claims = container.into_iter().flat_map(|spec| items(spec, "/resources/claims"));
     let claims: BTreeSet<(&str, &str)> = claims.map(|one| (text(one, "/name"), text(one, "/request"))).collect();
     for (index, resource) in resources.iter().enumerate() {
-        let (name, path) = (text(resource, "/name"), path.index(index));
+        let name = text(resource, "/name");
+        let path = path.index(index);
         match (container, name.strip_prefix("claim:")) {
             (Some(_), Some(claim)) if !claims.contains(&claim.split_once('/').unwrap_or((claim, ""))) => {
                 errors.invalid(&path.child("name"), name, NO_CLAIM);
@@ -136,9 +141,12 @@ fn devices(resources: &[Value], container: Option<&Value>, path: &Path<'_>, erro
             }
             _ => {}
         }
-        let (list, mut seen) = (path.child("resources"), BTreeSet::new());
+        let list = path.child("resources");
+        let mut seen = BTreeSet::new();
         for (index, device) in items(resource, "/resources").iter().enumerate() {
-            let (health, device_id, at) = (text(device, "/health"), text(device, "/resourceID"), list.index(index));
+            let health = text(device, "/health");
+            let device_id = text(device, "/resourceID");
+            let at = list.index(index);
             if !HEALTH.contains(&health) {
                 errors.not_supported(&at.child("health"), health, HEALTH);
             }

@@ -71,7 +71,8 @@ fn pod_level(new: &Value, old: &Value, errors: &mut Errors) {
 
 /// Checks that a list has the same containers in the same order, and returns whether it does.
 fn same_order(new: &Value, old: &Value, list: &str, errors: &mut Errors) -> bool {
-    let (pointer, path) = (format!("/spec/{list}"), SPEC.child(list));
+    let pointer = format!("/spec/{list}");
+    let path = SPEC.child(list);
     if items(new, &pointer).len() != items(old, &pointer).len() {
         errors.forbidden(&path, format!("{list} may not be added or removed on resize"));
         return false;

@@ -55,12 +55,14 @@ fn conditions(new: &Value, errors: &mut Errors) {
 
 /// Checks that a terminated container that cannot restart stays terminated.
 fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Errors) {
-    let (pointer, path) = (format!("/status/{list}"), STATUS.child(list));
+    let pointer = format!("/status/{list}");
+    let path = STATUS.child(list);
     if policy == "Always" || (list != "ephemeralContainerStatuses" && restarts_all(old)) {
         return;
     }
     let containers = if list == "initContainerStatuses" { "/spec/initContainers" } else { "/spec/containers" };
-    let (containers, statuses) = (indexed(items(old, containers), "/name"), indexed(items(new, &pointer), "/name"));
+    let containers = indexed(items(old, containers), "/name");
+    let statuses = indexed(items(new, &pointer), "/name");
     for (index, before) in items(old, &pointer).iter().enumerate() {
         let Some(terminated) = before.pointer("/state/terminated") else { continue };
         let failed = terminated.get("exitCode").and_then(Value::as_i64).unwrap_or_default() != 0;
@@ -83,7 +85,8 @@ fn restarts_itself(container: &Value) -> bool {
 /// Checks that there is at most one IP per family, and that `hostIP` is the first of `hostIPs`.
 fn addresses(new: &Value, errors: &mut Errors) {
     for (single, list) in [("hostIP", "hostIPs"), ("podIP", "podIPs")] {
-        let (path, all) = (STATUS.child(list), items(new, &format!("/status/{list}")));
+        let path = STATUS.child(list);
+        let all = items(new, &format!("/status/{list}"));
         let Some(first) = all.first().map(|one| text(one, "/ip")) else { continue };
         if single == "hostIP" && text(new, "/status/hostIP") != first {
             errors.invalid(&path.index(0).child("ip"), first, "must be equal to `hostIP`");

@@ -152,7 +152,8 @@ fn status_must_match_the_spec() {
         ("conditions", json!([{ "type": "Ready", "observedGeneration": -1 }]), "[0].observedGeneration"),
     ];
     for (field, value, wrong) in rows {
-        let (old, new) = (pod(&json!({ "spec": spec })), pod(&json!({ "spec": spec, "status": { field: value } })));
+        let old = pod(&json!({ "spec": spec }));
+        let new = pod(&json!({ "spec": spec, "status": { field: value } }));
         let found: Vec<_> =
             errors("status", &new, &old).iter().map(|one| one.split(": ").next().unwrap().to_owned()).collect();
         assert_eq!(found, Vec::from_iter((!wrong.is_empty()).then(|| format!("status.{field}{wrong}"))), "{value}");
@@ -184,7 +185,8 @@ fn ephemeral_containers_can_only_be_added() {
 #[test]
 fn resize_keeps_qos_class() {
     let with = |requests: Value| json!({ "spec": { "containers": [{ "name": "a", "image": "i:1", "resources": { "requests": requests } }] }, "status": { "qosClass": "Burstable" } });
-    let (old, new) = (pod(&with(json!({ "cpu": "1" }))), pod(&with(json!({ "cpu": "2" }))));
+    let old = pod(&with(json!({ "cpu": "1" })));
+    let new = pod(&with(json!({ "cpu": "2" })));
     assert_eq!(errors("resize", &new, &old), [""; 0]);
     let none = pod(&with(json!({ "memory": "1Gi" })));
     assert_eq!(

@@ -161,7 +161,8 @@ fn ports(container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mut names = BTreeSet::new();
     for (index, port) in items(container, "/ports").iter().enumerate() {
         let path = path.index(index);
-        let (name, wrong) = (text(port, "/name"), port_name(text(port, "/name")));
+        let name = text(port, "/name");
+        let wrong = port_name(text(port, "/name"));
         match name {
             "" => {}
             _ if !wrong.is_empty() => primitives::all(wrong, name, &path.child("name"), errors),
@@ -202,7 +203,8 @@ fn host_ports(containers: &[Value], path: &Path<'_>, errors: &mut Errors) {
 /// Validates a container's restart policy and the restart rules that take precedence over it.
 fn restart_policy(container: &Value, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
     primitives::optional(container.get("restartPolicy"), allowed, &path.child("restartPolicy"), errors);
-    let (rules, list) = (items(container, "/restartPolicyRules"), path.child("restartPolicyRules"));
+    let rules = items(container, "/restartPolicyRules");
+    let list = path.child("restartPolicyRules");
     if rules.is_empty() {
         return;
     }

@@ -166,7 +166,8 @@ pub(super) fn file_volumes(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
             for (index, variable) in items(container, "/env").iter().enumerate() {
                 let Some(from) = variable.pointer("/valueFrom/fileKeyRef") else { continue };
                 let path = path.index(index);
-                let (path, name) = (path.child("valueFrom"), text(from, "/volumeName"));
+                let path = path.child("valueFrom");
+                let name = text(from, "/volumeName");
                 let path = path.child("fileKeyRef");
                 match volumes.get(name).map(|one| one.get("emptyDir").is_some()) {
                     Some(true) => {}
@@ -182,7 +183,8 @@ pub(super) fn file_volumes(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates a `fieldRef`.
 pub(super) fn field_ref(source: &Value, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
-    let (version, field) = (text(source, "/apiVersion"), text(source, "/fieldPath"));
+    let version = text(source, "/apiVersion");
+    let field = text(source, "/fieldPath");
     if version.is_empty() {
         return errors.required(&path.child("apiVersion"), "");
     }

@@ -19,10 +19,13 @@ const RECURSIVE: &[&str] = &["Disabled", "Enabled", "IfPossible"];
 pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mut targets = BTreeSet::new();
     let devices = items(container, "/volumeDevices");
-    let (device_names, device_paths) = (texts(devices, "/name"), texts(devices, "/devicePath"));
+    let device_names = texts(devices, "/name");
+    let device_paths = texts(devices, "/devicePath");
     for (index, mount) in items(container, "/volumeMounts").iter().enumerate() {
-        let (list, path) = (path, path.index(index));
-        let (name, target) = (text(mount, "/name"), text(mount, "/mountPath"));
+        let list = path;
+        let path = path.index(index);
+        let name = text(mount, "/name");
+        let target = text(mount, "/mountPath");
         present(name, &path.child("name"), errors);
         if !scope.volumes.contains_key(name) {
             errors.not_found(&path.child("name"), name);
@@ -44,7 +47,8 @@ pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, erro
 }
 
 fn sub_path(mount: &Value, list: &Path<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let (plain, expanded) = (text(mount, "/subPath"), text(mount, "/subPathExpr"));
+    let plain = text(mount, "/subPath");
+    let expanded = text(mount, "/subPathExpr");
     if !plain.is_empty() {
         descending(plain, &list.child("subPath"), errors);
     }
@@ -79,11 +83,14 @@ fn propagation(mount: &Value, container: &Value, list: &Path<'_>, errors: &mut E
 pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mounts = items(container, "/volumeMounts");
     let devices = items(container, "/volumeDevices");
-    let (mount_names, mount_paths) = (texts(mounts, "/name"), texts(mounts, "/mountPath"));
-    let (mut names, mut targets) = (BTreeSet::new(), BTreeSet::new());
+    let mount_names = texts(mounts, "/name");
+    let mount_paths = texts(mounts, "/mountPath");
+    let mut names = BTreeSet::new();
+    let mut targets = BTreeSet::new();
     for (index, device) in devices.iter().enumerate() {
         let path = path.index(index);
-        let (name, target) = (text(device, "/name"), text(device, "/devicePath"));
+        let name = text(device, "/name");
+        let target = text(device, "/devicePath");
         present(name, &path.child("name"), errors);
         if !name.is_empty() && !names.insert(name) {
             errors.invalid(&path.child("name"), name, "must be unique");

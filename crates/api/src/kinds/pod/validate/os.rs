@@ -39,7 +39,8 @@ pub(super) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
         forbid_on_windows(spec, LINUX_SPEC, path, errors);
     }
     let of_pod = security_context(spec, os, path, errors);
-    let (mut all, mut host_processes) = (0, 0);
+    let mut all = 0;
+    let mut host_processes = 0;
     for field in CONTAINERS {
         let list = path.child(field);
         for (index, container) in items(&spec[field], "").iter().enumerate() {
@@ -70,11 +71,13 @@ fn forbid_on_windows(owner: &Value, fields: &[&str], path: &Path<'_>, errors: &m
 
 /// Checks the security context of a pod or container, and returns its `hostProcess`.
 fn security_context(owner: &Value, os: &str, path: &Path<'_>, errors: &mut Errors) -> Option<bool> {
-    let (context, path) = (owner.get("securityContext")?, path.child("securityContext"));
+    let context = owner.get("securityContext")?;
+    let path = path.child("securityContext");
     if os == "windows" {
         forbid_on_windows(context, LINUX_CONTEXT, &path, errors);
     }
-    let (options, path) = (context.get("windowsOptions")?, path.child("windowsOptions"));
+    let options = context.get("windowsOptions")?;
+    let path = path.child("windowsOptions");
     if os == "linux" {
         errors.forbidden(&path, "windows options cannot be set for a linux pod");
     }

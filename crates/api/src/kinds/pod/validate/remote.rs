@@ -59,7 +59,8 @@ fn secret(source: &Value, fields: &[&str], path: &Path<'_>, errors: &mut Errors)
 
 /// `fc`.
 pub(in crate::kinds) fn fibre(source: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (targets, ids) = (items(source, "/targetWWNs"), items(source, "/wwids"));
+    let targets = items(source, "/targetWWNs");
+    let ids = items(source, "/wwids");
     let at = path.child("targetWWNs");
     match (targets.is_empty(), ids.is_empty()) {
         (true, true) => errors.required(&at, "must specify either targetWWNs or wwids, but not both"),
@@ -78,7 +79,8 @@ pub(in crate::kinds) fn fibre(source: &Value, path: &Path<'_>, errors: &mut Erro
 /// `quobyte`.
 pub(in crate::kinds) fn quobyte(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     const PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
-    let (registry, at) = (text(source, "/registry"), path.child("registry"));
+    let registry = text(source, "/registry");
+    let at = path.child("registry");
     if registry.is_empty() {
         errors.required(&at, PAIRS);
     } else if text(source, "/tenant").len() > TENANT_MAX {
@@ -189,7 +191,8 @@ pub(in crate::kinds) fn azure_disk(source: &Value, path: &Path<'_>, errors: &mut
         errors,
     );
     primitives::optional(source.get("kind"), &["Dedicated", "Managed", "Shared"], &path.child("kind"), errors);
-    let (uri, at) = (text(source, "/diskURI"), path.child("diskURI"));
+    let uri = text(source, "/diskURI");
+    let at = path.child("diskURI");
     match source.get("kind").and_then(Value::as_str) {
         Some("Managed") if !uri.starts_with("/subscriptions/") => errors.not_supported(&at, uri, &[MANAGED]),
         Some("Managed") | None => {}

@@ -70,7 +70,8 @@ pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn requirements(resources: &Value, check_name: NameCheck, path: &Path<'_>, errors: &mut Errors) {
-    let (limits_path, requests_path) = (path.child("limits"), path.child("requests"));
+    let limits_path = path.child("limits");
+    let requests_path = path.child("requests");
     amounts(entries(resources, "/limits"), check_name, &limits_path, errors);
     for (name, amount) in entries(resources, "/requests") {
         let path = requests_path.key(name);
@@ -236,7 +237,8 @@ pub(super) fn pod_claims<'a>(spec: &'a Value, path: &Path<'_>, errors: &mut Erro
     let mut seen = BTreeSet::new();
     let claims = items(spec, "/resourceClaims");
     for (index, claim) in claims.iter().enumerate() {
-        let (path, name) = (path.index(index), text(claim, "/name"));
+        let path = path.index(index);
+        let name = text(claim, "/name");
         match name {
             "" => errors.required(&path.child("name"), ""),
             _ if !seen.insert(name) => {
@@ -267,7 +269,9 @@ fn claims(known: &BTreeSet<&str>, resources: &Value, path: &Path<'_>, errors: &m
     let mut requests: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let claims = items(resources, "/claims");
     for (index, claim) in claims.iter().enumerate() {
-        let (path, name, request) = (path.index(index), text(claim, "/name"), text(claim, "/request"));
+        let path = path.index(index);
+        let name = text(claim, "/name");
+        let request = text(claim, "/request");
         if name.is_empty() {
             errors.required(&path, "");
             continue;
@@ -295,7 +299,8 @@ pub(super) fn resize_policy(spec: &Value, container: &Value, path: &Path<'_>, er
     let policies = items(container, "/resizePolicy");
     let mut seen = BTreeSet::new();
     for (index, policy) in policies.iter().enumerate() {
-        let (name, restart) = (text(policy, "/resourceName"), text(policy, "/restartPolicy"));
+        let name = text(policy, "/resourceName");
+        let restart = text(policy, "/restartPolicy");
         if !seen.insert(name) {
             errors.duplicate(&path.index(index), name);
         }

@@ -23,7 +23,10 @@ pub(in crate::kinds) fn tolerations(list: &[Value], path: &Path<'_>, errors: &mu
     for (index, toleration) in list.iter().enumerate() {
         let path = path.index(index);
         let field = |name: &str| toleration.get(name).and_then(Value::as_str).unwrap_or_default();
-        let (key, operator, value, effect) = (field("key"), field("operator"), field("value"), field("effect"));
+        let key = field("key");
+        let operator = field("operator");
+        let value = field("value");
+        let effect = field("effect");
         if !key.is_empty() {
             qualified(key, &path.child("key"), errors);
         } else if operator != "Exists" {
@@ -82,7 +85,8 @@ fn node_affinity(affinity: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates a required node selector.
 pub(in crate::kinds) fn node_selector(selector: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (list, terms) = (path.child("nodeSelectorTerms"), items(selector, "/nodeSelectorTerms"));
+    let list = path.child("nodeSelectorTerms");
+    let terms = items(selector, "/nodeSelectorTerms");
     if terms.is_empty() {
         errors.required(&list, "must have at least one node selector term");
     }
@@ -108,7 +112,8 @@ fn node_term(term: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn expression(one: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
-    let (operator, values) = (text(one, "/operator"), items(one, "/values"));
+    let operator = text(one, "/operator");
+    let values = items(one, "/values");
     match (operator, values.len()) {
         ("In" | "NotIn", 0) => {
             errors.required(&path.child("values"), "must be specified when `operator` is 'In' or 'NotIn'");
@@ -132,7 +137,9 @@ fn expression(one: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn field(one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (key, operator, values) = (text(one, "/key"), text(one, "/operator"), items(one, "/values"));
+    let key = text(one, "/key");
+    let operator = text(one, "/operator");
+    let values = items(one, "/values");
     match operator {
         "In" | "NotIn" if values.len() != 1 => {
             let why = "must be only one value when `operator` is 'In' or 'NotIn' for node field selector";
@@ -184,7 +191,8 @@ fn pod_term(term: &Value, path: &Path<'_>, errors: &mut Errors) {
 /// Validates `matchLabelKeys` and `mismatchLabelKeys` of an affinity term.
 fn keys(term: &Value, path: &Path<'_>, errors: &mut Errors) {
     for name in ["matchLabelKeys", "mismatchLabelKeys"] {
-        let (keys, path) = (items(term, &format!("/{name}")), path.child(name));
+        let keys = items(term, &format!("/{name}"));
+        let path = path.child(name);
         if !keys.is_empty() && term.get("labelSelector").is_none() {
             errors.forbidden(&path, "must not be specified when labelSelector is not set");
             continue;

@@ -94,7 +94,8 @@ fn seccomp(context: &Value, path: &Path<'_>, errors: &mut Errors) {
         known if PROFILES.contains(&known) => {}
         other => errors.not_supported(&path.child("type"), other, PROFILES),
     }
-    let (file, local) = (profile.get("localhostProfile").and_then(Value::as_str), path.child("localhostProfile"));
+    let file = profile.get("localhostProfile").and_then(Value::as_str);
+    let local = path.child("localhostProfile");
     match (text(profile, "/type"), file) {
         ("Localhost", None) => errors.required(&local, "must be set when seccomp type is Localhost"),
         ("Localhost", Some(file)) => descending(file, &local, errors),
@@ -105,7 +106,8 @@ fn seccomp(context: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn app_armor(context: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(profile) = context.get("appArmorProfile") else { return };
-    let (file, local) = (profile.get("localhostProfile").and_then(Value::as_str), path.child("localhostProfile"));
+    let file = profile.get("localhostProfile").and_then(Value::as_str);
+    let local = path.child("localhostProfile");
     match (text(profile, "/type"), file) {
         ("Localhost", None | Some("")) => errors.required(&local, "must be set when AppArmor type is Localhost"),
         ("Localhost", Some(file)) => {
@@ -129,7 +131,8 @@ fn sysctls(spec: &Value, context: &Value, path: &Path<'_>, errors: &mut Errors) 
     let sysctls = items(context, "/sysctls");
     let mut seen = BTreeSet::new();
     for (index, sysctl) in sysctls.iter().enumerate() {
-        let (path, name) = (path.index(index), text(sysctl, "/name"));
+        let path = path.index(index);
+        let name = text(sysctl, "/name");
         let path = path.child("name");
         if name.is_empty() {
             errors.required(&path, "");

@@ -67,11 +67,14 @@ pub(super) fn all<'a>(
     path: &Path<'_>,
     errors: &mut Errors,
 ) -> BTreeMap<&'a str, &'a Value> {
-    let (mut valid, volumes) = (BTreeMap::new(), items(spec, "/volumes"));
+    let mut valid = BTreeMap::new();
+    let volumes = items(spec, "/volumes");
     let ephemeral = volumes.iter().filter(|volume| volume.get("ephemeral").is_some());
     let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| text(volume, "/name")).collect();
     for (index, volume) in volumes.iter().enumerate() {
-        let (path, before, name) = (path.index(index), errors.0.len(), text(volume, "/name"));
+        let path = path.index(index);
+        let before = errors.0.len();
+        let name = text(volume, "/name");
         source(volume, pod, &path, errors);
         match name {
             "" => errors.required(&path.child("name"), ""),
@@ -116,7 +119,8 @@ fn source(volume: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &mut Err
     if let Some(image) = volume.get("image").filter(|_| pod.is_some()) {
         required(image, &["reference"], &path.child("image"), errors);
     }
-    let (pod, name) = (pod.map_or("", meta::name), text(volume, "/name"));
+    let pod = pod.map_or("", meta::name);
+    let name = text(volume, "/name");
     if let Some(why) = volume.get("iscsi").and_then(|source| remote::portal_too_long(source, name)) {
         errors.invalid(&path.child("name"), name, why);
     }
@@ -208,7 +212,8 @@ const PROJECTIONS: &[&str] =
 
 fn projected(volume: &Value, path: &Path<'_>, errors: &mut Errors) {
     mode(volume.get("defaultMode"), &path.child("defaultMode"), errors);
-    let (list, mut taken) = (path.child("sources"), BTreeSet::new());
+    let list = path.child("sources");
+    let mut taken = BTreeSet::new();
     for (index, source) in items(volume, "/sources").iter().enumerate() {
         let own = list.index(index);
         for kind in ["secret", "configMap"] {

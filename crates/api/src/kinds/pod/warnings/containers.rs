@@ -56,8 +56,9 @@ fn port_conflicts(ports: &[Port<'_>], messages: &mut Vec<String>) {
         if messages.len() >= WARNINGS_MAX {
             return;
         }
-        let (id, host, ip) =
-            ((port.number("containerPort"), port.protocol()), port.number("hostPort"), port.text("hostIP"));
+        let id = (port.number("containerPort"), port.protocol());
+        let host = port.number("hostPort");
+        let ip = port.text("hostIP");
         let conflicting = match (host, ip) {
             (0, _) => vec![(id, None, None)],
             (_, "") => vec![(id, Some(0), None), (id, Some(host), None)],
@@ -96,9 +97,11 @@ fn annotations(paths: &PodPaths, pod: &Value, spec: &Value, container: &Value, m
 
 /// Warns about duplicate variables, unless the later one extends the earlier one through `$(NAME)`.
 fn variables(container: &Value, path: &str, messages: &mut Vec<String>) {
-    let (all, mut seen) = (items(container, "/env"), BTreeSet::new());
+    let all = items(container, "/env");
+    let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
-        let (name, value) = (text(one, "/name"), text(one, "/value"));
+        let name = text(one, "/name");
+        let value = text(one, "/value");
         let itself = format!("$({name})");
         let builds = one.get("valueFrom").is_none() && value != itself && value.contains(&itself);
         if !seen.insert(name) && !builds {
@@ -128,15 +131,20 @@ impl Port<'_> {
     }
 
     fn add_warnings<'a>(&'a self, conflicting: impl Iterator<Item = &'a Self>, messages: &mut Vec<String>) {
-        let (at, host, ip) = (&self.at, self.number("hostPort"), self.text("hostIP"));
+        let at = &self.at;
+        let host = self.number("hostPort");
+        let ip = self.text("hostIP");
         if !ip.is_empty() && host == 0 {
-            let (name, port, protocol) = (self.text("name"), self.number("containerPort"), self.protocol());
+            let name = self.text("name");
+            let port = self.number("containerPort");
+            let protocol = self.protocol();
             messages.push(format!(
                 "{at}: hostIP set without hostPort: {{Name:{name} HostPort:{host} ContainerPort:{port} Protocol:{protocol} HostIP:{ip}}}"
             ));
         }
         for other in conflicting {
-            let (other_host, other_ip) = (other.number("hostPort"), other.text("hostIP"));
+            let other_host = other.number("hostPort");
+            let other_ip = other.text("hostIP");
             let what = match (host == other_host, ip == other_ip) {
                 (true, true) => "duplicate",
                 _ if host == 0 || other_host == 0 => "overlapping",

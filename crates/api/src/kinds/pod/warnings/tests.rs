@@ -57,7 +57,8 @@ fn warns_about_likely_mistakes() {
 }
 
 fn messages(template_of: &Value) -> Vec<String> {
-    let (mut messages, path) = (Vec::new(), Path::new("template"));
+    let mut messages = Vec::new();
+    let path = Path::new("template");
     template(template_of, &path, &mut messages);
     messages
 }

@@ -111,7 +111,8 @@ fn collisions(volume: &str, source: &str, files: &[File<'_>], messages: &mut Vec
     // Sorted by components, each path is directly followed by the paths below it.
     let mut sorted: Vec<usize> = (0..files.len()).filter(|index| !files[*index].path.is_empty()).collect();
     sorted.sort_by(|a, b| files[*a].path.split('/').cmp(files[*b].path.split('/')));
-    let (mut above, mut pairs) = (Vec::new(), Vec::new());
+    let mut above = Vec::new();
+    let mut pairs = Vec::new();
     for file in sorted {
         if messages.len() + pairs.len() >= WARNINGS_MAX {
             break;
