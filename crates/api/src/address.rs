@@ -22,20 +22,25 @@ pub fn range(text: &str) -> Result<(IpAddr, u8), &'static str> {
     const WHY: &str = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
     let (address, length) = text.split_once('/').ok_or(WHY)?;
     let address: IpAddr = address.parse().map_err(|_| WHY)?;
-    let plain = !length.is_empty() && length.bytes().all(|byte| byte.is_ascii_digit());
-    let bits: u8 = length.parse().ok().filter(|_| plain).ok_or(WHY)?;
-    let most = if address.is_ipv4() { 32 } else { 128 };
-    if bits > most { Err(WHY) } else { Ok((address, bits)) }
+
+    // Rust's parser also accepts a leading `+`.
+    let is_decimal = !length.is_empty() && length.bytes().all(|byte| byte.is_ascii_digit());
+    let bits: u8 = length.parse().ok().filter(|_| is_decimal).ok_or(WHY)?;
+
+    let max_bits = if address.is_ipv4() { 32 } else { 128 };
+    if bits > max_bits { Err(WHY) } else { Ok((address, bits)) }
 }
 
 /// Reports a valid CIDR that programs interpret differently: as its network, or as the one address. Earlier releases
 /// accepted these, so call this from a ratcheted check.
 pub(crate) fn check_unambiguous(text: &str, path: &Path<'_>, errors: &mut Errors) {
     let Ok((address, length)) = range(text) else { return };
+    // Left-aligned in 128 bits, so that shifting out the prefix leaves the host bits in either family.
     let bits = match address {
         IpAddr::V4(four) => u128::from(four.to_bits()) << 96,
         IpAddr::V6(six) => six.to_bits(),
     };
+
     if address.to_canonical() != address {
         errors.invalid(path, text, "must not have an IPv4-mapped IPv6 address");
     } else if bits.checked_shl(length.into()).is_some_and(|host| host != 0) {
@@ -57,16 +62,17 @@ pub fn nth(first: IpAddr, offset: u32) -> IpAddr {
 /// strings loop.
 #[must_use]
 pub fn non_canonical_warning(text: &str) -> Option<String> {
-    let usual = text.parse::<Ipv6Addr>().ok()?.to_string();
-    (usual != text).then(|| format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({usual:?})"))
+    let canonical = text.parse::<Ipv6Addr>().ok()?.to_string();
+    (canonical != text).then(|| format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})"))
 }
 
 /// Like [`non_canonical_warning`], for a CIDR.
 #[must_use]
 pub fn non_canonical_cidr_warning(text: &str) -> Option<String> {
     let (address, length) = text.split_once('/')?;
-    let usual = format!("{}/{length}", address.parse::<Ipv6Addr>().ok()?);
-    (usual != text).then(|| format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({usual:?})"))
+    let canonical = format!("{}/{length}", address.parse::<Ipv6Addr>().ok()?);
+    (canonical != text)
+        .then(|| format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({canonical:?})"))
 }
 
 /// Returns why a user-supplied address must not receive traffic, or `None` if it may. See the special-purpose ranges of
@@ -145,6 +151,7 @@ mod tests {
             let why = special(address.parse().expect("an address"));
             assert_eq!(why.as_deref().map(|why| word.is_some_and(|word| why.contains(word))), word.map(|_| true));
         };
+
         check("10.1.2.3", None);
         check("0.0.0.0", Some("unspecified (0.0.0.0)"));
         check("127.0.0.9", Some("loopback"));

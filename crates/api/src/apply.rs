@@ -47,16 +47,19 @@ pub fn apply(
         let message = format!("failed to create typed patch object: {at}: {why}");
         return Err(Status::failure(500, "", message, None));
     }
+
     let entries = live.map(|live| managed::entries_before_apply(live, ty, writer)).unwrap_or_default();
     let before = live.map(managed::without_entries).unwrap_or_else(|| json!({}));
-    let (mine, others): (Vec<Entry>, Vec<Entry>) =
+    let (own_entries, others): (Vec<Entry>, Vec<Entry>) =
         entries.into_iter().partition(|entry| entry.is_of(writer, Operation::Apply));
-    let last = mine.into_iter().next();
+    let last = own_entries.into_iter().next();
+
     let stated = fields_of(config, node).without_fields(writer.ignored);
     let mut after = merge::merge(Some(&before), Some(config), node).unwrap_or_else(|| json!({}));
     if let Some(last) = &last {
         after = prune(&after, &last.fields, &stated, &others, node);
     }
+
     let others = resolve_conflicts(&before, &after, ty, others, writer, force)?;
     client_side::record(&mut after, config, writer);
     finish(live, before, after, stated, last, others, writer)
@@ -66,7 +69,9 @@ pub fn apply(
 fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node) -> Value {
     let mut owned = stated.clone();
     others.iter().for_each(|entry| owned.extend(&entry.fields));
+    // `metadata` itself is never pruned, even if this manager owned all of its fields.
     owned.insert(&["f:metadata"]);
+
     let last = last.union(&walk::untyped_contents(merged, last, stated, node));
     let removed = with_parents(&last, node).difference(&with_parents(&owned, node));
     walk::remove(merged, &removed, node)
@@ -106,6 +111,7 @@ fn resolve_conflicts(
 ) -> Result<Vec<Entry>, Status> {
     let changes = walk::compare(Some(before), Some(after), Node::root(ty)).without_fields(writer.ignored);
     let touched = changes.added.union(&changes.modified);
+
     if !force {
         let conflicts = others.iter().map(|entry| (entry, entry.fields.intersection(&touched)));
         let conflicts: Vec<(&Entry, Set)> = conflicts.filter(|(_, shared)| !shared.is_empty()).collect();
@@ -114,11 +120,12 @@ fn resolve_conflicts(
             return Err(conflict_status(&conflicts));
         }
     }
-    let left = others.into_iter().map(|mut entry| {
+
+    let remaining = others.into_iter().map(|mut entry| {
         entry.fields = entry.fields.difference(&touched).difference(&changes.removed);
         entry
     });
-    Ok(left.filter(|entry| !entry.fields.is_empty()).collect())
+    Ok(remaining.filter(|entry| !entry.fields.is_empty()).collect())
 }
 
 fn finish(
@@ -132,10 +139,12 @@ fn finish(
 ) -> Result<Value, Status> {
     let fields = managed::owned(&stated);
     // The time is that of the last apply that changed a value.
-    let time = match live.is_some() && before == after {
-        true => last.map(|last| last.time).unwrap_or_default(),
-        false => writer.time.to_owned(),
+    let time = if live.is_some() && before == after {
+        last.map(|last| last.time).unwrap_or_default()
+    } else {
+        writer.time.to_owned()
     };
+
     let mut entries = others;
     if !fields.is_empty() {
         entries.push(Entry {
@@ -147,6 +156,7 @@ fn finish(
             fields,
         });
     }
+
     meta::set(&mut after, "managedFields", managed::encode(entries));
     Ok(after)
 }
@@ -160,14 +170,16 @@ fn conflict_status(conflicts: &[(&Entry, Set)]) -> Status {
             lines.push("(further conflicts are not shown)".to_owned());
             break;
         }
-        let who = describe(entry);
-        lines.push(format!("conflicts with {who}:"));
+
+        let manager = describe(entry);
+        lines.push(format!("conflicts with {manager}:"));
         for path in shared.first_paths(CONFLICTS_SHOWN - causes.len()) {
             lines.push(format!("- {path}"));
-            let message = format!("conflict with {who}");
+            let message = format!("conflict with {manager}");
             causes.push(Cause { reason: "FieldManagerConflict".to_owned(), message, field: path });
         }
     }
+
     let count: usize = conflicts.iter().map(|(_, shared)| shared.len()).sum();
     let message = match causes.as_slice() {
         [one] => format!("Apply failed with 1 conflict: {}: {}", one.message, one.field),
@@ -177,15 +189,15 @@ fn conflict_status(conflicts: &[(&Entry, Set)]) -> Status {
 }
 
 fn describe(entry: &Entry) -> String {
-    let mut who = format!("{:?}", entry.manager);
+    let mut manager = format!("{:?}", entry.manager);
     if !entry.subresource.is_empty() {
-        who = format!("{who} with subresource {:?}", entry.subresource);
+        manager = format!("{manager} with subresource {:?}", entry.subresource);
     }
     let version = crate::bounds::abbreviate(&entry.api_version);
     match (entry.operation, entry.time.as_str()) {
-        (Operation::Apply, _) => who,
-        (Operation::Update, "") => format!("{who} using {version}"),
-        (Operation::Update, time) => format!("{who} using {version} at {time}"),
+        (Operation::Apply, _) => manager,
+        (Operation::Update, "") => format!("{manager} using {version}"),
+        (Operation::Update, time) => format!("{manager} using {version} at {time}"),
     }
 }
 

@@ -84,6 +84,7 @@ pub fn check_depth(new: &Value, old: Option<&Value>, errors: &mut Errors) {
         let before = depth(old);
         found <= before && (before < CUT_DEPTH || crate::meta::is_being_deleted(old))
     };
+
     if found > DEPTH_MAX && !old.is_some_and(is_no_worse) {
         let why = format!("may be nested at most {DEPTH_MAX} levels deep, including managedFields; found {found}");
         errors.forbidden(&Path::new(""), why);
@@ -115,20 +116,23 @@ fn cut(json: &[u8]) -> Vec<u8> {
             b'}' | b']' if !in_string => level = level.saturating_sub(1),
             _ => {}
         }
+
         if before.max(level) <= CUT_DEPTH {
             output.push(byte);
         } else if before == CUT_DEPTH {
             output.extend_from_slice(b"null");
         }
     }
+
     output
 }
 
 /// Shortens a name for a message that may be repeated many times.
 pub(crate) fn abbreviate(name: &str) -> Cow<'_, str> {
-    match name.len() > SHOWN_BYTES {
-        true => format!("{}...", &name[..name.floor_char_boundary(SHOWN_BYTES)]).into(),
-        false => name.into(),
+    if name.len() > SHOWN_BYTES {
+        format!("{}...", &name[..name.floor_char_boundary(SHOWN_BYTES)]).into()
+    } else {
+        name.into()
     }
 }
 

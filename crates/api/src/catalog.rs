@@ -40,24 +40,28 @@ impl Catalog {
     /// Builds a catalog of the built-in kinds plus `custom`. Custom kinds in built-in groups are ignored.
     #[must_use]
     pub fn with(custom: impl IntoIterator<Item = &'static Kind>) -> Self {
-        let groups = GROUPS.iter().map(|one| Group { name: one.name, versions: one.versions.to_vec() }).collect();
+        let groups = GROUPS.iter().map(|group| Group { name: group.name, versions: group.versions.to_vec() }).collect();
         let mut catalog = Self { groups, ..Self::default() };
         KINDS.iter().for_each(|kind| catalog.add(kind));
+
         let mut added: BTreeMap<&str, Vec<&'static str>> = BTreeMap::new();
         for kind in custom {
             if GROUPS.iter().any(|group| group.name == kind.group) {
                 continue;
             }
+
             let versions = added.entry(kind.group).or_default();
             if !versions.contains(&kind.version) {
                 versions.push(kind.version);
             }
             catalog.add(kind);
         }
+
         for (name, mut versions) in added {
             versions.sort_by(|a, b| rank(b).cmp(&rank(a)).then(a.cmp(b)));
             catalog.groups.push(Group { name, versions });
         }
+
         catalog
     }
 
@@ -87,15 +91,18 @@ impl Catalog {
 
     /// Returns each persisted kind once, in its storage version.
     pub fn stored(&self) -> impl Iterator<Item = &'static Kind> + '_ {
-        let own = |kind: &&'static Kind| kind.storage.as_ref().is_some_and(|storage| storage.other.is_none());
+        let is_storage_version =
+            |kind: &&'static Kind| kind.storage.as_ref().is_some_and(|storage| storage.other.is_none());
         // Include kinds whose storage version is not served.
-        let hidden = self.kinds().filter(move |kind| !own(kind) && kind.storage.is_some()).map(Kind::stored);
+        let hidden =
+            self.kinds().filter(move |kind| !is_storage_version(kind) && kind.storage.is_some()).map(Kind::stored);
         let hidden = hidden.filter(|kind| self.by_resource(kind.group, kind.version, kind.plural).is_none());
+
         let mut seen = Vec::new();
-        self.kinds().filter(own).chain(hidden.filter(move |kind| {
-            let new = !seen.iter().any(|one| std::ptr::eq(*one, *kind));
+        self.kinds().filter(is_storage_version).chain(hidden.filter(move |kind| {
+            let is_first = !seen.iter().any(|one| std::ptr::eq(*one, *kind));
             seen.push(*kind);
-            new
+            is_first
         }))
     }
 

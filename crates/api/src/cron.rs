@@ -87,17 +87,20 @@ impl Schedule {
         if text.is_empty() {
             return Err(ScheduleError::Empty);
         }
+
         let (text, zone) = split_zone(text, zone)?;
         if let Some(duration) = text.strip_prefix("@every ") {
-            let wrong = |why| ScheduleError::Duration(text.to_owned(), why);
-            let seconds = duration::parse_seconds(duration).map_err(wrong)?;
+            let invalid = |why| ScheduleError::Duration(text.to_owned(), why);
+            let seconds = duration::parse_seconds(duration).map_err(invalid)?;
             return Ok(Self(Form::Every(seconds.max(SHORTEST_SECONDS))));
         }
+
         if text.starts_with('@') {
             let known = DESCRIPTORS.iter().find(|(word, _)| *word == text);
             let (_, fields) = known.ok_or_else(|| ScheduleError::Descriptor(text.to_owned()))?;
             return parse_fields(fields, zone);
         }
+
         parse_fields(text, zone)
     }
 
@@ -108,14 +111,16 @@ impl Schedule {
             Form::Every(seconds) => Timestamp::from_second(after.as_second().checked_add(*seconds)?).ok(),
             Form::At { minute, hour, day, month, weekday, zone } => {
                 let mut second = (after.as_second().div_euclid(60) + 1) * 60;
-                let last = after.to_zoned(zone.clone()).year().checked_add(SEARCH_YEARS)?;
+                let last_year = after.to_zoned(zone.clone()).year().checked_add(SEARCH_YEARS)?;
                 loop {
                     let at = Timestamp::from_second(second).ok()?;
                     let local = at.to_zoned(zone.clone());
                     let date = local.date();
-                    if local.year() > last {
+                    if local.year() > last_year {
                         return None;
                     }
+
+                    // Skip ahead by the largest unit that does not match.
                     second = if !month.has(local.month()) {
                         start(date.last_of_month().tomorrow().ok()?, zone)?
                     } else if !day_matches(date, day, weekday) {
@@ -148,6 +153,7 @@ fn parse_fields(text: &str, zone: TimeZone) -> Result<Schedule, ScheduleError> {
     let [minute, hour, day, month, weekday] = fields[..] else {
         return Err(ScheduleError::Fields(fields.into_iter().map(str::to_owned).collect()));
     };
+
     let read = |text, bounds: &Bounds| Field::parse(text, bounds).map_err(ScheduleError::Field);
     Ok(Schedule(Form::At {
         minute: read(minute, &field::MINUTE)?,

@@ -65,13 +65,14 @@ pub fn kinds(definition: &Value) -> Vec<&'static Kind> {
     if !condition::holds(definition, "Established") {
         return Vec::new();
     }
+
     let versions = items(definition, "/spec/versions");
     let Some(stored) = versions.iter().find(|version| is_true(version, "/storage")) else { return Vec::new() };
     let stored = interned(definition, stored, None);
+
     let served = versions.iter().filter(|version| is_true(version, "/served"));
-    let kind = |version: &Value| match text(version, "/name") == stored.version {
-        true => stored,
-        false => interned(definition, version, Some(stored)),
+    let kind = |version: &Value| {
+        if text(version, "/name") == stored.version { stored } else { interned(definition, version, Some(stored)) }
     };
     served.map(kind).collect()
 }
@@ -91,13 +92,17 @@ fn interned(definition: &Value, version: &Value, stored: Option<&'static Kind>) 
     let converts = text(definition, "/spec/conversion/strategy") == "Webhook";
     let has_changed = meta::generation(definition) > 1;
     let deprecation = deprecation::warning(definition, version);
+    // The key holds every input of `compile`. `raw_schema` relies on the version being first.
     let source =
         json!([version, spec["group"], names, spec["scope"], stored_version, converts, has_changed, deprecation]);
     let source = source.to_string();
+
+    // Held while compiling, so that concurrent callers do not leak two copies.
     let mut known = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(kind) = known.get(source.as_str()) {
         return kind;
     }
+
     let source = leak_str(&source);
     let kind = compile(definition, version, stored, source);
     known.insert(source, kind);
@@ -124,12 +129,13 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, s
     let name = leak_str(text(version, "/name"));
     let type_name = leak_str(&type_name(group, name, kind));
     let schema = Schema::read(&version["schema"]["openAPIV3Schema"]);
-    let printed = items(version, "/additionalPrinterColumns");
+    let printer_columns = items(version, "/additionalPrinterColumns");
     let has_status = version.pointer("/subresources/status").is_some();
+
     let custom = Custom {
         ty: root_type(type_name, &schema),
         schema,
-        columns: printed
+        columns: printer_columns
             .iter()
             .map(|one| (JsonPath::parse(text(one, "/jsonPath")), leak_str(text(one, "/type"))))
             .collect(),
@@ -143,6 +149,7 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, s
         has_changed: meta::generation(definition) > 1,
         source,
     };
+
     let mut subresources = Vec::new();
     if has_status {
         subresources.push(hooks::status(kind, type_name));
@@ -150,6 +157,7 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, s
     if custom.scale.is_some() {
         subresources.push(Subresource { ..scale::subresource(hooks::bump_generation) });
     }
+
     let other = stored.map(|kind| OtherVersion { kind, to_storage: |_| {}, from_storage: |_| {} });
     Box::leak(Box::new(Kind {
         group: leak_str(group),
@@ -168,7 +176,7 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, s
         name_rule: NameRule::DnsSubdomain,
         fields: leak_slice(items(version, "/selectableFields").iter().map(selectable).collect()),
         indexes: OWNER_INDEXES,
-        columns: leak_slice(columns(printed)),
+        columns: leak_slice(columns(printer_columns)),
         hooks: hooks::of(Box::leak(Box::new(custom)), has_status),
     }))
 }
@@ -192,7 +200,7 @@ fn selectable(field: &Value) -> SelectableField {
 }
 
 /// Returns the Name column followed by the CRD's printer columns, or by Age if it has none.
-fn columns(printed: &[Value]) -> Vec<Column> {
+fn columns(printer_columns: &[Value]) -> Vec<Column> {
     use crate::kinds::columns::{AGE, NAME};
     let column = |one: &Value| Column {
         name: leak_str(text(one, "/name")),
@@ -205,8 +213,9 @@ fn columns(printed: &[Value]) -> Vec<Column> {
         priority: one.get("priority").and_then(Value::as_i64).and_then(|rank| rank.try_into().ok()).unwrap_or_default(),
         cell: |_, _| Value::Null,
     };
-    let own = printed.iter().map(column);
-    std::iter::once(NAME).chain(own).chain(printed.is_empty().then_some(AGE)).collect()
+
+    let own = printer_columns.iter().map(column);
+    std::iter::once(NAME).chain(own).chain(printer_columns.is_empty().then_some(AGE)).collect()
 }
 
 /// Builds the root type from the schema's properties plus `apiVersion`, `kind` and `metadata`.
@@ -215,6 +224,7 @@ fn root_type(name: &'static str, schema: &Schema) -> &'static Type {
     let own = schema.properties.iter().filter(|(name, _)| !implied.contains(name));
     let mut fields: Vec<Field> = own.map(|(field, schema)| field_of(name, field, schema)).collect();
     let meta = type_info::ty(OBJECT_META).expect("ObjectMeta is a built-in type");
+
     fields.push(Field::custom("apiVersion", Shape::String, ListKind::Unmarked, false));
     fields.push(Field::custom("kind", Shape::String, ListKind::Unmarked, false));
     fields.push(Field::custom("metadata", Shape::custom(meta), ListKind::Unmarked, false));
@@ -293,6 +303,7 @@ impl Kind {
             written.prune(object);
             prune::default(object, &custom.schema);
         }
+
         object["apiVersion"] = self.api_version().into();
         if stored.is_some() {
             self.prune(object);
@@ -305,6 +316,7 @@ impl Kind {
             Some(custom) => _ = prune::default(object, &custom.schema),
             None => _ = type_info::ty(self.type_name).map(|ty| default::apply(object, ty)),
         }
+
         // Hooks ask for mutable access, which copies a shared spec even if they change nothing.
         let spec = object.get("spec").filter(|spec| spec.is_object()).cloned();
         (self.hooks.default)(object);
@@ -320,6 +332,7 @@ impl Kind {
         if old.is_some_and(|old| !validated.is_empty() && validated.iter().all(|part| is_same(old, part))) {
             return;
         }
+
         if let Some(custom) = self.hooks.custom {
             values::check(object, old, &custom.schema, None, &values::budget(), errors);
             rules::check(object, old, &custom.schema, errors);
@@ -327,6 +340,7 @@ impl Kind {
                 errors.ratchet(|object, errors| scale::validate_paths(object, paths, errors), object, old);
             }
         }
+
         (self.hooks.validate)(object, errors);
         if let Some(old) = old {
             crate::expression::keep_stored_valid(errors, |stored| (self.hooks.validate)(old, stored));
@@ -340,11 +354,13 @@ impl Kind {
         let Some(custom) = self.hooks.custom else {
             return self.columns.iter().map(|column| (column.cell)(object, now)).collect();
         };
+
         let (first, rest) = self.columns.split_at(1);
         let name = first.iter().map(|column| (column.cell)(object, now));
-        match custom.columns.is_empty() {
-            true => name.chain(rest.iter().map(|column| (column.cell)(object, now))).collect(),
-            false => name.chain(custom.columns.iter().map(|(path, shown)| path.cell(object, shown, now))).collect(),
+        if custom.columns.is_empty() {
+            name.chain(rest.iter().map(|column| (column.cell)(object, now))).collect()
+        } else {
+            name.chain(custom.columns.iter().map(|(path, shown)| path.cell(object, shown, now))).collect()
         }
     }
 }

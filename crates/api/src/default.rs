@@ -36,6 +36,8 @@ fn fill_object(map: &Map, node: Node) -> Option<Map> {
     if ty.is_some_and(|ty| Pass::Defaulted.is_done(map, ty)) {
         return None;
     }
+
+    // A clone shares its contents until the first insert, so `is_same` below detects a change without comparing.
     let mut result = map.clone();
     for (name, value) in map.iter().filter(|(_, value)| !value.is_null()) {
         let changed = match node.kind {
@@ -48,6 +50,7 @@ fn fill_object(map: &Map, node: Node) -> Option<Map> {
             result.insert(name, changed);
         }
     }
+
     if let Some(ty) = ty {
         let defaulted =
             ty.fields.iter().filter(|field| field.default.is_some() || field.by_value || field.zero.is_some());
@@ -56,8 +59,10 @@ fn fill_object(map: &Map, node: Node) -> Option<Map> {
                 result.insert(field.name, fill(&value, node.child(field.name)).unwrap_or(value));
             }
         }
+
         Pass::Defaulted.record(&result, ty);
     }
+
     (!result.is_same(map)).then_some(result)
 }
 
@@ -90,6 +95,7 @@ mod tests {
         apply(&mut object, pod);
         let ports = &object["spec"]["containers"][0]["ports"];
         assert_eq!(*ports, json!([{"containerPort": 1, "protocol": "TCP"}, {"containerPort": 2, "protocol": "UDP"}]));
+
         let once = object.clone();
         apply(&mut object, pod);
         assert_eq!(object, once);

@@ -41,6 +41,7 @@ mod tests {
                 assert_eq!(decode(bytes).as_deref(), Ok(text));
             }
         }
+
         assert_eq!(decode(b"").as_deref(), Ok(""));
         assert_eq!(decode(b"a: 1\nb: \xe9").unwrap_err(), "line 2 is not valid UTF-8: save the file as UTF-8");
         assert!(decode(b"\xff\xfea").unwrap_err().contains("not valid UTF-16"));

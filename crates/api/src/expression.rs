@@ -25,6 +25,7 @@ pub(crate) fn compile<'a, T>(
     let failed = |why| format!("compilation failed: {why}");
     let rule = Rule::read(text).map_err(failed)?;
     let checked = rule.check(text, variables, extension).map_err(failed)?;
+
     let found = inspect(&rule, &checked)?;
     checked.check_constants().map_err(|why| format!("program instantiation failed: {why}"))?;
     Ok(found)
@@ -57,9 +58,11 @@ pub(crate) fn keep_stored_valid(errors: &mut Errors, validate_stored: impl FnOnc
     const STARTS: &[&str] = &["x-kubernetes-validations estimated ", "must be a valid regular expression"];
     let is_about_expression = |error: &Error| {
         error.field.contains(".x-kubernetes-validations")
+            // Matches `expression`, `messageExpression` and `valueExpression`.
             || error.field.ends_with("xpression")
             || STARTS.iter().any(|start| error.detail.starts_with(start))
     };
+
     // A full list may have dropped other errors.
     if errors.0.iter().any(is_about_expression) && !errors.is_full() {
         let mut stored = Errors::new();
@@ -69,29 +72,32 @@ pub(crate) fn keep_stored_valid(errors: &mut Errors, validate_stored: impl FnOnc
 }
 
 /// Checks `matchConditions`.
-pub(crate) fn conditions(all: &[Value], known: &[(&str, Type<'_>)], path: &Path<'_>, errors: &mut Errors) {
-    const MOST: usize = 64;
-    if all.len() > MOST {
-        errors.too_many(path, all.len(), MOST);
+pub(crate) fn conditions(conditions: &[Value], known: &[(&str, Type<'_>)], path: &Path<'_>, errors: &mut Errors) {
+    const CONDITIONS_MAX: usize = 64;
+    if conditions.len() > CONDITIONS_MAX {
+        errors.too_many(path, conditions.len(), CONDITIONS_MAX);
     }
+
     let mut seen = BTreeSet::new();
-    for (index, one) in all.iter().enumerate() {
+    for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
-        let name = text(one, "/name");
-        let written = text(one, "/expression");
-        if written.trim().is_empty() {
+        let name = text(condition, "/name");
+        let source = text(condition, "/expression");
+
+        if source.trim().is_empty() {
             errors.required(&path.child("expression"), "");
-        } else if let Err(why) = check(written, known, Extension::None, &[Type::Bool]) {
-            errors.invalid(&path.child("expression"), written, why);
+        } else if let Err(why) = check(source, known, Extension::None, &[Type::Bool]) {
+            errors.invalid(&path.child("expression"), source, why);
         }
+
         if name.is_empty() {
             errors.required(&path.child("name"), "");
         } else if !seen.insert(name) {
             errors.duplicate(&path.child("name"), name);
         } else {
-            crate::names::qualified_name(name)
-                .into_iter()
-                .for_each(|why| errors.invalid(&path.child("name"), name, why));
+            for why in crate::names::qualified_name(name) {
+                errors.invalid(&path.child("name"), name, why);
+            }
         }
     }
 }

@@ -189,10 +189,12 @@ impl Error {
                 other => body.push_str(&gotext::json(other)),
             }
         }
+
         if !self.detail.is_empty() {
             body.push_str(": ");
             body.push_str(&self.detail);
         }
+
         body
     }
 
@@ -207,6 +209,7 @@ impl Error {
         if self.value.is_none() {
             return self.to_string();
         }
+
         let without_index = |part| str::trim_start_matches(part, |letter: char| letter.is_ascii_digit());
         format!("{}: {}", self.field.split('[').map(without_index).collect::<String>(), self.body())
     }
@@ -242,6 +245,7 @@ impl Errors {
         if self.is_full() {
             return;
         }
+
         let field = path.to_string();
         let detail = detail.into();
         self.1 += field.len() + detail.len() + value.as_ref().map_or(0, |value| value.to_string().len());
@@ -317,14 +321,17 @@ impl Errors {
     /// Runs a check on `new`, and ignores the errors that `old` has too. A stored object that breaks a newer rule can
     /// therefore still be updated, and an invalid value may move within its list.
     pub fn ratchet(&mut self, check: impl Fn(&Value, &mut Self), new: &Value, old: Option<&Value>) {
-        let mut found = Self::new();
+        let mut new_errors = Self::new();
         let mut stored = Self::new();
-        check(new, &mut found);
-        if let Some(old) = old.filter(|_| !found.is_empty()) {
+        check(new, &mut new_errors);
+
+        // The stored object is checked only if there is an error to excuse.
+        if let Some(old) = old.filter(|_| !new_errors.is_empty()) {
             check(old, &mut stored);
         }
+
         let stored: HashSet<String> = stored.0.iter().map(Error::identity).collect();
-        self.0.extend(found.0.into_iter().filter(|error| !stored.contains(&error.identity())));
+        self.0.extend(new_errors.0.into_iter().filter(|error| !stored.contains(&error.identity())));
     }
 
     /// Converts the errors to `details.causes`. Duplicates are kept, as upstream does.
@@ -339,11 +346,12 @@ impl fmt::Display for Errors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut seen = HashSet::new();
         let messages: Vec<String> =
-            self.0.iter().map(Error::to_string).filter(|one| seen.insert(one.clone())).collect();
+            self.0.iter().map(Error::to_string).filter(|message| seen.insert(message.clone())).collect();
         match messages.as_slice() {
-            [one] => f.write_str(one)?,
+            [message] => f.write_str(message)?,
             many => write!(f, "[{}]", many.join(", "))?,
         }
+
         if self.is_full() { f.write_str(" (further errors are not shown)") } else { Ok(()) }
     }
 }
@@ -413,9 +421,11 @@ mod tests {
         let mut errors = Errors::new();
         let a = Path::new("a");
         let b = Path::new("b");
+
         errors.required(&a, "");
         errors.required(&a, "");
         assert_eq!(errors.to_string(), "a: Required value");
+
         errors.required(&b, "");
         assert_eq!(errors.to_string(), "[a: Required value, b: Required value]");
         assert_eq!(errors.causes().len(), 3);

@@ -30,10 +30,12 @@ const DISABLED: &[(&str, &str)] = &[
 /// earlier releases can still be updated.
 pub fn drop_disabled(kind: &Kind, object: &mut Value, old: Option<&Value>) {
     let Some(ty) = type_info::ty(kind.type_name).filter(|_| kind.hooks.custom.is_none()) else { return };
+
     // Searching by name is much cheaper than walking the schema, and almost never finds anything.
     if !has_disabled_name(object) {
         return;
     }
+
     let mut old = old.cloned().unwrap_or_default();
     for (owner, field) in DISABLED {
         if !remove(&mut old, ty, owner, field) {
@@ -63,6 +65,7 @@ fn has_disabled_name(value: &Value) -> bool {
 fn remove(object: &mut Value, ty: &'static Type, owner: &str, field: &str) -> bool {
     let Value::Object(map) = object else { return false };
     let mut found = ty.name == owner && map.remove(field).is_some();
+
     map.retain(|name, value| {
         let removed = ty.field(name).is_some_and(|child| remove_within(value, child.shape, owner, field));
         found |= removed;
@@ -79,6 +82,7 @@ fn remove_within(value: &mut Value, shape: Shape, owner: &str, field: &str) -> b
         (Shape::Map(element), Value::Object(map)) => (element, map.values_mut().collect()),
         _ => return false,
     };
+
     let mut found = false;
     for child in children {
         found |= remove_within(child, *element, owner, field);

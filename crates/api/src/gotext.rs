@@ -12,6 +12,7 @@ pub fn json(value: &Value) -> String {
     if !plain.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return plain;
     }
+
     let mut out = String::with_capacity(plain.len() + 16);
     for c in plain.chars() {
         match c {
@@ -19,6 +20,7 @@ pub fn json(value: &Value) -> String {
             c => out.push(c),
         }
     }
+
     out
 }
 

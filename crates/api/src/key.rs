@@ -48,6 +48,7 @@ pub fn parse(key: &str) -> Option<Parts<'_>> {
     let plural = segments.next()?;
     let namespace = segments.next()?;
     let name = segments.next()?;
+
     let group = if group == CORE { "" } else { group };
     (!plural.is_empty() && !name.is_empty() && !name.contains('/')).then_some(Parts { group, plural, namespace, name })
 }

@@ -352,6 +352,7 @@ impl Kind {
         if self.hooks.custom.is_some() {
             return self.normalize_stored(object, other.map(|other| other.kind));
         }
+
         if let Some(other) = other {
             (other.from_storage)(object);
             object["apiVersion"] = self.api_version().into();

@@ -93,6 +93,7 @@ pub struct Writer<'a> {
 #[must_use]
 pub fn manager_of_user_agent(user_agent: &str) -> String {
     let name = user_agent.split('/').next().unwrap_or_default();
+
     let mut manager = String::new();
     for c in name.chars().filter(|c| crate::gotext::is_print(*c)) {
         if manager.len() + c.len_utf8() > MANAGER_MAX {
@@ -100,6 +101,7 @@ pub fn manager_of_user_agent(user_agent: &str) -> String {
         }
         manager.push(c);
     }
+
     if manager.is_empty() { "unknown".to_owned() } else { manager }
 }
 
@@ -120,6 +122,7 @@ fn decode_entry(entry: &Value) -> Option<Entry> {
         None | Some(Value::Null) => Set::new(),
         Some(fields) => Set::from_json(fields)?,
     };
+
     let manager = text("manager");
     let api_version = text("apiVersion");
     Some(Entry { manager, operation, api_version, time: text("time"), subresource: text("subresource"), fields })
@@ -145,10 +148,12 @@ fn encode_entry(entry: &Entry) -> Value {
         Operation::Apply => "Apply",
         Operation::Update => "Update",
     };
+
     let mut map = Map::new();
     map.insert("fieldsType", json!("FieldsV1"));
     map.insert("fieldsV1", entry.fields.to_json());
     map.insert("operation", json!(operation));
+
     let texts = [
         ("manager", &entry.manager),
         ("apiVersion", &entry.api_version),
@@ -158,6 +163,7 @@ fn encode_entry(entry: &Entry) -> Value {
     for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
         map.insert(name, json!(text));
     }
+
     Value::Object(map)
 }
 
@@ -165,9 +171,10 @@ impl Entry {
     /// Returns whether a write with this writer and operation belongs to this entry.
     #[must_use]
     pub fn is_of(&self, writer: &Writer<'_>, operation: Operation) -> bool {
-        let same = self.manager == writer.manager && self.subresource == writer.subresource;
-        let version = operation == Operation::Apply || self.api_version == writer.api_version;
-        same && self.operation == operation && version
+        let same_writer = self.manager == writer.manager && self.subresource == writer.subresource;
+        // A manager has one Apply entry, but an Update entry for each API version.
+        let same_version = operation == Operation::Apply || self.api_version == writer.api_version;
+        same_writer && self.operation == operation && same_version
     }
 }
 
@@ -178,19 +185,23 @@ impl Entry {
 pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: &Writer<'_>) {
     let mut entries = base_entries(live, new);
     meta::set(new, "managedFields", None);
+
     if live.is_some() && entries.is_empty() {
         return;
     }
+
     // It does not matter that `live` still contains `managedFields`, because no manager owns that field.
     let nothing = Value::Object(Map::new());
     let changes =
         walk::compare(Some(live.unwrap_or(&nothing)), Some(new), Node::root(ty)).without_fields(writer.ignored);
     let touched = changes.added.union(&changes.modified);
-    let (mut mine, others): (Vec<Entry>, Vec<Entry>) =
+
+    let (mut own_entries, others): (Vec<Entry>, Vec<Entry>) =
         entries.drain(..).partition(|entry| entry.is_of(writer, Operation::Update));
     let mut retained: Vec<Entry> = others.into_iter().map(|entry| disown(entry, &touched, &changes.removed)).collect();
-    retained.extend(own(mine.pop(), &touched, &changes.removed, writer));
+    retained.extend(own(own_entries.pop(), &touched, &changes.removed, writer));
     retained.retain(|entry| !entry.fields.is_empty());
+
     meta::set(new, "managedFields", encode(cap(retained)));
 }
 
@@ -201,6 +212,7 @@ pub(crate) fn entries_before_apply(live: &Value, ty: &'static Type, writer: &Wri
     if !entries.is_empty() {
         return entries;
     }
+
     let mut tracked = without_entries(live);
     update(None, &mut tracked, ty, &Writer { manager: BEFORE_FIRST_APPLY, ..*writer });
     decode(&tracked).unwrap_or_default()
@@ -209,9 +221,12 @@ pub(crate) fn entries_before_apply(live: &Value, ty: &'static Type, writer: &Wri
 /// Returns the entries to start from: those sent by the client if they are valid, otherwise the stored ones.
 fn base_entries(live: Option<&Value>, new: &Value) -> Vec<Entry> {
     let sent = meta::managed_fields(new);
+    // `managedFields: [{}]` clears the entries. An empty list does not, because clients that do not know the field send
+    // one.
     if matches!(sent, [one] if one.as_object().is_some_and(Map::is_empty)) {
         return Vec::new();
     }
+
     let decoded = decode(new).filter(|entries| !entries.is_empty());
     decoded.or_else(|| decode(live?)).unwrap_or_default()
 }
@@ -229,12 +244,15 @@ fn disown(mut entry: Entry, touched: &Set, removed: &Set) -> Entry {
     entry
 }
 
-fn own(mine: Option<Entry>, touched: &Set, removed: &Set, writer: &Writer<'_>) -> Option<Entry> {
-    let before = mine.as_ref().map(|entry| entry.fields.clone()).unwrap_or_default();
+fn own(own_entry: Option<Entry>, touched: &Set, removed: &Set, writer: &Writer<'_>) -> Option<Entry> {
+    let before = own_entry.as_ref().map(|entry| entry.fields.clone()).unwrap_or_default();
     let fields = owned(&before.difference(removed).union(touched).without_fields(writer.ignored));
+
+    // Returning the entry as it is keeps its time, so that a write without effect changes nothing.
     if fields == before {
-        return mine;
+        return own_entry;
     }
+
     Some(Entry {
         manager: writer.manager.to_owned(),
         operation: Operation::Update,
@@ -262,6 +280,7 @@ pub(crate) fn cap(entries: Vec<Entry>) -> Vec<Entry> {
     let (mut updates, mut retained): (Vec<Entry>, Vec<Entry>) =
         entries.into_iter().partition(|entry| entry.operation == Operation::Update);
     updates.sort_by(|a, b| (&a.time, &a.manager).cmp(&(&b.time, &b.manager)));
+
     let mut surplus = updates.len().saturating_sub(UPDATE_MANAGERS_MAX);
     let mut buckets: BTreeMap<String, Entry> = BTreeMap::new();
     for entry in updates {
@@ -277,6 +296,7 @@ pub(crate) fn cap(entries: Vec<Entry>) -> Vec<Entry> {
             _ => retained.push(entry),
         }
     }
+
     retained.extend(buckets.into_values());
     retained
 }

@@ -114,9 +114,11 @@ impl Regexes {
         if pattern.len() > VALUE_BYTES_MAX {
             return Err(MatcherError::LimitExceeded(format!("{VALUE_BYTES_MAX} bytes in a regular expression")));
         }
+
         if let Some(regex) = self.compiled.get(&source) {
             return Ok(regex.clone());
         }
+
         let folding = folded_classes(pattern) * CASE_FOLD_BYTES;
         let mut reason = String::new();
         for size in REGEX_SIZE_STEPS {
@@ -131,6 +133,7 @@ impl Regexes {
                 Err(error) => return Err(MatcherError::Expression(pattern.to_owned(), error.to_string())),
             }
         }
+
         Err(MatcherError::Expression(pattern.to_owned(), reason))
     }
 
@@ -141,6 +144,7 @@ impl Regexes {
                 self.limit >> 20
             )));
         }
+
         self.charged += bytes;
         Ok(())
     }
@@ -152,6 +156,7 @@ fn folded_classes(pattern: &str) -> usize {
     if !pattern.split("(?").skip(1).any(sets_flag) {
         return 0;
     }
+
     ["[", "\\p", "\\P", "&&", "--", "~~"].iter().map(|start| pattern.matches(start).count()).sum()
 }
 
@@ -176,6 +181,7 @@ impl Matchers {
         if matchers.len() > MATCHERS_MAX {
             return Err(MatcherError::LimitExceeded(format!("{MATCHERS_MAX} conditions")));
         }
+
         let compile = |matcher: &Matcher| {
             if matcher.value.len() > VALUE_BYTES_MAX {
                 return Err(MatcherError::LimitExceeded(format!("{VALUE_BYTES_MAX} bytes in a value")));
@@ -183,6 +189,7 @@ impl Matchers {
             let regex = matcher.operator.is_regex().then(|| regexes.anchored(&matcher.value)).transpose()?;
             Ok((matcher.clone(), regex))
         };
+
         matchers.iter().map(compile).collect::<Result<_, _>>().map(Self)
     }
 
@@ -190,8 +197,9 @@ impl Matchers {
     pub fn matches<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.0.iter().all(|(matcher, regex)| {
             let value = value(&matcher.label).unwrap_or_default();
-            let is = regex.as_ref().map_or_else(|| matcher.value == value, |regex| regex.is_match(value.as_bytes()));
-            is == matches!(matcher.operator, Operator::Is | Operator::Matches)
+            let is_match =
+                regex.as_ref().map_or_else(|| matcher.value == value, |regex| regex.is_match(value.as_bytes()));
+            is_match == matches!(matcher.operator, Operator::Is | Operator::Matches)
         })
     }
 }
@@ -211,6 +219,7 @@ mod tests {
             let has = |name: &str| (name == "app").then_some("web");
             assert_eq!([of("app").matches(has), of("tier").matches(has)], expect, "{operator:?} {value:?}");
         };
+
         check(Operator::Is, "web", [true, false]);
         check(Operator::Is, "", [false, true]);
         check(Operator::IsNot, "web", [false, true]);
@@ -225,6 +234,7 @@ mod tests {
             let message = Matchers::new(matchers).expect_err("refused").to_string();
             assert!(message.contains(expect), "{message}");
         };
+
         check(&[matcher("a", Operator::Matches, "(")], "expression \"(\"");
         check(&[matcher("a", Operator::Matches, "(x{1000}){1000}")], "size limit");
         check(&[matcher("a", Operator::Is, &"x".repeat(5000))], "4096 bytes");
@@ -237,6 +247,7 @@ mod tests {
             let mut regexes = Regexes::with_limit(2 << 20);
             (0..100).take_while(|number| regexes.anchored(&pattern(*number)).is_ok()).count()
         };
+
         assert_eq!(accepted(&|_| "web-.*".to_owned()), 100, "a repeated pattern is compiled once");
         assert_eq!(accepted(&|number| format!("web-{number}.*")), 32);
         assert_eq!(accepted(&|number| format!(r"\w{{10}}{number}")), 1);

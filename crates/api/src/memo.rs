@@ -100,13 +100,18 @@ impl Size {
     fn of_object(map: &Map) -> Self {
         let note = usize::from(map.note(SIZE));
         let depths = 1 << Self::DEPTH_BITS;
+        // An object's depth is at least 1, so 0 means that nothing is recorded.
         if note != 0 {
             return Self { depth: note % depths, list_objects: note / depths };
         }
+
         let size = Self::around(map.values());
-        if let (Ok(note), true) = (u16::try_from(size.list_objects * depths + size.depth), size.depth < depths) {
+        if size.depth < depths
+            && let Ok(note) = u16::try_from(size.list_objects * depths + size.depth)
+        {
             map.set_note(SIZE, note);
         }
+
         size
     }
 

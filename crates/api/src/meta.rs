@@ -33,9 +33,11 @@ pub fn set_text(object: &mut Value, field: &str, text: impl Into<String>) {
 
 /// Sets or (with `None`) removes a field of `metadata`.
 pub fn set(object: &mut Value, field: &str, value: Option<Value>) {
+    // Mutable access would copy shared metadata, even to write the same value.
     if get(object).is_some_and(|metadata| metadata.get(field) == value.as_ref()) {
         return;
     }
+
     let Some(metadata) = get_mut(object) else { return };
     match value {
         Some(value) => _ = metadata.insert(field, value),
@@ -167,6 +169,7 @@ pub fn micro_time(at: Timestamp) -> String {
 /// Parses either time format, with any UTC offset. Returns `None` if the text is invalid.
 #[must_use]
 pub fn parse_time(text: &str) -> Option<Timestamp> {
+    // jiff also accepts a space or a `t` between date and time, which Go does not.
     let separated = text.as_bytes().get(10).is_some_and(|byte| *byte == b'T');
     text.parse().ok().filter(|_| separated)
 }

@@ -34,6 +34,7 @@ pub fn generate(base: &str, random: [u32; SUFFIX_LENGTH]) -> String {
     while !base.is_char_boundary(end) {
         end -= 1;
     }
+
     let mut name = base[..end].to_owned();
     name.extend(random.map(|number| char::from(SUFFIX_ALPHABET[number as usize % SUFFIX_ALPHABET.len()])));
     name
@@ -51,6 +52,7 @@ pub fn dns1123_label(name: &str) -> Vec<String> {
             regex(LABEL_MESSAGE, LABEL_FORMAT, &["my-name", "123-abc"])
         });
     }
+
     errors
 }
 
@@ -68,6 +70,7 @@ pub fn wildcard_dns1123_subdomain(name: &str) -> Vec<String> {
     if !name.strip_prefix("*.").is_some_and(is_subdomain) {
         errors.push(regex(MESSAGE, &format!(r"\*\.{SUBDOMAIN_FORMAT}"), &["*.example.com"]));
     }
+
     errors
 }
 
@@ -76,6 +79,7 @@ fn subdomain(name: &str, unit: &str) -> Vec<String> {
     if !is_subdomain(name) {
         errors.push(regex(SUBDOMAIN_MESSAGE, SUBDOMAIN_FORMAT, &["example.com"]));
     }
+
     errors
 }
 
@@ -88,6 +92,7 @@ pub fn dns1035_label(name: &str) -> Vec<String> {
     if !is_label(name) || !name.starts_with(|c: char| c.is_ascii_lowercase()) {
         errors.push(regex(MESSAGE, FORMAT, &["my-name", "abc-123"]));
     }
+
     errors
 }
 
@@ -96,6 +101,7 @@ pub fn dns1035_label(name: &str) -> Vec<String> {
 pub fn qualified_name(key: &str) -> Vec<String> {
     let explanation = || regex(KEY_MESSAGE, KEY_FORMAT, &["MyName", "my.name", "123-abc"]);
     let mut errors = Vec::new();
+
     let name = match key.split('/').collect::<Vec<_>>().as_slice() {
         [name] => *name,
         [prefix, name] => {
@@ -111,6 +117,7 @@ pub fn qualified_name(key: &str) -> Vec<String> {
             return vec![format!("a valid label key {} {optional}", explanation())];
         }
     };
+
     if name.is_empty() {
         errors.push("name part must be non-empty".to_owned());
     } else if name.len() > LABEL_MAX {
@@ -119,6 +126,7 @@ pub fn qualified_name(key: &str) -> Vec<String> {
     if !is_key_name(name) {
         errors.push(format!("name part {}", explanation()));
     }
+
     errors
 }
 
@@ -131,6 +139,7 @@ pub fn label_value(value: &str) -> Vec<String> {
     if !value.is_empty() && !is_key_name(value) {
         errors.push(regex(MESSAGE, FORMAT, &["MyValue", "my_value", "12345"]));
     }
+
     errors
 }
 
@@ -157,6 +166,7 @@ pub fn c_identifier(name: &str) -> Vec<String> {
     if !name.is_empty() && name.chars().all(word) && !name.starts_with(|c: char| c.is_ascii_digit()) {
         return Vec::new();
     }
+
     vec![regex(MESSAGE, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
 }
 
@@ -168,6 +178,7 @@ pub fn env_var(name: &str) -> Vec<String> {
     if name.is_empty() {
         return vec!["environment variable name must be non-empty".to_owned()];
     }
+
     let printable = name.chars().all(|c| (' '..='~').contains(&c) && c != '=');
     if printable { Vec::new() } else { vec![MESSAGE.to_owned()] }
 }
@@ -180,11 +191,13 @@ pub fn config_map_key(key: &str) -> Vec<String> {
     if key.is_empty() || !key.bytes().all(is_key_byte) {
         errors.push(regex(MESSAGE, "[-._a-zA-Z0-9]+", &["key.name", "KEY_NAME", "key-name"]));
     }
+
     match key {
         "." | ".." => errors.push(format!("must not be '{key}'")),
         _ if key.starts_with("..") => errors.push("must not start with '..'".to_owned()),
         _ => {}
     }
+
     errors
 }
 
@@ -225,6 +238,7 @@ fn too_long(text: &str, max: usize, unit: &str) -> Vec<String> {
 }
 
 fn regex(explanation: &str, format: &str, examples: &[&str]) -> String {
+    // The comma after each example doubles the space before "or", as in upstream's message.
     let examples: Vec<String> = examples.iter().map(|example| format!("'{example}', ")).collect();
     format!("{explanation} (e.g. {}regex used for validation is '{format}')", examples.join(" or "))
 }
@@ -260,8 +274,10 @@ mod tests {
         assert_eq!(dns1123_label("a.b"), ["must not contain dots"]);
         assert_eq!(dns1123_label(&"a".repeat(64)), ["must be no more than 63 characters"]);
         assert_eq!(label_value(&"a".repeat(64)), ["must be no more than 63 bytes"]);
+
         let subdomain = r"a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')";
         assert_eq!(dns1123_subdomain("a_b"), [subdomain]);
+
         let key = "name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')";
         assert_eq!(qualified_name("a b"), [key]);
         assert_eq!(qualified_name("/a"), ["prefix part must be non-empty"]);

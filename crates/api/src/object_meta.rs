@@ -36,18 +36,24 @@ pub fn validate(object: &Value, namespaced: bool, name_check: NameCheck, errors:
             errors.invalid(&METADATA.child("generateName"), generate_name, message);
         }
     }
+
     let name = meta::name(object);
     let path = METADATA.child("name");
     if name.is_empty() {
         errors.required(&path, "name or generateName is required");
     } else {
-        name_check(name, false).into_iter().for_each(|message| errors.invalid(&path, name, message));
+        for message in name_check(name, false) {
+            errors.invalid(&path, name, message);
+        }
     }
+
     check_namespace(meta::namespace(object), namespaced, errors);
+
     let generation = meta::generation(object);
     if generation < 0 {
         errors.invalid(&METADATA.child("generation"), generation, "must be greater than or equal to 0");
     }
+
     check_maps(object, errors);
     check_owners(object, errors);
     check_finalizers(object, errors);
@@ -59,19 +65,23 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     if meta::is_being_deleted(old) {
         check_no_new_finalizers(new, old, errors);
     }
+
     if meta::resource_version(new).is_empty() {
         errors.invalid(&METADATA.child("resourceVersion"), "", "must be specified for an update");
     }
+
     let generation = meta::generation(new);
     if generation < meta::generation(old) {
         errors.invalid(&METADATA.child("generation"), generation, "must not be decremented");
     }
+
     for field in ["name", "namespace", "uid"] {
         immutable(field, meta::text(new, field).into(), meta::text(old, field).into(), errors);
     }
     for field in ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         immutable(field, raw(new, field), raw(old, field), errors);
     }
+
     check_maps(new, errors);
     check_owners(new, errors);
     errors.ratchet(check_finalizers, new, Some(old));
@@ -90,6 +100,7 @@ pub fn deduplicate_owners(object: &mut Value) -> Option<String> {
         let mut seen = BTreeSet::new();
         repeated.extend(owners.extract_if(.., |owner| !seen.insert(owner.to_string())));
     }
+
     let uids = repeated.iter().filter_map(|owner| owner["uid"].as_str()).collect::<Vec<_>>().join(", ");
     (!repeated.is_empty()).then(|| format!("{WARNING}: {}", crate::bounds::abbreviate(&uids)))
 }
@@ -99,6 +110,7 @@ pub fn check_field_manager(manager: &str, path: &Path<'_>, errors: &mut Errors) 
     if manager.len() > FIELD_MANAGER_MAX {
         errors.too_long(path, FIELD_MANAGER_MAX);
     }
+
     for (at, c) in manager.char_indices().filter(|(_, c)| !gotext::is_print(*c)) {
         let code = u32::from(c);
         errors.invalid(path, manager, format!("invalid character U+{code:04X} (at position {at})"));
@@ -108,9 +120,13 @@ pub fn check_field_manager(manager: &str, path: &Path<'_>, errors: &mut Errors) 
 /// Validates a label map, as in metadata, pod templates and `matchLabels`.
 pub fn check_labels(labels: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
     for (key, value) in labels.into_iter().flatten() {
-        names::qualified_name(key).into_iter().for_each(|message| errors.invalid(path, key.as_str(), message));
+        for message in names::qualified_name(key) {
+            errors.invalid(path, key.as_str(), message);
+        }
         let value = value.as_str().unwrap_or_default();
-        names::label_value(value).into_iter().for_each(|message| errors.invalid(path, value, message));
+        for message in names::label_value(value) {
+            errors.invalid(path, value, message);
+        }
     }
 }
 
@@ -119,9 +135,13 @@ pub fn check_annotations(annotations: Option<&Map>, path: &Path<'_>, errors: &mu
     let mut bytes = 0;
     for (key, value) in annotations.into_iter().flatten() {
         bytes += key.len() + value.as_str().map_or(0, str::len);
+        // Unlike in a label key, the prefix may contain upper case.
         let messages = names::qualified_name(&key.to_lowercase());
-        messages.into_iter().for_each(|message| errors.invalid(path, key.as_str(), message));
+        for message in messages {
+            errors.invalid(path, key.as_str(), message);
+        }
     }
+
     if bytes > ANNOTATIONS_MAX {
         errors.too_long(path, ANNOTATIONS_MAX);
     }
@@ -133,7 +153,9 @@ fn check_namespace(namespace: &str, namespaced: bool, errors: &mut Errors) {
         (true, true) => errors.required(&path, ""),
         (true, false) => {
             let messages = names::dns1123_label(namespace);
-            messages.into_iter().for_each(|message| errors.invalid(&path, namespace, message));
+            for message in messages {
+                errors.invalid(&path, namespace, message);
+            }
         }
         (false, true) => {}
         (false, false) => errors.forbidden(&path, "not allowed on this type"),
@@ -154,6 +176,7 @@ fn check_owners(object: &Value, errors: &mut Errors) {
         if errors.is_full() {
             return;
         }
+
         let field = |name: &str| owner.get(name).and_then(Value::as_str).unwrap_or_default();
         let api_version = field("apiVersion");
         let kind = field("kind");
@@ -166,11 +189,12 @@ fn check_owners(object: &Value, errors: &mut Errors) {
         if api_version == "v1" && kind == "Event" {
             errors.invalid(&path, owner.clone(), "/v1, Kind=Event is disallowed from being an owner");
         }
+
         if owner.get("controller") == Some(&Value::Bool(true)) {
-            let this = format!("{kind}/{}", field("name"));
+            let current = format!("{kind}/{}", field("name"));
             match &controller {
-                Some(first) => errors.invalid(&path, owners.to_vec(), two_controllers(first, &this)),
-                None => controller = Some(this),
+                Some(first) => errors.invalid(&path, owners.to_vec(), two_controllers(first, &current)),
+                None => controller = Some(current),
             }
         }
     }
@@ -185,8 +209,11 @@ fn check_finalizers(object: &Value, errors: &mut Errors) {
     let path = METADATA.child("finalizers");
     let finalizers: Vec<&str> = meta::finalizers(object).collect();
     for name in &finalizers {
-        names::qualified_name(name).into_iter().for_each(|message| errors.invalid(&path, *name, message));
+        for message in names::qualified_name(name) {
+            errors.invalid(&path, *name, message);
+        }
     }
+
     if finalizers.contains(&ORPHAN) && finalizers.contains(&FOREGROUND) {
         let detail = format!("finalizer {ORPHAN} and {FOREGROUND} cannot be both set");
         errors.invalid(&path, finalizers, detail);
@@ -221,12 +248,14 @@ fn check_managed_fields(object: &Value, errors: &mut Errors) {
     for (index, entry) in meta::managed_fields(object).iter().enumerate() {
         let path = path.index(index);
         let field = |name: &str| entry.get(name).and_then(Value::as_str).unwrap_or_default();
+
         if !matches!(field("operation"), "Apply" | "Update") {
             errors.invalid(&path.child("operation"), field("operation"), "must be `Apply` or `Update`");
         }
         if !matches!(field("fieldsType"), "" | "FieldsV1") {
             errors.invalid(&path.child("fieldsType"), field("fieldsType"), "must be `FieldsV1`");
         }
+
         check_field_manager(field("manager"), &path.child("manager"), errors);
         if field("subresource").len() > SUBRESOURCE_MAX {
             errors.too_long(&path.child("subresource"), SUBRESOURCE_MAX);
@@ -239,6 +268,7 @@ fn raw(object: &Value, field: &str) -> Value {
 }
 
 fn immutable(field: &str, new: Value, old: Value, errors: &mut Errors) {
+    // Two spellings of the same instant, such as with different offsets, are equal.
     let same_time = || Some(meta::parse_time(new.as_str()?)? == meta::parse_time(old.as_str()?)?);
     if new != old && same_time() != Some(true) {
         errors.invalid(&METADATA.child(field), new, "field is immutable");
@@ -269,6 +299,7 @@ mod tests {
             json!({}),
             &["metadata.name: Required value: name or generateName is required", "metadata.namespace: Required value"],
         );
+
         let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u", "controller": true});
         check(json!({"name": "a", "namespace": "b", "ownerReferences": [owner]}), &[]);
         check(

@@ -42,8 +42,11 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
         let message = format!("Request entity too large: {message}");
         return Err(Status::failure(413, "RequestEntityTooLarge", message, None));
     }
+
     let patch: json_patch::Patch =
         api_json::from_value(patch).map_err(|error| Status::bad_request(error.to_string()))?;
+
+    // Work on a copy, so that a failed operation leaves the object as it was.
     let mut result = object.clone();
     let mut copied = 0;
     let mut budget = Budget::new();
@@ -55,6 +58,7 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
             operations::apply(&mut result, operation).ok_or_else(unprocessable)?;
         }
     }
+
     *object = result;
     Ok(())
 }
@@ -124,7 +128,7 @@ fn unprocessable() -> Status {
 
 /// Rejects an operation that would make the object too large or too deep, before it is applied.
 fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut usize) -> Result<(), Status> {
-    let steps = operation.path().tokens().count();
+    let path_depth = operation.path().tokens().count();
     let added = match operation {
         PatchOperation::Add(add) => depth(&add.value.clone().into()),
         PatchOperation::Replace(replace) => depth(&replace.value.clone().into()),
@@ -137,14 +141,15 @@ fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut usize) 
         }
         PatchOperation::Remove(_) | PatchOperation::Test(_) => return Ok(()),
     };
-    let why = if *copied > COPIED_MAX {
+
+    let message = if *copied > COPIED_MAX {
         format!("the copy operations of a JSON patch may add at most {COPIED_MAX} bytes")
-    } else if steps + added > DEPTH_MAX {
+    } else if path_depth + added > DEPTH_MAX {
         format!("the patch would nest the object more than {DEPTH_MAX} levels deep")
     } else {
         return Ok(());
     };
-    Err(Status::failure(422, "Invalid", why, Some(Details::default())))
+    Err(Status::failure(422, "Invalid", message, Some(Details::default())))
 }
 
 /// Steps of an operation that do not follow from its own size: shifting list items, and measuring a value that moves
@@ -197,6 +202,7 @@ mod tests {
         check_json(&json!([{"op": "sing", "path": "/a"}]), Err(400));
         check_json(&json!({}), Err(400));
         check_json(&json!(vec![json!({"op": "test", "path": "", "value": 1}); OPERATIONS_MAX + 1]), Err(413));
+
         let deepen = vec![json!({"op": "copy", "from": "/a", "path": "/a/b/0"}); 20];
         check_json(&json!(deepen), Err(422));
     }

@@ -162,13 +162,17 @@ impl FromStr for Quantity {
         let digits = format!("{}{}", parts.whole, parts.fraction);
         let number: i128 = if digits.is_empty() { 0 } else { digits.parse().map_err(|_| QuantityError::Numeric)? };
         let scale = i32::try_from(parts.fraction.len()).map_err(|_| QuantityError::Numeric)?;
+
         let magnitude = match format {
             Format::BinarySi => binary(number, exponent, scale)?,
             _ => power(number, exponent - scale + 9)?,
         };
         let nanos = if parts.negative { -magnitude } else { magnitude };
-        let small = format == Format::BinarySi && (1..NANO).contains(&magnitude);
-        let format = if small { Format::DecimalSi } else { format };
+
+        // As upstream, a binary amount below 1 is printed with a decimal suffix.
+        let is_below_one = format == Format::BinarySi && (1..NANO).contains(&magnitude);
+        let format = if is_below_one { Format::DecimalSi } else { format };
+
         let keep_text = nanos != 0 && keeps_text(&digits, number, format, exponent - scale, !parts.fraction.is_empty());
         Ok(Self { nanos, format, text: keep_text.then(|| text.to_owned()) })
     }
@@ -179,6 +183,7 @@ impl fmt::Display for Quantity {
         if let Some(text) = &self.text {
             return f.write_str(text);
         }
+
         let large = self.nanos.abs() >= 1024 * NANO;
         match self.format {
             Format::BinarySi if large && self.nanos % NANO == 0 => write_binary(self.nanos / NANO, f),
@@ -194,6 +199,7 @@ fn keeps_text(digits: &str, number: i128, format: Format, exponent: i32, fractio
     if digits.len() > FAST_DIGITS {
         return false;
     }
+
     match format {
         Format::BinarySi => !fraction && number & 7 != 0 && significant.len() as i32 + exponent * 3 / 10 < 15,
         _ => exponent % 3 == 0 && exponent >= -9 && !digits.ends_with("000") && (!fraction || !digits.starts_with('0')),
@@ -204,11 +210,13 @@ fn split(text: &str) -> Result<Parts<'_>, QuantityError> {
     if text.is_empty() || text.len() > TEXT_MAX {
         return Err(QuantityError::Format);
     }
+
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (whole, rest) = take_digits(unsigned);
     let (fraction, suffix) = rest.strip_prefix('.').map_or(("", rest), take_digits);
     let letters = suffix.trim_start_matches(|c| "eEinumkKMGTP".contains(c));
     let exponent = letters.strip_prefix(['+', '-']).unwrap_or(letters);
+
     if !exponent.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(QuantityError::Format);
     }
@@ -219,6 +227,7 @@ fn split(text: &str) -> Result<Parts<'_>, QuantityError> {
             QuantityError::Numeric
         });
     }
+
     Ok(Parts { negative: text.starts_with('-'), whole, fraction, suffix })
 }
 
@@ -233,8 +242,10 @@ fn interpret(suffix: &str) -> Result<(Format, i32), QuantityError> {
     if let Some(steps) = BINARY.iter().position(|known| *known == suffix) {
         return Ok((Format::BinarySi, i32::try_from(steps * 10).map_err(|_| QuantityError::Suffix)?));
     }
+
     let digits = suffix.strip_prefix(['e', 'E']).ok_or(QuantityError::Suffix)?;
     let exponent: i32 = digits.parse().map_err(|_| QuantityError::Suffix)?;
+    // Larger exponents give the same result, and could overflow when the scale is subtracted.
     Ok((Format::DecimalExponent, exponent.clamp(-1000, 1000)))
 }
 
@@ -243,6 +254,7 @@ fn power(number: i128, exponent: i32) -> Result<i128, QuantityError> {
     if number == 0 {
         return Ok(0);
     }
+
     let factor = 10i128.checked_pow(exponent.unsigned_abs());
     match (exponent >= 0, factor) {
         (true, factor) => factor.and_then(|factor| number.checked_mul(factor)).ok_or(QuantityError::Numeric),
@@ -266,12 +278,14 @@ fn write_decimal(nanos: i128, exponent_form: bool, f: &mut fmt::Formatter<'_>) -
     if nanos == 0 {
         return f.write_str("0");
     }
+
     let mut number = nanos;
     let mut exponent = -9;
     while number % 1000 == 0 && exponent < 18 {
         number /= 1000;
         exponent += 3;
     }
+
     match DECIMAL.iter().find(|(_, known)| *known == exponent) {
         Some((suffix, _)) if !exponent_form => write!(f, "{number}{suffix}"),
         _ if exponent == 0 => write!(f, "{number}"),

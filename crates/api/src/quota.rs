@@ -81,9 +81,11 @@ pub fn tracks(kind: &Kind, resource: &str) -> bool {
     if NEVER_COUNTED.contains(&kind.plural) {
         return false;
     }
+
     if resource.strip_prefix("count/").is_some_and(|counted| counted == kind.group_resource()) {
         return true;
     }
+
     match kind {
         kind if same(kind, &POD) => OF_PODS.contains(&resource) || is_extended(resource),
         kind if same(kind, &PERSISTENT_VOLUME_CLAIM) => {
@@ -130,6 +132,7 @@ pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
     } else if COUNTED_BY_NAME.iter().any(|one| same(kind, one)) {
         used.insert(kind.plural.to_owned(), number(1));
     }
+
     used
 }
 
@@ -145,6 +148,7 @@ pub fn usage_end(pod: &Value) -> Option<Timestamp> {
     if ["Succeeded", "Failed"].contains(&text(pod, "/status/phase")) {
         return Some(Timestamp::MIN);
     }
+
     let deletion = meta::parse_time(text(pod, "/metadata/deletionTimestamp"))?;
     let grace = pod.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64)?;
     deletion.checked_add(Span::new().try_seconds(grace).ok()?).ok()
@@ -173,6 +177,7 @@ fn compute<'a>(
             used.insert(format!("requests.{name}"), amount);
         }
     }
+
     let counted = limits.filter(|(name, _)| COUNTED.contains(name));
     used.extend(counted.map(|(name, amount)| (format!("limits.{name}"), amount)));
 }
@@ -193,23 +198,28 @@ fn of_claim(claim: &Value, used: &mut Amounts) {
 fn requested(claim: &Value) -> Option<Quantity> {
     let amount = |pointer| Quantity::from_json(claim.pointer(pointer)?).ok();
     let request = amount("/spec/resources/requests/storage")?;
-    let most = amount("/status/allocatedResources/storage").filter(|given| *given > request).unwrap_or(request);
-    Some(match most.nanos() % 1_000_000_000 {
-        0 => most,
-        _ => Quantity::from_nanos(i128::from(most.value()) * 1_000_000_000, Format::DecimalSi),
+    let larger = amount("/status/allocatedResources/storage").filter(|given| *given > request).unwrap_or(request);
+    Some(match larger.nanos() % 1_000_000_000 {
+        0 => larger,
+        _ => Quantity::from_nanos(i128::from(larger.value()) * 1_000_000_000, Format::DecimalSi),
     })
 }
 
 fn of_service(service: &Value, used: &mut Amounts) {
     used.insert("services".into(), number(1));
     let ports = items(service, "/spec/ports");
-    let given = ports.iter().filter(|port| port.get("nodePort").and_then(Value::as_i64).is_some_and(|port| port > 0));
-    let without = service.pointer("/spec/allocateLoadBalancerNodePorts") == Some(&Value::Bool(false));
+    let explicit =
+        ports.iter().filter(|port| port.get("nodePort").and_then(Value::as_i64).is_some_and(|port| port > 0));
+    let allocates_no_ports = service.pointer("/spec/allocateLoadBalancerNodePorts") == Some(&Value::Bool(false));
+
     match text(service, "/spec/type") {
         "NodePort" => _ = used.insert("services.nodeports".into(), number(ports.len())),
         "LoadBalancer" => {
             used.insert("services.loadbalancers".into(), number(1));
-            used.insert("services.nodeports".into(), number(if without { given.count() } else { ports.len() }));
+            used.insert(
+                "services.nodeports".into(),
+                number(if allocates_no_ports { explicit.count() } else { ports.len() }),
+            );
         }
         _ => {}
     }
@@ -230,25 +240,28 @@ pub fn charge(
 ) -> Result<Option<Value>, String> {
     let hard = amounts_at(quota, "/status/hard");
     // Until the controller has filled in the status, use the resources in the spec.
-    let named = if hard.is_empty() { amounts_at(quota, "/spec/hard") } else { hard.clone() };
-    let tracked: BTreeSet<&str> = named.keys().map(String::as_str).filter(|name| tracks(kind, name)).collect();
+    let limited = if hard.is_empty() { amounts_at(quota, "/spec/hard") } else { hard.clone() };
+    let tracked: BTreeSet<&str> = limited.keys().map(String::as_str).filter(|name| tracks(kind, name)).collect();
     if tracked.is_empty() || !in_scope(quota, kind, new) {
         return Ok(None);
     }
+
     let name = meta::name(quota);
     if same(kind, &POD) {
         check_specified(new, &tracked).map_err(|why| format!("failed quota: {name}: {why}"))?;
     }
+
     let used = amounts_at(quota, "/status/used");
     if !tracked.iter().all(|name| used.contains_key(*name)) {
         let list = tracked.into_iter().collect::<Vec<_>>().join(",");
         return Err(format!("status unknown for quota: {name}, resources: {list}"));
     }
+
     let usage = |object| total_usage(lookup, kind, object, now);
     let before = old.filter(|old| in_scope(quota, kind, old)).map(usage).unwrap_or_default();
-    let more = difference(usage(new), &before, &hard);
-    fits(name, &more, &used, &hard)?;
-    Ok((!more.is_empty()).then(|| counted(quota, used, &more)))
+    let increase = difference(usage(new), &before, &hard);
+    fits(name, &increase, &used, &hard)?;
+    Ok((!increase.is_empty()).then(|| with_increase(quota, used, &increase)))
 }
 
 fn amounts_at(quota: &Value, pointer: &str) -> Amounts {
@@ -262,6 +275,7 @@ fn check_specified(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> 
     if amounts::has_pod_level_resources(pod.get("spec").unwrap_or(&Value::Null)) {
         return Ok(());
     }
+
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for list in ["/spec/containers", "/spec/initContainers"] {
         for container in items(pod, list) {
@@ -275,6 +289,7 @@ fn check_specified(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> 
             }
         }
     }
+
     let message = missing
         .iter()
         .map(|(name, containers)| format!("{name} for: {}", containers.iter().copied().collect::<Vec<_>>().join(",")));
@@ -286,36 +301,38 @@ fn check_specified(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> 
 
 /// Returns the increase in usage of the limited resources.
 fn difference(now: Amounts, before: &Amounts, hard: &Amounts) -> Amounts {
-    let more = now.into_iter().filter(|(name, _)| hard.contains_key(name)).map(|(name, amount)| {
+    let increase = now.into_iter().filter(|(name, _)| hard.contains_key(name)).map(|(name, amount)| {
         let amount = before.get(&name).map_or(amount.clone(), |before| amount.minus(before));
         (name, amount)
     });
-    more.filter(|(_, amount)| amount.nanos() > 0).collect()
+    increase.filter(|(_, amount)| amount.nanos() > 0).collect()
 }
 
-fn fits(name: &str, more: &Amounts, used: &Amounts, hard: &Amounts) -> Result<(), String> {
-    let over = |(name, more): &(&String, &Quantity)| used[*name].plus(more) > hard[*name];
-    let exceeded: Vec<&String> = more.iter().filter(over).map(|(name, _)| name).collect();
+fn fits(name: &str, increase: &Amounts, used: &Amounts, hard: &Amounts) -> Result<(), String> {
+    let over = |(name, increase): &(&String, &Quantity)| used[*name].plus(increase) > hard[*name];
+    let exceeded: Vec<&String> = increase.iter().filter(over).map(|(name, _)| name).collect();
     if exceeded.is_empty() {
         return Ok(());
     }
+
     let message = |amounts: &Amounts| {
         let pairs = exceeded.iter().map(|name| format!("{name}={}", amounts[*name]));
         pairs.collect::<Vec<_>>().join(",")
     };
     Err(format!(
         "exceeded quota: {name}, requested: {}, used: {}, limited: {}",
-        message(more),
+        message(increase),
         message(used),
         message(hard)
     ))
 }
 
-fn counted(quota: &Value, mut used: Amounts, more: &Amounts) -> Value {
-    for (name, more) in more {
-        let sum = used.get(name).map_or_else(|| more.clone(), |used| used.plus(more));
+fn with_increase(quota: &Value, mut used: Amounts, increase: &Amounts) -> Value {
+    for (name, increase) in increase {
+        let sum = used.get(name).map_or_else(|| increase.clone(), |used| used.plus(increase));
         used.insert(name.clone(), sum);
     }
+
     let mut quota = quota.clone();
     quota["status"]["used"] = to_json(&used);
     quota

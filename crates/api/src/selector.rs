@@ -77,6 +77,7 @@ impl Requirement {
     pub fn new(key: &str, operator: Operator, mut values: Vec<String>) -> Result<Self, SelectorError> {
         let mut errors = Errors::new();
         let path = Path::new("values");
+
         let messages = names::qualified_name(key);
         if !messages.is_empty() {
             errors.invalid(&Path::new("key"), key, messages.join("; "));
@@ -84,6 +85,7 @@ impl Requirement {
         if let Some(detail) = operator.arity_error(values.len()) {
             errors.invalid(&path, values.clone(), detail);
         }
+
         for (index, value) in values.iter().enumerate() {
             let at = path.index(index);
             if operator.compares() && value.parse::<i64>().is_err() {
@@ -94,6 +96,7 @@ impl Requirement {
                 errors.invalid(&at.key(key), value.as_str(), messages.join("; "));
             }
         }
+
         if errors.is_empty() {
             values.sort_unstable();
             Ok(Self { key: key.to_owned(), operator, values })
@@ -189,14 +192,17 @@ impl Labels {
     /// Fails with upstream's message if the selector is invalid.
     pub fn from_object(selector: &Value) -> Result<Self, SelectorError> {
         let Some(selector) = selector.as_object() else { return Ok(Self::nothing()) };
+
         let mut requirements = Vec::new();
         for (key, value) in selector.get("matchLabels").and_then(Value::as_object).into_iter().flatten() {
             let value = value.as_str().unwrap_or_default().to_owned();
             requirements.push(Requirement::new(key, Operator::Equals, vec![value])?);
         }
+
         for expression in selector.get("matchExpressions").and_then(Value::as_array).into_iter().flatten() {
             requirements.push(from_expression(expression)?);
         }
+
         Ok(Self::of(requirements))
     }
 
@@ -249,6 +255,7 @@ pub fn from_expression(expression: &Value) -> Result<Requirement, SelectorError>
         "DoesNotExist" => Operator::DoesNotExist,
         other => return Err(SelectorError(format!("{other:?} is not a valid label selector operator"))),
     };
+
     let values = expression.get("values").and_then(Value::as_array).into_iter().flatten();
     let values = values.map(|value| value.as_str().unwrap_or_default().to_owned()).collect();
     Requirement::new(text("key"), operator, values)
@@ -258,6 +265,7 @@ pub fn from_expression(expression: &Value) -> Result<Requirement, SelectorError>
 pub fn validate(selector: &Value, path: &Path<'_>, errors: &mut Errors) {
     let labels = selector.get("matchLabels").and_then(Value::as_object);
     crate::object_meta::check_labels(labels, &path.child("matchLabels"), errors);
+
     let list = path.child("matchExpressions");
     let expressions = selector.get("matchExpressions").and_then(Value::as_array).into_iter().flatten();
     for (index, expression) in expressions.enumerate() {
@@ -270,6 +278,7 @@ fn validate_expression(expression: &Value, path: &Path<'_>, errors: &mut Errors)
         let operator = expression.get("operator").and_then(Value::as_str).unwrap_or_default();
         errors.invalid(&path.child("operator"), operator, "not a valid selector operator");
     }
+
     validate_label(expression, path, errors);
 }
 
@@ -286,18 +295,24 @@ pub fn validate_operator(requirement: &Value, path: &Path<'_>, errors: &mut Erro
         ("In" | "NotIn" | "Exists" | "DoesNotExist", _) => {}
         _ => return false,
     }
+
     true
 }
 
 /// Validates the key and values of a label requirement.
 pub fn validate_label(requirement: &Value, path: &Path<'_>, errors: &mut Errors) {
     let key = requirement.get("key").and_then(Value::as_str).unwrap_or_default();
-    names::qualified_name(key).into_iter().for_each(|message| errors.invalid(&path.child("key"), key, message));
+    for message in names::qualified_name(key) {
+        errors.invalid(&path.child("key"), key, message);
+    }
+
     let list = path.child("values");
     let values = requirement.get("values").and_then(Value::as_array).into_iter().flatten();
     for (index, value) in values.enumerate() {
         let value = value.as_str().unwrap_or_default();
-        names::label_value(value).into_iter().for_each(|message| errors.invalid(&list.index(index), value, message));
+        for message in names::label_value(value) {
+            errors.invalid(&list.index(index), value, message);
+        }
     }
 }
 

@@ -346,6 +346,7 @@ mod tests {
     fn invalid_lists_its_causes() {
         let mut errors = Errors::new();
         errors.required(&Path::new("metadata").child("name"), "name or generateName is required");
+
         let status = Status::invalid(GroupResource::new("apps", "Deployment"), "", &errors);
         let expect = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "reason": "Invalid", "code": 422,

@@ -67,12 +67,16 @@ fn merge_object(
             _ => Err(unknown_directive(&directive, &patch)),
         };
     }
+
     retain_keys(&mut original, &mut patch)?;
+
+    // Ordered lists go first. They are taken out of the patch, so the loop below does not merge them again.
     let orders: Vec<String> = patch.keys().filter(|key| key.starts_with(SET_ORDER)).cloned().collect();
     for key in orders {
         let order = patch.remove(&key).unwrap_or_default();
         merge_ordered(&mut original, &mut patch, directive_field(&key, SET_ORDER, BAD_ORDER)?, order, node, budget)?;
     }
+
     for (key, value) in patch {
         if key.starts_with(DELETE_FROM) {
             delete_from(&mut original, directive_field(&key, DELETE_FROM, BAD_DELETE)?, &value)?;
@@ -80,6 +84,7 @@ fn merge_object(
             merge_field(&mut original, key, value, node, budget)?;
         }
     }
+
     Ok(original)
 }
 
@@ -113,6 +118,7 @@ fn merge_field(
         (Some(Value::Array(_)), Value::Array(new)) => Some(Value::Array(new)),
         (_, new) => cleaned(new),
     };
+
     if let Some(merged) = merged {
         original.insert(key, merged);
     }
@@ -124,11 +130,13 @@ fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), Strategi
     let Some(keys) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
     let Value::Array(keys) = keys else { return Err(BAD_RETAIN) };
     let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
+
     let is_retained = |key: &str| keys.contains(key);
     let directive = |key: &str| key.starts_with(DELETE_FROM) || key.starts_with(SET_ORDER);
     if patch.iter().any(|(key, value)| !value.is_null() && !directive(key) && !is_retained(key)) {
         return Err(BAD_RETAIN);
     }
+
     original.retain(|key, _| is_retained(key));
     Ok(())
 }
@@ -159,9 +167,11 @@ fn merge_ordered(
     let key = child.patch.merge_key;
     let old = take_list(original, field)?;
     let new = take_list(patch, field)?;
+
     if let Some(new) = &new {
         check_order(new, &order, key)?;
     }
+
     let live = positions(old.as_deref().unwrap_or_default(), key);
     let merged = match (old, new) {
         (None, None) => return Ok(()),
@@ -170,6 +180,7 @@ fn merge_ordered(
         (Some(old), Some(new)) if child.patch.merges() => merge_list(old, new, child, budget)?,
         (Some(_), Some(new)) => new,
     };
+
     original.insert(field, Value::Array(arrange(merged, &positions(&order, key), &live, key)?));
     Ok(())
 }
@@ -206,6 +217,7 @@ fn merge_list(
     if original.iter().chain(&patch).any(Value::is_array) {
         return Err(StrategicError::ListOfLists);
     }
+
     let objects = original.iter().chain(&patch).filter(|item| item.is_object()).count();
     if objects == 0 {
         return Ok(merge_scalars(original, patch));
@@ -214,10 +226,12 @@ fn merge_list(
         let lists = print_list(&[Value::Array(original), Value::Array(patch)]);
         return Err(StrategicError::Other(format!("list element types are not identical: {lists}")));
     }
+
     let Some(key) = node.patch.merge_key else {
         let name = node.item().ty().map_or("", |ty| ty.name);
         return Err(StrategicError::Other(format!("cannot merge lists without merge key for {name}")));
     };
+
     merge_keyed(original, patch, key, node.item(), budget)
 }
 
@@ -238,6 +252,7 @@ fn merge_keyed(
     let live = positions(&merged, Some(key));
     let order = positions(&patch, Some(key));
     let mut changed = Positions::new();
+
     for change in patch {
         let id = identity(&change, Some(key))?.clone();
         // Only a patch that names an item more than once can do more than one pass over the list.
@@ -245,6 +260,7 @@ fn merge_keyed(
             budget.charge(MERGE_PASSES * bounds::steps(&merged[*at]))?;
         }
         let found = changed.get(&id).or_else(|| live.get(&id)).copied();
+
         match (found, change) {
             (Some(at), Value::Object(change)) => {
                 let old = merged[at].as_object_mut().map(std::mem::take).unwrap_or_default();
@@ -258,6 +274,7 @@ fn merge_keyed(
             }
         }
     }
+
     arrange(merged, &order, &live, Some(key))
 }
 
@@ -275,6 +292,7 @@ fn apply_directives(
     let mut rest = Vec::with_capacity(patch.len());
     let mut replace = false;
     let mut deleted = HashSet::new();
+
     for item in patch {
         let Some(directive) = item.get(PATCH) else {
             rest.push(item);
@@ -289,7 +307,8 @@ fn apply_directives(
             _ => return Err(unknown_directive(directive, &item.as_object().cloned().unwrap_or_default())),
         }
     }
-    original.retain(|one| one.get(key).is_none_or(|id| !deleted.contains(id)));
+
+    original.retain(|item| item.get(key).is_none_or(|id| !deleted.contains(id)));
     Ok(if replace { (rest, Vec::new()) } else { (original, rest) })
 }
 
@@ -310,11 +329,14 @@ fn arrange(
             None => others.push((at_live, item)),
         }
     }
+
     named.sort_by_key(|(at, ..)| *at);
     others.sort_by_key(|(at, _)| at.unwrap_or(usize::MAX));
+
     let mut arranged = Vec::with_capacity(named.len() + others.len());
     let mut others = others.into_iter().peekable();
     for (_, at_live, item) in named {
+        // An unnamed item comes first only if it preceded this one in the live list.
         while let Some((_, other)) =
             others.next_if(|(other, _)| at_live.is_some_and(|at| other.is_some_and(|o| o < at)))
         {
@@ -322,6 +344,7 @@ fn arrange(
         }
         arranged.push(item);
     }
+
     arranged.extend(others.map(|(_, item)| item));
     Ok(arranged)
 }

@@ -116,6 +116,7 @@ fn conform_root(value: &mut Value, ty: Option<&'static Type>, keeps_zeros: bool)
             return Err(DecodeError::Type(message));
         }
     }
+
     Ok(walk.warnings)
 }
 
@@ -176,6 +177,7 @@ impl Walk<'_> {
         if Pass::Conformed.is_done(map, ty) {
             return Ok(None);
         }
+
         let mut result = map.clone();
         for (name, value) in map {
             let place = Place { parent, step: Step::Name(name), owner: ty };
@@ -184,6 +186,7 @@ impl Walk<'_> {
                 self.warn_unknown(&place);
                 continue;
             };
+
             let changed = if value.is_null() { None } else { self.value(value, field.shape, &place)? };
             if self.is_omitted(ty, field, changed.as_ref().unwrap_or(value)) {
                 result.remove(name);
@@ -191,9 +194,12 @@ impl Walk<'_> {
                 result.insert(name, changed);
             }
         }
+
+        // A configuration keeps its zeros, so a later `conform` may still change it.
         if !self.keeps_zeros {
             Pass::Conformed.record(&result, ty);
         }
+
         Ok((!result.is_same(map)).then_some(result))
     }
 
@@ -226,6 +232,7 @@ impl Walk<'_> {
             _ if fits(shape, value) => return Ok(None),
             _ => return Err(self.mismatch(value, shape, place)),
         };
+
         Ok((*value != text).then(|| text.into()))
     }
 
@@ -269,10 +276,12 @@ impl Walk<'_> {
     fn mismatch(&self, value: &Value, shape: Shape, place: &Place<'_>) -> DecodeError {
         let mut fields = self.path(place);
         fields.retain(|step| !step.starts_with('['));
+
         let found = match value {
             Value::Number(number) if matches!(shape, Shape::Int32 | Shape::Int64) => format!("number {number}"),
             other => json_kind(other).to_owned(),
         };
+
         let owner = short_name(place.owner);
         let fields = fields.join(".");
         let target = go_type(shape);
@@ -322,10 +331,12 @@ fn time(text: &str, shape: Shape) -> Result<String, DecodeError> {
         let [text, rest] = [text, rest].map(gotext::quote);
         DecodeError::Type(format!("parsing time {text} as \"{layout}\": cannot parse {rest} as \"{expected}\""))
     };
+
     let at = meta::parse_time(text).ok_or_else(|| error(text, "2006"))?;
     if !is_micro {
         return Ok(meta::time(at));
     }
+
     let after_seconds = text.get("2006-01-02T15:04:05".len()..).unwrap_or_default();
     let fraction = after_seconds.strip_prefix(['.', ',']).unwrap_or_default();
     match fraction.bytes().take_while(u8::is_ascii_digit).count() {
@@ -343,6 +354,7 @@ fn normalize_base64(text: &str) -> Result<Option<String>, DecodeError> {
     if STANDARD.decode(text).is_ok() {
         return Ok(None);
     }
+
     let at = match LENIENT.decode(text.replace(['\r', '\n'], "")) {
         Ok(bytes) => return Ok(Some(STANDARD.encode(bytes))),
         Err(Base64Error::InvalidByte(at, _) | Base64Error::InvalidLastSymbol(at, _)) => at,

@@ -36,6 +36,7 @@ pub fn parse(bytes: &[u8], ty: Option<&'static Type>) -> Result<(Value, Vec<Stri
     if tree.is_empty() {
         return Ok((Value::Null, Vec::new()));
     }
+
     let mut converter =
         Converter { tree: &tree, duplicates: Vec::new(), following: Vec::new(), depth: 0, nodes: 0, bytes: 0 };
     let value = converter.value(0, Expected { ty, ..Expected::default() }).map_err(|error| format!("yaml: {error}"))?;
@@ -81,6 +82,7 @@ impl Converter<'_> {
     fn value(&mut self, at: usize, expected: Expected) -> Result<Value, String> {
         self.depth += 1;
         self.count(at)?;
+
         let value = match self.tree.node(at) {
             Node::Scalar(scalar) if expected.text && scalar.is_letter() => Value::from(&*scalar.text),
             Node::Scalar(scalar) => scalar.value()?,
@@ -96,6 +98,7 @@ impl Converter<'_> {
             }
             Node::Alias(to, name) => self.follow(at, name, |converter| converter.value(*to, expected))?,
         };
+
         self.depth -= 1;
         Ok(value)
     }
@@ -105,13 +108,16 @@ impl Converter<'_> {
         if self.depth > DEPTH_MAX {
             return Err("exceeded max depth".to_owned());
         }
+
         if !self.following.is_empty() {
             self.nodes += 1;
             self.bytes += if let Node::Scalar(scalar) = self.tree.node(at) { scalar.text.len() } else { 0 };
         }
-        match self.nodes > COPIED_NODES_MAX || self.bytes > COPIED_BYTES_MAX {
-            true => Err("document contains excessive aliasing".to_owned()),
-            false => Ok(()),
+
+        if self.nodes > COPIED_NODES_MAX || self.bytes > COPIED_BYTES_MAX {
+            Err("document contains excessive aliasing".to_owned())
+        } else {
+            Ok(())
         }
     }
 
@@ -124,10 +130,11 @@ impl Converter<'_> {
         if self.following.contains(&alias) {
             return Err(format!("anchor '{name}' value contains itself"));
         }
+
         self.following.push(alias);
-        let done = then(self);
+        let result = then(self);
         self.following.pop();
-        done
+        result
     }
 
     /// Adds a mapping's entries in order. As upstream, a merge after a key overrides that key.
@@ -138,14 +145,17 @@ impl Converter<'_> {
                 self.merge(map, *value, expected)?;
                 continue;
             }
+
             let (name, shown) = self.key(*key)?;
-            let made = self.value(*value, expected.child(&name))?;
+            let converted = self.value(*value, expected.child(&name))?;
+
             if map.contains_key(&name) && self.duplicates.len() < FIELD_WARNINGS_MAX {
                 let line = self.tree.line(*value);
                 self.duplicates.push(format!("line {line}: key {shown} already set in map"));
             }
-            map.insert(name, made);
+            map.insert(name, converted);
         }
+
         Ok(())
     }
 
@@ -160,10 +170,12 @@ impl Converter<'_> {
     fn merge_one(&mut self, map: &mut Map, at: usize, expected: Expected) -> Result<(), String> {
         self.depth += 1;
         self.count(at)?;
+
         match self.tree.node(at) {
             Node::Alias(to, name) => self.follow(at, name, |converter| converter.fill(map, *to, expected))?,
             _ => self.fill(map, at, expected)?,
         }
+
         self.depth -= 1;
         Ok(())
     }

@@ -28,9 +28,10 @@ pub(super) fn filter_conflicts<'e>(
     if conflicts.is_empty() || writer.manager != KUBECTL {
         return conflicts;
     }
+
     let Some(applied) = unchanged_fields(live, ty, writer) else { return conflicts };
-    let left = conflicts.into_iter().map(|(entry, shared)| (entry, shared.difference(&applied)));
-    left.filter(|(_, shared)| !shared.is_empty()).collect()
+    let remaining = conflicts.into_iter().map(|(entry, shared)| (entry, shared.difference(&applied)));
+    remaining.filter(|(_, shared)| !shared.is_empty()).collect()
 }
 
 /// Returns the fields of the last applied configuration that still have the applied values.
@@ -40,6 +41,7 @@ fn unchanged_fields(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Opt
     if meta::api_version(&last) != writer.api_version {
         return None;
     }
+
     let node = Node::root(ty);
     let since = walk::compare(Some(&last), Some(live), node);
     Some(fields_of(&last, node).difference(&since.added).difference(&since.modified).difference(&since.removed))
@@ -47,16 +49,20 @@ fn unchanged_fields(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Opt
 
 /// Updates the last-applied annotation if the object has one, so that client-side and server-side apply can alternate.
 pub(super) fn record(object: &mut Value, config: &Value, writer: &Writer<'_>) {
-    let known = meta::annotation(object, LAST_APPLIED).is_some_and(|last| !last.is_empty());
-    if writer.manager != KUBECTL || !known {
+    let has_annotation = meta::annotation(object, LAST_APPLIED).is_some_and(|last| !last.is_empty());
+    if writer.manager != KUBECTL || !has_annotation {
         return;
     }
+
     let mut applied = config.clone();
     if let Some(annotations) = annotations(&mut applied) {
         annotations.remove(LAST_APPLIED);
     }
+
     let Some(annotations) = annotations(object) else { return };
     annotations.insert(LAST_APPLIED, format!("{applied}\n").into());
+
+    // The annotation is only a convenience, so it must not push the object over the size limit.
     let bytes = annotations.iter().map(|(name, value)| name.len() + value.as_str().map_or(0, str::len));
     if bytes.sum::<usize>() > ANNOTATIONS_MAX {
         annotations.remove(LAST_APPLIED);

@@ -42,44 +42,54 @@ fn merge_maps(live: &Map, config: &Map, node: Node) -> Map {
 /// one item.
 fn merge_lists(live: &[Value], config: &[Value], node: Node) -> Vec<Value> {
     let name = |(index, item): (usize, &Value)| element(item, index, node);
-    let left: Vec<String> = live.iter().enumerate().map(name).collect();
-    let right: Vec<String> = config.iter().enumerate().map(name).collect();
+    let live_keys: Vec<String> = live.iter().enumerate().map(name).collect();
+    let config_keys: Vec<String> = config.iter().enumerate().map(name).collect();
     let in_live = group(live, node);
     let in_config = group(config, node);
-    let mut shared: VecDeque<&String> = right.iter().filter(|one| in_live.contains_key(*one)).collect();
-    let mut next = shared.pop_front();
-    let mut l = 0;
-    let mut r = 0;
+
+    let mut shared: VecDeque<&String> = config_keys.iter().filter(|key| in_live.contains_key(*key)).collect();
+    let mut next_shared = shared.pop_front();
+    let mut live_index = 0;
+    let mut config_index = 0;
     let mut done = BTreeSet::new();
     let mut merged = Vec::with_capacity(live.len().max(config.len()));
-    while l < left.len() || r < right.len() {
-        let ours = left.get(l);
-        let theirs = right.get(r);
-        if let Some(ours) = ours {
-            if Some(ours) != theirs && !in_config.contains_key(ours) {
-                merged.push(live[l].clone());
-                l += 1;
+
+    while live_index < live_keys.len() || config_index < config_keys.len() {
+        let live_key = live_keys.get(live_index);
+        let config_key = config_keys.get(config_index);
+
+        if let Some(live_key) = live_key {
+            // An item that the configuration does not mention stays where it is.
+            if Some(live_key) != config_key && !in_config.contains_key(live_key) {
+                merged.push(live[live_index].clone());
+                live_index += 1;
                 continue;
             }
-            if Some(ours) != theirs
-                && (done.contains(ours) || (theirs.is_some() && next.is_some_and(|next| next != ours)))
+            // A shared item that is out of order is merged when the configuration reaches it.
+            if Some(live_key) != config_key
+                && (done.contains(live_key)
+                    || (config_key.is_some() && next_shared.is_some_and(|next_shared| next_shared != live_key)))
             {
-                l += 1;
+                live_index += 1;
                 continue;
             }
         }
-        let Some(theirs) = theirs else {
-            l += 1;
+
+        let Some(config_key) = config_key else {
+            live_index += 1;
             continue;
         };
-        merged.extend(merge(single(&in_live, theirs), Some(&config[r]), node.item()));
-        done.insert(theirs.clone());
-        if next == Some(theirs) {
-            next = shared.pop_front();
+
+        merged.extend(merge(single(&in_live, config_key), Some(&config[config_index]), node.item()));
+        done.insert(config_key.clone());
+        if next_shared == Some(config_key) {
+            next_shared = shared.pop_front();
         }
-        l += usize::from(ours == Some(theirs));
-        r += 1;
+
+        live_index += usize::from(live_key == Some(config_key));
+        config_index += 1;
     }
+
     merged
 }
 

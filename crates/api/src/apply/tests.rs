@@ -36,6 +36,7 @@ fn prunes_omitted_fields_without_other_owner() {
     let both = applied(Some(&made), &json!({"l": "w"}), "b", false).unwrap();
     let less = applied(Some(&both), &json!({"m": "x"}), "a", false).unwrap();
     assert_eq!(less["data"], json!({"l": "w", "m": "x"}));
+
     let none = applied(Some(&less), &json!({}), "a", false).unwrap();
     assert_eq!(none["data"], json!({"l": "w"}));
 }
@@ -44,11 +45,13 @@ fn prunes_omitted_fields_without_other_owner() {
 fn conflicts_unless_forced() {
     let mut live = config_map(&json!({"k": "v"}));
     managed::update(None, &mut live, ty("ConfigMap"), &by("editor"));
+
     let refused = applied(Some(&live), &json!({"k": "other"}), "a", false).unwrap_err();
     let message = "Apply failed with 1 conflict: conflict with \"editor\" using v1 at 2026-01-01T00:00:00Z: .data.k";
     assert_eq!((refused.code, refused.reason.as_str(), refused.message.as_str()), (409, "Conflict", message));
     let cause = &refused.details.unwrap().causes[0];
     assert_eq!((cause.reason.as_str(), cause.field.as_str()), ("FieldManagerConflict", ".data.k"));
+
     let forced = applied(Some(&live), &json!({"k": "other"}), "a", true).unwrap();
     assert_eq!(forced["data"], json!({"k": "other"}));
     assert!(!forced["metadata"]["managedFields"].to_string().contains(
@@ -79,10 +82,12 @@ fn client_side_fields_do_not_conflict_with_kubectl() {
     let live = client_side(&json!({"k": "v", "l": "w"}));
     let new = json!({"k": "new"});
     assert_eq!(applied(Some(&live), &new, "other", false).unwrap_err().code, 409);
+
     let after = applied(Some(&live), &new, "kubectl", false).unwrap();
     assert_eq!(after["data"], json!({"k": "new", "l": "w"}));
     let last_applied: Value = serde_json::from_str(meta::annotation(&after, LAST).unwrap()).unwrap();
     assert_eq!(last_applied, config_map(&new));
+
     let mut without = client_side(&json!({"k": "v"}));
     without["metadata"]["annotations"] = json!({ "a": "b" });
     assert_eq!(applied(Some(&without), &new, "kubectl", false).unwrap_err().code, 409);
@@ -94,6 +99,7 @@ fn fields_changed_since_client_side_apply_conflict() {
     let before = live.clone();
     live["data"]["k"] = "edited".into();
     managed::update(Some(&before), &mut live, ty("ConfigMap"), &by("editor"));
+
     let refused = applied(Some(&live), &json!({"k": "new", "l": "new"}), "kubectl", false).unwrap_err();
     let message = "Apply failed with 1 conflict: conflict with \"editor\" using v1 at 2026-01-01T00:00:00Z: .data.k";
     assert_eq!(refused.message, message);
@@ -108,17 +114,20 @@ fn lists_merge_item_by_item() {
     let apply = |live: Option<&Value>, containers: Value, manager: &'static str| {
         super::apply(live, &pod(&containers), ty("Pod"), &by(manager), false)
     };
+
     let made = apply(None, json!([{"name": "a", "image": "1"}, {"name": "b", "image": "2"}]), "x").unwrap();
     let more = apply(Some(&made), json!([{"name": "c", "image": "3"}, {"name": "a", "tty": true}]), "y").unwrap();
     let names: Vec<&str> =
         more["spec"]["containers"].as_array().unwrap().iter().filter_map(|c| c["name"].as_str()).collect();
     assert_eq!(names.len(), 3);
     assert!(names.iter().position(|n| *n == "c") < names.iter().position(|n| *n == "a"));
+
     let less = apply(Some(&more), json!([{"name": "b", "image": "2"}]), "x").unwrap();
     let expect = json!([{"name": "c", "image": "3"}, {"name": "a", "tty": true}, {"name": "b", "image": "2"}]);
     let mut items = less["spec"]["containers"].as_array().unwrap().clone();
     items.sort_by_key(|item| ["c", "a", "b"].iter().position(|name| item["name"] == *name));
     assert_eq!(Value::Array(items), expect);
+
     let twice = apply(None, json!([{"name": "a"}, {"name": "a"}]), "x").unwrap_err();
     assert_eq!(twice.code, 500);
 }
@@ -128,8 +137,10 @@ fn every_list_item_needs_a_key_of_its_own() {
     let code = |kind: &str, config: Value| {
         super::apply(None, &config, ty(kind), &by("a"), false).err().map(|error| error.code)
     };
+
     assert_eq!(code("ServiceAccount", json!({"secrets": [{}]})), Some(500));
     assert_eq!(code("Pod", pod(&json!([{"image": "1"}]))), None, "validation reports the missing name");
+
     let mounts = json!([{"mountPath": "/a"}, {"mountPath": "/a"}]);
     assert_eq!(code("Pod", json!({"status": {"containerStatuses": [{"volumeMounts": mounts}]}})), Some(500));
 }
@@ -138,9 +149,11 @@ fn every_list_item_needs_a_key_of_its_own() {
 fn omitted_items_keep_fields_of_other_managers() {
     let mut live = pod(&json!([{"name": "a", "image": "1"}]));
     managed::update(None, &mut live, ty("Pod"), &by("editor"));
+
     let config = json!({"metadata": {"name": "p", "labels": {"x": "y"}}});
     let after = super::apply(Some(&live), &config, ty("Pod"), &by("a"), false).unwrap();
     assert_eq!(after["spec"], live["spec"]);
+
     let removed = super::apply(Some(&after), &json!({"metadata": {"name": "p"}}), ty("Pod"), &by("a"), false).unwrap();
     assert_eq!(removed["metadata"].get("labels"), None);
     assert_eq!(removed["spec"], live["spec"]);

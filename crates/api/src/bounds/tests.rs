@@ -94,10 +94,12 @@ fn write(kind: &Kind, mut object: Value) {
     kind.default(&mut object);
     (kind.hooks.prepare_create)(&mut object.clone(), &ctx);
     kind.validate(&object, None, &mut Errors::new());
+
     let mut new = object.clone();
     (kind.hooks.prepare_update)(&mut new, &object);
     (kind.hooks.stamp)(&mut new, &object, &ctx);
     (kind.hooks.validate_update)(&new, &object, &mut Errors::new());
+
     for sub in kind.subresources.iter().filter(|sub| sub.type_name == kind.type_name) {
         (sub.prepare_update)(&mut new, &object);
         kind.hooks.validate_subresource.inspect(|validate| validate(sub.name, &new, &object, &mut Errors::new()));
@@ -147,12 +149,16 @@ fn json_patch_is_charged_for_repeated_work() {
     let moves = |to: &str| {
         [json!({ "op": "move", "from": "/x", "path": to }), json!({ "op": "move", "from": to, "path": "/x" })]
     };
+
     assert_eq!(json_patch(object(), &moves("/y"), 5_000), (Ok(()), 0));
     assert_eq!(json_patch(object(), &moves("/in/y"), 2).0, Ok(()));
+
     let (result, work) = json_patch(object(), &moves("/in/y"), 5_000);
     assert!(result == Err(413) && work < PATCH_STEPS_MAX + 200_000, "{result:?} after {work} reads");
+
     let insert = |path: &str| json_patch(object(), &[json!({ "op": "add", "path": path, "value": 1 })], 10_000).0;
     assert_eq!((insert("/x/-"), insert("/x/0")), (Ok(()), Err(413)));
+
     // An index from the end is charged like any other.
     let double = json!({ "op": "copy", "from": "/a/-1", "path": "/a/-1/-" });
     assert_eq!(json_patch(json!({ "a": [[1]] }), &[double], 25).0, Err(422));
@@ -182,6 +188,7 @@ fn errors_and_warnings_do_not_multiply_the_input() {
         assert!(errors.is_full() && errors.0.len() < 20, "{} errors", errors.0.len());
         assert!(errors.to_string().ends_with("(further errors are not shown)"));
     }
+
     let volume = json!({ "name": long, "configMap": { "name": long, "items": vec![json!({ "path": "a" }); 5_000] } });
     let container = json!({ "ports": vec![json!({ "containerPort": 1 }); 5_000] });
     let warnings = (POD.hooks.warnings)(&json!({ "spec": { "volumes": [volume], "containers": [container] } }));

@@ -56,19 +56,23 @@ fn bits(text: &str, bounds: &Bounds) -> Result<u64, String> {
         [one] => (named(one, bounds)?, named(one, bounds)?),
         [one, other] => (named(one, bounds)?, named(other, bounds)?),
         _ => {
+            // An invalid first number is reported in preference to the hyphens.
             named(ends[0], bounds)?;
             return Err(format!("too many hyphens: {text}"));
         }
     };
+
     let step = match parts[..] {
         [_] => 1,
         [_, step] => number(step)?,
         _ => return Err(format!("too many slashes: {text}")),
     };
+
     // `N/step` means `N-max/step`.
     if parts.len() == 2 && ends.len() == 1 {
         end = bounds.max;
     }
+
     check(start, end, step, text, bounds)?;
     let range = usize::try_from(step)
         .map_or(1 << start, |step| (start..=end).step_by(step).fold(0, |bits, number| bits | 1 << number));
@@ -100,10 +104,11 @@ fn named(text: &str, bounds: &Bounds) -> Result<u64, String> {
 fn number(text: &str) -> Result<u64, String> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     let quoted = crate::gotext::quote(text);
-    let wrong = |why: &str| format!("failed to parse int from {text}: strconv.Atoi: parsing {quoted}: {why}");
+    let invalid = |why: &str| format!("failed to parse int from {text}: strconv.Atoi: parsing {quoted}: {why}");
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(wrong("invalid syntax"));
+        return Err(invalid("invalid syntax"));
     }
-    let number: i64 = text.parse().map_err(|_| wrong("value out of range"))?;
+
+    let number: i64 = text.parse().map_err(|_| invalid("value out of range"))?;
     u64::try_from(number).map_err(|_| format!("negative number ({number}) not allowed: {text}"))
 }

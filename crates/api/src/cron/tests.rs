@@ -12,6 +12,7 @@ fn rejects_invalid_schedules_with_upstream_messages() {
         let result = Schedule::parse(text, &TimeZone::UTC).map_err(|error| error.to_string());
         assert_eq!(result.err().as_deref(), Some(expect), "{text}");
     };
+
     check("", "empty spec string");
     check("* * *", "expected exactly 5 fields, found 3: [* * *]");
     check("0 * * * * *", "expected exactly 5 fields, found 6: [0 * * * * *]");
@@ -24,6 +25,7 @@ fn rejects_invalid_schedules_with_upstream_messages() {
     check("*/0 * * * *", "step of range should be a positive number: */0");
     check("*/-1 * * * *", "negative number (-1) not allowed: -1");
     check("x * * * *", r#"failed to parse int from x: strconv.Atoi: parsing "x": invalid syntax"#);
+
     let long = "99999999999999999999";
     let why = format!("failed to parse int from {long}: strconv.Atoi: parsing \"{long}\": value out of range");
     check(&format!("{long} * * * *"), &why);
@@ -40,6 +42,7 @@ fn computes_next_time() {
         let schedule = Schedule::parse(text, &TimeZone::UTC).expect(text);
         assert_eq!(schedule.next(at(after)), Some(at(expect)), "{text} after {after}");
     };
+
     check("* * * * *", "2026-01-01T00:00:00Z", "2026-01-01T00:01:00Z");
     check("* * * * *", "2025-12-31T23:59:59.5Z", "2026-01-01T00:00:00Z");
     check("*/15 * * * *", "2026-01-01T00:46:00Z", "2026-01-01T01:00:00Z");
@@ -61,6 +64,7 @@ fn computes_next_time() {
     check("@every 1.5s", "2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z");
     check("@every 10ms", "2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z");
     check("TZ=Europe/Berlin 0 6 * * *", "2026-01-01T00:00:00Z", "2026-01-01T05:00:00Z");
+
     let never = Schedule::parse("59 23 31 2 *", &TimeZone::UTC).expect("valid fields");
     assert_eq!(never.next(at("2026-01-01T00:00:00Z")), None);
 }
@@ -71,6 +75,7 @@ fn handles_daylight_saving_changes() {
         let schedule = Schedule::parse(text, &zone(name).expect(name)).expect(text);
         assert_eq!(schedule.next(at(after)), Some(at(expect)), "{text} in {name} after {after}");
     };
+
     let york = "America/New_York";
     // 8 March 2026: 02:00 becomes 03:00. A skipped time next fires on the following day.
     check("30 2 * * *", york, "2026-03-08T05:00:00Z", "2026-03-09T06:30:00Z");

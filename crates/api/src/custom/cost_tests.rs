@@ -12,6 +12,7 @@ fn validate(schema: &Value, spec: Value) -> (String, u64) {
     let schema = json!({ "type": "object", "properties": { "spec": schema } });
     assert_eq!(schema_errors(&schema), "");
     let schema = Schema::read(&schema);
+
     let steps = values::budget();
     let mut errors = Errors::new();
     let mut object = json!({ "spec": spec });
@@ -40,6 +41,7 @@ fn the_cost_of_an_ordinary_schema_is_linear() {
     let mut schema = list(json!({ "type": "object", "required": ["name"], "properties": { "name": name } }));
     schema["x-kubernetes-list-type"] = "map".into();
     schema["x-kubernetes-list-map-keys"] = json!(["name"]);
+
     let [small, large] = [500, 5000].map(|count| {
         let (errors, cost) = validate(&schema, (0..count).map(|n| json!({ "name": format!("{n:05}") })).collect());
         assert_eq!(errors, "");
@@ -98,6 +100,7 @@ fn a_costly_device_selector_is_rejected_unless_it_is_stored() {
         DEVICE_CLASS.validate(new, old, &mut errors);
         messages(&errors)
     };
+
     assert_eq!(errors(&class(3), None), "");
     assert_eq!(errors(&class(4), None), "too complex, exceeds cost limit");
     assert_eq!(errors(&class(4), Some(&class(3))), "too complex, exceeds cost limit");

@@ -33,22 +33,27 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
         let why = "must be spec.names.plural+\".\"+spec.group";
         errors.invalid(&Path::new("metadata").child("name"), meta::name(definition), why);
     }
+
     check_group(definition, group, errors);
+
     match text(definition, "/spec/scope") {
         "" => errors.required(&SPEC.child("scope"), ""),
         "Cluster" | "Namespaced" => {}
         other => errors.not_supported(&SPEC.child("scope"), other, &["Cluster", "Namespaced"]),
     }
+
     let path = SPEC.child("names");
     for field in NAMES.into_iter().filter(|field| text(&definition["spec"]["names"][field], "").is_empty()) {
         errors.required(&path.child(field), "");
     }
     check_names(&definition["spec"]["names"], &path, errors);
+
     if is_true(definition, "/spec/preserveUnknownFields") {
         let why =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         errors.invalid(&SPEC.child("preserveUnknownFields"), true, why);
     }
+
     check_versions(definition, errors);
     if let Some(conversion) = definition.pointer("/spec/conversion").filter(|conversion| conversion.is_object()) {
         check_conversion(conversion, errors);
@@ -57,14 +62,15 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
 
 fn check_group(definition: &Value, group: &str, errors: &mut Errors) {
     let path = SPEC.child("group");
-    let wrong = names::dns1123_subdomain(group);
+    let problems = names::dns1123_subdomain(group);
     if group.is_empty() {
         errors.required(&path, "");
-    } else if !wrong.is_empty() {
-        errors.invalid(&path, group, wrong.join(","));
+    } else if !problems.is_empty() {
+        errors.invalid(&path, group, problems.join(","));
     } else if !group.contains('.') {
         errors.invalid(&path, group, "should be a domain with at least one dot");
     }
+
     let is_protected =
         ["k8s.io", "kubernetes.io"].iter().any(|own| group == *own || group.ends_with(&format!(".{own}")));
     if is_protected && meta::annotation(definition, APPROVAL).is_none_or(str::is_empty) {
@@ -76,27 +82,29 @@ fn check_group(definition: &Value, group: &str, errors: &mut Errors) {
 }
 
 /// Validates the syntax of the names that are set.
-fn check_names(all: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn check_names(names_spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for field in NAMES {
-        let name = text(&all[field], "");
+        let name = text(&names_spec[field], "");
         let is_kind = matches!(field, "kind" | "listKind");
-        let wrong = names::dns1035_label(&if is_kind { name.to_lowercase() } else { name.to_owned() });
-        if !name.is_empty() && !wrong.is_empty() {
+        let problems = names::dns1035_label(&if is_kind { name.to_lowercase() } else { name.to_owned() });
+        if !name.is_empty() && !problems.is_empty() {
             let mixed = if is_kind { "may have mixed case, but should otherwise match: " } else { "" };
-            errors.invalid(&path.child(field), name, format!("{mixed}{}", wrong.join(",")));
+            errors.invalid(&path.child(field), name, format!("{mixed}{}", problems.join(",")));
         }
     }
+
     for field in ["shortNames", "categories"] {
-        for (index, name) in items(&all[field], "").iter().enumerate() {
+        for (index, name) in items(&names_spec[field], "").iter().enumerate() {
             let name = name.as_str().unwrap_or_default();
-            let wrong = names::dns1035_label(name);
-            if !wrong.is_empty() {
-                errors.invalid(&path.child(field).index(index), name, wrong.join(","));
+            let problems = names::dns1035_label(name);
+            if !problems.is_empty() {
+                errors.invalid(&path.child(field).index(index), name, problems.join(","));
             }
         }
     }
-    let kind = text(all, "/kind");
-    if !kind.is_empty() && kind == text(all, "/listKind") {
+
+    let kind = text(names_spec, "/kind");
+    if !kind.is_empty() && kind == text(names_spec, "/listKind") {
         errors.invalid(&path.child("listKind"), kind, "kind and listKind may not be the same");
     }
 }
@@ -107,10 +115,12 @@ fn check_versions(definition: &Value, errors: &mut Errors) {
     if versions.iter().filter(|version| is_true(version, "/storage")).count() != 1 {
         errors.invalid(&path, Value::from(versions), "must have exactly one version marked as storage version");
     }
+
     let known: BTreeSet<&str> = versions.iter().map(|version| text(version, "/name")).collect();
     if known.len() != versions.len() {
         errors.invalid(&path, Value::from(versions), "must contain unique version names");
     }
+
     version::check_all(versions, errors);
 }
 
@@ -137,20 +147,27 @@ fn check_conversion(conversion: &Value, errors: &mut Errors) {
     let strategy = text(conversion, "/strategy");
     let allowed = ["None", "Webhook"];
     let client = conversion.pointer("/webhook/clientConfig").filter(|client| client.is_object());
+    // Upstream validates its internal type, whose field names differ from those of v1.
     let at = path.child("webhookClientConfig");
     let reviews = path.child("conversionReviewVersions");
     let review_versions = items(conversion, "/webhook/conversionReviewVersions");
+
     match (strategy, client) {
         ("Webhook", None) => errors.required(&at, "required when strategy is set to Webhook"),
         ("Webhook", Some(client)) => parts::client(client, &at, errors),
         ("None", _) => {
             const WHY: &str = "should not be set when strategy is not set to Webhook";
-            _ = client.is_some().then(|| errors.forbidden(&at, WHY));
-            _ = (!review_versions.is_empty()).then(|| errors.forbidden(&reviews, WHY));
+            if client.is_some() {
+                errors.forbidden(&at, WHY);
+            }
+            if !review_versions.is_empty() {
+                errors.forbidden(&reviews, WHY);
+            }
         }
         ("", _) => errors.required(&path.child("strategy"), ""),
         _ => errors.not_supported(&path.child("strategy"), strategy, &allowed),
     }
+
     if strategy == "Webhook" && review_versions.is_empty() {
         errors.required(&reviews, "");
     } else if strategy == "Webhook" && !review_versions.iter().any(|one| one == "v1" || one == "v1beta1") {
@@ -174,6 +191,7 @@ pub(crate) fn check_update(new: &Value, old: &Value, errors: &mut Errors) {
         let parent = if pointer.contains("/names/") { &names } else { &SPEC };
         errors.invalid(&parent.child(path), text(new, pointer), WHY);
     }
+
     // Charts create the CRD with a placeholder, which a controller replaces later.
     let bundle_of = |crd: &Value| text(crd, "/spec/conversion/webhook/clientConfig/caBundle").to_owned();
     let bundle = bundle_of(new);
@@ -182,5 +200,6 @@ pub(crate) fn check_update(new: &Value, old: &Value, errors: &mut Errors) {
         let why = "unable to load root certificates: unable to parse bytes as PEM block";
         errors.invalid(&conversion.child("webhookClientConfig").child("caBundle"), bundle, why);
     }
+
     check_stored_versions(new, errors);
 }

@@ -14,16 +14,19 @@ pub(super) fn warning(definition: &Value, version: &Value) -> Option<String> {
     if !is_true(version, "/deprecated") {
         return None;
     }
-    let own = text(version, "/deprecationWarning");
-    if !own.is_empty() {
-        return Some(own.to_owned());
+
+    let custom_warning = text(version, "/deprecationWarning");
+    if !custom_warning.is_empty() {
+        return Some(custom_warning.to_owned());
     }
+
     let group = text(definition, "/spec/group");
     let kind = text(definition, "/spec/names/kind");
     let name = text(version, "/name");
     let is_current = |other: &&Value| is_true(other, "/served") && !is_true(other, "/deprecated");
     let others = items(definition, "/spec/versions").iter().filter(is_current).map(|other| text(other, "/name"));
     let successor = others.filter(|other| rank(other) > rank(name)).max_by_key(|other| rank(other));
+
     let instead = successor.map(|other| format!("; use {group}/{other} {kind}")).unwrap_or_default();
     Some(format!("{group}/{name} {kind} is deprecated{instead}"))
 }
@@ -40,10 +43,12 @@ mod tests {
         let versions =
             [version("v1alpha1", true), version("v1beta1", false), version("v1", false), version("v2", true)];
         let definition = json!({ "spec": { "group": "a.b", "names": { "kind": "Foo" }, "versions": versions } });
+
         let message = versions.map(|version| warning(&definition, &version));
         let expect =
             [Some("a.b/v1alpha1 Foo is deprecated; use a.b/v1 Foo"), None, None, Some("a.b/v2 Foo is deprecated")];
         assert_eq!(message.each_ref().map(Option::as_deref), expect);
+
         let own = json!({ "name": "v1", "deprecated": true, "deprecationWarning": "gone soon" });
         assert_eq!(warning(&definition, &own).as_deref(), Some("gone soon"));
     }

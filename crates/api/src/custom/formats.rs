@@ -115,6 +115,7 @@ fn is_date_time(text: &str) -> bool {
         return false;
     };
     let (fraction, zone) = rest.split_at(rest.rfind(['Z', 'z', '+', '-']).unwrap_or_default());
+
     is_date(date)
         && time.split(':').zip(["23", "59", "59"]).all(|(part, most)| part <= most)
         && (fraction.is_empty() || fraction.get(1..).is_some_and(is_digits))
@@ -130,6 +131,7 @@ fn is_duration(text: &str) -> bool {
         let word = rest.split(|c: char| !c.is_alphabetic()).next().unwrap_or_default().to_lowercase();
         UNITS.contains(&word.as_str()) || PREFIXES.iter().any(|prefix| word.starts_with(prefix))
     };
+
     ["0", "+0", "-0"].contains(&text) || text.split(|c: char| c.is_ascii_digit()).skip(1).any(starts_with_unit)
 }
 
@@ -139,9 +141,11 @@ fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
         label.len() <= 63 && label.starts_with(is_letter) && label.chars().all(|c| is_letter(c) || c == '-')
     };
+
     let Some((labels, domain)) = text.rsplit_once('.') else {
         return is_label(text) && text.chars().skip(2).all(is_letter);
     };
+
     text.len() <= 255
         && labels.split('.').all(|label| is_label(label) && label.ends_with(is_letter))
         && (2..=63).contains(&domain.len())
@@ -169,6 +173,7 @@ fn is_card_number(text: &str) -> bool {
             | (15, [3, 4 | 7, ..] | [2, 1, 3, 1, ..] | [1, 8, 0, 0, ..])
             | (16, [5, 1..=5, ..] | [6, 0, 1, 1, ..] | [3 | 6, 5, ..])
     );
+
     let weighted = || digits.iter().rev().zip([1, 2].into_iter().cycle()).map(|(digit, weight)| digit * weight);
     is_issued && weighted().map(|value| value / 10 + value % 10).sum::<u32>().is_multiple_of(10)
 }
@@ -207,6 +212,7 @@ fn uuid_version(text: &str) -> Option<(u8, bool)> {
         let (group, after) = unread.split_at_checked(length).filter(|(group, _)| is_hex(group))?;
         (rest, first[index]) = (after, group.as_bytes()[0]);
     }
+
     rest.is_empty().then(|| (first[2], b"89abAB".contains(&first[3])))
 }
 

@@ -18,13 +18,11 @@ pub(super) fn of(custom: &'static Custom, has_status: bool) -> Hooks {
         },
         ..Hooks::NONE
     };
-    match has_status {
-        true => Hooks { prepare_create: new_without_status, prepare_update: preserve_status, ..own },
-        false => Hooks {
-            prepare_create: |object, _| meta::set_generation(object, 1),
-            prepare_update: bump_generation,
-            ..own
-        },
+
+    if has_status {
+        Hooks { prepare_create: new_without_status, prepare_update: preserve_status, ..own }
+    } else {
+        Hooks { prepare_create: |object, _| meta::set_generation(object, 1), prepare_update: bump_generation, ..own }
     }
 }
 
@@ -59,6 +57,7 @@ pub(super) fn bump_generation(new: &mut Value, old: &Value) {
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect::<Vec<_>>()
     };
+
     if content(new) != content(old) {
         meta::set_generation(new, meta::generation(old) + 1);
     }
@@ -79,11 +78,14 @@ pub(super) fn status(kind: &'static str, type_name: &'static str) -> Subresource
 
 fn only_status(new: &mut Value, old: &Value) {
     let status = new.get("status").cloned();
+    // Of the request's metadata, only the field ownership and the update's precondition are kept.
     let managed = meta::get(new).and_then(|m| m.get("managedFields")).cloned();
     let version = meta::resource_version(new).to_owned();
+
     *new = old.clone();
     meta::set(new, "managedFields", managed);
     meta::set_resource_version(new, version);
+
     match (status, new.as_object_mut()) {
         (Some(status), Some(fields)) => _ = fields.insert("status", status),
         (None, Some(fields)) => _ = fields.remove("status"),

@@ -42,6 +42,7 @@ impl JsonPath {
     pub(super) fn cell(&self, object: &Value, column_type: &str, now: Timestamp) -> Value {
         let found = self.all(object);
         let Some(first) = found.first().filter(|value| !value.is_null()) else { return Value::Null };
+
         match column_type {
             "integer" => {
                 first.as_i64().or_else(|| first.as_f64().map(|number| number as i64)).map_or(Value::Null, Value::from)
@@ -88,14 +89,15 @@ fn steps(mut rest: &str) -> Option<Vec<Step>> {
             rest = &inside[end + 1..];
             continue;
         }
+
         rest = rest.strip_prefix('.')?;
         // A dot inside a name is escaped as `\.`.
         let mut name = String::new();
-        let mut letters = rest.char_indices().peekable();
+        let mut chars = rest.char_indices().peekable();
         let mut end = rest.len();
-        while let Some((at, letter)) = letters.next() {
-            match letter {
-                '\\' => name.extend(letters.next().map(|(_, escaped)| escaped)),
+        while let Some((at, character)) = chars.next() {
+            match character {
+                '\\' => name.extend(chars.next().map(|(_, escaped)| escaped)),
                 '.' | '[' => {
                     end = at;
                     break;
@@ -103,6 +105,7 @@ fn steps(mut rest: &str) -> Option<Vec<Step>> {
                 other => name.push(other),
             }
         }
+
         rest = &rest[end..];
         match name.as_str() {
             "" if rest.starts_with('[') || rest.is_empty() => {}
@@ -110,6 +113,7 @@ fn steps(mut rest: &str) -> Option<Vec<Step>> {
             _ => steps.push(Step::Field(name)),
         }
     }
+
     Some(steps)
 }
 
@@ -117,11 +121,11 @@ fn steps(mut rest: &str) -> Option<Vec<Step>> {
 fn closing(text: &str) -> Option<usize> {
     let mut quote = None;
     let mut depth = 0;
-    for (at, letter) in text.char_indices() {
-        match (quote, letter) {
-            (Some(open), letter) if open == letter => quote = None,
+    for (at, character) in text.char_indices() {
+        match (quote, character) {
+            (Some(open), character) if open == character => quote = None,
             (Some(_), _) => {}
-            (None, '"' | '\'') => quote = Some(letter),
+            (None, '"' | '\'') => quote = Some(character),
             (None, '[') => depth += 1,
             (None, ']') if depth == 0 => return Some(at),
             (None, ']') => depth -= 1,
@@ -137,17 +141,21 @@ fn bracket(inside: &str) -> Option<Step> {
         let inner = text.strip_prefix(['"', '\'']).and_then(|text| text.strip_suffix(['"', '\'']));
         inner.unwrap_or(text).to_owned()
     };
+
     if inside == "*" {
         return Some(Step::All);
     }
+
     if let Some(filter) = inside.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
         let (path, expected) = filter.split_once("==")?;
         return Some(Step::Where(JsonPath(steps(path.trim().strip_prefix('@')?)?), unquoted(expected)));
     }
+
     if let Ok(index) = inside.parse::<i64>() {
         let size = usize::try_from(index.unsigned_abs()).ok()?;
         return Some(if index < 0 { Step::Last(size) } else { Step::Item(size) });
     }
+
     Some(Step::Field(unquoted(inside)))
 }
 

@@ -27,6 +27,7 @@ pub(super) fn resource(object: &mut Value, schema: &Schema) -> Result<Vec<String
             "json: cannot unmarshal into Go value of type map[string]interface {}".to_owned(),
         ));
     };
+
     let mut pruning = Pruning { path: Vec::new(), warnings: Vec::new() };
     pruning.object(fields, schema, true, schema.preserve)?;
     Ok(pruning.warnings)
@@ -63,6 +64,7 @@ impl Pruning {
         is_resource: bool,
         preserve: bool,
     ) -> Result<(), DecodeError> {
+        // `retain` cannot stop early, so the fields after the first error are kept as they are.
         let mut outcome = Ok(());
         fields.retain(|name, value| {
             let keep = if outcome.is_ok() { self.field(name, value, schema, is_resource, preserve) } else { Ok(true) };
@@ -86,9 +88,11 @@ impl Pruning {
         let implied = is_resource && IMPLIED.contains(&name);
         let known = owner.of(name);
         let keep = implied || known.is_some() || preserve;
+        // A scalar has nothing to prune, so skip the allocation for its path.
         if keep && !value.is_object() && !value.is_array() && name != "metadata" {
             return Ok(true);
         }
+
         self.path.push(name.to_owned());
         match known {
             _ if implied && name == "metadata" => {
@@ -99,6 +103,7 @@ impl Pruning {
             _ if !keep && self.warnings.len() < FIELD_WARNINGS_MAX => self.warnings.push(unknown(&self.path)),
             _ => {}
         }
+
         self.path.pop();
         Ok(keep)
     }
@@ -120,16 +125,19 @@ fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) {
             fields.retain(|name, value| {
                 !value.is_null() || schema.property(name).is_none_or(|property| property.nullable)
             });
+
             for (at, bytes) in &*schema.defaulted {
                 if *added >= DEFAULTS_MAX {
                     return;
                 }
+
                 let (name, property) = &schema.properties[*at];
                 if let Some(default) = property.default.as_ref().filter(|_| !fields.contains_key(name)) {
                     fields.insert(*name, (**default).clone());
                     *added += bytes;
                 }
             }
+
             for (name, value) in fields.iter_mut().filter(|(_, value)| value.is_object() || value.is_array()) {
                 if let Some(schema) = schema.of(name) {
                     add_defaults(value, schema, added);

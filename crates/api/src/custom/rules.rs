@@ -29,6 +29,7 @@ pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors
     if !schema.has_rules {
         return;
     }
+
     if errors.0.iter().any(|error| BLOCKING.contains(&error.kind)) {
         let kind = Kind::Invalid;
         let field = "<nil>".to_owned();
@@ -36,6 +37,7 @@ pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors
         errors.0.push(Error { kind, field, value, detail: NOT_CHECKED.to_owned() });
         return;
     }
+
     let steps = Steps::new(STEPS);
     let versions = Versions { new: object, old, is_unchanged: old == Some(object) };
     if walk(versions, schema, None, &steps, errors).is_continue() && steps.is_exhausted() {
@@ -70,25 +72,27 @@ fn walk(
     if !schema.has_rules || value.is_null() || errors.is_full() || steps.is_exhausted() {
         return ControlFlow::Continue(());
     }
+
     if let Some(validations) = schema.validations.as_deref() {
         let old = old.filter(|old| !old.is_null());
-        let is_due = |one: &&Validation| match one.is_transition() {
-            true => old.is_some() || one.is_optional(),
-            false => !is_unchanged,
+        let is_due = |validation: &&Validation| {
+            if validation.is_transition() { old.is_some() || validation.is_optional() } else { !is_unchanged }
         };
+
         steps.spend(validations.all.len() as u64);
         let due: Vec<_> = validations.all.iter().filter(is_due).collect();
         if !due.is_empty() {
-            let see = |value| datum(value, schema, at.is_none(), &validations.usage, steps);
-            let old = old.filter(|_| due.iter().any(|one| one.uses_old())).map(see);
-            let subject = Subject { value, this: see(value), old, type_name: schema.json_type.name(), path: at };
-            due.into_iter().try_for_each(|one| one.evaluate(&subject, steps, errors))?;
+            let to_datum = |value| datum(value, schema, at.is_none(), &validations.usage, steps);
+            let old = old.filter(|_| due.iter().any(|validation| validation.uses_old())).map(to_datum);
+            let subject = Subject { value, this: to_datum(value), old, type_name: schema.json_type.name(), path: at };
+            due.into_iter().try_for_each(|validation| validation.evaluate(&subject, steps, errors))?;
         }
     }
+
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {
-                if let Some(of_field) = schema.of(name).filter(|of_field| of_field.has_rules) {
+                if let Some(field_schema) = schema.of(name).filter(|field_schema| field_schema.has_rules) {
                     let path = match at {
                         Some(at) if schema.properties.is_empty() => at.key(name),
                         Some(at) => at.child(name),
@@ -96,7 +100,7 @@ fn walk(
                     };
                     walk(
                         versions.part(value, old.and_then(|old| old.get(name))),
-                        of_field,
+                        field_schema,
                         Some(&path),
                         steps,
                         errors,
@@ -105,30 +109,34 @@ fn walk(
             }
         }
         Value::Array(items) => {
+            // Matching items with their stored versions reads each key of both lists.
             let keys = if let ListKind::Map(keys) = &schema.list { keys.len() } else { 0 };
             let old_count = old.and_then(Value::as_array).map_or(0, Vec::len);
             if !steps.spend((keys * (items.len() + old_count)) as u64) {
                 return ControlFlow::Continue(());
             }
+
             let old = OldItems::new(old, &schema.list);
             for (index, item) in items.iter().enumerate() {
-                if let (Some(of_items), Some(at)) = (&schema.items, at) {
-                    walk(versions.part(item, old.get(item)), of_items, Some(&at.index(index)), steps, errors)?;
+                if let (Some(item_schema), Some(at)) = (&schema.items, at) {
+                    walk(versions.part(item, old.get(item)), item_schema, Some(&at.index(index)), steps, errors)?;
                 }
             }
         }
         _ => {}
     }
+
     ControlFlow::Continue(())
 }
 
 /// Converts JSON to a CEL value according to its schema. Only the fields that the rules read are converted.
-fn datum(value: &Value, schema: &Schema, is_resource: bool, seen: &FieldUsage, steps: &Steps) -> Datum {
+fn datum(value: &Value, schema: &Schema, is_resource: bool, usage: &FieldUsage, steps: &Steps) -> Datum {
     // A value is converted once for each enclosing schema that has rules.
     let cost = value.as_str().map_or(0, |text| text.len() / 64) + value.as_object().map_or(0, |fields| fields.len());
     if !steps.spend(1 + cost as u64) {
         return Datum::NULL;
     }
+
     match value {
         Value::Null => Datum::NULL,
         Value::Bool(is) => Datum::bool(*is),
@@ -147,9 +155,9 @@ fn datum(value: &Value, schema: &Schema, is_resource: bool, seen: &FieldUsage, s
             special.unwrap_or_else(|| Datum::text(text))
         }
         Value::Array(items) => {
-            let free = Schema::default();
-            let of_items = schema.items.as_deref().unwrap_or(&free);
-            let items = items.iter().map(|item| datum(item, of_items, false, seen, steps));
+            let untyped = Schema::default();
+            let item_schema = schema.items.as_deref().unwrap_or(&untyped);
+            let items = items.iter().map(|item| datum(item, item_schema, false, usage, steps));
             match &schema.list {
                 ListKind::Set => Datum::set(items),
                 ListKind::Map(keys) => {
@@ -160,16 +168,17 @@ fn datum(value: &Value, schema: &Schema, is_resource: bool, seen: &FieldUsage, s
             }
         }
         Value::Object(fields) => {
-            let free = Schema::default();
+            let untyped = Schema::default();
             let is_map = schema.additional.is_some() && schema.properties.is_empty();
             // A null field counts as absent.
             let present = fields.iter().filter(|(_, value)| is_map || !value.is_null());
             let entries = present.filter_map(|(name, value)| {
                 let name_in_rules = if is_map { name.clone() } else { escaped(name) };
-                let seen = seen.below(&name_in_rules)?;
-                let value = match is_resource && name == "metadata" {
-                    true => metadata_names(value),
-                    false => datum(value, schema.of(name).unwrap_or(&free), false, seen, steps),
+                let usage = usage.below(&name_in_rules)?;
+                let value = if is_resource && name == "metadata" {
+                    metadata_names(value)
+                } else {
+                    datum(value, schema.of(name).unwrap_or(&untyped), false, usage, steps)
                 };
                 Some((name_in_rules, value))
             });
@@ -214,16 +223,19 @@ mod tests {
                     "x-kubernetes-validations": [{ "rule": "self < timestamp('2027-01-01T00:00:00Z')" }] },
             },
         } } });
+
         let object =
             |replicas: i64, max: i64, word: &str| json!({ "spec": { "replicas": replicas, "max": max, "a-b": word } });
         assert!(error_messages(&schema, &object(1, 2, "y"), None).is_empty());
         assert_eq!(error_messages(&schema, &object(3, 2, "y"), None), ["spec: Invalid value: too many"]);
+
         let smaller = error_messages(&schema, &object(1, 2, "y"), Some(&object(1, 3, "y")));
         assert_eq!(smaller, ["spec: Invalid value: not below 3"]);
         assert_eq!(
             error_messages(&schema, &object(1, 2, "x"), None),
             ["spec.a-b: Forbidden: failed rule: self.a__dash__b != 'x'"]
         );
+
         let mut late = object(1, 2, "y");
         late["spec"]["from"] = "2027-01-01T00:00:00Z".into();
         assert_eq!(error_messages(&schema, &late, None).len(), 1);
@@ -242,6 +254,7 @@ mod tests {
         ];
         let schema = json!({ "type": "object", "x-kubernetes-validations": rules.map(|rule| json!({ "rule": rule })),
             "properties": { "a": text, "namespace": text, "nothing": text, "set": set } });
+
         let object = json!({ "namespace": "äöü", "nothing": null, "set": [1, 2] });
         assert_eq!(error_messages(&schema, &object, Some(&json!({ "set": [2, 1] }))), [""; 0]);
         assert_eq!(error_messages(&schema, &object, Some(&json!({ "set": [2, 3] }))).len(), 1);
@@ -259,6 +272,7 @@ mod tests {
             json!({ "type": "string", "x-kubernetes-validations": [{ "rule": "self.replace('a', self) != ''" }] });
         let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": item } } });
         let object = |count| json!({ "all": vec!["a".repeat(2000); count] });
+
         assert_eq!(error_messages(&schema, &object(20), None), [""; 0]);
         let errors = error_messages(&schema, &object(100), None);
         assert!(matches!(&errors[..], [only] if only.starts_with("all[") && only.ends_with(OVER_BUDGET)), "{errors:?}");
@@ -281,6 +295,7 @@ mod tests {
         let rule = json!({ "rule": "false", "message": "no", "fieldPath": ".sizes['a.b']" });
         let sizes = json!({ "type": "object", "additionalProperties": value });
         let schema = json!({ "type": "object", "x-kubernetes-validations": [rule], "properties": { "sizes": sizes } });
+
         assert_eq!(
             error_messages(&schema, &json!({ "sizes": { "x": 0 } }), None),
             ["sizes[a.b]: Invalid value: no", "sizes[x]: Invalid value: 0: low"]
@@ -291,6 +306,7 @@ mod tests {
     fn the_items_of_an_unchanged_atomic_list_are_not_revalidated() {
         let item = json!({ "type": "integer", "x-kubernetes-validations": [{ "rule": "self > 0" }] });
         let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": item } } });
+
         let old = json!({ "all": [0], "other": 1 });
         assert_eq!(error_messages(&schema, &json!({ "all": [0] }), Some(&old)), [""; 0]);
         assert_eq!(error_messages(&schema, &json!({ "all": [0, 1] }), Some(&old)).len(), 1);

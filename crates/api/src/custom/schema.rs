@@ -118,7 +118,8 @@ impl Schema {
     pub(super) fn read(raw: &Value) -> Self {
         let boxed = |field: &str| raw.get(field).filter(|one| one.is_object()).map(|one| Box::new(Self::read(one)));
         let properties = raw.get("properties").and_then(Value::as_object).into_iter().flatten();
-        let free = raw.get("additionalProperties") == Some(&Value::Bool(true));
+        let allows_any = raw.get("additionalProperties") == Some(&Value::Bool(true));
+
         let mut schema = Self {
             json_type: JsonType::read(raw),
             nullable: is_true(raw, "/nullable"),
@@ -127,7 +128,7 @@ impl Schema {
             // Sorted, because JSON maps iterate in key order.
             properties: properties.map(|(name, one)| (leak_str(name), Self::read(one))).collect(),
             additional: boxed("additionalProperties")
-                .or_else(|| free.then(|| Box::new(Self { preserve: true, ..Self::default() }))),
+                .or_else(|| allows_any.then(|| Box::new(Self { preserve: true, ..Self::default() }))),
             items: boxed("items"),
             default: raw.get("default").cloned().map(Box::new),
             list: list(raw),
@@ -140,10 +141,13 @@ impl Schema {
             has_rules: false,
             defaulted: Box::default(),
         };
+
         let added = |(at, (name, property)): (usize, &(&str, Self))| {
+            // The two quotes and the colon take three bytes.
             Some((at, name.len() + property.default.as_ref()?.to_string().len() + 3))
         };
         schema.defaulted = schema.properties.iter().enumerate().filter_map(added).collect();
+
         let below = schema.properties.iter().map(|(_, one)| one).chain(schema.additional.as_deref());
         let below = below.chain(schema.items.as_deref()).any(|one| one.has_rules);
         schema.has_rules = below || schema.validations.is_some();
@@ -202,6 +206,7 @@ impl Constraints {
         let all = |field: &str| raw.get(field).and_then(Value::as_array).into_iter().flatten().map(Schema::read);
         let bound = |field: &str, exclusive: &str| Some((number(field)?, raw.get(exclusive) == Some(&true.into())));
         let required = raw.get("required").and_then(Value::as_array).into_iter().flatten();
+
         Self {
             cost: (bounds::steps(&raw["required"]) + bounds::steps(&raw["enum"]) / 4) as u64,
             required: required.filter_map(Value::as_str).map(str::to_owned).collect(),

@@ -65,6 +65,7 @@ pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut E
 fn level(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
     let kind = text(schema, "/type");
     let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
+
     for name in UNSUPPORTED.iter().filter(|name| schema.get(**name).is_some()) {
         errors.forbidden(&at.child(name), format!("{name} is not supported"));
     }
@@ -72,28 +73,32 @@ fn level(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
         let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
         errors.forbidden(&at.child("uniqueItems"), why);
     }
+
     match schema.get("items") {
         None if kind == "array" => errors.required(&at.child("items"), "must be specified"),
         Some(Value::Array(_)) => errors.forbidden(&at.child("items"), "items must be a schema object and not an array"),
         Some(items) => level(items, Level::Item, &at.child("items"), errors),
         None => {}
     }
+
     let properties = schema.get("properties").and_then(Value::as_object);
-    for (name, one) in properties.into_iter().flatten() {
-        level(one, Level::Field, &at.child("properties").key(name), errors);
+    for (name, property) in properties.into_iter().flatten() {
+        level(property, Level::Field, &at.child("properties").key(name), errors);
     }
-    if let Some(free) = schema.get("additionalProperties") {
+
+    if let Some(additional) = schema.get("additionalProperties") {
         let path = at.child("additionalProperties");
         if position == Level::Root {
             errors.forbidden(&path, "must not be used at the root");
         }
-        if properties.is_some_and(|all| !all.is_empty()) && *free != Value::Bool(true) {
+        if properties.is_some_and(|all| !all.is_empty()) && *additional != Value::Bool(true) {
             errors.forbidden(&path, "additionalProperties and properties are mutual exclusive");
         }
-        if free.is_object() {
-            level(free, Level::Field, &path, errors);
+        if additional.is_object() {
+            level(additional, Level::Field, &path, errors);
         }
     }
+
     typed(schema, position, at, errors);
     lists(schema, at, errors);
     nested_all(schema, schema, at, errors);
@@ -111,19 +116,21 @@ fn pattern(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
 fn typed(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
     let kind = text(schema, "/type");
     let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
-    let free = flag("x-kubernetes-preserve-unknown-fields");
-    let either = flag("x-kubernetes-int-or-string");
+    let preserves_unknown = flag("x-kubernetes-preserve-unknown-fields");
+    let int_or_string = flag("x-kubernetes-int-or-string");
     let embedded = flag("x-kubernetes-embedded-resource");
     let path = at.child("type");
-    if embedded && !free && schema.get("properties").is_none() {
+
+    if embedded && !preserves_unknown && schema.get("properties").is_none() {
         let why =
             "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";
         errors.required(&at.child("properties"), why);
     }
+
     let property_type = |name: &str| schema.pointer(&format!("/properties/{name}/type")).and_then(Value::as_str);
     match kind {
         "" if embedded => errors.required(&path, "must be object if x-kubernetes-embedded-resource is true"),
-        "" if either || free => {}
+        "" if int_or_string || preserves_unknown => {}
         "" => errors.required(
             &path,
             match position {
@@ -140,19 +147,23 @@ fn typed(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
         }
         _ => {}
     }
-    if either && free {
+
+    if int_or_string && preserves_unknown {
         let path = at.child("x-kubernetes-preserve-unknown-fields");
         errors.invalid(&path, true, "must be false if x-kubernetes-int-or-string is true");
     }
+
     if position != Level::Root && !embedded {
         return;
     }
+
     for (name, expected) in [("kind", "string"), ("apiVersion", "string"), ("metadata", "object")] {
         if let Some(found) = property_type(name).filter(|found| *found != expected) {
             let path = at.child("properties");
             errors.invalid(&path.key(name).child("type"), found, format!("must be {expected}"));
         }
     }
+
     let metadata = schema.pointer("/properties/metadata/properties").and_then(Value::as_object);
     if position == Level::Root
         && metadata.is_some_and(|all| all.keys().any(|name| !["name", "generateName"].contains(&name.as_str())))
@@ -164,8 +175,10 @@ fn typed(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
 
 /// Checks `x-kubernetes-list-type` and `x-kubernetes-list-map-keys`.
 fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
-    let (list, keys) = (text(schema, "/x-kubernetes-list-type"), schema.get("x-kubernetes-list-map-keys"));
+    let list = text(schema, "/x-kubernetes-list-type");
+    let keys = schema.get("x-kubernetes-list-map-keys");
     let keys: Vec<&str> = keys.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect();
+
     if !["", "atomic", "map", "set"].contains(&list) {
         errors.not_supported(&at.child("x-kubernetes-list-type"), list, &["atomic", "map", "set"]);
     }
@@ -176,6 +189,7 @@ fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
             "must be array if x-kubernetes-list-type is specified",
         );
     }
+
     if list != "map" {
         if !keys.is_empty() {
             errors.invalid(
@@ -186,14 +200,17 @@ fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
         }
         return;
     }
+
     if keys.is_empty() {
         errors.required(&at.child("x-kubernetes-list-map-keys"), "must not be empty if x-kubernetes-list-type is map");
     }
+
     let items = at.child("items");
     if text(schema, "/items/type") != "object" {
         let why = "must be object if parent array's x-kubernetes-list-type is map";
         errors.invalid(&items.child("type"), text(schema, "/items/type"), why);
     }
+
     let required = schema.pointer("/items/required").and_then(Value::as_array).into_iter().flatten();
     let required: BTreeSet<&str> = required.filter_map(Value::as_str).collect();
     for key in keys {
@@ -204,7 +221,7 @@ fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
                 key,
                 "entries must all be names of item properties",
             ),
-            Some(one) if one.get("default").is_none() && !required.contains(key) => {
+            Some(property) if property.get("default").is_none() && !required.contains(key) => {
                 let why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
                 errors.required(&properties.key(key).child("default"), why);
             }
@@ -218,10 +235,10 @@ fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
 fn nested_all(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Errors) {
     for junctor in ["allOf", "anyOf", "oneOf"] {
         let all = schema.get(junctor).and_then(Value::as_array).into_iter().flatten();
-        for (index, one) in all.enumerate() {
+        for (index, branch) in all.enumerate() {
             let is_either = junctor == "anyOf" && is_int_or_string(schema, outside);
             if !is_either {
-                nested(one, outside, &at.child(junctor).index(index), errors);
+                nested(branch, outside, &at.child(junctor).index(index), errors);
             }
         }
     }
@@ -243,19 +260,22 @@ fn nested(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Errors) {
             errors.forbidden(&at.child(name), *why);
         }
     }
+
     nested_all(schema, outside, at, errors);
     pattern(schema, at, errors);
-    for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
+
+    for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         let path = at.child("properties");
         match outside.get("properties").and_then(|all| all.get(name)) {
             _ if name == "metadata" => errors.forbidden(&path.key(name), "must not be specified in a nested context"),
-            Some(outside) => nested(one, outside, &path.key(name), errors),
+            Some(outside) => nested(property, outside, &path.key(name), errors),
             None if outside.get("additionalProperties").is_some_and(Value::is_object) => {
-                nested(one, &outside["additionalProperties"], &path.key(name), errors);
+                nested(property, &outside["additionalProperties"], &path.key(name), errors);
             }
             None => errors.required(&path.key(name), "must be specified outside of value validations, too"),
         }
     }
+
     if let Some(items) = schema.get("items").filter(|items| items.is_object()) {
         nested(items, outside.get("items").unwrap_or(&Value::Null), &at.child("items"), errors);
     }
@@ -266,20 +286,23 @@ fn defaults(schema: &Value, parsed: Option<&Schema>, at: &Path<'_>, steps: &Step
     let default = schema.get("default");
     let own = default.filter(|_| parsed.is_none()).map(|_| Schema::read(schema));
     let parsed = parsed.or(own.as_ref());
+
     if let Some((default, parsed)) = default.zip(parsed).filter(|_| !steps.is_exhausted()) {
         let mut value = default.clone();
         steps.spend(prune::default(&mut value, parsed) as u64);
         values::check(&value, None, parsed, Some(&at.child("default")), steps, errors);
     }
-    for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
+
+    for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
         defaults(
-            one,
+            property,
             parsed.and_then(|parsed| parsed.property(name)),
             &at.child("properties").key(name),
             steps,
             errors,
         );
     }
+
     let items = parsed.and_then(|parsed| parsed.items.as_deref());
     let additional = parsed.and_then(|parsed| parsed.additional.as_deref());
     for (field, parsed) in [("items", items), ("additionalProperties", additional)] {

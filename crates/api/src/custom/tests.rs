@@ -59,9 +59,11 @@ fn compiles_version_into_kind() {
     assert_eq!((kind.group, kind.version, kind.kind, kind.plural), ("stable.example.com", "v1", "CronTab", "crontabs"));
     assert_eq!(kind.subresources.iter().map(|part| part.name).collect::<Vec<_>>(), ["status", "scale"]);
     assert!(std::ptr::eq(kind, self::kind()), "it is compiled once");
+
     let mut pending = definition(&crontab());
     pending["status"]["conditions"] = json!([]);
     assert!(kinds(&pending).is_empty());
+
     let fields = kind.ty().unwrap().field("spec").unwrap().shape.object().unwrap();
     assert!(matches!(&fields.field("hosts").unwrap().list, ListKind::Map(keys) if **keys == ["name"]));
 }
@@ -75,6 +77,7 @@ fn prunes_unknown_fields_and_applies_defaults() {
         let messages: Vec<String> = unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect();
         assert_eq!((&object["spec"], complaints), (&expect, messages));
     };
+
     check(json!({}), json!({ "size": 1 }), &[]);
     check(json!({ "size": 3, "other": 1 }), json!({ "size": 3 }), &["spec.other"]);
     check(json!({ "size": null, "none": null, "mode": null }), json!({ "size": 1, "none": null }), &[]);
@@ -95,6 +98,7 @@ fn rejects_invalid_values_with_upstream_messages() {
         let messages: Vec<String> = errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect();
         assert_eq!(messages, expect);
     };
+
     check(json!({ "cronSpec": "* *", "port": "http" }), &[]);
     check(json!({}), &["spec.cronSpec: Required value"]);
     check(
@@ -141,6 +145,7 @@ fn scale_uses_configured_paths() {
         (&view["spec"], &view["status"]),
         (&json!({ "replicas": 3 }), &json!({ "replicas": 2, "selector": "a=b" }))
     );
+
     scale::apply(kind(), &mut object, &json!({ "spec": { "replicas": 5 } }));
     assert_eq!(object["spec"], json!({ "size": 5 }));
 }
@@ -154,6 +159,7 @@ fn rejects_non_structural_schema() {
         let at = "spec.validation.openAPIV3Schema";
         assert_eq!(messages, expect.iter().map(|one| format!("{at}.{one}")).collect::<Vec<_>>());
     };
+
     check(crontab(), &[]);
     check(json!({}), &["type: Required value: must not be empty at the root"]);
     check(json!({ "type": "string" }), &[r#"type: Invalid value: "string": must be object at the root"#]);

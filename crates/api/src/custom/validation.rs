@@ -38,26 +38,27 @@ pub(super) struct Validations {
 /// Parses the rules of a schema. Returns `None` if it has none.
 pub(super) fn read(schema: &Value) -> Option<Validations> {
     let all = schema.get("x-kubernetes-validations").and_then(Value::as_array).into_iter().flatten();
-    let one = |one: &Value| Validation {
-        rule: Rule::stored(text(one, "/rule")),
-        text: text(one, "/rule").trim().to_owned(),
-        message: text(one, "/message").trim().to_owned(),
-        message_expression: one
+    let parse = |entry: &Value| Validation {
+        rule: Rule::stored(text(entry, "/rule")),
+        text: text(entry, "/rule").trim().to_owned(),
+        message: text(entry, "/message").trim().to_owned(),
+        message_expression: entry
             .get("messageExpression")
             .and_then(Value::as_str)
             .and_then(|text| Some((Rule::read(text).ok()?, text.to_owned()))),
-        reason: match text(one, "/reason") {
+        reason: match text(entry, "/reason") {
             "FieldValueForbidden" => Kind::Forbidden,
             "FieldValueRequired" => Kind::Required,
             "FieldValueDuplicate" => Kind::Duplicate,
             _ => Kind::Invalid,
         },
-        field: field_path(text(one, "/fieldPath"), schema),
-        optional_old_self: is_true(one, "/optionalOldSelf"),
+        field: field_path(text(entry, "/fieldPath"), schema),
+        optional_old_self: is_true(entry, "/optionalOldSelf"),
     };
-    let all: Vec<_> = all.map(one).collect();
-    let seen = FieldUsage::of(all.iter().flat_map(Validation::texts), &["self", "oldSelf"]);
-    (!all.is_empty()).then_some(Validations { all, usage: seen })
+
+    let all: Vec<_> = all.map(parse).collect();
+    let usage = FieldUsage::of(all.iter().flat_map(Validation::texts), &["self", "oldSelf"]);
+    (!all.is_empty()).then_some(Validations { all, usage })
 }
 
 /// Converts a `fieldPath` such as `.a['b']` to the notation of errors. Returns `None` unless it names a field of the schema.
@@ -71,6 +72,7 @@ fn field_path(mut rest: &str, mut schema: &Value) -> Option<String> {
                 rest.strip_prefix('.').map(|plain| plain.split_at(plain.find(['.', '[']).unwrap_or(plain.len())))?
             }
         };
+
         let name = name.replace(r"\'", "'").replace(r"\\", r"\");
         if let Some(property) = schema["properties"].get(&name) {
             path.extend([if path.is_empty() { "" } else { "." }, &name]);
@@ -80,6 +82,7 @@ fn field_path(mut rest: &str, mut schema: &Value) -> Option<String> {
             schema = schema.get("additionalProperties")?;
         }
     }
+
     (!path.is_empty()).then_some(path)
 }
 
@@ -119,10 +122,12 @@ impl Validation {
         let old = subject.old.as_ref();
         let old = if self.is_optional() { Datum::optional(old) } else { old.cloned().unwrap_or(Datum::NULL) };
         let variables = [("self", &subject.this), ("oldSelf", &old)];
+
         let path = subject.path.copied().unwrap_or(Path::new("<nil>"));
         let mut fail = |detail: String| errors.invalid(&path, subject.type_name, detail);
         let stop = "no further validation rules will be run due to call cost exceeds limit";
         let name = self.name();
+
         match self.rule.evaluate(&variables, steps) {
             _ if steps.is_exhausted() => {
                 fail(OVER_BUDGET.to_owned());
@@ -149,6 +154,7 @@ impl Validation {
                 }
             }
         }
+
         ControlFlow::Continue(())
     }
 
@@ -165,11 +171,13 @@ impl Validation {
             None if self.message.is_empty() => format!("failed rule: {}", self.text),
             None => self.message.clone(),
         };
+
         let path = match (subject.path, &self.field) {
             (Some(path), Some(field)) => path.child(field),
             (Some(path), None) => *path,
             (None, field) => Path::new(field.as_deref().unwrap_or("<nil>")),
         };
+
         let is_shown = !subject.value.is_object() && !subject.value.is_array() && !errors.is_full();
         errors.push(self.reason, &path, is_shown.then(|| subject.value.clone()), detail);
     }

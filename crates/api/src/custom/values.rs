@@ -46,6 +46,7 @@ pub(super) fn check(
 ) {
     let progress = Progress { steps, lacks_default: Cell::new(false) };
     walk(value, old, schema, at, &progress, errors);
+
     let path = at.copied().unwrap_or(Path::new("<nil>"));
     if steps.is_exhausted() {
         errors.forbidden(&path, OVER_BUDGET);
@@ -83,6 +84,7 @@ fn walk(
     if is_skipped || old == Some(value) || !progress.steps.spend(cost(value, schema)) {
         return;
     }
+
     if !has_type(value, schema.json_type) {
         if let Some(at) = at {
             let found = name(value);
@@ -95,9 +97,11 @@ fn walk(
         }
         return;
     }
+
     if let Some(at) = at {
         scalar(value, schema, at, progress.steps, errors);
     }
+
     match value {
         Value::Object(fields) => {
             for name in schema.rules().required.iter().filter(|name| !fields.contains_key(name)) {
@@ -106,6 +110,7 @@ fn walk(
             if schema.defaulted.iter().any(|(at, _)| !fields.contains_key(schema.properties[*at].0)) {
                 progress.lacks_default.set(true);
             }
+
             for (name, value) in fields {
                 if let Some(schema) = schema.of(name) {
                     walk(value, old.and_then(|old| old.get(name)), schema, Some(&below(at, name)), progress, errors);
@@ -116,6 +121,7 @@ fn walk(
             if let Some(at) = at {
                 unique(items, &schema.list, at, errors);
             }
+
             let old = OldItems::new(old, &schema.list);
             for (index, item) in items.iter().enumerate() {
                 if let (Some(of_items), Some(at)) = (&schema.items, at) {
@@ -125,6 +131,7 @@ fn walk(
         }
         _ => {}
     }
+
     combined(value, schema, at, progress, errors);
 }
 
@@ -163,6 +170,7 @@ fn unique(items: &[Value], list: &ListKind, at: &Path<'_>, errors: &mut Errors) 
         }
         _ => None,
     };
+
     let mut seen = HashSet::new();
     for (index, item) in items.iter().enumerate() {
         if let Some(key) = keys(item).filter(|key| !seen.insert(key.to_string())) {
@@ -213,25 +221,30 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
             rules.allowed.iter().map(|one| one.as_str().map_or_else(|| one.to_string(), str::to_owned)).collect();
         errors.not_supported(at, value.clone(), &allowed.iter().map(String::as_str).collect::<Vec<_>>());
     }
-    let mut wrong = |detail: String| errors.invalid(at, value.clone(), format!("{at} in body {detail}"));
+
+    let mut report = |detail: String| errors.invalid(at, value.clone(), format!("{at} in body {detail}"));
     match value {
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
             match rules.maximum {
-                Some((most, true)) if number >= most => wrong(format!("should be less than {most}")),
-                Some((most, false)) if number > most => wrong(format!("should be less than or equal to {most}")),
-                _ => {}
-            }
-            match rules.minimum {
-                Some((least, true)) if number <= least => wrong(format!("should be greater than {least}")),
-                Some((least, false)) if number < least => {
-                    wrong(format!("should be greater than or equal to {least}"));
+                Some((maximum, true)) if number >= maximum => report(format!("should be less than {maximum}")),
+                Some((maximum, false)) if number > maximum => {
+                    report(format!("should be less than or equal to {maximum}"))
                 }
                 _ => {}
             }
-            if let Some(of) = rules.multiple_of.filter(|of| !is_multiple(number, *of)) {
-                wrong(format!("should be a multiple of {of}"));
+            match rules.minimum {
+                Some((minimum, true)) if number <= minimum => report(format!("should be greater than {minimum}")),
+                Some((minimum, false)) if number < minimum => {
+                    report(format!("should be greater than or equal to {minimum}"));
+                }
+                _ => {}
             }
+
+            if let Some(of) = rules.multiple_of.filter(|of| !is_multiple(number, *of)) {
+                report(format!("should be a multiple of {of}"));
+            }
+
             let fits = (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number);
             if !fits && schema.json_type == JsonType::Integer && rules.format == "int32" {
                 let why = format!("Checked value must be of type integer with format int32 in {at}");
@@ -241,16 +254,18 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
         Value::String(text) => {
             let length = text.chars().count();
             if rules.min_size.is_some_and(|shortest| length < shortest) {
-                wrong(format!("should be at least {} chars long", rules.min_size.unwrap_or_default()));
+                report(format!("should be at least {} chars long", rules.min_size.unwrap_or_default()));
             }
+
             if let Some(pattern) = &rules.pattern {
                 match steps.is_match(pattern, text) {
-                    Ok(false) => wrong(format!("should match '{pattern}'")),
-                    Err(why) if !steps.is_exhausted() => wrong(format!("should match '{pattern}', but {why}")),
+                    Ok(false) => report(format!("should match '{pattern}'")),
+                    Err(why) if !steps.is_exhausted() => report(format!("should match '{pattern}', but {why}")),
                     // `check` reports an exhausted budget.
                     _ => {}
                 }
             }
+
             if !formats::is_valid(text, &rules.format) {
                 let why = format!("{at} in body must be of type {}: {}", rules.format, gotext::quote(text));
                 errors.type_invalid(at, value.clone(), why);
@@ -292,47 +307,56 @@ fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Pr
     if rules.any_of.is_empty() && rules.one_of.is_empty() && rules.all_of.is_empty() && rules.not.is_none() {
         return;
     }
-    let found = |schema: &Schema| {
-        let mut found = Errors::new();
-        walk(value, None, schema, at, progress, &mut found);
+
+    let errors_of = |schema: &Schema| {
+        let mut branch_errors = Errors::new();
+        walk(value, None, schema, at, progress, &mut branch_errors);
         // Each alternative has its own limit on errors, so building them is charged too.
         let size = |error: &Error| {
             ERROR_COST
                 + (error.field.len() + error.detail.len()) / 8
                 + 8 * error.value.as_ref().map_or(0, bounds::steps)
         };
-        progress.steps.spend(found.0.iter().map(size).sum::<usize>() as u64);
-        found.0
+        progress.steps.spend(branch_errors.0.iter().map(size).sum::<usize>() as u64);
+        branch_errors.0
     };
-    let is_valid = |schema: &Schema| found(schema).is_empty();
-    let mut failed = Vec::new();
+    let is_valid = |schema: &Schema| errors_of(schema).is_empty();
+
+    let mut failures = Vec::new();
     if !rules.any_of.is_empty() && !rules.any_of.iter().any(is_valid) {
-        failed.push("must validate at least one schema (anyOf)".to_owned());
+        failures.push("must validate at least one schema (anyOf)".to_owned());
     }
-    match rules.one_of.iter().filter(|one| is_valid(one)).count() {
+
+    match rules.one_of.iter().filter(|branch| is_valid(branch)).count() {
         0 if !rules.one_of.is_empty() => {
-            failed.push("must validate one and only one schema (oneOf). Found none valid".to_owned());
+            failures.push("must validate one and only one schema (oneOf). Found none valid".to_owned());
         }
         0 | 1 => {}
-        many => failed.push(format!("must validate one and only one schema (oneOf). Found {many} valid alternatives")),
+        many => {
+            failures.push(format!("must validate one and only one schema (oneOf). Found {many} valid alternatives"))
+        }
     }
+
     if rules.not.as_deref().is_some_and(is_valid) {
-        failed.push("must not validate the schema (not)".to_owned());
+        failures.push("must not validate the schema (not)".to_owned());
     }
-    let wrong: Vec<Error> = rules.all_of.iter().flat_map(found).collect();
-    if !wrong.is_empty() {
-        failed.push("must validate all the schemas (allOf)".to_owned());
+
+    let all_of_errors: Vec<Error> = rules.all_of.iter().flat_map(errors_of).collect();
+    if !all_of_errors.is_empty() {
+        failures.push("must validate all the schemas (allOf)".to_owned());
     }
+
     // Without budget every alternative seems valid.
     if progress.steps.is_exhausted() {
         return;
     }
-    for why in failed {
+
+    for why in failures {
         // Upstream names no field here.
         let named = gotext::quote(&at.map_or_else(String::new, ToString::to_string));
         errors.invalid(&Path::new("<nil>"), "", format!("{named} {why}"));
     }
-    for error in wrong {
+    for error in all_of_errors {
         errors.push(error.kind, &Path::new(&error.field), error.value, error.detail);
     }
 }

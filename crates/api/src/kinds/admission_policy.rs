@@ -161,6 +161,7 @@ fn default_resources(resources: &mut Value) {
     fields.entry("matchPolicy").or_insert_with(|| "Equivalent".into());
     fields.entry("namespaceSelector").or_insert_with(|| json!({}));
     fields.entry("objectSelector").or_insert_with(|| json!({}));
+
     for rules in ["resourceRules", "excludeResourceRules"] {
         let rules = fields.get_mut(rules).and_then(Value::as_array_mut).into_iter().flatten();
         for rule in rules.filter_map(Value::as_object_mut) {
@@ -175,6 +176,7 @@ fn prepare_create(policy: &mut Value, _: &Ctx) {
 
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
+
     let generation = meta::generation(new);
     let types = type_check::built_in(new);
     if let Some(status) = child(new, "status") {

@@ -32,13 +32,13 @@ pub static API_SERVICE: Kind = Kind {
     storage: Some(Storage { prefix: "apiregistration.k8s.io/apiservices", other: None }),
     columns: &[
         NAME,
-        Column::text("Service", "The Service that serves this API, or Local.", 0, |one, _| {
-            match text(one, "/spec/service/name") {
+        Column::text("Service", "The Service that serves this API, or Local.", 0, |api_service, _| {
+            match text(api_service, "/spec/service/name") {
                 "" => "Local".into(),
-                name => format!("{}/{name}", text(one, "/spec/service/namespace")).into(),
+                name => format!("{}/{name}", text(api_service, "/spec/service/namespace")).into(),
             }
         }),
-        Column::text("Available", "Whether the API is available.", 0, |one, _| available(one).into()),
+        Column::text("Available", "Whether the API is available.", 0, |api_service, _| available(api_service).into()),
         AGE,
     ],
     hooks: Hooks {
@@ -63,8 +63,8 @@ const SPEC: Path<'static> = Path::new("spec");
 
 /// Returns whether an extension API server serves this API.
 #[must_use]
-pub fn is_remote(one: &Value) -> bool {
-    one.pointer("/spec/service").is_some_and(Value::is_object)
+pub fn is_remote(api_service: &Value) -> bool {
+    api_service.pointer("/spec/service").is_some_and(Value::is_object)
 }
 
 /// Returns the name of the APIService for a group and version.
@@ -73,54 +73,61 @@ pub fn name_of(group: &str, version: &str) -> String {
     format!("{version}.{group}")
 }
 
-fn available(one: &Value) -> String {
-    match condition::of(one, AVAILABLE) {
+fn available(api_service: &Value) -> String {
+    match condition::of(api_service, AVAILABLE) {
         None => "Unknown".to_owned(),
         Some(known) if text(known, "/status") == "True" => "True".to_owned(),
         Some(known) => format!("{} ({})", text(known, "/status"), text(known, "/reason")),
     }
 }
 
-fn default(one: &mut Value) {
-    if let Some(service) = one.pointer_mut("/spec/service").and_then(Value::as_object_mut) {
+fn default(api_service: &mut Value) {
+    if let Some(service) = api_service.pointer_mut("/spec/service").and_then(Value::as_object_mut) {
         service.entry("port").or_insert_with(|| 443.into());
     }
 }
 
-fn prepare_create(one: &mut Value, ctx: &Ctx) {
-    one["status"] = json!({});
-    if !is_remote(one) {
+fn prepare_create(api_service: &mut Value, ctx: &Ctx) {
+    api_service["status"] = json!({});
+    if !is_remote(api_service) {
         let local = json!({
             "type": AVAILABLE, "status": "True", "reason": "Local", "message": "Local APIServices are always available",
         });
-        condition::set_in(one, local, ctx.now);
+        condition::set_in(api_service, local, ctx.now);
     }
 }
 
-fn validate(one: &Value, errors: &mut Errors) {
-    let group = text(one, "/spec/group");
-    let version = text(one, "/spec/version");
+fn validate(api_service: &Value, errors: &mut Errors) {
+    let group = text(api_service, "/spec/group");
+    let version = text(api_service, "/spec/version");
     let expected = name_of(group, version);
-    if meta::name(one) != expected {
+    if meta::name(api_service) != expected {
         let why = format!("must be `spec.version+\".\"+spec.group`: {expected:?}");
-        errors.invalid(&Path::new("metadata").child("name"), meta::name(one), why);
+        errors.invalid(&Path::new("metadata").child("name"), meta::name(api_service), why);
     }
+
     if group.is_empty() && version != "v1" {
         errors.required(&SPEC.child("group"), "only v1 may have an empty group and it better be legacy kube");
     }
     if !group.is_empty() {
-        names::dns1123_subdomain(group).into_iter().for_each(|why| errors.invalid(&SPEC.child("group"), group, why));
-    }
-    names::dns1035_label(version).into_iter().for_each(|why| errors.invalid(&SPEC.child("version"), version, why));
-    for (field, most) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
-        let number = count(one, &format!("/spec/{field}"));
-        if !(1..=most).contains(&number) {
-            errors.invalid(&SPEC.child(field), number, format!("must be positive and less than {most}"));
+        for why in names::dns1123_subdomain(group) {
+            errors.invalid(&SPEC.child("group"), group, why);
         }
     }
-    let bundle = text(one, "/spec/caBundle");
-    let skip_verify = is_true(one, "/spec/insecureSkipTLSVerify");
-    match one.pointer("/spec/service").filter(|service| service.is_object()) {
+    for why in names::dns1035_label(version) {
+        errors.invalid(&SPEC.child("version"), version, why);
+    }
+
+    for (field, maximum) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
+        let number = count(api_service, &format!("/spec/{field}"));
+        if !(1..=maximum).contains(&number) {
+            errors.invalid(&SPEC.child(field), number, format!("must be positive and less than {maximum}"));
+        }
+    }
+
+    let bundle = text(api_service, "/spec/caBundle");
+    let skip_verify = is_true(api_service, "/spec/insecureSkipTLSVerify");
+    match api_service.pointer("/spec/service").filter(|service| service.is_object()) {
         Some(service) => remote(service, !bundle.is_empty() && skip_verify, errors),
         None => {
             if !bundle.is_empty() {
@@ -135,9 +142,9 @@ fn validate(one: &Value, errors: &mut Errors) {
     }
 }
 
-fn validate_status(one: &Value, errors: &mut Errors) {
+fn validate_status(api_service: &Value, errors: &mut Errors) {
     const STATUSES: &[&str] = &["True", "False", "Unknown"];
-    for (index, condition) in items(one, "/status/conditions").iter().enumerate() {
+    for (index, condition) in items(api_service, "/status/conditions").iter().enumerate() {
         let status = text(condition, "/status");
         if !STATUSES.contains(&status) {
             errors.not_supported(&STATUS.child("conditions").index(index).child("status"), status, STATUSES);
@@ -152,6 +159,7 @@ fn remote(service: &Value, contradicts: bool, errors: &mut Errors) {
             errors.required(&path.child(field), "");
         }
     }
+
     check_number(count(service, "/port"), &path.child("port"), errors);
     if contradicts {
         errors.invalid(&SPEC.child("insecureSkipTLSVerify"), true, "may not be true if caBundle is present");
@@ -165,13 +173,14 @@ mod tests {
     #[test]
     fn name_must_match_version_and_group() {
         let check = |name: &str, spec: Value, expect: &[&str]| {
-            let mut one = json!({ "metadata": { "name": name }, "spec": spec });
-            default(&mut one);
+            let mut api_service = json!({ "metadata": { "name": name }, "spec": spec });
+            default(&mut api_service);
             let mut errors = Errors::new();
-            validate(&one, &mut errors);
+            validate(&api_service, &mut errors);
             let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
             assert_eq!(messages, expect);
         };
+
         let spec = |service: Value| {
             json!({ "group": "metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,
                     "service": service, "insecureSkipTLSVerify": true })

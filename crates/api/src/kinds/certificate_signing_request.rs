@@ -40,16 +40,16 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
     columns: &[
         NAME,
         AGE,
-        Column::text("SignerName", "The requested signer.", 0, |one, _| text(one, "/spec/signerName").into()),
-        Column::text("Requestor", "The user who created the request.", 0, |one, _| text(one, "/spec/username").into()),
-        Column::text("RequestedDuration", "The requested validity period.", 0, |one, _| {
-            let seconds = one.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
+        Column::text("SignerName", "The requested signer.", 0, |csr, _| text(csr, "/spec/signerName").into()),
+        Column::text("Requestor", "The user who created the request.", 0, |csr, _| text(csr, "/spec/username").into()),
+        Column::text("RequestedDuration", "The requested validity period.", 0, |csr, _| {
+            let seconds = csr.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
             seconds.map_or_else(|| NONE.into(), |seconds| human_duration(seconds * 1000).into())
         }),
-        Column::text("Condition", "The state of the request.", 0, |one, _| state(one).into()),
+        Column::text("Condition", "The state of the request.", 0, |csr, _| state(csr).into()),
     ],
     hooks: Hooks {
-        prepare_create: |one, _: &Ctx| one["status"] = json!({}),
+        prepare_create: |csr, _: &Ctx| csr["status"] = json!({}),
         prepare_update: |new, old| ["spec", "status"].iter().for_each(|part| carry_over(new, old, part)),
         stamp,
         validate: validate::whole,
@@ -70,19 +70,19 @@ pub const DECIDED: [&str; 3] = ["Approved", "Denied", "Failed"];
 
 /// Returns whether the request has a condition of this type.
 #[must_use]
-pub fn has_condition(one: &Value, condition: &str) -> bool {
-    items(one, "/status/conditions").iter().any(|known| text(known, "/type") == condition)
+pub fn has_condition(csr: &Value, condition: &str) -> bool {
+    items(csr, "/status/conditions").iter().any(|known| text(known, "/type") == condition)
 }
 
-fn state(one: &Value) -> String {
-    let mut all: Vec<&str> = DECIDED.into_iter().filter(|condition| has_condition(one, condition)).collect();
-    if all.is_empty() {
-        all.push("Pending");
+fn state(csr: &Value) -> String {
+    let mut states: Vec<&str> = DECIDED.into_iter().filter(|condition| has_condition(csr, condition)).collect();
+    if states.is_empty() {
+        states.push("Pending");
     }
-    if !text(one, "/status/certificate").is_empty() {
-        all.push("Issued");
+    if !text(csr, "/status/certificate").is_empty() {
+        states.push("Issued");
     }
-    all.join(",")
+    states.join(",")
 }
 
 /// Prevents the approval subresource from changing the spec or the certificate.
@@ -101,15 +101,16 @@ fn keep_certificate(new: &mut Value, old: &Value) {
 fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
     let conditions = new.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
     let stored = indexed(items(old, "/status/conditions"), "/type");
-    for one in conditions.into_iter().flatten() {
-        let before = stored.get(text(one, "/type")).copied();
-        if before.is_none() && one.get("lastUpdateTime").is_none() {
-            one["lastUpdateTime"] = meta::time(ctx.now).into();
+
+    for condition in conditions.into_iter().flatten() {
+        let before = stored.get(text(condition, "/type")).copied();
+        if before.is_none() && condition.get("lastUpdateTime").is_none() {
+            condition["lastUpdateTime"] = meta::time(ctx.now).into();
         }
-        if one.get("lastTransitionTime").is_none() {
-            let since = before.filter(|known| known["status"] == one["status"]);
+        if condition.get("lastTransitionTime").is_none() {
+            let since = before.filter(|known| known["status"] == condition["status"]);
             let since = since.and_then(|known| known.get("lastTransitionTime")).cloned();
-            one["lastTransitionTime"] = since.unwrap_or_else(|| meta::time(ctx.now).into());
+            condition["lastTransitionTime"] = since.unwrap_or_else(|| meta::time(ctx.now).into());
         }
     }
 }

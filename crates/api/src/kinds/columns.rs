@@ -78,6 +78,7 @@ pub fn addresses(object: &Value) -> Vec<&str> {
         "" => text(point, "/hostname"),
         address => address,
     };
+
     let mut all: Vec<&str> = points.map(name).filter(|name| !name.is_empty()).collect();
     all.sort_unstable();
     all.dedup();
@@ -102,6 +103,7 @@ pub fn human_duration(millis: i64) -> String {
     let hours = seconds / 3600;
     let days = hours / 24;
     let years = hours / 24 / 365;
+
     match seconds {
         ..-1 => "<invalid>".to_owned(),
         -1 => "0s".to_owned(),

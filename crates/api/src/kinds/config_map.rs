@@ -40,6 +40,7 @@ pub const DATA_MAX: usize = 1024 * 1024;
 fn validate(object: &Value, errors: &mut Errors) {
     check_keys(object, "data", "binaryData", errors);
     check_keys(object, "binaryData", "data", errors);
+
     let texts: usize = entries(object, "/data").map(|(_, value)| value.as_str().map_or(0, str::len)).sum();
     let bytes: usize = entries(object, "/binaryData").map(|(_, value)| base64_length(value)).sum();
     if texts + bytes > DATA_MAX {

@@ -52,6 +52,7 @@ fn validate(object: &Value, errors: &mut Errors) {
     if object.get("data").is_none_or(Value::is_null) {
         errors.required(&Path::new("data"), "data is mandatory");
     }
+
     let revision = count(object, "/revision");
     if revision < 0 {
         errors.invalid(&Path::new("revision"), revision, NOT_NEGATIVE);
@@ -81,6 +82,7 @@ mod tests {
             let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
             assert_eq!(messages, expect);
         };
+
         check(json!({ "data": { "spec": {} }, "revision": 7 }), &[]);
         let immutable = "data: Invalid value: {\"spec\":{\"a\":1}}: field is immutable";
         check(json!({ "data": { "spec": { "a": 1 } }, "revision": 1 }), &[immutable]);
@@ -101,6 +103,7 @@ mod tests {
                 .collect();
             assert_eq!(Value::from(cells), json!(["web-1", expect, 2, "<unknown>"]));
         };
+
         let owner = |version: &str, kind: &str| json!([{ "apiVersion": version, "kind": kind, "name": "web", "controller": true }]);
         check(json!([]), "<none>");
         check(owner("apps/v1", "StatefulSet"), "statefulset.apps/web");

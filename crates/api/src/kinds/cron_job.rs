@@ -108,8 +108,10 @@ fn default(object: &mut Value) {
     if text(object, "/spec/concurrencyPolicy").is_empty() && object.get("spec").is_some_and(Value::is_object) {
         object["spec"]["concurrencyPolicy"] = "Allow".into();
     }
+
     fill(object, "suspend", false);
     HISTORY.iter().for_each(|(field, limit)| fill(object, field, *limit));
+
     if let Some(spec) = object.pointer_mut("/spec/jobTemplate/spec") {
         job::default_spec(spec);
     }
@@ -124,7 +126,9 @@ fn validate(object: &Value, errors: &mut Errors) {
     if !meta::resource_version(object).is_empty() {
         return;
     }
+
     spec(object, None, errors);
+
     let name = meta::name(object);
     if name.len() > NAME_BYTES {
         let path = crate::field::Path::new("metadata");
@@ -139,17 +143,22 @@ fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
 fn spec(object: &Value, old: Option<&Value>, errors: &mut Errors) {
     schedule(object, old, errors);
     not_negative(object, &SPEC, "startingDeadlineSeconds", errors);
+
     let zone = |object: &Value| object.pointer("/spec/timeZone").cloned();
     if old.is_none_or(|old| zone(old) != zone(object)) {
         time_zone(object, errors);
     }
+
     match text(object, "/spec/concurrencyPolicy") {
         "" => errors.required(&SPEC.child("concurrencyPolicy"), ""),
         policy if CONCURRENCY.contains(&policy) => {}
         other => errors.not_supported(&SPEC.child("concurrencyPolicy"), other, CONCURRENCY),
     }
+
     template(object, errors);
-    HISTORY.iter().for_each(|(field, _)| not_negative(object, &SPEC, field, errors));
+    for (field, _) in HISTORY {
+        not_negative(object, &SPEC, field, errors);
+    }
 }
 
 fn schedule(object: &Value, old: Option<&Value>, errors: &mut Errors) {
@@ -158,9 +167,11 @@ fn schedule(object: &Value, old: Option<&Value>, errors: &mut Errors) {
     if schedule.is_empty() {
         return errors.required(&path, "");
     }
+
     if let Err(error) = Schedule::parse(schedule, &jiff::tz::TimeZone::UTC) {
         errors.invalid(&path, schedule, error.to_string());
     }
+
     let names_zone = |object: &Value| text(object, "/spec/schedule").contains("TZ");
     if !names_zone(object) {
         return;
@@ -178,6 +189,7 @@ fn time_zone(object: &Value, errors: &mut Errors) {
     if name.is_empty() {
         return errors.invalid(&path, name, "timeZone must be nil or non-empty string");
     }
+
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"._-+".contains(&byte);
     let is_part = |part: &str| {
         let dots = part == "." || part == "..";
@@ -187,6 +199,7 @@ fn time_zone(object: &Value, errors: &mut Errors) {
     if !name.split('/').all(is_part) {
         return errors.invalid(&path, name, format!("unknown time zone {name}"));
     }
+
     if name.eq_ignore_ascii_case("Local") {
         let why = "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones";
         errors.invalid(&path, name, why);
@@ -202,6 +215,7 @@ fn template(object: &Value, errors: &mut Errors) {
     let path = path.child("spec");
     let spec = object.pointer("/spec/jobTemplate/spec").unwrap_or(&none);
     job::validate::spec(spec, &path, errors);
+
     if let Some(selector) = spec.get("selector").filter(|selector| selector.is_object()) {
         errors.invalid(&path.child("selector"), selector.clone(), "`selector` will be auto-generated");
     }

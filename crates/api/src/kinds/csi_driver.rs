@@ -92,6 +92,7 @@ fn validate(driver: &Value, errors: &mut Errors) {
     if !POLICIES.contains(&policy) {
         errors.not_supported(&SPEC.child("fsGroupPolicy"), policy, POLICIES);
     }
+
     tokens(items(driver, "/spec/tokenRequests"), errors);
     for mode in items(driver, "/spec/volumeLifecycleModes").iter().filter_map(Value::as_str) {
         if !MODES.contains(&mode) {
@@ -112,6 +113,7 @@ fn validate_ratcheted(driver: &Value, errors: &mut Errors) {
     const PERIOD: &str = "nodeAllocatableUpdatePeriodSeconds";
     const IN_SECRETS: &str = "serviceAccountTokenInSecrets";
     let spec = &driver["spec"];
+
     if let Some(seconds) = spec[PERIOD].as_i64().filter(|seconds| *seconds < 10) {
         errors.invalid(&SPEC.child(PERIOD), seconds, "must be greater than or equal to 10 seconds");
     }
@@ -134,13 +136,14 @@ fn tokens(requests: &[Value], errors: &mut Errors) {
             errors.duplicate(&path.child("audience"), audience);
             continue;
         }
+
         let Some(seconds) = request.get("expirationSeconds").and_then(Value::as_i64) else { continue };
-        let (least, most) = TOKEN_SECONDS;
-        if seconds < least {
+        let (min_seconds, max_seconds) = TOKEN_SECONDS;
+        if seconds < min_seconds {
             let why = "may not specify a duration less than 10 minutes";
             errors.invalid(&path.child("expirationSeconds"), seconds, why);
         }
-        if seconds > most {
+        if seconds > max_seconds {
             let why = "may not specify a duration larger than 2^32 seconds";
             errors.invalid(&path.child("expirationSeconds"), seconds, why);
         }
@@ -167,9 +170,11 @@ mod tests {
         (CSI_DRIVER.hooks.default)(&mut driver);
         assert_eq!(driver["spec"]["fsGroupPolicy"], "ReadWriteOnceWithFSType");
         assert_eq!(driver["spec"]["volumeLifecycleModes"], json!(["Persistent"]));
+
         let mut errors = Errors::new();
         validate(&driver, &mut errors);
         assert_eq!(errors.to_string(), r#"spec.tokenRequests[1].audience: Duplicate value: "a""#);
+
         let mut other = driver.clone();
         other["spec"]["attachRequired"] = false.into();
         let mut errors = Errors::new();

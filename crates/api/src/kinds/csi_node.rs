@@ -41,24 +41,28 @@ fn validate(node: &Value, errors: &mut Errors) {
     let spec = Path::new("spec");
     let parent = spec.child("drivers");
     let mut seen = BTreeSet::new();
-    for (index, one) in items(node, "/spec/drivers").iter().enumerate() {
+
+    for (index, entry) in items(node, "/spec/drivers").iter().enumerate() {
         let path = parent.index(index);
-        let name = text(one, "/name");
+        let name = text(entry, "/name");
         driver(name, &path.child("name"), errors);
-        match text(one, "/nodeID") {
+
+        match text(entry, "/nodeID") {
             "" => errors.required(&path.child("nodeID"), ""),
             id if id.len() > NODE_ID_MAX => {
                 errors.invalid(&path.child("nodeID"), id, format!("must be {NODE_ID_MAX} characters or less"));
             }
             _ => {}
         }
-        if let Some(count) = one.pointer("/allocatable/count").and_then(Value::as_i64).filter(|count| *count < 0) {
+
+        if let Some(count) = entry.pointer("/allocatable/count").and_then(Value::as_i64).filter(|count| *count < 0) {
             errors.invalid(&path.child("allocatable").child("count"), count, "must be greater than or equal to 0");
         }
         if !seen.insert(name) {
             errors.duplicate(&path.child("name"), name);
         }
-        topology(one, &path, errors);
+
+        topology(entry, &path, errors);
     }
 }
 
@@ -68,7 +72,9 @@ fn topology(driver: &Value, path: &Path<'_>, errors: &mut Errors) {
         if !seen.insert(key) {
             errors.duplicate(path, key);
         }
-        names::qualified_name(key).into_iter().for_each(|why| errors.invalid(path, key, why));
+        for why in names::qualified_name(key) {
+            errors.invalid(path, key, why);
+        }
     }
 }
 
@@ -76,17 +82,18 @@ fn topology(driver: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     let path = Path::new("CSINodeDriver");
     let mut stored = super::read::indexed(items(old, "/spec/drivers"), "/name");
-    for one in items(new, "/spec/drivers") {
+    for entry in items(new, "/spec/drivers") {
         // Removed, so that a repeated name, which is an error of its own, is not compared again.
-        let before = stored.remove(text(one, "/name"));
+        let before = stored.remove(text(entry, "/name"));
         // `allocatable` may change, because it depends on what else is attached to the node.
         let fixed = |driver: &Value| {
             let mut driver = driver.clone();
             driver.as_object_mut().map(|driver| driver.remove("allocatable"));
             driver
         };
-        if before.is_some_and(|before| fixed(before) != fixed(one)) {
-            errors.invalid(&path, one.clone(), "field is immutable");
+
+        if before.is_some_and(|before| fixed(before) != fixed(entry)) {
+            errors.invalid(&path, entry.clone(), "field is immutable");
         }
     }
 }

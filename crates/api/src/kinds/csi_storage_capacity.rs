@@ -36,9 +36,13 @@ fn validate(capacity: &Value, errors: &mut Errors) {
     if let Some(topology) = capacity.get("nodeTopology") {
         selector::validate(topology, &Path::new("nodeTopology"), errors);
     }
+
     let class = text(capacity, "/storageClassName");
     let path = Path::new("storageClassName");
-    names::dns1123_subdomain(class).into_iter().for_each(|why| errors.invalid(&path, class, why));
+    for why in names::dns1123_subdomain(class) {
+        errors.invalid(&path, class, why);
+    }
+
     let amount = capacity.get("capacity").and_then(|amount| Quantity::from_json(amount).ok());
     if let Some(amount) = amount.filter(|amount| amount.nanos() < 0) {
         errors.invalid(&Path::new("capacity"), amount.to_string(), "must be greater than or equal to 0");

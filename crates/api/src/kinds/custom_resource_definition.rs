@@ -73,6 +73,7 @@ pub fn names(definition: &Value) -> Vec<String> {
         let all = named.into_iter().chain(short).filter(|name| !name.is_empty());
         all.map(|name| format!("{name}.{}", text(definition, "/spec/group"))).collect::<Vec<_>>()
     };
+
     let both = ["/spec/names", "/status/acceptedNames"].into_iter().filter_map(|at| definition.pointer(at));
     both.flat_map(of).collect::<BTreeSet<_>>().into_iter().collect()
 }
@@ -80,10 +81,12 @@ pub fn names(definition: &Value) -> Vec<String> {
 fn default(definition: &mut Value) {
     let kind = text(definition, "/spec/names/kind").to_owned();
     let Some(spec) = definition.get_mut("spec") else { return };
+
     if let Some(names) = child(spec, "names").filter(|_| !kind.is_empty()) {
         names.entry("singular").or_insert_with(|| kind.to_lowercase().into());
         names.entry("listKind").or_insert_with(|| format!("{kind}List").into());
     }
+
     if spec.get("conversion").is_none()
         && let Some(conversion) = child(spec, "conversion")
     {
@@ -118,6 +121,7 @@ fn record_stored_version(new: &mut Value) {
     if items(new, "/status/storedVersions").contains(&stored) {
         return;
     }
+
     if let Some(status) = child(new, "status")
         && let Some(all) = status.entry("storedVersions").or_insert_with(|| json!([])).as_array_mut()
     {

@@ -86,10 +86,12 @@ fn default(object: &mut Value) {
     fill(object, "revisionHistoryLimit", HISTORY);
     fill(object, "updateStrategy", json!({}));
     workload::default_template(object);
+
     // As a default, the annotation belongs to the creator. The other hooks set its value.
     if meta::resource_version(object).is_empty() {
         set_template_generation(object, template_generation(object));
     }
+
     let Some(strategy) = object.pointer_mut("/spec/updateStrategy") else { return };
     if text(strategy, "/type").is_empty() {
         strategy["type"] = "RollingUpdate".into();
@@ -97,6 +99,7 @@ fn default(object: &mut Value) {
     if strategy["type"] != "RollingUpdate" {
         return;
     }
+
     if let Some(rolling) = child(strategy, "rollingUpdate") {
         rolling.entry("maxUnavailable").or_insert_with(|| 1.into());
         rolling.entry("maxSurge").or_insert_with(|| 0.into());
@@ -108,6 +111,7 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
         "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0,
     });
     workload::prepare_create(object, empty_status);
+
     let templates = template_generation(object).max(1);
     set_template_generation(object, templates);
 }
@@ -115,6 +119,7 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
 /// Also maintains the template generation, which clients cannot set.
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
+
     let template = |object: &Value| object.pointer("/spec/template").cloned();
     let changed = template(new) != template(old);
     set_template_generation(new, template_generation(old) + i64::from(changed));
@@ -165,8 +170,14 @@ fn validate_rolling(rolling: &Value, errors: &mut Errors) {
     let at = strategy.child("rollingUpdate");
     let value = |field: &str| rolling.get(field).unwrap_or(&nothing);
     let fields = ["maxUnavailable", "maxSurge"];
-    fields.iter().for_each(|field| percent::validate(value(field), &at.child(field), errors));
-    fields.iter().for_each(|field| percent::validate_at_most_100(value(field), &at.child(field), errors));
+
+    for field in fields.iter() {
+        percent::validate(value(field), &at.child(field), errors);
+    }
+    for field in fields.iter() {
+        percent::validate_at_most_100(value(field), &at.child(field), errors);
+    }
+
     match fields.map(|field| percent::plain(value(field)) != 0) {
         [true, true] => {
             let why = "may not be set when maxUnavailable is non-zero";
@@ -181,6 +192,7 @@ fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     if part != "status" {
         return workload::validate_selector_unchanged(new, old, errors);
     }
+
     const COUNTS: &[&str] = &[
         "currentNumberScheduled",
         "numberMisscheduled",
@@ -192,6 +204,7 @@ fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
         "numberUnavailable",
         "collisionCount",
     ];
+
     workload::validate_counts(new, COUNTS, &[], errors);
     workload::validate_collisions(new, old, errors);
 }

@@ -83,6 +83,7 @@ fn default(object: &mut Value) {
     fill(object, "progressDeadlineSeconds", DEADLINE_SECONDS);
     fill(object, "strategy", json!({}));
     workload::default_template(object);
+
     let Some(strategy) = object.pointer_mut("/spec/strategy").and_then(Value::as_object_mut) else { return };
     let kind = strategy.entry("type").or_insert_with(|| "RollingUpdate".into());
     if kind == "" {
@@ -91,6 +92,7 @@ fn default(object: &mut Value) {
     if kind != "RollingUpdate" {
         return;
     }
+
     let Some(strategy) = object.pointer_mut("/spec/strategy") else { return };
     if let Some(rolling) = child(strategy, "rollingUpdate") {
         rolling.entry("maxUnavailable").or_insert_with(|| DEFAULT_ROLLING_PERCENT.into());
@@ -124,6 +126,7 @@ fn validate(object: &Value, errors: &mut Errors) {
     for field in ["minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds"] {
         not_negative(object, &SPEC, field, errors);
     }
+
     let deadline = object.pointer("/spec/progressDeadlineSeconds").and_then(Value::as_i64);
     if let Some(deadline) = deadline.filter(|deadline| *deadline <= count(object, "/spec/minReadySeconds")) {
         errors.invalid(&SPEC.child("progressDeadlineSeconds"), deadline, "must be greater than minReadySeconds");
@@ -156,6 +159,7 @@ fn validate_rolling(rolling: &Value, errors: &mut Errors) {
     let value = |field: &str| rolling.get(field).unwrap_or(&nothing);
     let unavailable = value("maxUnavailable");
     let surge = value("maxSurge");
+
     percent::validate(unavailable, &at.child("maxUnavailable"), errors);
     percent::validate(surge, &at.child("maxSurge"), errors);
     if percent::plain(unavailable) == 0 && percent::plain(surge) == 0 {
@@ -169,6 +173,7 @@ fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     if part != "status" {
         return workload::validate_selector_unchanged(new, old, errors);
     }
+
     const COUNTS: &[&str] = &[
         "observedGeneration",
         "replicas",
@@ -180,6 +185,7 @@ fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
         "collisionCount",
     ];
     const ABOVE: &str = "cannot be greater than status.replicas";
+
     let limits = [
         ("updatedReplicas", "replicas", ABOVE),
         ("readyReplicas", "replicas", ABOVE),

@@ -31,11 +31,12 @@ const CONDITIONS_MAX: usize = 4;
 const EFFECTS: &[&str] = &["NoExecute", "NoSchedule", "None"];
 
 /// Returns the list if it is within the limit. Otherwise reports an error and returns an empty list.
-pub(super) fn bounded<'a>(all: &'a [Value], most: usize, path: &Path<'_>, errors: &mut Errors) -> &'a [Value] {
-    if all.len() <= most {
+pub(super) fn bounded<'a>(all: &'a [Value], max_length: usize, path: &Path<'_>, errors: &mut Errors) -> &'a [Value] {
+    if all.len() <= max_length {
         return all;
     }
-    errors.too_many(path, all.len(), most);
+
+    errors.too_many(path, all.len(), max_length);
     &[]
 }
 
@@ -51,19 +52,21 @@ pub(super) fn distinct<'a>(keys: impl Iterator<Item = &'a str>, path: &Path<'_>,
 
 /// Validates CEL device selectors.
 pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
-    for (index, one) in bounded(all, LIST_MAX, path, errors).iter().enumerate() {
+    for (index, selector) in bounded(all, LIST_MAX, path, errors).iter().enumerate() {
         let path = path.index(index);
         let path = path.child("cel");
-        let Some(cel) = one.get("cel") else {
+        let Some(cel) = selector.get("cel") else {
             errors.required(&path, "");
             continue;
         };
+
         let path = path.child("expression");
         let source = text(cel, "/expression");
         if source.len() > TEXT_MAX {
             errors.too_long(&path, TEXT_MAX);
             continue;
         }
+
         let cost = expression::compile(source, &variables::device(), Extension::Bind, |_, checked| match &checked.ty {
             Type::Any | Type::Bool => Ok(checked.cost(&variables::device_size)),
             other => Err(format!("must evaluate to bool or the unknown type, not {}", other.full_name())),
@@ -77,11 +80,11 @@ pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Validates opaque driver configurations.
-pub(super) fn configs(all: &[Value], most: usize, path: &Path<'_>, errors: &mut Errors) {
-    for (index, one) in bounded(all, most, path, errors).iter().enumerate() {
+pub(super) fn configs(all: &[Value], max_length: usize, path: &Path<'_>, errors: &mut Errors) {
+    for (index, config) in bounded(all, max_length, path, errors).iter().enumerate() {
         let path = path.index(index);
         let path = path.child("opaque");
-        match one.get("opaque") {
+        match config.get("opaque") {
             None => errors.required(&path, ""),
             Some(opaque) => {
                 driver(text(opaque, "/driver"), &path.child("driver"), errors);
@@ -110,13 +113,17 @@ pub(super) fn pool(name: &str, path: &Path<'_>, errors: &mut Errors) {
         errors.too_long(path, POOL_MAX);
     }
     for part in name.split('/') {
-        names::dns1123_subdomain(part).into_iter().for_each(|why| errors.invalid(path, part, why));
+        for why in names::dns1123_subdomain(part) {
+            errors.invalid(path, part, why);
+        }
     }
 }
 
 /// Validates the name of a device, request or counter set.
 pub(super) fn label(name: &str, path: &Path<'_>, errors: &mut Errors) {
-    names::dns1123_label(name).into_iter().for_each(|why| errors.invalid(path, name, why));
+    for why in names::dns1123_label(name) {
+        errors.invalid(path, name, why);
+    }
 }
 
 /// Validates an attribute or capacity name, with an optional domain.
@@ -124,9 +131,10 @@ pub(super) fn qualified(name: &str, path: &Path<'_>, errors: &mut Errors) {
     let id = match name.split('/').collect::<Vec<_>>().as_slice() {
         [id] => (*id).to_owned(),
         [domain, id] => {
-            match domain.is_empty() {
-                true => errors.invalid(path, "", "the domain must not be empty"),
-                false => driver(domain, path, errors),
+            if domain.is_empty() {
+                errors.invalid(path, "", "the domain must not be empty");
+            } else {
+                driver(domain, path, errors)
             }
             if id.is_empty() {
                 return errors.invalid(path, "", "the name must not be empty");
@@ -135,10 +143,13 @@ pub(super) fn qualified(name: &str, path: &Path<'_>, errors: &mut Errors) {
         }
         _ => return errors.invalid(path, name, "must not contain more than one slash"),
     };
+
     if id.len() > ID_MAX {
         errors.too_long(path, ID_MAX);
     }
-    names::c_identifier(&id).into_iter().for_each(|why| errors.invalid(path, id.as_str(), why));
+    for why in names::c_identifier(&id) {
+        errors.invalid(path, id.as_str(), why);
+    }
 }
 
 /// Validates an attribute name that must have a domain.
@@ -154,8 +165,13 @@ pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
     let key = text(taint, "/key");
     let value = text(taint, "/value");
     let effect = text(taint, "/effect");
-    names::qualified_name(key).into_iter().for_each(|why| errors.invalid(&path.child("key"), key, why));
-    names::label_value(value).into_iter().for_each(|why| errors.invalid(&path.child("value"), value, why));
+
+    for why in names::qualified_name(key) {
+        errors.invalid(&path.child("key"), key, why);
+    }
+    for why in names::label_value(value) {
+        errors.invalid(&path.child("value"), value, why);
+    }
     match effect {
         "" => errors.required(&path.child("effect"), ""),
         known if EFFECTS.contains(&known) => {}
@@ -165,15 +181,19 @@ pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates device tolerations.
 pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
-    for (index, one) in all.iter().enumerate() {
+    for (index, toleration) in all.iter().enumerate() {
         let path = path.index(index);
-        let key = text(one, "/key");
-        let value = text(one, "/value");
-        let effect = text(one, "/effect");
+        let key = text(toleration, "/key");
+        let value = text(toleration, "/value");
+        let effect = text(toleration, "/effect");
+
         if !key.is_empty() {
-            names::qualified_name(key).into_iter().for_each(|why| errors.invalid(&path.child("key"), key, why));
+            for why in names::qualified_name(key) {
+                errors.invalid(&path.child("key"), key, why);
+            }
         }
-        match text(one, "/operator") {
+
+        match text(toleration, "/operator") {
             "Exists" if value.is_empty() => {}
             "Exists" => errors.invalid(&path.child("value"), value, "must be empty for operator `Exists`"),
             "Equal" => {
@@ -182,6 +202,7 @@ pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
             "" => errors.required(&path.child("operator"), ""),
             other => errors.not_supported(&path.child("operator"), other, &["Equal", "Exists"]),
         }
+
         if !effect.is_empty() && !EFFECTS.contains(&effect) {
             errors.not_supported(&path.child("effect"), effect, EFFECTS);
         }
@@ -192,23 +213,31 @@ pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
 pub(super) fn binding(of: &Value, path: &Path<'_>, errors: &mut Errors) {
     let required = items(of, "/bindingConditions");
     let failed = items(of, "/bindingFailureConditions");
+
     for (field, all) in [("bindingConditions", required), ("bindingFailureConditions", failed)] {
         let path = path.child(field);
+        // This list is read twice, so its length is checked against a scratch list here, and reported once below.
         let names = || bounded(all, CONDITIONS_MAX, &path, &mut Errors::new()).iter().filter_map(Value::as_str);
         bounded(all, CONDITIONS_MAX, &path, errors);
         for (index, name) in names().enumerate() {
-            names::qualified_name(name).into_iter().for_each(|why| errors.invalid(&path.index(index), name, why));
+            for why in names::qualified_name(name) {
+                errors.invalid(&path.index(index), name, why);
+            }
         }
         distinct(names(), &path, errors);
     }
+
     let list = path.child("bindingFailureConditions");
-    for (index, one) in failed.iter().enumerate().take(CONDITIONS_MAX).filter(|(_, one)| required.contains(one)) {
+    for (index, condition) in
+        failed.iter().enumerate().take(CONDITIONS_MAX).filter(|(_, condition)| required.contains(condition))
+    {
         errors.invalid(
             &list.index(index),
-            one.clone(),
+            condition.clone(),
             "bindingFailureConditions must not overlap with bindingConditions",
         );
     }
+
     if required.is_empty() != failed.is_empty() {
         let both = ["bindingConditions", "bindingFailureConditions"];
         let (missing, given) = if required.is_empty() { (both[0], both[1]) } else { (both[1], both[0]) };

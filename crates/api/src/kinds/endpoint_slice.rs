@@ -57,14 +57,16 @@ pub static ENDPOINT_SLICE: Kind = Kind {
 };
 
 fn warnings(slice: &Value) -> Vec<String> {
-    let names = text(slice, "/addressType") == "FQDN";
+    let is_fqdn = text(slice, "/addressType") == "FQDN";
     let mut messages: Vec<String> =
-        names.then(|| "spec.addressType: FQDN endpoints are deprecated".to_owned()).into_iter().collect();
+        is_fqdn.then(|| "spec.addressType: FQDN endpoints are deprecated".to_owned()).into_iter().collect();
+
     for (index, endpoint) in items(slice, "/endpoints").iter().enumerate() {
         let addresses = items(endpoint, "/addresses").iter().filter_map(Value::as_str).enumerate();
-        let odd = addresses.filter_map(|(at, one)| Some((at, address::non_canonical_warning(one)?)));
-        messages.extend(odd.map(|(at, why)| format!("endpoints[{index}].addresses[{at}]: {why}")));
+        let non_canonical = addresses.filter_map(|(at, one)| Some((at, address::non_canonical_warning(one)?)));
+        messages.extend(non_canonical.map(|(at, why)| format!("endpoints[{index}].addresses[{at}]: {why}")));
     }
+
     messages
 }
 

@@ -47,10 +47,12 @@ fn warnings(endpoints: &Value) -> Vec<String> {
     for (index, subset) in items(endpoints, "/subsets").iter().enumerate() {
         for list in ["addresses", "notReadyAddresses"] {
             let addresses = items(subset, &format!("/{list}")).iter().enumerate();
-            let odd = addresses.filter_map(|(at, one)| Some((at, address::non_canonical_warning(text(one, "/ip"))?)));
-            messages.extend(odd.map(|(at, why)| format!("subsets[{index}].{list}[{at}].ip: {why}")));
+            let non_canonical =
+                addresses.filter_map(|(at, one)| Some((at, address::non_canonical_warning(text(one, "/ip"))?)));
+            messages.extend(non_canonical.map(|(at, why)| format!("subsets[{index}].{list}[{at}].ip: {why}")));
         }
     }
+
     messages
 }
 
@@ -62,6 +64,7 @@ fn addresses(endpoints: &Value) -> String {
     if subsets.is_empty() {
         return NONE.to_owned();
     }
+
     let all: Vec<String> = subsets.iter().flat_map(subset).collect();
     let shown = all.iter().take(SHOWN).map(String::as_str).collect::<Vec<_>>().join(",");
     if all.len() > SHOWN { format!("{shown} + {} more...", all.len() - SHOWN) } else { shown }
@@ -73,11 +76,11 @@ fn subset(subset: &Value) -> Vec<String> {
     if ports.is_empty() {
         return addresses.into_iter().map(str::to_owned).collect();
     }
+
     let with_port = |port: &Value| {
         let port = port.get("port").and_then(Value::as_i64).unwrap_or_default();
-        let join = move |address: &&str| match address.contains(':') {
-            true => format!("[{address}]:{port}"),
-            false => format!("{address}:{port}"),
+        let join = move |address: &&str| {
+            if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
         };
         addresses.iter().map(join).collect::<Vec<_>>()
     };

@@ -133,14 +133,16 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
 
 fn default_level(level: &mut Value) {
     let Some(spec) = level.get_mut("spec") else { return };
-    let shares = match text(spec, "/type") {
+    let (section, default_shares) = match text(spec, "/type") {
         "Exempt" => ("exempt", 0),
         _ if spec.get("limited").is_some() => ("limited", 30),
         _ => return,
     };
-    let Some(fields) = child(spec, shares.0) else { return };
-    fields.entry("nominalConcurrencyShares").or_insert_with(|| shares.1.into());
+
+    let Some(fields) = child(spec, section) else { return };
+    fields.entry("nominalConcurrencyShares").or_insert_with(|| default_shares.into());
     fields.entry("lendablePercent").or_insert_with(|| 0.into());
+
     let queuing = spec.pointer_mut("/limited/limitResponse/queuing").and_then(Value::as_object_mut);
     let Some(queuing) = queuing else { return };
     for (field, default_value) in [("handSize", 8), ("queues", 64), ("queueLengthLimit", 50)] {

@@ -40,17 +40,19 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     }),
     columns: &[
         NAME,
-        Column::text("Reference", "The scaled object.", 0, |one, _| reference(one).into()),
-        Column { cell: |one, _| v1::targets(one).into(), ..COLUMNS[2] },
+        Column::text("Reference", "The scaled object.", 0, |autoscaler, _| reference(autoscaler).into()),
+        Column { cell: |autoscaler, _| v1::targets(autoscaler).into(), ..COLUMNS[2] },
         COLUMNS[3],
         COLUMNS[4],
         COLUMNS[5],
         AGE,
     ],
     hooks: Hooks {
-        default: |one| v1::as_v2(one, default),
-        prepare_create: |one, ctx| v1::as_v2(one, |one| prepare_create(one, ctx)),
-        validate: |one, errors| v1::as_v2(&mut one.clone(), |one| validate::autoscaler(one, errors)),
+        default: |autoscaler| v1::as_v2(autoscaler, default),
+        prepare_create: |autoscaler, ctx| v1::as_v2(autoscaler, |autoscaler| prepare_create(autoscaler, ctx)),
+        validate: |autoscaler, errors| {
+            v1::as_v2(&mut autoscaler.clone(), |autoscaler| validate::autoscaler(autoscaler, errors))
+        },
         ..HOOKS
     },
     ..BASE
@@ -103,12 +105,14 @@ const PREFIX: &str = "autoscaling/horizontalpodautoscalers";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Reference", "The scaled object.", 0, |one, _| reference(one).into()),
-    Column::text("Targets", "Current and target values of the metrics.", 0, |one, _| targets(one).into()),
+    Column::text("Reference", "The scaled object.", 0, |autoscaler, _| reference(autoscaler).into()),
+    Column::text("Targets", "Current and target values of the metrics.", 0, |autoscaler, _| targets(autoscaler).into()),
     Column::text("MinPods", "The minimum number of replicas.", 0, min_replicas),
-    Column::text("MaxPods", "The maximum number of replicas.", 0, |one, _| count(one, "/spec/maxReplicas").into()),
-    Column::text("Replicas", "The current number of replicas.", 0, |one, _| {
-        count(one, "/status/currentReplicas").into()
+    Column::text("MaxPods", "The maximum number of replicas.", 0, |autoscaler, _| {
+        count(autoscaler, "/spec/maxReplicas").into()
+    }),
+    Column::text("Replicas", "The current number of replicas.", 0, |autoscaler, _| {
+        count(autoscaler, "/status/currentReplicas").into()
     }),
     AGE,
 ];
@@ -119,18 +123,18 @@ const SHOWN: usize = 2;
 /// Default target CPU utilization, in percent.
 const DEFAULT_UTILIZATION: i64 = 80;
 
-fn min_replicas(one: &Value, _: Timestamp) -> Value {
-    one.pointer("/spec/minReplicas").map_or_else(|| "<unset>".into(), |number| plain(number).into())
+fn min_replicas(autoscaler: &Value, _: Timestamp) -> Value {
+    autoscaler.pointer("/spec/minReplicas").map_or_else(|| "<unset>".into(), |number| plain(number).into())
 }
 
-fn reference(one: &Value) -> String {
-    format!("{}/{}", text(one, "/spec/scaleTargetRef/kind"), text(one, "/spec/scaleTargetRef/name"))
+fn reference(autoscaler: &Value) -> String {
+    format!("{}/{}", text(autoscaler, "/spec/scaleTargetRef/kind"), text(autoscaler, "/spec/scaleTargetRef/name"))
 }
 
-fn targets(one: &Value) -> String {
-    let now = items(one, "/status/currentMetrics");
+fn targets(autoscaler: &Value) -> String {
+    let current = items(autoscaler, "/status/currentMetrics");
     let all: Vec<String> =
-        items(one, "/spec/metrics").iter().enumerate().map(|(at, spec)| target(spec, now.get(at))).collect();
+        items(autoscaler, "/spec/metrics").iter().enumerate().map(|(at, spec)| target(spec, current.get(at))).collect();
     match all.len() {
         0 => NONE.to_owned(),
         many if many > SHOWN => format!("{} + {} more...", all[..SHOWN].join(", "), many - SHOWN),
@@ -140,22 +144,26 @@ fn targets(one: &Value) -> String {
 
 /// Formats one metric as `current/target`.
 fn target(spec: &Value, status: Option<&Value>) -> String {
-    let Some((field, _)) = SOURCES.iter().find(|(_, sort)| *sort == text(spec, "/type")) else {
+    let Some((field, _)) = SOURCES.iter().find(|(_, metric_type)| *metric_type == text(spec, "/type")) else {
         return "<unknown type>".to_owned();
     };
-    let goal = &spec[field]["target"];
-    let now = status.map(|status| &status[field]["current"]);
+
+    let desired = &spec[field]["target"];
+    let current = status.map(|status| &status[field]["current"]);
     let of = |value: Option<&Value>, name: &str| value.and_then(|value| value.get(name)).map(plain);
+    // Matches `resource` and `containerResource`.
     let is_resource = field.ends_with("esource");
-    let (name, unit, after) = match (of(Some(goal), "averageValue").is_some(), is_resource) {
+    let (name, unit, suffix) = match (of(Some(desired), "averageValue").is_some(), is_resource) {
         (true, true) => ("averageValue", "", ""),
         (true, false) => ("averageValue", "", if *field == "pods" { "" } else { " (avg)" }),
         (false, true) => ("averageUtilization", "%", ""),
         (false, false) => ("value", "", ""),
     };
+
     let with_unit =
         |value: Option<String>, none: &str| value.map_or_else(|| none.to_owned(), |value| format!("{value}{unit}"));
-    let pair = format!("{}/{}{after}", with_unit(of(now, name), UNKNOWN), with_unit(of(Some(goal), name), "<auto>"));
+    let pair =
+        format!("{}/{}{suffix}", with_unit(of(current, name), UNKNOWN), with_unit(of(Some(desired), name), "<auto>"));
     if is_resource { format!("{}: {pair}", text(&spec[field], "/name")) } else { pair }
 }
 
@@ -172,13 +180,16 @@ fn keep_spec(new: &mut Value, old: &Value) {
     carry_over(new, old, "spec");
 }
 
-fn default(one: &mut Value) {
-    fill(one, "minReplicas", 1);
-    if items(one, "/spec/metrics").is_empty() {
-        one["spec"]["metrics"] = json!([cpu_metric(DEFAULT_UTILIZATION)]);
+fn default(autoscaler: &mut Value) {
+    fill(autoscaler, "minReplicas", 1);
+    if items(autoscaler, "/spec/metrics").is_empty() {
+        autoscaler["spec"]["metrics"] = json!([cpu_metric(DEFAULT_UTILIZATION)]);
     }
-    let Some(behavior) = one.pointer_mut("/spec/behavior").filter(|behavior| behavior.is_object()) else { return };
-    let policy = |sort: &str, value: i64| json!({ "type": sort, "value": value, "periodSeconds": 15 });
+
+    let Some(behavior) = autoscaler.pointer_mut("/spec/behavior").filter(|behavior| behavior.is_object()) else {
+        return;
+    };
+    let policy = |policy_type: &str, value: i64| json!({ "type": policy_type, "value": value, "periodSeconds": 15 });
     let mut fill = |direction: &str, policies: Value, window: Option<i64>| {
         let Some(rules) = child(behavior, direction) else { return };
         let mut set = |field: &str, value: Value| _ = rules.entry(field).or_insert(value);
@@ -186,6 +197,7 @@ fn default(one: &mut Value) {
         set("policies", policies);
         window.into_iter().for_each(|window| set("stabilizationWindowSeconds", window.into()));
     };
+
     fill("scaleUp", json!([policy("Pods", 4), policy("Percent", 100)]), Some(0));
     fill("scaleDown", json!([policy("Percent", 100)]), None);
 }
@@ -196,18 +208,18 @@ fn cpu_metric(percent: i64) -> Value {
     json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } })
 }
 
-fn prepare_create(one: &mut Value, _: &Ctx) {
-    one["status"] = json!({ "desiredReplicas": 0, "currentMetrics": null });
+fn prepare_create(autoscaler: &mut Value, _: &Ctx) {
+    autoscaler["status"] = json!({ "desiredReplicas": 0, "currentMetrics": null });
 }
 
 fn prepare_update(new: &mut Value, old: &Value) {
     carry_over(new, old, "status");
 }
 
-fn counts(one: &Value, errors: &mut Errors) {
+fn counts(autoscaler: &Value, errors: &mut Errors) {
     let status = Path::new("status");
-    not_negative(one, &status, "currentReplicas", errors);
-    not_negative(one, &status, "desiredReplicas", errors);
+    not_negative(autoscaler, &status, "currentReplicas", errors);
+    not_negative(autoscaler, &status, "desiredReplicas", errors);
 }
 
 /// Returns the object at `key`, creating it if it is missing.

@@ -94,9 +94,9 @@ fn prepare_create(ingress: &mut Value, _: &Ctx) {
 }
 
 fn warnings(ingress: &Value) -> Vec<String> {
-    let old = meta::annotation(ingress, CLASS_ANNOTATION).is_some();
+    let has_annotation = meta::annotation(ingress, CLASS_ANNOTATION).is_some();
     let text = format!("annotation \"{CLASS_ANNOTATION}\" is deprecated, please use 'spec.ingressClassName' instead");
-    old.then_some(text).into_iter().collect()
+    has_annotation.then_some(text).into_iter().collect()
 }
 
 #[cfg(test)]

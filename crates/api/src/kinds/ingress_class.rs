@@ -91,15 +91,19 @@ fn validate(class: &Value, errors: &mut Errors) {
         errors.too_long(&path, CONTROLLER_MAX);
     }
     check_prefixed(controller, &path, errors);
+
     let path = SPEC.child("parameters");
     let Some(parameters) = given(class) else { return };
     check_reference(parameters, &path, errors);
+
     let namespace = parameters.get("namespace").and_then(Value::as_str);
     let at = path.child("namespace");
     match (text(parameters, "/scope"), namespace) {
         ("Namespace", None) => errors.required(&at, "`parameters.scope` is set to 'Namespace'"),
         ("Namespace", Some(name)) => {
-            names::dns1123_label(name).into_iter().for_each(|message| errors.invalid(&at, name, message));
+            for message in names::dns1123_label(name) {
+                errors.invalid(&at, name, message);
+            }
         }
         ("Cluster", Some(_)) => errors.forbidden(&at, "`parameters.scope` is set to 'Cluster'"),
         ("Cluster", None) => {}
@@ -119,10 +123,13 @@ fn check_prefixed(name: &str, path: &Path<'_>, errors: &mut Errors) {
     const SHAPE: &str = "must be a domain-prefixed path (such as \"acme.io/foo\")";
     const FORMAT: &str = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c);
+
     match name.split_once('/') {
         _ if name.is_empty() => errors.required(path, ""),
         Some((host, rest)) if !host.is_empty() && !rest.is_empty() => {
-            names::dns1123_subdomain(host).into_iter().for_each(|message| errors.invalid(path, host, message));
+            for message in names::dns1123_subdomain(host) {
+                errors.invalid(path, host, message);
+            }
             if !rest.chars().all(is_plain) {
                 errors.invalid(path, rest, FORMAT);
             }
@@ -135,8 +142,11 @@ fn check_prefixed(name: &str, path: &Path<'_>, errors: &mut Errors) {
 pub(super) fn check_reference(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(group) = reference["apiGroup"].as_str() {
         let at = path.child("apiGroup");
-        names::dns1123_subdomain(group).into_iter().for_each(|message| errors.invalid(&at, group, message));
+        for message in names::dns1123_subdomain(group) {
+            errors.invalid(&at, group, message);
+        }
     }
+
     for field in ["kind", "name"] {
         let at = path.child(field);
         match reference.get(field).and_then(Value::as_str).unwrap_or_default() {
@@ -155,6 +165,7 @@ mod tests {
     fn check(spec: Value, expect: &[&str]) {
         let mut class = json!({ "metadata": { "name": "a" }, "spec": spec });
         default(&mut class);
+
         let mut errors = Errors::default();
         validate(&class, &mut errors);
         let found: Vec<String> = errors.causes().iter().map(|one| format!("{}: {}", one.field, one.message)).collect();
@@ -169,6 +180,7 @@ mod tests {
             json!({ "controller": "a" }),
             &[r#"spec.controller: Invalid value: "a": must be a domain-prefixed path (such as "acme.io/foo")"#],
         );
+
         let with = |parameters: Value| json!({ "controller": "example.com/a", "parameters": parameters });
         check(with(json!({ "kind": "K", "name": "n" })), &[]);
         check(with(json!({ "kind": "K", "name": "n", "scope": "Namespace", "namespace": "a" })), &[]);

@@ -43,6 +43,7 @@ fn parent(address: &Value) -> String {
     if address.pointer("/spec/parentRef").is_none_or(Value::is_null) {
         return NONE.to_owned();
     }
+
     let part = |name: &str| text(address, &format!("/spec/parentRef/{name}"));
     let resource = match part("group") {
         "" => part("resource").to_lowercase(),
@@ -61,6 +62,7 @@ fn validate(address: &Value, errors: &mut Errors) {
     if name.parse::<IpAddr>().map(|ip| ip.to_string()).ok().as_deref() != Some(name) {
         errors.invalid(&Path::new("metadata").child("name"), name, "must be a valid IP address in canonical form");
     }
+
     let path = SPEC.child("parentRef");
     let Some(parent) = address.pointer("/spec/parentRef").filter(|parent| !parent.is_null()) else {
         return errors.required(&path, "");
@@ -76,8 +78,10 @@ fn validate_ratcheted(address: &Value, errors: &mut Errors) {
     let path = SPEC.child("parentRef");
     for field in ["group", "resource", "name", "namespace"] {
         if let Some(value) = address["spec"]["parentRef"][field].as_str().filter(|value| !value.is_empty()) {
-            let wrong = if field == "group" { names::dns1123_subdomain(value) } else { names::path_segment(value) };
-            wrong.into_iter().for_each(|why| errors.invalid(&path.child(field), value, why));
+            let problems = if field == "group" { names::dns1123_subdomain(value) } else { names::path_segment(value) };
+            for why in problems {
+                errors.invalid(&path.child(field), value, why);
+            }
         }
     }
 }

@@ -136,10 +136,10 @@ fn state(job: &Value) -> &'static str {
 
 fn completions(job: &Value) -> String {
     let succeeded = count(job, "/status/succeeded");
-    let parallel = count(job, "/spec/parallelism");
+    let parallelism = count(job, "/spec/parallelism");
     match job.pointer("/spec/completions").and_then(Value::as_i64) {
         Some(desired) => format!("{succeeded}/{desired}"),
-        None if parallel > 1 => format!("{succeeded}/1 of {parallel}"),
+        None if parallelism > 1 => format!("{succeeded}/1 of {parallelism}"),
         None => format!("{succeeded}/1"),
     }
 }
@@ -156,14 +156,17 @@ fn default(job: &mut Value) {
     if !given(job, "completions") && !given(job, "parallelism") {
         fill(job, "completions", 1);
     }
+
     fill(job, "parallelism", 1);
+    // With a limit per index, the limit of the whole Job is off by default.
     let limit = if given(job, "backoffLimitPerIndex") { i64::from(i32::MAX) } else { BACKOFF_LIMIT };
     fill(job, "backoffLimit", limit);
     fill(job, "completionMode", "NonIndexed");
     fill(job, "suspend", false);
-    let replace = if given(job, "podFailurePolicy") { "Failed" } else { "TerminatingOrFailed" };
-    fill(job, "podReplacementPolicy", replace);
+    let replacement_policy = if given(job, "podFailurePolicy") { "Failed" } else { "TerminatingOrFailed" };
+    fill(job, "podReplacementPolicy", replacement_policy);
     fill(job, "manualSelector", false);
+
     label(job);
     if let Some(spec) = job.get_mut("spec") {
         default_spec(spec);
@@ -175,6 +178,7 @@ pub(super) fn default_spec(spec: &mut Value) {
     if let Some(template) = spec.get_mut("template") {
         super::pod::template::default(template);
     }
+
     let rules = spec.pointer_mut("/podFailurePolicy/rules").and_then(Value::as_array_mut).into_iter().flatten();
     let patterns = rules.filter_map(|rule| rule.get_mut("onPodConditions")?.as_array_mut()).flatten();
     for pattern in patterns.filter_map(Value::as_object_mut) {
@@ -204,6 +208,8 @@ fn prepare_create(job: &mut Value, _: &Ctx) {
     if !super::read::is_true(job, "/spec/manualSelector") {
         generate_selector(job);
     }
+
+    // `default` could not copy the labels if the template had none before they were generated.
     label(job);
     workload::prepare_create(job, json!({}));
 }
@@ -214,6 +220,7 @@ fn generate_selector(job: &mut Value) {
     let uid = Value::from(meta::uid(job));
     let name = Value::from(meta::name(job));
     let Some(spec) = job.get_mut("spec") else { return };
+
     if child(spec, "template").is_none() || child(&mut spec["template"], "metadata").is_none() {
         return;
     }
@@ -222,6 +229,7 @@ fn generate_selector(job: &mut Value) {
             labels.entry(key).or_insert_with(|| value.clone());
         }
     }
+
     if child(spec, "selector").is_none() {
         return;
     }
@@ -241,28 +249,30 @@ fn warnings(job: &Value) -> Vec<String> {
     let mut messages = name_warnings(job);
     let none = Value::Null;
     spec_warnings(job.get("spec").unwrap_or(&none), &SPEC, &mut messages);
+
     messages
 }
 
 /// Warns if the name is not a DNS label.
 pub(super) fn name_warnings(object: &Value) -> Vec<String> {
-    let wrong = names::dns1123_label(meta::name(object));
+    let problems = names::dns1123_label(meta::name(object));
     let why =
         "this is used in Pod names and hostnames, which can result in surprising behavior; a DNS label is recommended";
-    let messages = || format!("metadata.name: {why}: [{}]", wrong.join(" "));
-    (!wrong.is_empty()).then(messages).into_iter().collect()
+    let messages = || format!("metadata.name: {why}: [{}]", problems.join(" "));
+    (!problems.is_empty()).then(messages).into_iter().collect()
 }
 
 /// Adds the warnings for a Job spec at `path`.
 pub(super) fn spec_warnings(spec: &Value, path: &crate::field::Path<'_>, messages: &mut Vec<String>) {
     let completions = count(spec, "/completions");
-    let parallel = count(spec, "/parallelism");
-    if text(spec, "/completionMode") == "Indexed" && completions > MANY_COMPLETIONS && parallel > MANY_PARALLEL {
+    let parallelism = count(spec, "/parallelism");
+    if text(spec, "/completionMode") == "Indexed" && completions > MANY_COMPLETIONS && parallelism > MANY_PARALLEL {
         messages.push(format!(
             "{path}: In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
              Kubernetes might not be able to track completedIndexes when a big number of indexes fail"
         ));
     }
+
     if let Some(pods) = spec.get("template") {
         warnings::template(pods, &path.child("template"), messages);
     }

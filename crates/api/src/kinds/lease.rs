@@ -69,6 +69,7 @@ fn validate(lease: &Value, errors: &mut Errors) {
     if let Some(count) = number("/spec/leaseTransitions").filter(|count| *count < 0) {
         errors.invalid(&SPEC.child("leaseTransitions"), count, "must be greater than or equal to 0");
     }
+
     if let Some(strategy) = lease.pointer("/spec/strategy").and_then(Value::as_str) {
         validate_strategy(strategy, errors);
     }
@@ -82,7 +83,9 @@ fn validate_strategy(strategy: &str, errors: &mut Errors) {
     let field = SPEC.child("strategy");
     let path = field.child("strategy");
     if strategy.contains('/') {
-        names::qualified_name(strategy).into_iter().for_each(|message| errors.invalid(&path, strategy, message));
+        for message in names::qualified_name(strategy) {
+            errors.invalid(&path, strategy, message);
+        }
     } else if !STRATEGIES.contains(&strategy) {
         errors.not_supported(&path, strategy, STRATEGIES);
     }

@@ -60,8 +60,13 @@ fn default(range: &mut Value) {
 
 fn fill(item: &mut Value, part: &str, from: &str) {
     let known: Vec<(String, Value)> = entries(item, from).map(|(name, amount)| (name.into(), amount.clone())).collect();
-    if let (false, Some(amounts)) = (known.is_empty(), child(item, part)) {
-        known.into_iter().for_each(|(name, amount)| _ = amounts.entry(name).or_insert(amount));
+    let amounts = child(item, part);
+    if !known.is_empty()
+        && let Some(amounts) = amounts
+    {
+        for (name, amount) in known {
+            amounts.entry(name).or_insert(amount);
+        }
     }
 }
 
@@ -69,6 +74,7 @@ fn validate(range: &Value, errors: &mut Errors) {
     let root = Path::new("spec");
     let list = root.child("limits");
     let mut seen = BTreeSet::new();
+
     for (index, item) in items(range, "/spec/limits").iter().enumerate() {
         let path = list.index(index);
         let kind = text(item, "/type");
@@ -76,10 +82,13 @@ fn validate(range: &Value, errors: &mut Errors) {
         if !seen.insert(kind) {
             errors.duplicate(&path.child("type"), kind);
         }
+
         names(kind, item, &path, errors);
         let names: BTreeSet<&str> =
             PARTS.iter().flat_map(|part| entries(item, &format!("/{part}")).map(|(name, _)| name)).collect();
-        names.into_iter().for_each(|name| amounts(item, name, &path, errors));
+        for name in names {
+            amounts(item, name, &path, errors);
+        }
     }
 }
 
@@ -96,6 +105,7 @@ fn names(kind: &str, item: &Value, path: &Path<'_>, errors: &mut Errors) {
         "Pod" | "Container" => resources::container_name,
         _ => |name, path, errors| _ = resources::resource_name(name, path, errors),
     };
+
     for part in PARTS {
         let field = path.child(part);
         let mut named = entries(item, &format!("/{part}")).peekable();
@@ -105,8 +115,12 @@ fn names(kind: &str, item: &Value, path: &Path<'_>, errors: &mut Errors) {
             }
             continue;
         }
-        named.for_each(|(name, _)| check(name, &field.key(name), errors));
+
+        for (name, _) in named {
+            check(name, &field.key(name), errors);
+        }
     }
+
     let has = |part: &str| item.pointer(&format!("/{part}/storage")).is_some();
     if kind == "PersistentVolumeClaim" && !has("min") && !has("max") {
         let why = "either minimum or maximum storage value is required, but neither was provided";
@@ -128,16 +142,21 @@ const ORDER: [(&str, &str, &str, &str, &str, &str); 6] = [
 fn amounts(item: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     let amount = |part: &str| item.get(part)?.get(name).and_then(|amount| Quantity::from_json(amount).ok());
     for (low, low_label, high, high_label, blamed, shown) in ORDER {
-        let (Some(less), Some(more)) = (amount(low), amount(high)) else { continue };
-        if less > more {
-            let why = format!("{low_label} {less} is greater than {high_label} {more}");
+        let (Some(lower), Some(upper)) = (amount(low), amount(high)) else { continue };
+        if lower > upper {
+            let why = format!("{low_label} {lower} is greater than {high_label} {upper}");
             let shown = amount(shown).map_or_else(String::new, |amount| amount.to_string());
             errors.invalid(&path.child(blamed).key(name), shown, why);
         }
     }
+
     ratio(item, name, path, errors);
-    let fixed = name.starts_with("hugepages-") || (name.contains('/') && !name.contains("kubernetes.io/"));
-    if let (true, Some(limit), Some(request)) = (fixed, amount("default"), amount("defaultRequest"))
+
+    // These resources cannot be overcommitted, so the request must equal the limit.
+    let is_fixed = name.starts_with("hugepages-") || (name.contains('/') && !name.contains("kubernetes.io/"));
+    if is_fixed
+        && let Some(limit) = amount("default")
+        && let Some(request) = amount("defaultRequest")
         && limit != request
     {
         let why = format!("default value {limit} must equal to defaultRequest value {request} in {name}");
@@ -151,11 +170,13 @@ fn ratio(item: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     let Some(ratio) = amount("maxLimitRequestRatio") else { return };
     let field = path.child("maxLimitRequestRatio");
     let field = field.key(name);
+
     if ratio.milli_value() < 1000 {
         errors.invalid(&field, ratio.to_string(), format!("ratio {ratio} is less than 1"));
     }
-    if let (Some(least), Some(most)) = (amount("min"), amount("max")) {
-        let possible = most.milli_value() as f64 / least.milli_value() as f64;
+
+    if let (Some(min), Some(max)) = (amount("min"), amount("max")) {
+        let possible = max.milli_value() as f64 / min.milli_value() as f64;
         if ratio.milli_value() as f64 / 1000.0 > possible {
             let why = format!("ratio {ratio} is greater than max/min = {possible:.6}");
             errors.invalid(&field, ratio.to_string(), why);

@@ -82,6 +82,7 @@ fn default(object: &mut Value) {
 
 fn prepare_create(object: &mut Value, _: &Ctx) {
     object["status"] = json!({ "phase": "Active" });
+
     let mut finalizers = items(object, "/spec/finalizers").to_vec();
     if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
         finalizers.push(FINALIZER.into());
@@ -89,6 +90,7 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
     if let Some(spec) = child(object, "spec") {
         spec.insert("finalizers", finalizers.into());
     }
+
     // The name may have been generated after defaulting.
     default(object);
 }
@@ -113,10 +115,12 @@ fn validate(object: &Value, errors: &mut Errors) {
 
 /// The phase must agree with `deletionTimestamp`. The capitalized path matches upstream.
 fn validate_status(subresource: &str, new: &Value, _: &Value, errors: &mut Errors) {
-    let (expected, why) = match meta::is_being_deleted(new) {
-        true => ("Terminating", "may only be 'Terminating' if `deletionTimestamp` is not empty"),
-        false => ("Active", "may only be 'Active' if `deletionTimestamp` is empty"),
+    let (expected, why) = if meta::is_being_deleted(new) {
+        ("Terminating", "may only be 'Terminating' if `deletionTimestamp` is not empty")
+    } else {
+        ("Active", "may only be 'Active' if `deletionTimestamp` is empty")
     };
+
     let phase = text(new, "/status/phase");
     if subresource == "status" && phase != expected {
         errors.invalid(&Path::new("status").child("Phase"), phase, why);

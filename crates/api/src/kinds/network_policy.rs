@@ -54,11 +54,13 @@ fn pod_selector(policy: &Value) -> String {
 fn default(policy: &mut Value) {
     let has_egress = !items(policy, "/spec/egress").is_empty();
     let Some(spec) = child(policy, "spec") else { return };
+
     let is_absent = spec.get("policyTypes").and_then(Value::as_array).is_none_or(Vec::is_empty);
     if is_absent {
         let types = if has_egress { vec!["Ingress", "Egress"] } else { vec!["Ingress"] };
         spec.insert("policyTypes", types.into());
     }
+
     for rules in ["ingress", "egress"] {
         let rules = spec.get_mut(rules).and_then(Value::as_array_mut).into_iter().flatten();
         let ports = rules.filter_map(|rule| rule.get_mut("ports")?.as_array_mut()).flatten();
@@ -82,28 +84,36 @@ fn validate(policy: &Value, errors: &mut Errors) {
     if let Some(selector) = policy.pointer("/spec/podSelector") {
         selector::validate(selector, &SPEC.child("podSelector"), errors);
     }
+
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         let parent = SPEC.child(direction);
         for (index, rule) in items(policy, &format!("/spec/{direction}")).iter().enumerate() {
             let path = parent.index(index);
             let ports = path.child("ports");
             let all = rule.get("ports").and_then(Value::as_array).into_iter().flatten();
-            all.enumerate().for_each(|(index, port)| check_port(port, &ports.index(index), errors));
+            for (index, port) in all.enumerate() {
+                check_port(port, &ports.index(index), errors);
+            }
+
             let side = path.child(peers);
             let all = rule.get(peers).and_then(Value::as_array).into_iter().flatten();
-            all.enumerate().for_each(|(index, peer)| check_peer(peer, &side.index(index), errors));
+            for (index, peer) in all.enumerate() {
+                check_peer(peer, &side.index(index), errors);
+            }
         }
     }
+
     let types = items(policy, "/spec/policyTypes");
     let path = SPEC.child("policyTypes");
     if types.len() > DIRECTIONS.len() {
         errors.invalid(&path, Value::from(types), "may not specify more than two policyTypes");
         return;
     }
-    for (index, one) in types.iter().enumerate() {
-        let one = one.as_str().unwrap_or_default();
-        if !DIRECTIONS.contains(&one) {
-            errors.not_supported(&path.index(index), one, DIRECTIONS);
+
+    for (index, direction) in types.iter().enumerate() {
+        let direction = direction.as_str().unwrap_or_default();
+        if !DIRECTIONS.contains(&direction) {
+            errors.not_supported(&path.index(index), direction, DIRECTIONS);
         }
     }
 }
@@ -114,6 +124,7 @@ fn check_port(port: &Value, path: &Path<'_>, errors: &mut Errors) {
     if first.is_some() {
         check_number_or_name(first, &path.child("port"), errors);
     }
+
     let Some(last) = port.get("endPort").and_then(Value::as_i64) else { return };
     let path = path.child("endPort");
     match first {
@@ -121,6 +132,7 @@ fn check_port(port: &Value, path: &Path<'_>, errors: &mut Errors) {
         Some(Value::String(_)) => errors.invalid(&path, last, "may not be specified when `port` is non-numeric"),
         Some(first) => {
             if let Some(first) = first.as_i64().filter(|first| last < *first) {
+                // As upstream, the value shown is that of `port`, not of `endPort`.
                 errors.invalid(&path, first, "must be greater than or equal to `port`");
             }
             super::port::check_number(last, &path, errors);
@@ -132,7 +144,10 @@ fn check_peer(peer: &Value, path: &Path<'_>, errors: &mut Errors) {
     let selectors =
         ["podSelector", "namespaceSelector"].into_iter().filter_map(|field| Some((field, peer.get(field)?)));
     let selectors: Vec<_> = selectors.collect();
-    selectors.iter().for_each(|(field, one)| selector::validate(one, &path.child(field), errors));
+    for (field, one) in selectors.iter() {
+        selector::validate(one, &path.child(field), errors);
+    }
+
     match (peer.get("ipBlock"), selectors.is_empty()) {
         (None, true) => errors.required(path, "must specify a peer"),
         (Some(_), false) => errors.forbidden(path, "may not specify both ipBlock and another peer"),
@@ -147,16 +162,18 @@ fn check_block(block: &Value, path: &Path<'_>, errors: &mut Errors) {
         errors.required(&path.child("cidr"), "");
         return;
     }
-    let whole = match address::range(written) {
-        Ok(whole) => whole,
+
+    let block_range = match address::range(written) {
+        Ok(block_range) => block_range,
         Err(why) => return errors.invalid(&path.child("cidr"), written, why),
     };
+
     let parent = path.child("except");
-    for (index, part) in items(block, "/except").iter().filter_map(Value::as_str).enumerate() {
-        match address::range(part) {
-            Ok(range) if is_within(range, whole) => {}
-            Ok(_) => errors.invalid(&parent.index(index), part, "must be a strict subset of `cidr`"),
-            Err(why) => errors.invalid(&parent.index(index), part, why),
+    for (index, except) in items(block, "/except").iter().filter_map(Value::as_str).enumerate() {
+        match address::range(except) {
+            Ok(range) if is_within(range, block_range) => {}
+            Ok(_) => errors.invalid(&parent.index(index), except, "must be a strict subset of `cidr`"),
+            Err(why) => errors.invalid(&parent.index(index), except, why),
         }
     }
 }
@@ -176,8 +193,8 @@ fn validate_ratcheted(policy: &Value, errors: &mut Errors) {
 
 fn check_unambiguous(block: &Value, path: &Path<'_>, errors: &mut Errors) {
     address::check_unambiguous(text(block, "/cidr"), &path.child("cidr"), errors);
-    for (index, part) in items(block, "/except").iter().filter_map(Value::as_str).enumerate() {
-        address::check_unambiguous(part, &path.child("except").index(index), errors);
+    for (index, except) in items(block, "/except").iter().filter_map(Value::as_str).enumerate() {
+        address::check_unambiguous(except, &path.child("except").index(index), errors);
     }
 }
 
@@ -222,6 +239,7 @@ mod tests {
             let expect: Vec<String> = expect.iter().map(|one| format!("spec.ingress[0].{one}")).collect();
             assert_eq!(messages, expect);
         };
+
         let block = |except: &str| json!({ "from": [{ "ipBlock": { "cidr": "10.0.0.0/8", "except": [except] } }] });
         check(json!({}), &[]);
         check(json!({ "ports": [{ "port": "http" }, { "port": 80, "endPort": 90 }] }), &[]);
@@ -231,6 +249,7 @@ mod tests {
         );
         check(json!({ "from": [{}] }), &["from[0]: Required value: must specify a peer"]);
         check(block("10.1.0.0/16"), &[]);
+
         for except in ["10.0.0.0/8", "11.0.0.0/16"] {
             let why =
                 format!(r#"from[0].ipBlock.except[0]: Invalid value: "{except}": must be a strict subset of `cidr`"#);

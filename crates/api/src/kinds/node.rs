@@ -76,16 +76,18 @@ pub static NODE: Kind = Kind {
 };
 
 fn warnings(node: &Value) -> Vec<String> {
-    let old = [
+    let deprecated = [
         ("configSource", "the feature is removed"),
         ("externalID", "this field is deprecated, and is unused by Kubernetes"),
     ];
-    let present = old.iter().filter(|(field, _)| node.pointer(&format!("/spec/{field}")).is_some());
+    let present = deprecated.iter().filter(|(field, _)| node.pointer(&format!("/spec/{field}")).is_some());
     let mut messages: Vec<String> = present.map(|(field, why)| format!("spec.{field}: {why}")).collect();
+
     for (index, range) in items(node, "/spec/podCIDRs").iter().enumerate() {
-        let odd = address::non_canonical_cidr_warning(range.as_str().unwrap_or_default());
-        messages.extend(odd.map(|why| format!("spec.podCIDRs[{index}]: {why}")));
+        let non_canonical = address::non_canonical_cidr_warning(range.as_str().unwrap_or_default());
+        messages.extend(non_canonical.map(|why| format!("spec.podCIDRs[{index}]: {why}")));
     }
+
     messages
 }
 
@@ -156,6 +158,7 @@ fn default(node: &mut Value) {
     if let (Some(capacity), None) = (node.pointer("/status/capacity"), node.pointer("/status/allocatable")) {
         node["status"]["allocatable"] = capacity.clone();
     }
+
     let first = items(node, "/spec/podCIDRs").first().cloned();
     let single = text(node, "/spec/podCIDR").to_owned();
     match (first, single.is_empty()) {

@@ -117,6 +117,7 @@ fn default(volume: &mut Value) {
             path.entry("type").or_insert_with(|| "".into());
         }
     }
+
     if let Some(status) = child(volume, "status") {
         status.entry("phase").or_insert_with(|| PENDING.into());
     }

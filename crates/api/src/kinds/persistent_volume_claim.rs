@@ -128,19 +128,21 @@ fn prepare_update(new: &mut Value, old: &Value) {
 /// unsupported kind.
 fn drop_sources(spec: &mut Map, old: Option<&Value>) {
     let had = |field: &str| old.is_some_and(|old| old.get(field).is_some_and(Value::is_object));
-    let elsewhere = spec.get("dataSourceRef").is_some_and(|source| !text(source, "/namespace").is_empty());
-    if elsewhere && !had("dataSourceRef") {
+    let is_cross_namespace = spec.get("dataSourceRef").is_some_and(|source| !text(source, "/namespace").is_empty());
+    if is_cross_namespace && !had("dataSourceRef") {
         spec.remove("dataSourceRef");
     }
-    let newer = spec.get("dataSourceRef").is_some_and(Value::is_object);
-    if newer || had("dataSource") || had("dataSourceRef") {
+
+    let has_reference = spec.get("dataSourceRef").is_some_and(Value::is_object);
+    if has_reference || had("dataSource") || had("dataSourceRef") {
         return;
     }
-    let known = |source: &Value| {
+
+    let is_supported = |source: &Value| {
         let named = (text(source, "/apiGroup"), text(source, "/kind"));
         [("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot")].contains(&named)
     };
-    if !spec.get("dataSource").is_some_and(known) {
+    if !spec.get("dataSource").is_some_and(is_supported) {
         spec.remove("dataSource");
     }
 }

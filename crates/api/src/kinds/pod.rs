@@ -115,8 +115,9 @@ pub fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
     if let Some(claim) = volume.pointer("/persistentVolumeClaim/claimName").and_then(Value::as_str) {
         return Some(claim.to_owned());
     }
-    let made = volume.get("ephemeral").is_some_and(Value::is_object);
-    made.then(|| ephemeral_claim(meta::name(pod), text(volume, "/name")))
+
+    let is_ephemeral = volume.get("ephemeral").is_some_and(Value::is_object);
+    is_ephemeral.then(|| ephemeral_claim(meta::name(pod), text(volume, "/name")))
 }
 
 /// Returns the name of the claim generated for an ephemeral volume. See
@@ -182,6 +183,7 @@ fn prepare_create(pod: &mut Value, ctx: &Ctx) {
     if !super::read::items(pod, "/spec/schedulingGates").is_empty() {
         crate::condition::set_in(pod, GATED.to_json(), ctx.now);
     }
+
     app_armor::convert_annotations(pod);
     label_keys::merge(pod);
     meta::set_generation(pod, 1);
@@ -198,6 +200,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
             spec.entry(field).or_insert_with(|| known.clone());
         }
     }
+
     tolerations::carry_over(new, old);
     count_generation(new, old);
 }

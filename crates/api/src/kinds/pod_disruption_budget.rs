@@ -123,12 +123,14 @@ fn validate(budget: &Value, errors: &mut Errors) {
         let spec = budget.get("spec").cloned().unwrap_or_default();
         errors.invalid(&SPEC, spec, "minAvailable and maxUnavailable cannot be both set");
     }
+
     for field in ["minAvailable", "maxUnavailable"] {
         if let Some(value) = given(field) {
             percent::validate(value, &SPEC.child(field), errors);
             percent::validate_at_most_100(value, &SPEC.child(field), errors);
         }
     }
+
     if let Some(selector) = given("selector") {
         selector::validate(selector, &SPEC.child("selector"), errors);
     }
@@ -139,7 +141,9 @@ fn validate(budget: &Value, errors: &mut Errors) {
 
 fn validate_part(part: &str, new: &Value, _: &Value, errors: &mut Errors) {
     if part == "status" {
-        COUNTS.iter().for_each(|field| not_negative(new, &STATUS, field, errors));
+        for field in COUNTS {
+            not_negative(new, &STATUS, field, errors);
+        }
     }
 }
 
@@ -201,9 +205,11 @@ mod tests {
             let one = condition(budget).cloned().unwrap();
             (text(&one, "/reason").to_owned(), text(&one, "/lastTransitionTime").to_owned())
         };
+
         assert_eq!(at(&mut budget, 1, 0), ("SufficientPods".into(), "1970-01-01T00:00:00Z".into()));
         assert_eq!(at(&mut budget, 2, 9), ("SufficientPods".into(), "1970-01-01T00:00:00Z".into()));
         assert_eq!(at(&mut budget, 0, 9), ("InsufficientPods".into(), "1970-01-01T00:00:09Z".into()));
+
         set_failed(&mut budget, "why", Timestamp::UNIX_EPOCH);
         assert_eq!(text(condition(&budget).unwrap(), "/message"), "why");
         assert_eq!(items(&budget, "/status/conditions").len(), 1);
@@ -214,6 +220,7 @@ mod tests {
         let pod = json!({ "metadata": { "labels": { "app": "a" } } });
         let check =
             |selector: Value, expect| assert_eq!(selects(&json!({ "spec": { "selector": selector } }), &pod), expect);
+
         check(json!({}), true);
         check(Value::Null, false);
         check(json!({ "matchLabels": { "app": "a" } }), true);

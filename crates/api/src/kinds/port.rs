@@ -30,7 +30,10 @@ pub fn check_name(name: &str, required: bool, is_repeated: bool, path: &Path<'_>
         }
         return;
     }
-    names::dns1123_label(name).into_iter().for_each(|message| errors.invalid(path, name, message));
+
+    for message in names::dns1123_label(name) {
+        errors.invalid(path, name, message);
+    }
     if is_repeated {
         errors.duplicate(path, name);
     }
@@ -49,7 +52,9 @@ pub fn check_protocol(protocol: &str, path: &Path<'_>, errors: &mut Errors) {
 pub fn check_number_or_name(target: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
     match target {
         Some(Value::String(name)) => {
-            port_name(name).into_iter().for_each(|message| errors.invalid(path, name.as_str(), message));
+            for message in port_name(name) {
+                errors.invalid(path, name.as_str(), message);
+            }
         }
         other => check_number(other.and_then(Value::as_i64).unwrap_or_default(), path, errors),
     }
@@ -80,6 +85,8 @@ pub fn port_name(name: &str) -> Vec<String> {
 /// Checks that `appProtocol` is a qualified name.
 pub fn check_app_protocol(port: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(protocol) = port.get("appProtocol").and_then(Value::as_str) {
-        names::qualified_name(protocol).into_iter().for_each(|message| errors.invalid(path, protocol, message));
+        for message in names::qualified_name(protocol) {
+            errors.invalid(path, protocol, message);
+        }
     }
 }

@@ -113,6 +113,7 @@ fn validate(class: &Value, errors: &mut Errors) {
             Some(_) => return,
             None => format!("{name} is not a known system priority class"),
         };
+
         let message = format!(
             "priority class names with '{SYSTEM_PREFIX}' prefix are reserved for system use only. error: {why}"
         );
@@ -122,6 +123,7 @@ fn validate(class: &Value, errors: &mut Errors) {
         let why = format!("maximum allowed value of a user defined priority is {USER_VALUE_MAX}");
         errors.forbidden(&Path::new("value"), why);
     }
+
     match text(class, "/preemptionPolicy") {
         known if POLICIES.contains(&known) => {}
         other => errors.not_supported(&Path::new("preemptionPolicy"), other, POLICIES),

@@ -17,8 +17,11 @@ pub fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
         if after.starts_with('~') {
             break;
         }
-        (found, rest) = (fields.get(name)?, after);
+        found = fields.get(name)?;
+        rest = after;
     }
+
+    // Array indexes and escapes are left to the general lookup.
     found.pointer(rest)
 }
 
@@ -109,9 +112,12 @@ pub fn immutable_fields(new: &Value, old: &Value, fields: &[&str], errors: &mut 
     if !is_true(old, "/immutable") {
         return;
     }
+
     if !is_true(new, "/immutable") {
         errors.forbidden(&Path::new("immutable"), WHY);
     }
+
+    // An empty map equals an absent one.
     let content = |object: &Value, field: &str| {
         object.get(field).filter(|map| map.as_object().is_some_and(|map| !map.is_empty())).cloned()
     };

@@ -103,6 +103,7 @@ pub(super) fn validate_status(new: &Value, errors: &mut Errors) {
         "observedGeneration",
     ];
     const ABOVE: &str = "cannot be greater than status.replicas";
+
     let limits = [
         ("fullyLabeledReplicas", "replicas", ABOVE),
         ("readyReplicas", "replicas", ABOVE),

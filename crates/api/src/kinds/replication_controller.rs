@@ -57,6 +57,7 @@ const SUBRESOURCES: &[Subresource] =
 fn default(object: &mut Value) {
     fill(object, "replicas", 1);
     workload::default_template(object);
+
     let labels = object.pointer("/spec/template/metadata/labels").filter(|labels| labels.is_object()).cloned();
     let Some(labels) = labels else { return };
     let empty = |value: Option<&Value>| value.and_then(Value::as_object).is_none_or(api_json::Map::is_empty);
@@ -70,10 +71,12 @@ fn default(object: &mut Value) {
 
 fn validate(object: &Value, errors: &mut Errors) {
     not_negative(object, &SPEC, "minReadySeconds", errors);
+
     let selector = object.pointer("/spec/selector").and_then(Value::as_object);
     if selector.is_none_or(api_json::Map::is_empty) {
         errors.required(&SPEC.child("selector"), "");
     }
+
     not_negative(object, &SPEC, "replicas", errors);
     match object.pointer("/spec/template") {
         None | Some(Value::Null) => errors.required(&SPEC.child("template"), ""),

@@ -118,8 +118,8 @@ pub fn claim_of_pod<'a>(pod: &'a Value, pod_claim: &'a Value) -> Option<&'a str>
 pub fn claims_of_pod<'a>(pod: &'a Value) -> impl Iterator<Item = &'a str> {
     let name = |of: &'a Value| of.get("resourceClaimName").and_then(Value::as_str);
     let generated = super::read::indexed(items(pod, "/status/resourceClaimStatuses"), "/name");
-    let pod_claim = items(pod, "/spec/resourceClaims").iter();
-    pod_claim.filter_map(move |one| name(one).or_else(|| name(generated.get(text(one, "/name")).copied()?)))
+    let pod_claims = items(pod, "/spec/resourceClaims").iter();
+    pod_claims.filter_map(move |entry| name(entry).or_else(|| name(generated.get(text(entry, "/name")).copied()?)))
 }
 
 fn keep_spec(new: &Value, old: &Value, errors: &mut Errors) {
@@ -131,6 +131,7 @@ fn keep_spec(new: &Value, old: &Value, errors: &mut Errors) {
         super::read::child(claim_spec, "devices");
         spec
     });
+
     if after != before {
         errors.invalid(&Path::new("spec"), new["spec"].clone(), "field is immutable");
     }
@@ -152,26 +153,29 @@ fn remove_zero_counts(value: &mut Value) {
 
 /// Formats the State cell as kubectl does: `pending`, `allocated`, `reserved` and `deleted`.
 fn state(claim: &Value) -> String {
-    let mut all = Vec::new();
+    let mut states = Vec::new();
     if meta::is_being_deleted(claim) {
-        all.push("deleted");
+        states.push("deleted");
     }
+
     match claim.pointer("/status/allocation") {
-        Some(_) if items(claim, "/status/reservedFor").is_empty() => all.push("allocated"),
-        Some(_) => all.extend(["allocated", "reserved"]),
-        None if all.is_empty() => all.push("pending"),
+        Some(_) if items(claim, "/status/reservedFor").is_empty() => states.push("allocated"),
+        Some(_) => states.extend(["allocated", "reserved"]),
+        None if states.is_empty() => states.push("pending"),
         None => {}
     }
-    all.join(",")
+
+    states.join(",")
 }
 
 fn default(spec: Option<&mut Value>) {
     let requests = spec.and_then(|spec| spec.pointer_mut("/devices/requests")?.as_array_mut());
     for request in requests.into_iter().flatten() {
-        let exactly = request.get_mut("exactly").into_iter().collect::<Vec<_>>();
-        exactly.into_iter().for_each(default_count);
-        let others = request.get_mut("firstAvailable").and_then(Value::as_array_mut);
-        others.into_iter().flatten().for_each(default_count);
+        if let Some(exactly) = request.get_mut("exactly") {
+            default_count(exactly);
+        }
+        let alternatives = request.get_mut("firstAvailable").and_then(Value::as_array_mut);
+        alternatives.into_iter().flatten().for_each(default_count);
     }
 }
 
@@ -197,6 +201,7 @@ mod tests {
             let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
             assert_eq!(messages, expect, "{claim}");
         };
+
         let rule = |text: &str| json!([{ "cel": { "expression": text } }]);
         let of = |rule: Value| json!({ "name": "a", "exactly": { "deviceClassName": "gpu", "selectors": rule } });
         check(of(rule("device.driver == 'x'")), &[]);
@@ -207,6 +212,7 @@ mod tests {
             &[],
         );
         check(json!({ "name": "a" }), &["spec.devices.requests[0]"]);
+
         let exactly = |change: Value| {
             let mut all = json!({ "deviceClassName": "gpu" });
             all.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
@@ -214,10 +220,12 @@ mod tests {
         };
         check(exactly(json!({ "allocationMode": "All", "count": 1 })), &["spec.devices.requests[0].exactly.count"]);
         check(exactly(json!({ "allocationMode": "Some" })), &["spec.devices.requests[0].exactly.allocationMode"]);
+
         let tolerations = json!([{ "operator": "Exists", "value": "x" }, { "operator": "Equal", "effect": "No" }]);
         let list = "spec.devices.requests[0].exactly.tolerations";
         let wrong = [format!("{list}[0].value"), format!("{list}[1].effect")];
         check(exactly(json!({ "tolerations": tolerations })), &wrong.each_ref().map(String::as_str));
+
         let capacity = json!({ "requests": { "a/b/c": "1" } });
         check(exactly(json!({ "capacity": capacity })), &["spec.devices.requests[0].exactly.capacity.requests"]);
     }
@@ -254,15 +262,18 @@ mod tests {
             let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
             assert_eq!(messages, expect);
         };
+
         let pod = json!([{ "resource": "pods", "name": "p", "uid": "u" }]);
         check(json!({ "allocation": given("x"), "reservedFor": pod }), json!({}), &[]);
         check(json!({ "allocation": given("y") }), json!({ "allocation": given("x") }), &["status.allocation"]);
         check(json!({}), json!({ "allocation": given("x") }), &[]);
         check(json!({ "reservedFor": pod }), json!({}), &["status.reservedFor"]);
         check(json!({ "allocation": given("no_name") }), json!({}), &["status.allocation.devices.results[0].device"]);
+
         let devices = json!([{ "driver": "d", "pool": "p", "device": "x" }]);
         check(json!({ "allocation": given("x"), "devices": devices }), json!({ "allocation": given("x") }), &[]);
         check(json!({ "devices": devices }), json!({}), &["status.devices[0]"]);
+
         let mut freed = claim(json!({ "devices": devices }));
         status::drop_devices(&mut freed, &claim(json!({ "allocation": given("x"), "devices": devices })));
         assert_eq!(freed["status"], json!({}));

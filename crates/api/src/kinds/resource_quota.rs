@@ -98,6 +98,7 @@ fn plain_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
     let all = || quota.pointer("/spec/scopes").cloned().unwrap_or_default();
     let named: Vec<&str> = items(quota, "/spec/scopes").iter().filter_map(Value::as_str).collect();
     let mut seen = BTreeSet::new();
+
     for scope in &named {
         if errors.is_full() {
             return;
@@ -108,33 +109,41 @@ fn plain_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
             check_scope_resources(quota, scope, "/spec/scopes", path, errors);
         }
     }
-    conflicts(&named).for_each(|()| errors.invalid(path, all(), "conflicting scopes"));
+
+    for () in conflicts(&named) {
+        errors.invalid(path, all(), "conflicting scopes");
+    }
 }
 
 fn selected_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
     let list = "/spec/scopeSelector/matchExpressions";
-    let named: Vec<&str> = items(quota, list).iter().map(|one| text(one, "/scopeName")).collect();
+    let named: Vec<&str> = items(quota, list).iter().map(|expression| text(expression, "/scopeName")).collect();
     let mut seen = BTreeSet::new();
-    for one in items(quota, list) {
-        let scope = text(one, "/scopeName");
+
+    for expression in items(quota, list) {
+        let scope = text(expression, "/scopeName");
         if !SCOPES.contains(&scope) {
             errors.invalid(&path.child("scopeName"), scope, "unsupported scope");
         } else if seen.insert(scope) {
             check_scope_resources(quota, scope, "/spec/scopeSelector", path, errors);
         }
-        operator(scope, one, path, errors);
+        operator(scope, expression, path, errors);
     }
+
     let all = || quota.pointer(list).cloned().unwrap_or_default();
-    conflicts(&named).for_each(|()| errors.invalid(path, all(), "conflicting scopes"));
+    for () in conflicts(&named) {
+        errors.invalid(path, all(), "conflicting scopes");
+    }
 }
 
-fn operator(scope: &str, one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let operator = text(one, "/operator");
+fn operator(scope: &str, expression: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let operator = text(expression, "/operator");
     let field = path.child("operator");
     if SCOPES.contains(&scope) && !["PriorityClass", "VolumeAttributesClass"].contains(&scope) && operator != "Exists" {
         errors.invalid(&field, operator, "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity");
     }
-    let values = items(one, "/values");
+
+    let values = items(expression, "/values");
     match operator {
         "In" | "NotIn" if values.is_empty() => {
             let why = "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector";
@@ -223,6 +232,7 @@ mod tests {
             json!({ "scopes": ["BestEffort", "NotBestEffort"] }),
             &[r#"spec.scopes: Invalid value: ["BestEffort","NotBestEffort"]: conflicting scopes"#],
         );
+
         let select = |operator: &str, values: Value| {
             json!({ "scopeSelector": { "matchExpressions": [
                 { "scopeName": "PriorityClass", "operator": operator, "values": values }

@@ -85,6 +85,7 @@ fn stamp_taints(slice: &mut Value, ctx: &Ctx) {
 fn validate(slice: &Value, errors: &mut Errors) {
     let spec = &slice["spec"];
     driver(text(spec, "/driver"), &SPEC.child("driver"), errors);
+
     let path = SPEC.child("pool");
     pool(text(spec, "/pool/name"), &path.child("name"), errors);
     let number = |field: &str| spec["pool"][field].as_i64().unwrap_or_default();
@@ -94,12 +95,14 @@ fn validate(slice: &Value, errors: &mut Errors) {
     if number("generation") < 0 {
         errors.invalid(&path.child("generation"), number("generation"), "must be greater than or equal to zero");
     }
+
     if let Some(selector) = spec.get("nodeSelector").filter(|selector| items(selector, "/nodeSelectorTerms").len() != 1)
     {
         let path = SPEC.child("nodeSelector");
         let terms = selector["nodeSelectorTerms"].clone();
         errors.invalid(&path.child("nodeSelectorTerms"), terms, "must have exactly one node selector term");
     }
+
     let why = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
     match node_selection(spec, &["allNodes", "perDeviceNodeSelection"], &SPEC, errors).as_slice() {
         [] => errors.required(&SPEC, why),
@@ -109,24 +112,32 @@ fn validate(slice: &Value, errors: &mut Errors) {
             errors.invalid(&SPEC, given, format!("{why}, but multiple fields are set"));
         }
     }
+
     if spec.get("sharedCounters").is_some() && spec.get("devices").is_some() {
         errors.invalid(&SPEC, "", "only one of `sharedCounters` or `devices` is allowed");
     }
+
     devices(spec, errors);
 }
 
 fn devices(spec: &Value, errors: &mut Errors) {
     let path = SPEC.child("devices");
     let all = items(spec, "/devices");
-    let is_rich = |one: &Value| !items(one, "/taints").is_empty() || !items(one, "/consumesCounters").is_empty();
-    let most = DEVICES_MAX[usize::from(all.iter().any(is_rich))];
+    let is_rich = |entry: &Value| !items(entry, "/taints").is_empty() || !items(entry, "/consumesCounters").is_empty();
+    let max_devices = DEVICES_MAX[usize::from(all.iter().any(is_rich))];
     let per_device = spec["perDeviceNodeSelection"] == true;
-    let all = bounded(all, most, &path, errors);
-    all.iter().enumerate().for_each(|(index, one)| device::validate(one, per_device, &path.index(index), errors));
-    distinct(all.iter().map(|one| text(one, "/name")), &path, errors);
+
+    let all = bounded(all, max_devices, &path, errors);
+    for (index, entry) in all.iter().enumerate() {
+        device::validate(entry, per_device, &path.index(index), errors);
+    }
+    distinct(all.iter().map(|entry| text(entry, "/name")), &path, errors);
+
     let path = SPEC.child("sharedCounters");
     let sets = bounded(items(spec, "/sharedCounters"), SETS_MAX, &path, errors);
-    sets.iter().enumerate().for_each(|(index, set)| device::counters(set, "name", &path.index(index), errors));
+    for (index, set) in sets.iter().enumerate() {
+        device::counters(set, "name", &path.index(index), errors);
+    }
     distinct(sets.iter().map(|set| text(set, "/name")), &path, errors);
 }
 
@@ -136,18 +147,19 @@ fn node_selection(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Erro
     let mut given = Vec::new();
     if let Some(name) = of.get("nodeName").and_then(Value::as_str) {
         let path = path.child("nodeName");
-        match name.is_empty() {
-            true => errors.invalid(&path, "", "must be either unset or set to a non-empty string"),
-            false => {
-                names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&path, name, why));
-                given.push("`nodeName`".to_owned());
-            }
+        if name.is_empty() {
+            errors.invalid(&path, "", "must be either unset or set to a non-empty string");
+        } else {
+            names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&path, name, why));
+            given.push("`nodeName`".to_owned());
         }
     }
+
     if let Some(selector) = of.get("nodeSelector") {
         given.push("`nodeSelector`".to_owned());
         node_selector(selector, &path.child("nodeSelector"), errors);
     }
+
     for field in flags {
         match of.get(*field) {
             None => {}
@@ -155,6 +167,7 @@ fn node_selection(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Erro
             Some(_) => errors.invalid(&path.child(field), false, "must be either unset or set to true"),
         }
     }
+
     given
 }
 
@@ -181,6 +194,7 @@ mod tests {
         let pool = json!({ "name": "a/b", "generation": 1, "resourceSliceCount": 1 });
         let mut slice = json!({ "spec": { "driver": "d.io", "pool": pool } });
         crate::patch::merge(&mut slice, json!({ "spec": change }).to_string().as_bytes()).unwrap();
+
         let mut errors = Errors::new();
         validate(&slice, &mut errors);
         let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
@@ -198,6 +212,7 @@ mod tests {
         check(json!({ "nodeName": "n", "allNodes": true }), &["{`nodeName`, `allNodes`}"]);
         check(json!({ "allNodes": false }), &["must be either unset or set to true", "Required value"]);
         check(json!({ "nodeName": "n", "pool": { "name": "_" } }), &["spec.pool.name: Invalid value"]);
+
         let per_device = |device: Value| json!({ "perDeviceNodeSelection": true, "devices": [device] });
         check(per_device(json!({ "name": "x", "allNodes": true })), &[]);
         check(per_device(json!({ "name": "x" })), &["spec.devices[0]: Required value"]);
@@ -214,6 +229,7 @@ mod tests {
         check(attributes(json!({ "string": "x".repeat(65) })), &["Too long"]);
         check(with(json!({ "name": "x", "attributes": { "a/b/c": { "int": 1 } } })), &["more than one slash"]);
         check(json!({ "nodeName": "n", "devices": [{ "name": "x" }, { "name": "x" }] }), &["Duplicate value"]);
+
         let policy = |policy: Value, shared: bool| {
             let capacity = json!({ "c": { "value": "10", "requestPolicy": policy } });
             with(json!({ "name": "x", "allowMultipleAllocations": shared, "capacity": capacity }))

@@ -39,9 +39,13 @@ pub static RUNTIME_CLASS: Kind = Kind {
 
 fn validate(class: &Value, errors: &mut Errors) {
     let handler = text(class, "/handler");
-    names::dns1123_label(handler).into_iter().for_each(|why| errors.invalid(&Path::new("handler"), handler, why));
+    for why in names::dns1123_label(handler) {
+        errors.invalid(&Path::new("handler"), handler, why);
+    }
+
     let overhead = Path::new("overhead");
     amounts(entries(class, "/overhead/podFixed"), container_name, &overhead.child("limits"), errors);
+
     let scheduling = Path::new("scheduling");
     let labels = class.pointer("/scheduling/nodeSelector").and_then(Value::as_object);
     object_meta::check_labels(labels, &scheduling.child("nodeSelector"), errors);
@@ -62,9 +66,11 @@ mod tests {
             let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
             assert_eq!(messages, expect, "{class}");
         };
+
         check(json!({ "handler": "runsc", "overhead": { "podFixed": { "cpu": "250m" } } }), &[]);
         check(json!({ "handler": "A b" }), &["handler"]);
         check(json!({ "handler": "x", "overhead": { "podFixed": { "cpu": "-1" } } }), &["overhead.limits[cpu]"]);
+
         let off = json!({ "nodeSelector": { "a b": "c" }, "tolerations": [{ "operator": "Equal" }] });
         check(
             json!({ "handler": "x", "scheduling": off }),

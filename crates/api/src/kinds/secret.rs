@@ -55,6 +55,7 @@ fn default(object: &mut Value) {
     if text(object, "/type").is_empty() && object.is_object() {
         object["type"] = "Opaque".into();
     }
+
     let plain = object.as_object_mut().and_then(|fields| fields.remove("stringData"));
     let Some(plain) = plain.as_ref().and_then(Value::as_object).filter(|plain| !plain.is_empty()) else { return };
     let Some(data) = child(object, "data") else { return };
@@ -72,9 +73,11 @@ fn validate(object: &Value, errors: &mut Errors) {
         }
         total += base64_length(value);
     }
+
     if total > DATA_MAX {
         errors.too_long(&DATA_PATH, DATA_MAX);
     }
+
     validate_type(object, errors);
 }
 
@@ -107,6 +110,7 @@ fn check_json(object: &Value, key: &str, errors: &mut Errors) {
         // The parser's message could leak the secret.
         Err(_) => "invalid JSON".to_owned(),
     };
+
     errors.invalid(&DATA_PATH.key(key), REDACTED, why);
 }
 

@@ -88,14 +88,16 @@ fn validate(range: &Value, errors: &mut Errors) {
         let why = "may only hold up to 2 values";
         return errors.invalid(&path, ranges.to_vec(), why);
     }
+
     for (index, range) in ranges.iter().filter_map(Value::as_str).enumerate() {
         if let Err(why) = crate::address::range(range) {
             errors.invalid(&path.index(index), range, why);
         }
     }
-    let six = |range: &Value| range.as_str().unwrap_or_default().contains(':');
+
+    let is_ipv6 = |range: &Value| range.as_str().unwrap_or_default().contains(':');
     if let [first, second] = ranges
-        && six(first) == six(second)
+        && is_ipv6(first) == is_ipv6(second)
     {
         errors.invalid(
             &path,
@@ -109,13 +111,15 @@ fn validate(range: &Value, errors: &mut Errors) {
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     const WHY: &str = "field is immutable";
     let path = SPEC.child("cidrs");
-    let is = ranges(new);
-    let was = ranges(old);
-    if is.len() != was.len() && (was.len(), is.len()) != (1, 2) {
+    let after = ranges(new);
+    let before = ranges(old);
+
+    if after.len() != before.len() && (before.len(), after.len()) != (1, 2) {
         return errors.invalid(&path, items(new, "/spec/cidrs").to_vec(), WHY);
     }
-    for (index, (is, _)) in is.iter().zip(was).enumerate().filter(|(_, (is, was))| *is != was) {
-        errors.invalid(&path.index(index), *is, WHY);
+
+    for (index, (after, _)) in after.iter().zip(before).enumerate().filter(|(_, (after, before))| *after != before) {
+        errors.invalid(&path.index(index), *after, WHY);
     }
 }
 
@@ -135,6 +139,7 @@ mod tests {
             let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
             assert_eq!(messages, expect, "{old:?} {new:?}");
         };
+
         let four = "10.43.0.0/16";
         let six = "fd00:43::/112";
         check(&[four], &[four], &[]);

@@ -78,15 +78,18 @@ fn default(object: &mut Value) {
     fill(object, "updateStrategy", json!({}));
     fill(object, "persistentVolumeClaimRetentionPolicy", json!({}));
     workload::default_template(object);
+
     let Some(spec) = object.get_mut("spec") else { return };
     if let Some(strategy) = spec.get_mut("updateStrategy") {
         default_strategy(strategy);
     }
+
     if let Some(policy) = child(spec, "persistentVolumeClaimRetentionPolicy") {
         for field in ["whenDeleted", "whenScaled"] {
             policy.entry(field).or_insert_with(|| "Retain".into());
         }
     }
+
     let claims = spec.get_mut("volumeClaimTemplates").and_then(Value::as_array_mut);
     claims.into_iter().flatten().for_each(default_claim);
 }
@@ -126,9 +129,9 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
 /// gate is off, so manifests with any value work there.
 #[must_use]
 pub fn max_unavailable(set: &Value) -> Option<&Value> {
-    set.pointer(MAX_UNAVAILABLE).filter(|most| {
-        let number = percent::plain(most);
-        number > 0 && (most.is_number() || number <= 100)
+    set.pointer(MAX_UNAVAILABLE).filter(|value| {
+        let number = percent::plain(value);
+        number > 0 && (value.is_number() || number <= 100)
     })
 }
 
@@ -138,16 +141,19 @@ fn warnings(object: &Value) -> Vec<String> {
         let why = "ignored, because it is not a positive number or a percentage from 1% to 100%";
         messages.push(format!("spec.updateStrategy.rollingUpdate.maxUnavailable: {why}"));
     }
+
     let list = workload::SPEC.child("volumeClaimTemplates");
     for (index, claim) in items(object, "/spec/volumeClaimTemplates").iter().enumerate() {
         if let Some(spec) = claim.get("spec") {
             persistent_volume_claim::spec_warnings(spec, &list.index(index), &mut messages);
         }
     }
+
     if workload::count(object, "/spec/revisionHistoryLimit") < 0 {
         let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
         messages.push(format!("spec.revisionHistoryLimit: {why}"));
     }
+
     messages
 }
 

@@ -164,12 +164,13 @@ fn warnings(class: &Value) -> Vec<String> {
     for (index, term) in items(class, "/allowedTopologies").iter().enumerate() {
         let path = root.index(index);
         let list = path.child("matchLabelExpressions");
-        for (index, one) in items(term, "/matchLabelExpressions").iter().enumerate() {
-            for (_, since, now) in RENAMED.iter().filter(|(label, ..)| text(one, "/key") == *label) {
-                messages.push(format!("{}: deprecated since {since}; use {now:?} instead", list.index(index)));
+        for (index, expression) in items(term, "/matchLabelExpressions").iter().enumerate() {
+            for (_, since, replacement) in RENAMED.iter().filter(|(label, ..)| text(expression, "/key") == *label) {
+                messages.push(format!("{}: deprecated since {since}; use {replacement:?} instead", list.index(index)));
             }
         }
     }
+
     messages
 }
 

@@ -82,6 +82,7 @@ fn validates_config_map_keys_and_size() {
     let big = "x".repeat(1024 * 1024);
     validate(kind, json!({ "data": { "a": big } }), &[]);
     validate(kind, json!({ "data": { "a": big, "b": "x" } }), &["[]: Too long: may not be more than 1048576 bytes"]);
+
     let frozen = json!({ "immutable": true, "data": { "a": "1" } });
     update(kind, frozen.clone(), frozen.clone(), &[]);
     update(
@@ -101,6 +102,7 @@ fn secrets_require_keys_of_their_type() {
     let mut object = json!({ "stringData": { "a": "hi" } });
     (kind.hooks.default)(&mut object);
     assert_eq!(object, json!({ "type": "Opaque", "data": { "a": "aGk=" } }));
+
     validate(
         kind,
         json!({ "type": "kubernetes.io/tls" }),
@@ -113,6 +115,7 @@ fn secrets_require_keys_of_their_type() {
         json!({ "type": "kubernetes.io/dockerconfigjson", "stringData": { ".dockerconfigjson": "{" } }),
         &[r#"data[.dockerconfigjson]: Invalid value: "<secret contents redacted>": unexpected end of JSON input"#],
     );
+
     let config = |text: &str| json!({ "type": "kubernetes.io/dockercfg", "stringData": { ".dockercfg": text } });
     let messages = |why: &str| format!(r#"data[.dockercfg]: Invalid value: "<secret contents redacted>": {why}"#);
     validate(kind, config(r#"{ "anything": 1 }"#), &[]);
@@ -120,6 +123,7 @@ fn secrets_require_keys_of_their_type() {
     let list = messages("json: cannot unmarshal array into Go value of type map[string]interface {}");
     validate(kind, config("[]"), &[&list]);
     validate(kind, config("{no}"), &[&messages("invalid JSON")]);
+
     update(kind, json!({ "type": "a" }), json!({ "type": "b" }), &[r#"type: Invalid value: "b": field is immutable"#]);
 }
 
@@ -135,6 +139,7 @@ fn validates_roles_and_bindings() {
             "rules[1].resources: Required value: resource rules must supply at least one resource",
         ],
     );
+
     let role = json!({ "kind": "ClusterRole", "name": "r" });
     let subjects = json!([{ "kind": "User", "name": "u" }, { "kind": "ServiceAccount", "name": "s" }]);
     validate(&rbac::ROLE_BINDING, json!({ "roleRef": role, "subjects": subjects }), &[]);
@@ -167,6 +172,7 @@ fn new_namespace_is_active_with_finalizer() {
         json!({ "metadata": { "name": "a", "labels": { "kubernetes.io/metadata.name": "a" } },
         "spec": { "finalizers": ["kubernetes"] }, "status": { "phase": "Active" } })
     );
+
     validate(
         kind,
         json!({ "spec": { "finalizers": ["x"] } }),
@@ -198,6 +204,7 @@ fn validates_leases_and_keeps_coordinated_fields() {
             "spec.leaseTransitions: Invalid value: -1: must be greater than or equal to 0",
         ],
     );
+
     let lease = |strategy: &str| json!({ "spec": { "strategy": strategy, "preferredHolder": "a" } });
     validate(kind, lease("OldestEmulationVersion"), &[]);
     validate(kind, lease("example.com/mine"), &[]);
@@ -211,10 +218,12 @@ fn validates_leases_and_keeps_coordinated_fields() {
         json!({ "spec": { "preferredHolder": "a" } }),
         &["spec.preferredHolder: Forbidden: may only be specified if `strategy` is defined"],
     );
+
     let now = "2026-01-01T00:10:00Z".parse().expect("a time");
     let mut made = lease("OldestEmulationVersion");
     (kind.hooks.prepare_create)(&mut made, &Ctx { now });
     assert_eq!(made, json!({ "spec": {} }));
+
     let mut changed = lease("example.com/mine");
     (kind.hooks.prepare_update)(&mut changed, &lease("OldestEmulationVersion"));
     assert_eq!(changed, lease("example.com/mine"));
@@ -227,6 +236,7 @@ fn events_are_the_same_in_both_versions() {
     let mut object = served.clone();
     event::EVENT.to_storage(&mut object);
     assert_eq!(object, json!({ "apiVersion": "v1", "involvedObject": { "kind": "Pod" }, "message": "n", "count": 2 }));
+
     event::EVENT.from_storage(&mut object);
     assert_eq!(object, served);
 }
@@ -237,6 +247,7 @@ fn events_serialize_unset_times() {
     event::EVENT.default(&mut event);
     event::EVENT.to_storage(&mut event);
     assert_eq!((event.get("lastTimestamp"), event.get("firstTimestamp")), (Some(&Value::Null), Some(&Value::Null)));
+
     event::CORE_EVENT.default(&mut event);
     assert_eq!((&event["eventTime"], &event["source"]), (&json!("2026-01-01T00:00:00.000000Z"), &json!({})));
 }
@@ -248,11 +259,13 @@ fn table_matches_kubectl() {
         let cells: Vec<Value> = kind.columns.iter().map(|column| (column.cell)(&object, now)).collect();
         assert_eq!(Value::from(cells), expect);
     };
+
     let meta = json!({ "name": "x", "creationTimestamp": "2026-01-01T00:00:00Z" });
     check(&config_map::CONFIG_MAP, json!({ "metadata": meta, "data": { "a": "" } }), json!(["x", 1, "10m"]));
     check(&service_account::SERVICE_ACCOUNT, json!({ "metadata": meta }), json!(["x", "10m"]));
     let parent = json!({ "parentRef": { "resource": "nodes", "name": "a" } });
     check(&ip_address::IP_ADDRESS, json!({ "metadata": meta, "spec": parent }), json!(["x", "nodes/a"]));
+
     let binding = by_kind("admissionregistration.k8s.io", "v1", "ValidatingAdmissionPolicyBinding").expect("built in");
     for (reference, cell) in
         [(json!({ "name": "a" }), "*/a"), (json!({ "selector": { "matchLabels": { "a": "b" } } }), "a=b")]
@@ -294,11 +307,13 @@ fn columns_match_upstream() {
         let columns: Vec<(&str, &str)> = kind.columns.iter().map(|column| (column.name, column.r#type)).collect();
         assert_eq!(columns, expect, "{}", kind.kind);
     };
+
     let created = &[("Name", "string"), ("Created At", "date")];
     check(&limit_range::LIMIT_RANGE, created);
     check(&csi_storage_capacity::CSI_STORAGE_CAPACITY, created);
     check(&ip_address::IP_ADDRESS, &[("Name", "string"), ("ParentRef", "string")]);
     check(&webhook_configuration::MUTATING, &[("Name", "string"), ("Webhooks", "integer"), ("Age", "string")]);
+
     let templates = ["Name", "Containers", "Images", "Pod Labels"].map(|name| (name, "string"));
     check(&pod_template::POD_TEMPLATE, &templates);
     let scalers =
@@ -310,6 +325,7 @@ fn columns_match_upstream() {
 fn rejected_fields(kind: &Kind, mut object: Value) -> Vec<String> {
     kind.conform(&mut object).expect("the object has the right types");
     kind.default(&mut object);
+
     let mut errors = Errors::new();
     kind.validate(&object, None, &mut errors);
     errors.0.into_iter().map(|error| error.field).collect()
@@ -330,6 +346,7 @@ fn validates_status_written_by_other_controllers() {
         (policy, warning, "typeChecking.expressionWarnings[0].fieldRef"),
         (crd, json!({ "acceptedNames": { "kind": "", "plural": "Tabs" } }), "acceptedNames.plural"),
     ];
+
     for (kind, status, field) in rows {
         let mut found = rejected_fields(kind, json!({ "status": status }));
         found.retain(|field| field.starts_with("status"));

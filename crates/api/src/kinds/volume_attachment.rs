@@ -31,22 +31,29 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
     storage: Some(Storage { prefix: "storage.k8s.io/volumeattachments", other: None }),
     indexes: &[
         Index { name: OWNER_INDEX, values: owner_uids },
-        Index { name: BY_VOLUME, values: |one| vec![text(one, "/spec/source/persistentVolumeName").to_owned()] },
-        Index { name: BY_NODE, values: |one| vec![text(one, "/spec/nodeName").to_owned()] },
+        Index {
+            name: BY_VOLUME,
+            values: |attachment| vec![text(attachment, "/spec/source/persistentVolumeName").to_owned()],
+        },
+        Index { name: BY_NODE, values: |attachment| vec![text(attachment, "/spec/nodeName").to_owned()] },
     ],
     columns: &[
         NAME,
         Column {
             format: "name",
-            ..Column::text("Attacher", "The driver that attaches the volume.", 0, |one, _| {
-                text(one, "/spec/attacher").into()
+            ..Column::text("Attacher", "The driver that attaches the volume.", 0, |attachment, _| {
+                text(attachment, "/spec/attacher").into()
             })
         },
-        Column::text("PV", "The PersistentVolume to attach.", 0, |one, _| {
-            text(one, "/spec/source/persistentVolumeName").into()
+        Column::text("PV", "The PersistentVolume to attach.", 0, |attachment, _| {
+            text(attachment, "/spec/source/persistentVolumeName").into()
         }),
-        Column::text("Node", "The node to attach the volume to.", 0, |one, _| text(one, "/spec/nodeName").into()),
-        Column::flag("Attached", "Whether the volume is attached.", |one, _| is_true(one, "/status/attached").into()),
+        Column::text("Node", "The node to attach the volume to.", 0, |attachment, _| {
+            text(attachment, "/spec/nodeName").into()
+        }),
+        Column::flag("Attached", "Whether the volume is attached.", |attachment, _| {
+            is_true(attachment, "/status/attached").into()
+        }),
         AGE,
     ],
     hooks: Hooks {
@@ -78,6 +85,7 @@ fn prepare_create(attachment: &mut Value, _: &Ctx) {
 
 fn validate(attachment: &Value, errors: &mut Errors) {
     driver(text(attachment, "/spec/attacher"), &SPEC.child("attacher"), errors);
+
     let path = SPEC.child("source");
     let inline = attachment.pointer("/spec/source/inlineVolumeSpec").is_some();
     match (inline, attachment.pointer("/spec/source/persistentVolumeName").and_then(Value::as_str)) {
@@ -92,14 +100,20 @@ fn validate(attachment: &Value, errors: &mut Errors) {
         }
         (_, Some(name)) => {
             let path = path.child("persistentVolumeName");
-            names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&path, name, why));
+            for why in names::dns1123_subdomain(name) {
+                errors.invalid(&path, name, why);
+            }
         }
         (true, None) => {}
     }
+
     let node = text(attachment, "/spec/nodeName");
-    names::dns1123_subdomain(node).into_iter().for_each(|why| errors.invalid(&SPEC.child("nodeName"), node, why));
-    let noted = entries(attachment, "/status/attachmentMetadata");
-    let bytes: usize = noted.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum();
+    for why in names::dns1123_subdomain(node) {
+        errors.invalid(&SPEC.child("nodeName"), node, why);
+    }
+
+    let metadata = entries(attachment, "/status/attachmentMetadata");
+    let bytes: usize = metadata.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum();
     if bytes > METADATA_MAX {
         errors.too_long(&Path::new("status").child("attachmentMetadata"), METADATA_MAX);
     }

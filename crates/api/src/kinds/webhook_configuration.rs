@@ -83,6 +83,7 @@ fn default(object: &mut Value) {
     let mutates = meta::kind(object) == MUTATING.kind;
     for webhook in object.get_mut("webhooks").and_then(Value::as_array_mut).into_iter().flatten() {
         let Some(fields) = webhook.as_object_mut() else { continue };
+
         let mut set = |field: &str, value: Value| _ = fields.entry(field).or_insert(value);
         set("failurePolicy", "Fail".into());
         set("matchPolicy", "Equivalent".into());
@@ -92,11 +93,13 @@ fn default(object: &mut Value) {
         if mutates {
             set("reinvocationPolicy", "Never".into());
         }
+
         for rule in fields.get_mut("rules").and_then(Value::as_array_mut).into_iter().flatten() {
             if let Some(rule) = rule.as_object_mut() {
                 rule.entry("scope").or_insert_with(|| "*".into());
             }
         }
+
         if let Some(service) = webhook.pointer_mut("/clientConfig/service").and_then(Value::as_object_mut) {
             service.entry("port").or_insert_with(|| 443.into());
         }
@@ -115,13 +118,16 @@ fn validate_ratcheted(object: &Value, errors: &mut Errors) {
         if let Some(policy) = webhook["reinvocationPolicy"].as_str().filter(|policy| !POLICIES.contains(policy)) {
             errors.not_supported(&path.child("reinvocationPolicy"), policy, POLICIES);
         }
+
         let path = path.child("admissionReviewVersions");
         let mut seen = BTreeSet::new();
         for (index, version) in items(webhook, "/admissionReviewVersions").iter().filter_map(Value::as_str).enumerate()
         {
-            let wrong =
+            let problems =
                 if seen.insert(version) { names::dns1035_label(version) } else { vec!["duplicate version".to_owned()] };
-            wrong.into_iter().for_each(|why| errors.invalid(&path.index(index), version, why));
+            for why in problems {
+                errors.invalid(&path.index(index), version, why);
+            }
         }
     }
 }
@@ -134,11 +140,11 @@ fn prepare_update(new: &mut Value, old: &Value) {
 
 fn validate(object: &Value, errors: &mut Errors) {
     let parent = Path::new("webhooks");
-    let mut known = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for (index, webhook) in items(object, "/webhooks").iter().enumerate() {
         let path = parent.index(index);
         let name = text(webhook, "/name");
-        if !known.insert(name) {
+        if !seen.insert(name) {
             errors.duplicate(&path.child("name"), name);
         }
         check(webhook, &path, errors);
@@ -147,14 +153,15 @@ fn validate(object: &Value, errors: &mut Errors) {
 
 fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
     let name = text(webhook, "/name");
-    let wrong = names::dns1123_subdomain(name);
+    let problems = names::dns1123_subdomain(name);
     if name.is_empty() {
         errors.required(&path.child("name"), "");
-    } else if !wrong.is_empty() {
-        errors.invalid(&path.child("name"), name, wrong.join(","));
+    } else if !problems.is_empty() {
+        errors.invalid(&path.child("name"), name, problems.join(","));
     } else if name.split('.').count() < 3 {
         errors.invalid(&path.child("name"), name, "should be a domain with at least three segments separated by dots");
     }
+
     let one_of = |field: &str, allowed: &[&str], errors: &mut Errors| {
         let given = webhook.get(field).and_then(Value::as_str).unwrap_or_default();
         if given.is_empty() {
@@ -166,11 +173,13 @@ fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
     one_of("sideEffects", &["None", "NoneOnDryRun"], errors);
     one_of("failurePolicy", &["Fail", "Ignore"], errors);
     one_of("matchPolicy", &["Equivalent", "Exact"], errors);
+
     let seconds = webhook.get("timeoutSeconds").and_then(Value::as_i64).unwrap_or_default();
     if !(1..=TIMEOUT_MAX).contains(&seconds) {
         let why = format!("the timeout value must be between 1 and {TIMEOUT_MAX} seconds");
         errors.invalid(&path.child("timeoutSeconds"), seconds, why);
     }
+
     let versions = items(webhook, "/admissionReviewVersions");
     if versions.is_empty() {
         errors.required(&path.child("admissionReviewVersions"), "must specify one of v1, v1beta1");
@@ -178,11 +187,13 @@ fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
         let why = "must include at least one of v1, v1beta1";
         errors.invalid(&path.child("admissionReviewVersions"), Value::from(versions), why);
     }
+
     for field in ["namespaceSelector", "objectSelector"] {
-        if let Some(one) = webhook.get(field) {
-            selector::validate(one, &path.child(field), errors);
+        if let Some(label_selector) = webhook.get(field) {
+            selector::validate(label_selector, &path.child(field), errors);
         }
     }
+
     let conditions = path.child("matchConditions");
     expression::conditions(
         items(webhook, "/matchConditions"),
@@ -190,7 +201,9 @@ fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
         &conditions,
         errors,
     );
+
     parts::client(&webhook["clientConfig"], &path.child("clientConfig"), errors);
+
     let rules = path.child("rules");
     for (index, rule) in items(webhook, "/rules").iter().enumerate() {
         parts::rule(rule, &rules.index(index), errors);
@@ -218,18 +231,22 @@ mod tests {
             validate(&object, &mut errors);
             assert_eq!(errors.0.iter().map(|error| error.field.as_str()).collect::<Vec<_>>(), expect, "{change}");
         };
+
         check(json!({}), &[]);
         check(json!({ "name": "a" }), &["webhooks[0].name"]);
         check(json!({ "sideEffects": "Some" }), &["webhooks[0].sideEffects"]);
         check(json!({ "timeoutSeconds": 31 }), &["webhooks[0].timeoutSeconds"]);
         check(json!({ "admissionReviewVersions": ["v2"] }), &["webhooks[0].admissionReviewVersions"]);
+
         let condition = json!({ "name": "a", "expression": "object." });
         check(json!({ "matchConditions": [condition] }), &["webhooks[0].matchConditions[0].expression"]);
         check(json!({ "clientConfig": {} }), &["webhooks[0].clientConfig"]);
         check(json!({ "clientConfig": { "url": "http://a" } }), &["webhooks[0].clientConfig.url"]);
+
         let rule =
             json!({ "operations": ["*", "CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"] });
         check(json!({ "rules": [rule] }), &["webhooks[0].rules[0].operations"]);
+
         let selector = json!({ "matchExpressions": [{ "key": "a", "operator": "Is" }] });
         let at = "webhooks[0].objectSelector.matchExpressions[0].operator";
         check(json!({ "objectSelector": selector }), &[at]);

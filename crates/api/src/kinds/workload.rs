@@ -62,11 +62,11 @@ pub(super) fn warnings(object: &Value) -> Vec<String> {
 pub fn selector(object: &Value) -> selector::Labels {
     let selector = object.pointer("/spec/selector").unwrap_or(&Value::Null);
     let labels = selector.as_object().filter(|labels| !labels.is_empty() && labels.values().all(Value::is_string));
-    let read = match labels {
+    let parsed = match labels {
         Some(labels) => selector::Labels::from_object(&json!({ "matchLabels": labels })),
         None => selector::Labels::from_object(selector),
     };
-    read.unwrap_or_else(|_| selector::Labels::nothing())
+    parsed.unwrap_or_else(|_| selector::Labels::nothing())
 }
 
 fn containers(object: &Value, field: &str) -> String {
@@ -157,8 +157,9 @@ pub(super) fn validate_pods(object: &Value, messages: &SelectorMessages, errors:
             }
         }
     }
-    let read = raw_selector.map_or(Ok(selector::Labels::nothing()), selector::Labels::from_object);
-    match (read, messages.invalid) {
+
+    let parsed = raw_selector.map_or(Ok(selector::Labels::nothing()), selector::Labels::from_object);
+    match (parsed, messages.invalid) {
         (Ok(selector), _) => validate_template(object, &selector, messages.kind, errors),
         (Err(_), None) => validate_template(object, &selector::Labels::everything(), messages.kind, errors),
         (Err(_), Some(why)) => errors.invalid(&at, raw_selector.cloned().unwrap_or_default(), why),
@@ -176,13 +177,16 @@ pub(super) fn validate_template(object: &Value, selector: &selector::Labels, kin
     let at = SPEC.child("template");
     let empty = json!({});
     let template = object.pointer("/spec/template").unwrap_or(&empty);
+
     let labels: Vec<(&str, &str)> = meta::labels(template).collect();
     if !selector.is_everything() && !selector.matches(&labels) {
-        let own = template.pointer("/metadata/labels").cloned().unwrap_or_default();
+        let template_labels = template.pointer("/metadata/labels").cloned().unwrap_or_default();
         let why = "`selector` does not match template `labels`";
-        errors.invalid(&at.child("metadata").child("labels"), own, why);
+        errors.invalid(&at.child("metadata").child("labels"), template_labels, why);
     }
+
     template::validate(template, &at, errors);
+
     let spec = at.child("spec");
     let policy = text(template, "/spec/restartPolicy");
     if policy != "Always" {
@@ -208,6 +212,7 @@ pub(super) fn validate_counts(object: &Value, counts: &[&str], limits: &[(&str, 
     for count in counts {
         not_negative(object, &STATUS, count, errors);
     }
+
     for (field, limit, why) in limits {
         let of = |field: &str| count(object, &format!("/status/{field}"));
         if of(field) > of(limit) {

@@ -125,17 +125,18 @@ impl Set {
     /// Returns the paths that are not in `other`. Removing a path does not remove the paths below it.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
-        let mut left = self.clone();
+        let mut remaining = self.clone();
         for element in self.common(other) {
             let ours = self.entry(element);
             let theirs = other.entry(element);
             let entry = Entry { member: ours.member && !theirs.member, below: ours.below.difference(&theirs.below) };
             if entry.member != ours.member || !entry.below.0.is_same(&ours.below.0) {
-                left.0.remove(element);
-                left.attach(element, entry);
+                remaining.0.remove(element);
+                remaining.attach(element, entry);
             }
         }
-        left
+
+        remaining
     }
 
     /// Returns the intersection of two sets.
@@ -148,6 +149,7 @@ impl Set {
             let below = ours.below.intersection(&theirs.below);
             both.attach(element, Entry { member: ours.member && theirs.member, below });
         }
+
         both
     }
 
@@ -177,6 +179,7 @@ impl Set {
             path.pop();
             mapped.attach(element, Entry { member, below });
         }
+
         mapped
     }
 
@@ -197,6 +200,7 @@ impl Set {
         let path = |element: &str| format!("{prefix}{}", crate::bounds::abbreviate(&format_element(element)));
         let members = self.0.keys().filter(|element| self.has(element)).take(limit - paths.len());
         paths.extend(members.map(|element| path(element)));
+
         for (element, entry) in self.entries() {
             if paths.len() < limit && !entry.below.is_empty() {
                 entry.below.collect_paths(&path(element), limit, paths);
@@ -213,6 +217,7 @@ impl Set {
             fields.values_mut().filter_map(Value::as_object_mut).for_each(Map::intern);
             Fact::FieldSet.record(&fields);
         }
+
         Value::Object(fields)
     }
 
@@ -223,10 +228,14 @@ impl Set {
         if Fact::FieldSet.holds(fields) {
             return Some(Self(fields.clone()));
         }
+
         let set = Self::read(fields, DEPTH_MAX)?;
+        // If the input was already canonical, keep its storage, which earlier revisions share, and skip the parse next
+        // time.
         if set.0 != *fields {
             return Some(set);
         }
+
         Fact::FieldSet.record(fields);
         Some(Self(fields.clone()))
     }
@@ -238,6 +247,7 @@ impl Set {
             let entry = Entry { member: is_member(below), below: Self::read(below, depth.checked_sub(1)?)? };
             set.attach(&normalize(element)?, entry);
         }
+
         Some(set)
     }
 }

@@ -59,6 +59,7 @@ fn by_value_structs_are_unowned() {
     let strategy = json!({ "rollingUpdate": { "maxSurge": 1 }, "type": "RollingUpdate" });
     let mut made = json!({ "metadata": { "name": "d" }, "spec": { "strategy": strategy, "template": template } });
     update(None, &mut made, ty, &writer("kubectl", "t1"));
+
     let container = json!({ ".": {}, "f:name": {}, "f:resources": { ".": {}, "f:limits": { ".": {}, "f:cpu": {} } } });
     let expect = json!({ "f:spec": {
         "f:strategy": { "f:rollingUpdate": { ".": {}, "f:maxSurge": {} }, "f:type": {} },
@@ -73,6 +74,7 @@ fn by_value_structs_are_unowned() {
 #[test]
 fn change_transfers_and_removal_drops_ownership() {
     let made = written(None, object(json!({"k": "v", "l": "w"})), &writer("a", "t1"));
+
     let mut change = made.clone();
     change["data"] = json!({"k": "other"});
     let changed = written(Some(&made), change, &writer("b", "t2"));
@@ -92,9 +94,11 @@ fn a_status_write_owns_only_status() {
     let node = type_info::of_kind("", "v1", "Node").expect("built in");
     let mut live = json!({"metadata": {"name": "n"}, "spec": {"unschedulable": true}});
     update(None, &mut live, node, &writer("creator", "t2"));
+
     let mut new = json!({"metadata": {"name": "n", "labels": {"a": "b"}}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let by = Writer { subresource: "status", ignored: &["spec", "metadata"], ..writer("kubelet", "t1") };
     update(Some(&live), &mut new, node, &by);
+
     let key = r#"k:{"type":"Ready"}"#;
     let expect = json!({"f:status": {"f:conditions": {".": {}, key: {".": {}, "f:status": {}, "f:type": {}}}}});
     assert_eq!(fields(&new, "kubelet"), expect);
@@ -111,6 +115,7 @@ fn old_update_managers_are_merged() {
         let by = Writer { manager, time: manager, ..writer("", "") };
         update(Some(&live), &mut object, config_map(), &by);
     }
+
     let names: Vec<&str> = meta::managed_fields(&object).iter().filter_map(|entry| entry["manager"].as_str()).collect();
     assert_eq!(names.len(), UPDATE_MANAGERS_MAX);
     assert_eq!((names[0], names[9]), ("ancient-changes", "m29"));
@@ -123,9 +128,11 @@ fn sets_round_trip_and_obey_set_algebra() {
     let set = Set::from_json(&json).unwrap();
     assert_eq!(set.to_json(), json);
     assert_eq!(set.paths(), [".a", ".s", ".a.b", r#".l[name="x"]"#, r#".l[="z"]"#, r#".l[name="x"].name"#]);
+
     let other = Set::from_json(&json!({"f:a": {"f:b": {}}, "f:l": {"k:{ \"name\": \"x\" }": {}}})).unwrap();
     assert_eq!(set.intersection(&other).union(&set.difference(&other)), set);
     assert!(set.difference(&set).is_empty() && set.union(&set) == set && set.intersection(&set) == set);
+
     for bad in [json!(1), json!({"f:a": 1}), json!({"x:a": {}}), json!({"k:[": {}}), json!({"a": {}})] {
         assert_eq!(Set::from_json(&bad), None, "{bad}");
     }

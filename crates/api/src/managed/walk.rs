@@ -41,11 +41,13 @@ pub fn fields_of(value: &Value, node: Node) -> Set {
 fn collect(value: &Value, node: Node) -> Entry {
     crate::bounds::count_read();
     let mut below = Set::new();
+
     match (node.kind, value) {
         (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
             for (name, value) in map {
                 let mut field = collect(value, node.child(name));
                 let empty = value.is_null() || value.as_object().is_some_and(Map::is_empty);
+                // A declared field that has content is only the parent of its members. A map entry is owned itself.
                 field.member |= empty || !node.declares(name);
                 below.attach(&format!("f:{name}"), field);
             }
@@ -58,6 +60,7 @@ fn collect(value: &Value, node: Node) -> Entry {
         }
         _ => return Entry { member: true, below },
     }
+
     Entry { member: false, below }
 }
 
@@ -90,15 +93,17 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
     if old == new {
         return delta;
     }
+
     let both_empty = is_empty(old) && is_empty(new);
     match node.kind {
-        Kind::Object(_) | Kind::Map(_) if !both_empty && maps(old) && maps(new) => {
+        Kind::Object(_) | Kind::Map(_) if !both_empty && is_map_or_unset(old) && is_map_or_unset(new) => {
             let fields = |value: Option<&'a Value>| value.and_then(Value::as_object);
             let before = fields(old);
             let after = fields(new);
             let get = |map: Option<&'a Map>, name: &str| map?.get(name);
             let kept = before.into_iter().flatten().map(|(name, old)| (name, Some(old), get(after, name)));
             let added = after.into_iter().flatten().filter(|(name, _)| get(before, name).is_none());
+
             let mut element = String::new();
             for (name, old, new) in kept.chain(added.map(|(name, new)| (name, None, Some(new)))) {
                 if old != new {
@@ -111,11 +116,12 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
                 }
             }
         }
-        Kind::Set(_) | Kind::Keyed(..) if !both_empty && lists(old) && lists(new) => {
+        Kind::Set(_) | Kind::Keyed(..) if !both_empty && is_list_or_unset(old) && is_list_or_unset(new) => {
             compare_lists(old, new, node, &mut delta);
         }
         _ => delta.modified.member = old.is_some() && new.is_some(),
     }
+
     (delta.added.member, delta.removed.member) = (old.is_none(), new.is_none());
     delta
 }
@@ -128,7 +134,9 @@ fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Node, delta: &m
         let none = Vec::new();
         let old = before.get(element).unwrap_or(&none);
         let new = after.get(element).unwrap_or(&none);
+
         let mut item = Delta::default();
+        // Items with duplicate keys cannot be paired, so they are compared as one unit.
         if old.len() <= 1 && new.len() <= 1 {
             item = compare_at(old.first().copied(), new.first().copied(), node.item());
         } else if old.is_empty() {
@@ -138,6 +146,7 @@ fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Node, delta: &m
         } else {
             item.modified.member = old != new;
         }
+
         delta.attach(element, item);
     }
 }
@@ -146,11 +155,11 @@ fn items(value: Option<&Value>) -> &[Value] {
     value.and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-fn maps(value: Option<&Value>) -> bool {
+fn is_map_or_unset(value: Option<&Value>) -> bool {
     value.is_none_or(|value| value.is_object() || value.is_null())
 }
 
-fn lists(value: Option<&Value>) -> bool {
+fn is_list_or_unset(value: Option<&Value>) -> bool {
     value.is_none_or(|value| value.is_array() || value.is_null())
 }
 
@@ -171,6 +180,7 @@ pub(crate) fn remove(value: &Value, to_remove: &Set, node: Node) -> Value {
         (false, Some(below)) => Some(remove(value, &below, node)),
         (false, None) => Some(value.clone()),
     };
+
     match (node.kind, value) {
         (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
             let field = |(name, value): (&String, &Value)| {
@@ -199,6 +209,7 @@ pub(crate) fn untyped_contents(value: &Value, last: &Set, stated: &Set, node: No
         };
         found.attach(element, Entry { member: false, below });
     };
+
     match (node.kind, value) {
         (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
             map.iter().for_each(|(name, value)| visit(value, &format!("f:{name}"), node.child(name)));
@@ -208,6 +219,7 @@ pub(crate) fn untyped_contents(value: &Value, last: &Set, stated: &Set, node: No
         }
         _ => {}
     }
+
     found
 }
 

@@ -63,6 +63,7 @@ fn change_to_a_normalized_object_is_normalized() {
 fn pod_from_a_normalized_template_gets_its_own_defaults() {
     let mut deployment = json!({"spec": {"template": {"spec": spec()}}});
     (0..3).for_each(|_| _ = normalize(&DEPLOYMENT, &mut deployment));
+
     let mut pod = deployment["spec"]["template"].clone();
     let mut fresh = without_notes(&pod);
     normalize(&POD, &mut pod);

@@ -11,9 +11,11 @@ pub(super) fn apply(object: &mut Value, operation: PatchOperation) -> Option<()>
         PatchOperation::Remove(op) => remove(object, &op.path).map(drop),
         PatchOperation::Replace(op) => object.pointer_mut(op.path.as_str()).map(|found| *found = op.value.into()),
         PatchOperation::Move(op) => {
+            // A value cannot move into one of its own children.
             if op.path.starts_with(&op.from) && op.path != op.from {
                 return None;
             }
+
             let value = remove(object, &op.from)?;
             add(object, &op.path, value)
         }
@@ -30,6 +32,7 @@ fn add(object: &mut Value, path: &Pointer, value: Value) -> Option<()> {
         *object = value;
         return Some(());
     };
+
     match object.pointer_mut(parent.as_str())? {
         Value::Object(fields) => _ = fields.insert(last.decoded(), value),
         Value::Array(items) => items.insert(last.to_index().ok()?.for_len_incl(items.len()).ok()?, value),
@@ -57,6 +60,7 @@ pub(super) fn merge(target: &mut Value, patch: &Value) {
             _ => merge(fields.entry(name).or_insert(Value::Null), change),
         }
     }
+
     *target = fields.into();
 }
 

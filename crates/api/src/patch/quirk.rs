@@ -56,12 +56,14 @@ pub(super) fn resolve_negative_indexes(object: &Value, mut operation: PatchOpera
         PatchOperation::Replace(replace) => replace.path = resolve_path(object, &replace.path, 0),
         PatchOperation::Test(test) => test.path = resolve_path(object, &test.path, 0),
         PatchOperation::Copy(copy) => {
-            (copy.from, copy.path) = (resolve_path(object, &copy.from, 0), resolve_path(object, &copy.path, 1));
+            copy.from = resolve_path(object, &copy.from, 0);
+            copy.path = resolve_path(object, &copy.path, 1);
         }
         PatchOperation::Move(moved) => {
             // A move within one list does not change its length.
             let grown = usize::from(moved.from.parent() != moved.path.parent());
-            (moved.from, moved.path) = (resolve_path(object, &moved.from, 0), resolve_path(object, &moved.path, grown));
+            moved.from = resolve_path(object, &moved.from, 0);
+            moved.path = resolve_path(object, &moved.path, grown);
         }
     }
     operation
@@ -71,15 +73,17 @@ pub(super) fn resolve_negative_indexes(object: &Value, mut operation: PatchOpera
 /// `-1` is the last position afterwards.
 fn resolve_path(object: &Value, path: &Pointer, grown: usize) -> PointerBuf {
     let last = path.count().saturating_sub(1);
-    let mut at = Some(object);
+    let mut current = Some(object);
     let mut tokens = Vec::new();
+
     for (number, token) in path.tokens().enumerate() {
         let grown = if number == last { grown } else { 0 };
         let token =
-            at.and_then(Value::as_array).and_then(|items| from_end(&token, items.len() + grown)).unwrap_or(token);
-        at = at.and_then(|value| value.pointer(&format!("/{}", token.encoded())));
+            current.and_then(Value::as_array).and_then(|items| from_end(&token, items.len() + grown)).unwrap_or(token);
+        current = current.and_then(|value| value.pointer(&format!("/{}", token.encoded())));
         tokens.push(token);
     }
+
     PointerBuf::from_tokens(tokens)
 }
 

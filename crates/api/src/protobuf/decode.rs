@@ -45,26 +45,31 @@ pub enum DecodeError {
 /// Fails if the body is not a single encoded object of a built-in kind.
 pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     let envelope = body.strip_prefix(MAGIC).ok_or(DecodeError::NotProtobuf)?;
+
     let mut api_version = String::new();
     let mut kind = String::new();
     let mut raw = &[][..];
     for field in Reader::new(envelope) {
         match field? {
+            // The envelope has `typeMeta` = 1 and `raw` = 2.
             (1, value) => (api_version, kind) = type_meta(value.bytes()?)?,
             (2, value) => raw = value.bytes()?,
             _ => {}
         }
     }
+
     let (group, version) = api_version.rsplit_once('/').unwrap_or(("", &api_version));
     let ty = match kind.as_str() {
         "DeleteOptions" => type_info::ty(DELETE_OPTIONS),
         kind => type_info::of_kind(group, version, kind),
     };
     let Some(ty) = ty else { return Err(DecodeError::UnknownKind { api_version, kind }) };
+
     let mut object = read(ty, raw, DEPTH)?;
     if (&*api_version, &*kind) == ("v1", "Secret") {
         keep_bytes(raw, &mut object)?;
     }
+
     object.insert("apiVersion", api_version.into());
     object.insert("kind", kind.into());
     Ok(object.into())
@@ -95,6 +100,7 @@ fn type_meta(bytes: &[u8]) -> Result<(String, String), DecodeError> {
             _ => {}
         }
     }
+
     Ok((api_version, kind))
 }
 
@@ -114,11 +120,14 @@ fn fill(ty: &'static Type, via: &[u32], bytes: &[u8], depth: usize, object: &mut
             take(field, &value, depth, object)?;
             continue;
         }
+
+        // An embedded message, or else an unknown field, which is skipped.
         let inner = [via, &[number]].concat();
         if ty.fields.iter().any(|field| field.via.starts_with(&inner)) {
             fill(ty, &inner, value.bytes()?, depth, object)?;
         }
     }
+
     Ok(())
 }
 
@@ -144,6 +153,7 @@ fn take(field: &Field, value: &wire::Value<'_>, depth: usize, object: &mut Map) 
             }
         }
     }
+
     Ok(())
 }
 
@@ -185,6 +195,7 @@ fn map_entry(element: Shape, wrapped: bool, bytes: &[u8], depth: usize) -> Resul
             _ => {}
         }
     }
+
     let value = match element {
         Shape::List(inner) if wrapped => list_message(*inner, content.bytes()?, depth)?,
         element => single(element, &content, depth)?,
@@ -220,6 +231,7 @@ fn part<'a>(value: &wire::Value<'a>, field_number: u32) -> Result<Option<wire::V
             found = Some(value);
         }
     }
+
     Ok(found)
 }
 
@@ -232,6 +244,7 @@ fn time(bytes: &[u8], micros: bool) -> Result<Value, DecodeError> {
     if (seconds, nanos) == (0, 0) {
         return Ok(Value::Null);
     }
+
     let time = Timestamp::new(seconds, if micros { nanos } else { 0 }).map_err(|_| DecodeError::Malformed)?;
     Ok(if micros { meta::micro_time(time).into() } else { meta::time(time).into() })
 }
@@ -258,16 +271,19 @@ fn schema_or(shape: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Valu
     if let Some((schema, ty)) = part(value, schema_number)?.zip(ty) {
         return Ok(read(ty, schema.bytes()?, depth)?.into());
     }
+
     if shape == Shape::SchemaOrBool {
         return Ok((part(value, 1)?.map_or(Ok(0), |value| value.number())? != 0).into());
     }
+
     let mut list: Vec<Value> = Vec::new();
     for field in Reader::new(value.bytes()?) {
         match (field?, ty) {
-            ((2, one), _) if shape == Shape::SchemaOrStrings => list.push(one.text()?.into()),
-            ((2, one), Some(ty)) => list.push(read(ty, one.bytes()?, depth)?.into()),
+            ((2, item), _) if shape == Shape::SchemaOrStrings => list.push(item.text()?.into()),
+            ((2, item), Some(ty)) => list.push(read(ty, item.bytes()?, depth)?.into()),
             _ => {}
         }
     }
+
     Ok(list.into())
 }

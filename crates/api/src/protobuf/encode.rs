@@ -43,6 +43,8 @@ fn write(out: &mut Writer, ty: &'static Type, object: &Map) {
             content(out, field, number, value);
         }
     }
+
+    // Close the embedded messages that are still open.
     embedded.enter(out, &[]);
 }
 
@@ -115,6 +117,7 @@ fn text_message(out: &mut Writer, number: u32, text: &str) {
 fn time(out: &mut Writer, shape: Shape, number: u32, text: &str) {
     let Some(time) = meta::parse_time(text) else { return };
     let nanos = if shape == Shape::MicroTime { time.subsec_nanosecond() / 1000 * 1000 } else { 0 };
+
     let start = out.open(number);
     out.number(1, time.as_second());
     out.number(2, i64::from(nanos));
@@ -135,6 +138,7 @@ fn int_or_string(out: &mut Writer, number: u32, value: &Value) {
 /// schema implies `allows`.
 fn schema_or(out: &mut Writer, shape: Shape, number: u32, value: &Value) {
     let Some(ty) = type_info::ty(super::SCHEMA) else { return };
+
     let start = out.open(number);
     match (shape, value) {
         (Shape::SchemaOrBool, Value::Bool(allows)) => out.number(1, i64::from(*allows)),
@@ -152,5 +156,6 @@ fn schema_or(out: &mut Writer, shape: Shape, number: u32, value: &Value) {
         }
         (_, schema) => out.bytes(1, &message(ty, schema)),
     }
+
     out.close(start);
 }

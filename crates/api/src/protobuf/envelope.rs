@@ -30,6 +30,7 @@ pub fn encode(object: &Value) -> Option<Vec<u8>> {
         ("meta.k8s.io/v1", "PartialObjectMetadata") => partial(object),
         _ => message(ty(api_version, kind)?, object),
     };
+
     Some([&envelope(api_version, kind, raw.len()), &*raw, TAIL].concat())
 }
 
@@ -58,10 +59,12 @@ fn metadata(name: &str, value: &Value) -> Vec<u8> {
 #[must_use]
 pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     let mut out = Writer::appending(MAGIC.to_vec());
+
     let meta = out.open(1);
     out.bytes(1, api_version.as_bytes());
     out.bytes(2, kind.as_bytes());
     out.close(meta);
+
     out.head(2, length);
     out.into_bytes()
 }
@@ -71,6 +74,7 @@ pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
 #[must_use]
 pub fn list(api_version: &str, kind: &str, list_meta: &Value, lengths: impl Iterator<Item = usize>) -> Vec<u8> {
     let metadata = metadata(LIST_META, list_meta);
+    // Each item has a tag of one byte, its length and its message.
     let items: usize = lengths.map(|length| 1 + wire::varint_len(length) + length).sum();
     [envelope(api_version, kind, metadata.len() + items), metadata].concat()
 }
@@ -90,13 +94,16 @@ pub fn push_item(list: &mut Vec<u8>, item: &[u8]) {
 #[must_use]
 pub fn frame(event: &str, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
+
     let mut out = Writer::appending(vec![0; FRAME_HEAD]);
     out.bytes(1, event.as_bytes());
     out.head(2, 1 + wire::varint_len(length) + length);
     out.head(1, length);
+
     let mut bytes = out.into_bytes();
     bytes.reserve_exact(length);
     parts.iter().for_each(|part| bytes.extend_from_slice(part));
+
     let framed = u32::try_from(bytes.len() - FRAME_HEAD).expect("objects are bounded far below 4 GiB");
     bytes[..FRAME_HEAD].copy_from_slice(&framed.to_be_bytes());
     bytes

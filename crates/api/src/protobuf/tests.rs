@@ -21,6 +21,7 @@ fn check(api_version: &str, kind: &str, raw: &[&[u8]], expect: Value) {
     let mut object = decode(&body(api_version, kind, &raw.concat())).expect("decodes");
     let envelope = (object["apiVersion"].take(), object["kind"].take());
     assert_eq!(envelope, (json!(api_version), json!(kind)));
+
     let members = object.as_object_mut().expect("an object");
     members.retain(|_, value| !value.is_null());
     assert_eq!(object, expect);
@@ -43,8 +44,10 @@ fn decodes_each_shape() {
     check("v1", "Secret", &[&field(2, &field(1, b"k"))], json!({ "data": { "k": "" } }));
     // `immutable` is a pointer in Go, so false was set explicitly.
     check("v1", "Secret", &[&[5 << 3, 0]], json!({ "immutable": false }));
+
     let quantity = field(1, &entry("cpu", &field(1, b"4")));
     check("v1", "Node", &[&field(3, &quantity)], json!({ "status": { "capacity": { "cpu": "4" } } }));
+
     // Seconds 1, nanoseconds 500.
     let micro = [1 << 3, 1, 2 << 3, 0xf4, 3];
     check(
@@ -53,6 +56,7 @@ fn decodes_each_shape() {
         &[&field(2, &[field(1, b"me"), field(4, &micro), vec![5 << 3, 7]].concat())],
         json!({ "spec": { "holderIdentity": "me", "renewTime": "1970-01-01T00:00:01.000000Z", "leaseTransitions": 7 } }),
     );
+
     let rule = [field(1, b"get"), field(1, b"list"), field(2, b"")].concat();
     check(
         "rbac.authorization.k8s.io/v1",
@@ -60,6 +64,7 @@ fn decodes_each_shape() {
         &[&field(2, &rule)],
         json!({ "rules": [{ "verbs": ["get", "list"], "apiGroups": [""] }] }),
     );
+
     let user = field(4, &entry("scopes", &[field(1, b"a"), field(1, b"b")].concat()));
     check(
         "authentication.k8s.io/v1",
@@ -184,9 +189,11 @@ fn encodes_lists_and_watch_frames() {
     let mut all = list("v1", "SecretList", &json!({ "resourceVersion": "9" }), items.iter().map(Vec::len));
     items.iter().for_each(|item| push_item(&mut all, item));
     all.extend_from_slice(TAIL);
+
     let head = b"k8s\0\x0a\x10\x0a\x02v1\x12\x0aSecretList\x12\xd5\x01\x0a\x03\x12\x019\x12\x03\x1a\x01a\x12\xc8\x01";
     assert_eq!(all, [&head[..], &[7; 200], b"\x1a\0\x22\0"].concat());
     assert_eq!(frame("ADDED", &[b"k8s\0", b"12"]), b"\0\0\0\x11\x0a\x05ADDED\x12\x08\x0a\x06k8s\x0012");
+
     let partial_object =
         json!({ "apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": { "name": "a" } });
     let raw = body("meta.k8s.io/v1", "PartialObjectMetadata", b"\x0a\x03\x0a\x01a");

@@ -58,6 +58,7 @@ impl<'a> Reader<'a> {
 
     fn field(&mut self) -> Option<(u32, Value<'a>)> {
         let tag = varint(&mut self.rest)?;
+        // The low three bits are the wire type: varint, 64 bits, length-delimited or 32 bits.
         let value = match tag & 7 {
             0 => Value::Number(varint(&mut self.rest)?),
             1 => Value::Number(u64::from_le_bytes(self.split(8)?.try_into().ok()?)),
@@ -68,6 +69,7 @@ impl<'a> Reader<'a> {
             5 => Value::Number(u64::from(u32::from_le_bytes(self.split(4)?.try_into().ok()?))),
             _ => return None,
         };
+
         Some((u32::try_from(tag >> 3).ok()?, value))
     }
 
@@ -85,10 +87,12 @@ impl<'a> Iterator for Reader<'a> {
         if self.rest.is_empty() {
             return None;
         }
+
         let field = self.field();
         if field.is_none() {
             self.rest = &[];
         }
+
         Some(field.ok_or(DecodeError::Malformed))
     }
 }

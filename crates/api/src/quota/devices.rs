@@ -42,20 +42,23 @@ pub(super) fn add_by_class(claim: &Value, used: &mut Amounts) {
             .and_then(Value::as_u64)
             .map_or(1, |count| usize::try_from(count).unwrap_or(DEVICES_MAX)),
     };
-    let mut all: BTreeMap<String, usize> = BTreeMap::new();
+
+    let mut totals: BTreeMap<String, usize> = BTreeMap::new();
     for request in items(claim, "/spec/devices/requests") {
-        let mut most: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut largest: BTreeMap<&str, usize> = BTreeMap::new();
         for device_request in request.get("exactly").into_iter().chain(items(request, "/firstAvailable")) {
-            let known = most.entry(text(device_request, "/deviceClassName")).or_default();
+            let known = largest.entry(text(device_request, "/deviceClassName")).or_default();
             *known = count(device_request).max(*known);
         }
-        for (class, count) in most {
+
+        for (class, count) in largest {
             for name in [format!("{class}{DEVICES}"), format!("{DEVICES_AS_RESOURCE}{class}")] {
-                *all.entry(name).or_default() += count;
+                *totals.entry(name).or_default() += count;
             }
         }
     }
-    used.extend(all.into_iter().map(|(name, count)| (name, number(count))));
+
+    used.extend(totals.into_iter().map(|(name, count)| (name, number(count))));
 }
 
 /// Adds a claim's devices under the `extendedResourceName` of their classes. `used` is the claim's usage by class.
@@ -74,6 +77,7 @@ pub(super) fn add_by_extended_resource(lookup: &dyn Lookup, claim: &Value, now: 
             *sum = sum.plus(count);
         }
     }
+
     let of_pod = generated_for(lookup, claim).map(|pod| usage(&POD, &pod, now)).unwrap_or_default();
     for (name, count) in extended {
         let rest = of_pod.get(&name).map_or(count.clone(), |charged| count.minus(charged));
@@ -90,6 +94,7 @@ fn generated_for(lookup: &dyn Lookup, claim: &Value) -> Option<Arc<Value>> {
     let name = meta::name(claim);
     let owner = generated_claim_owner(claim)?;
     let pod = lookup.get(&POD, namespace, text(owner, "/name")).filter(|pod| owner["uid"] == meta::uid(pod))?;
+
     let is_rival = |other: &Arc<Value>| {
         meta::name(other) != name && generated_claim_owner(other).is_some_and(|one| one["uid"] == owner["uid"])
     };

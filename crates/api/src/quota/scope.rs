@@ -53,6 +53,7 @@ pub fn in_scope(quota: &Value, kind: &Kind, object: &Value) -> bool {
     let mut plain = plain.map(|scope| (scope, "Exists", &[] as &[Value]));
     let selected = items(quota, "/spec/scopeSelector/matchExpressions").iter();
     let mut selected = selected.map(|one| (text(one, "/scopeName"), text(one, "/operator"), items(one, "/values")));
+
     let fits = |(scope, operator, values)| match kind {
         kind if same(kind, &POD) => pod_in(object, scope, operator, values),
         kind if same(kind, &PERSISTENT_VOLUME_CLAIM) => scope == CLAIM_SCOPE && claim_in(object, operator, values),
@@ -97,7 +98,9 @@ fn class_in(scope: &str, class: &str, operator: &str, values: &[Value]) -> bool 
         "DoesNotExist" => Operator::DoesNotExist,
         _ => Operator::Exists,
     };
+
     let mut values: Vec<String> = values.iter().filter_map(Value::as_str).map(Into::into).collect();
+    // `Requirement` looks values up by binary search.
     values.sort_unstable();
     let class = Some(class).filter(|class| !class.is_empty());
     Requirement { key: scope.into(), operator, values }.holds(class)

@@ -49,10 +49,12 @@ fn pod_level_resources_override_containers_and_overhead_adds() {
     let mut whole = pod(json!({ "cpu": "200m", "ephemeral-storage": "1Gi" }), json!({}));
     whole["spec"]["resources"] = json!({ "requests": { "cpu": "2" }, "limits": { "memory": "1Gi" } });
     whole["spec"]["overhead"] = json!({ "cpu": "100m", "memory": "1Gi" });
+
     let used = to_json(&usage(&POD, &whole, NOW));
     let found = ["requests.cpu", "requests.memory", "requests.ephemeral-storage", "limits.memory", "limits.cpu"]
         .map(|name| used[name].clone());
     assert_eq!(found, [json!("2100m"), json!("1Gi"), json!("1Gi"), json!("2Gi"), Value::Null]);
+
     let limited = quota(json!({ "limits.cpu": "1" }), json!({ "limits.cpu": "0" }));
     check(&limited, &POD, &whole, Ok(Value::Null));
 }
@@ -61,18 +63,21 @@ fn pod_level_resources_override_containers_and_overhead_adds() {
 fn kinds_use_upstream_resource_names() {
     use crate::kinds::event::CORE_EVENT;
     use crate::kinds::ingress::INGRESS;
+
     let names = |kind: &Kind| {
         let all = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets", "events", "ingresses"];
         let counted = [format!("count/{}", kind.group_resource())];
         let all = all.into_iter().chain(counted.iter().map(String::as_str));
         all.filter(|name| tracks(kind, name)).map(str::to_owned).collect::<Vec<_>>().join(" ")
     };
+
     assert_eq!(names(&CONFIG_MAP), "configmaps count/configmaps");
     assert_eq!(names(&REPLICATION_CONTROLLER), "replicationcontrollers count/replicationcontrollers");
     assert_eq!(names(&RESOURCE_QUOTA), "resourcequotas count/resourcequotas");
     assert_eq!(names(&SECRET), "secrets count/secrets");
     assert_eq!(names(&INGRESS), "count/ingresses.networking.k8s.io");
     assert_eq!(names(&CORE_EVENT), "");
+
     let one = json!({ "replicationcontrollers": "1" });
     let full = "exceeded quota: q, requested: replicationcontrollers=1, used: replicationcontrollers=1, limited: replicationcontrollers=1";
     check(
@@ -89,6 +94,7 @@ fn terminated_pods_count_only_as_objects() {
     let mut ended = pod(json!({}), json!({}));
     ended["status"] = json!({ "phase": "Succeeded" });
     assert_eq!(to_json(&usage(&POD, &ended, NOW)), json!({ "count/pods": "1" }));
+
     let mut late = pod(json!({}), json!({}));
     late["metadata"] = json!({ "deletionTimestamp": "1970-01-01T00:00:00Z", "deletionGracePeriodSeconds": 30 });
     assert!(usage(&POD, &late, NOW).contains_key("pods"));
@@ -101,8 +107,10 @@ fn services_count_their_ports() {
     let service = |spec: Value| to_json(&usage(&SERVICE, &json!({ "spec": spec }), NOW));
     let plain = service(json!({ "type": "ClusterIP", "ports": [{}] }));
     assert_eq!(plain, json!({ "count/services": "1", "services": "1" }));
+
     let open = service(json!({ "type": "NodePort", "ports": [{}, {}] }));
     assert_eq!(open["services.nodeports"], "2");
+
     let balanced =
         json!({ "type": "LoadBalancer", "ports": [{ "nodePort": 30000 }, {}], "allocateLoadBalancerNodePorts": false });
     assert_eq!(service(balanced)["services.nodeports"], "1");
@@ -115,6 +123,7 @@ fn charges_objects_that_fit() {
     check(&quota(json!({ "pods": "2" }), json!({ "pods": "1" })), &POD, &plain, Ok(json!({ "pods": "2" })));
     check(&quota(json!({ "pods": "2" }), json!({ "pods": "2" })), &POD, &plain, Err(full));
     check(&quota(json!({ "secrets": "0" }), json!({ "secrets": "0" })), &POD, &plain, Ok(Value::Null));
+
     let counted = quota(json!({ "count/deployments.apps": "1" }), json!({ "count/deployments.apps": "0" }));
     let deployment = &crate::kinds::deployment::DEPLOYMENT;
     check(&counted, deployment, &json!({}), Ok(json!({ "count/deployments.apps": "1" })));
@@ -144,6 +153,7 @@ fn scopes_select_pods() {
         scoped["spec"]["scopes"] = json!([scope]);
         scoped
     };
+
     let best = pod(json!({}), json!({}));
     let over = "exceeded quota: q, requested: pods=1, used: pods=0, limited: pods=0";
     check(&scoped("BestEffort"), &POD, &best, Err(over));
@@ -157,6 +167,7 @@ fn scopes_select_pods() {
 fn update_charges_only_the_increase() {
     let limited = quota(json!({ "requests.cpu": "1" }), json!({ "requests.cpu": "600m" }));
     let of = |cpu: &str| pod(json!({ "cpu": cpu }), json!({}));
+
     let grown = charge(&Objects::default(), &limited, &POD, Some(&of("600m")), &of("900m"), NOW).unwrap().unwrap();
     assert_eq!(grown["status"]["used"], json!({ "requests.cpu": "900m" }));
     assert_eq!(charge(&Objects::default(), &limited, &POD, Some(&of("600m")), &of("100m"), NOW), Ok(None));
@@ -170,6 +181,7 @@ fn claims_count_in_total_and_per_class() {
     let plain =
         json!({ "count/persistentvolumeclaims": "1", "persistentvolumeclaims": "1", "requests.storage": "1Gi" });
     assert_eq!(used(claim("", "1Gi")), plain);
+
     let mut given = claim("gold", "1Gi");
     given["status"] = json!({ "allocatedResources": { "storage": "2Gi" } });
     let count = "gold.storageclass.storage.k8s.io/persistentvolumeclaims";
@@ -179,6 +191,7 @@ fn claims_count_in_total_and_per_class() {
     });
     assert_eq!(used(given), expect);
     assert_eq!(used(claim("", "1500m"))["requests.storage"], "2");
+
     let limited = quota(json!({ size: "1Gi" }), json!({ size: "0" }));
     let why = format!("exceeded quota: q, requested: {size}=2Gi, used: {size}=0, limited: {size}=1Gi");
     check(&limited, &PERSISTENT_VOLUME_CLAIM, &claim("gold", "2Gi"), Err(&why));
@@ -195,6 +208,7 @@ fn attributes_class_scope_selects_claims() {
         let status = json!({ "currentVolumeAttributesClassName": current });
         json!({ "spec": { "volumeAttributesClassName": class }, "status": status })
     };
+
     let over = "exceeded quota: q, requested: persistentvolumeclaims=1, used: persistentvolumeclaims=0, limited: persistentvolumeclaims=0";
     check(&scoped, &PERSISTENT_VOLUME_CLAIM, &claim("fast", ""), Err(over));
     check(&scoped, &PERSISTENT_VOLUME_CLAIM, &claim("slow", "fast"), Err(over));
@@ -210,6 +224,7 @@ fn device_claims_count_under_both_class_names() {
         { "deviceClassName": "nic", "allocationMode": "All" },
     ] });
     let claim = json!({ "spec": { "devices": { "requests": [exactly, either] } } });
+
     let used = usage(&RESOURCE_CLAIM, &claim, Timestamp::MIN);
     for (class, count) in [("gpu", "5"), ("nic", "32")] {
         let names = [
@@ -241,9 +256,11 @@ fn device_claims_count_toward_extended_resource_unless_their_pod_does() {
         objects.extend(other.map(|other| (&RESOURCE_CLAIM, other)));
         total_usage(&Objects(objects), &RESOURCE_CLAIM, &claim, NOW)[GPU].to_string()
     };
+
     let recorded = |name: &str| json!({ "extendedResourceClaimStatus": { "resourceClaimName": name } });
     let generated = || claim("c", "u", "true");
     let second = || Some(claim("d", "u", "true"));
+
     assert!(tracks(&RESOURCE_CLAIM, GPU) && !tracks(&RESOURCE_CLAIM, "requests.hugepages-2Mi"));
     assert_eq!(used(generated(), json!({}), None), "1");
     assert_eq!(used(generated(), recorded("c"), second()), "1");

@@ -34,8 +34,11 @@ impl Fields {
         if text.len() > TEXT_MAX {
             return Err(SelectorError(format!("selector is longer than {TEXT_MAX} bytes")));
         }
+
         let mut terms = split(text);
+        // Upstream sorts the terms, which decides which of several errors is reported.
         terms.sort_unstable();
+
         let parse = |term: &str| {
             let (field, equal, value) = cut(term)
                 .ok_or_else(|| SelectorError(format!("invalid selector: '{text}'; can't understand '{term}'")))?;
@@ -139,6 +142,7 @@ fn split(text: &str) -> Vec<&str> {
             _ => {}
         }
     }
+
     terms.push(&text[start..]);
     terms
 }

@@ -28,6 +28,7 @@ pub(super) fn labels(text: &str) -> Result<Vec<Requirement>, SelectorError> {
     if text.len() > TEXT_MAX {
         return Err(SelectorError(format!("selector is longer than {TEXT_MAX} bytes")));
     }
+
     let mut parser = Parser { rest: text };
     let mut requirements = Vec::new();
     loop {
@@ -36,8 +37,10 @@ pub(super) fn labels(text: &str) -> Result<Vec<Requirement>, SelectorError> {
             Token::End => return Ok(requirements),
             Token::Symbol(found) => return expected(found, ", expected: !, identifier, or 'end of string'"),
         }
+
         let parsed = parser.requirement();
         requirements.push(parsed.map_err(|error| SelectorError(format!("unable to parse requirement: {error}")))?);
+
         match parser.next() {
             Token::End => return Ok(requirements),
             Token::Symbol(",") => match parser.peek() {
@@ -81,6 +84,7 @@ impl<'a> Parser<'a> {
             }
             Some(_) => text.find(|c: char| is_symbol(c) || " \t\r\n".contains(c)).unwrap_or(text.len()),
         };
+
         let (token, rest) = text.split_at(length);
         self.rest = rest;
         match token.chars().next() {
@@ -98,18 +102,23 @@ impl<'a> Parser<'a> {
         }
         let Token::Word(key) = token else { return expected(token.text(), ", expected: identifier") };
         check_key(key)?;
+
         if matches!(self.peek(), Token::End | Token::Symbol(",")) {
             let operator = if negated { Operator::DoesNotExist } else { Operator::Exists };
             return Requirement::new(key, operator, Vec::new());
         }
+
+        // Whatever follows `!key` is left for the caller to reject.
         if negated {
             return Requirement::new(key, Operator::DoesNotExist, Vec::new());
         }
+
         let operator = self.operator()?;
         let mut values = match operator {
             Operator::In | Operator::NotIn => self.values()?,
             _ => vec![self.exact_value()?],
         };
+
         values.sort_unstable();
         values.dedup();
         Requirement::new(key, operator, values)
@@ -133,6 +142,7 @@ impl<'a> Parser<'a> {
             Token::End | Token::Symbol(",") => return Ok(String::new()),
             _ => {}
         }
+
         match self.next() {
             Token::Word(value) => Ok(value.to_owned()),
             other => expected(other.text(), ", expected: identifier"),
@@ -149,6 +159,7 @@ impl<'a> Parser<'a> {
             Token::Word(_) | Token::Symbol("," | ")") => {}
             other => return expected(other.text(), ", expected: ',', ')' or identifier"),
         }
+
         let mut values = Vec::new();
         loop {
             let value = match self.peek() {
@@ -157,6 +168,7 @@ impl<'a> Parser<'a> {
                 other => return expected(other.text(), ", expected: ',', or identifier"),
             };
             values.push(value.to_owned());
+
             match self.next() {
                 Token::Symbol(",") => {}
                 Token::Symbol(")") => return Ok(values),
@@ -171,6 +183,7 @@ fn check_key(key: &str) -> Result<(), SelectorError> {
     if messages.is_empty() {
         return Ok(());
     }
+
     // Upstream has a nil path here, which Go prints as `<nil>`.
     let mut errors = Errors::new();
     errors.invalid(&Path::new("<nil>"), key, messages.join("; "));

@@ -54,11 +54,13 @@ fn rejects_with_upstream_messages() {
             r#"unable to parse requirement: values[0]: Invalid value: "b": for 'Gt', 'Lt' operators, the value must be an integer"#,
         ),
     );
+
     let error = Labels::parse("a=b@").unwrap_err().0;
     assert!(
         error.starts_with(r#"unable to parse requirement: values[0][a]: Invalid value: "b@": a valid label must be"#),
         "{error}"
     );
+
     let error = Labels::parse("-a").unwrap_err().0;
     assert!(
         error.starts_with(r#"unable to parse requirement: <nil>: Invalid value: "-a": name part must consist"#),
@@ -101,6 +103,7 @@ fn reads_selector_objects() {
     assert_eq!(text(object).unwrap(), "a=b,c notin (d)");
     assert!(Labels::from_object(&json!({})).unwrap().is_everything());
     assert!(Labels::from_object(&json!(null)).unwrap().is_nothing());
+
     let error = text(json!({"matchExpressions": [{"key": "c", "operator": "Like"}]})).unwrap_err();
     assert_eq!(error.0, "\"Like\" is not a valid label selector operator");
 }
@@ -129,6 +132,7 @@ fn field_selectors_match_and_check_fields() {
     let fields = [("metadata.name", "a"), ("spec.nodeName", "n")];
     let selects = |text: &str| Fields::parse(text).unwrap().matches(&fields);
     assert!(selects("spec.nodeName=n,metadata.name!=b,status.phase=") && !selects("spec.nodeName=m"));
+
     let check = |text: &str| Fields::parse(text).unwrap().check(|field| field == "spec.nodeName");
     assert_eq!(check("metadata.name=a,spec.nodeName=b"), Ok(()));
     assert_eq!(check("x=y").unwrap_err().0, "field label not supported: x");

@@ -64,6 +64,7 @@ fn merges_lists_by_key() {
             json!([{"name": "a", "ports": [{"containerPort": 80, "name": "x", "protocol": "UDP"}, {"containerPort": 81}]}]),
         ),
     );
+
     let error = apply(&containers(ab()), &containers(json!([{"image": "x"}]))).unwrap_err();
     assert_eq!(error.to_string(), "map: map[image:x] does not contain declared merge key: name");
 }
@@ -89,12 +90,14 @@ fn applies_map_directives() {
     let spec = |spec: Value| json!({ "spec": spec });
     check(spec(json!({"a": 1})), spec(json!({"$patch": "replace", "b": 2})), spec(json!({"b": 2})));
     check(spec(json!({"a": 1})), spec(json!({"$patch": "delete"})), spec(json!({})));
+
     let volume = |volume: Value| spec(json!({"volumes": [volume]}));
     check(
         volume(json!({"name": "v", "emptyDir": {}})),
         volume(json!({"name": "v", "hostPath": {"path": "/"}, "$retainKeys": ["name", "hostPath"]})),
         volume(json!({"name": "v", "hostPath": {"path": "/"}})),
     );
+
     let cases = [
         (spec(json!({"$patch": "sing"})), "unknown patch type: sing in map: map[]"),
         (spec(json!({"$retainKeys": ["a"], "b": 1})), "invalid patch format of retainKeys"),
@@ -115,6 +118,7 @@ fn applies_set_element_order() {
         let items: Vec<Value> = items.iter().map(|name| json!({ "name": name })).collect();
         json!({"spec": {"$setElementOrder/containers": list, "containers": items}})
     };
+
     check(names(&["a", "b", "c"]), order(&["c", "a"], &["c", "a"]), names(&["b", "c", "a"]));
     check(names(&["a", "b"]), order(&["x", "b", "a"], &["x"]), names(&["x", "b", "a"]));
     check(

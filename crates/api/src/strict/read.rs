@@ -47,6 +47,7 @@ pub fn in_order(bytes: &[u8], duplicate: Vec<String>, unknown: Vec<String>) -> V
             return state.warnings;
         }
     }
+
     duplicate.into_iter().chain(unknown).collect()
 }
 
@@ -88,17 +89,20 @@ struct ParseState {
 
 impl ParseState {
     /// Records the field at the current path. `again` means that it is a duplicate.
-    fn field(&mut self, again: bool) {
-        if self.within.is_some() || (!again && self.unknown.is_empty()) || self.path_bytes > PATH_BYTES_MAX {
+    fn field(&mut self, is_duplicate: bool) {
+        if self.within.is_some() || (!is_duplicate && self.unknown.is_empty()) || self.path_bytes > PATH_BYTES_MAX {
             return;
         }
+
         let warning = unknown(&self.path);
         self.path_bytes += warning.len();
+
         let unknown = Some(warning).filter(|warning| self.unknown.contains(warning));
         if unknown.is_some() {
             self.within = Some(self.path.len());
         }
-        let duplicate = || again.then(|| format!("duplicate field {}", quote(&format_path(&self.path))));
+
+        let duplicate = || is_duplicate.then(|| format!("duplicate field {}", quote(&format_path(&self.path))));
         let warning = unknown.or_else(duplicate).filter(|warning| !self.warnings.contains(warning));
         if self.warnings.len() < FIELD_WARNINGS_MAX {
             self.warnings.extend(warning);
@@ -174,6 +178,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
             if !self.enter(format!("[{}]", list.len())) {
                 return Err(A::Error::custom(TOO_DEEP));
             }
+
             let item = items.next_element_seed(self)?;
             self.leave();
             match item {
@@ -189,6 +194,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
             if !self.enter(key.clone()) {
                 return Err(A::Error::custom(TOO_DEEP));
             }
+
             self.state.borrow_mut().field(map.contains_key(&key));
             map.insert(key, entries.next_value_seed(self)?);
             self.leave();

@@ -25,9 +25,11 @@ fn reports_unknown_and_duplicate_fields() {
         r#"duplicate field "spec.nodeName""#,
         r#"unknown field "spec.containers[0].bar""#,
     ];
+
     check(body, Mode::Warn, Ok((retained.clone(), &complaints)));
     check(body, Mode::Ignore, Ok((retained, &[])));
     check(body, Mode::Strict, Err(&format!("strict decoding error: {}", complaints.join(", "))));
+
     let error = DecodeError::Strict(vec!["unknown field \"x\"".to_owned()]).status("v1", "Pod");
     assert_eq!(
         error.message,
@@ -84,6 +86,7 @@ fn rejects_deep_nesting_and_invalid_json() {
     check(&deep, Mode::Ignore, Err("exceeded max depth"));
     let deep = format!("{}1{}", r#"{"a":"#.repeat(110), "}".repeat(110));
     check(&deep, Mode::Ignore, Err("exceeded max depth"));
+
     for body in ["", "{", "{}}", "{\"a\":}", "\u{feff}{}"] {
         assert!(matches!(decode(body.as_bytes(), Some(pod()), Mode::Ignore), Err(DecodeError::Syntax(_))), "{body}");
     }

@@ -57,6 +57,7 @@ pub(super) fn is_by_value(owner: &str, field: &Field) -> bool {
     if key == UNWRITTEN || POINTERS.contains(&key) {
         return false;
     }
+
     let is_sure = ALWAYS_BY_VALUE.contains(&field.name) || OPTIONAL_BY_VALUE.contains(&key);
     matches!(field.shape, Shape::Ref(_)) && (is_sure || field.required)
 }

@@ -18,8 +18,10 @@ pub(super) fn table(text: &'static str) -> Table {
     let lines = || text.lines().filter(|line| !line.starts_with('#'));
     let heads = || lines().filter(|line| !line.starts_with(' '));
     let names: Vec<&str> = heads().map(|line| line.split(' ').next().expect("split yields one")).collect();
+
     let mut types: Vec<Type> = heads().map(head).collect();
     let mut fields: Vec<Vec<Field>> = types.iter().map(|_| Vec::new()).collect();
+    // The first type's line wraps this to 0.
     let mut current = usize::MAX;
     for line in lines() {
         match line.strip_prefix(' ') {
@@ -27,17 +29,19 @@ pub(super) fn table(text: &'static str) -> Table {
             None => current = current.wrapping_add(1),
         }
     }
-    for ((one, mut fields), number) in types.iter_mut().zip(fields).zip(1..) {
-        one.number = NonZeroU16::new(number);
-        fields.iter_mut().for_each(|field| field.by_value = by_value::is_by_value(one.name, field));
-        fields.iter_mut().filter(|field| (one.name, field.name) == GRANULAR).for_each(|field| field.atomic = false);
-        fields.iter_mut().for_each(|field| field.zero = zero_values::written(one.name, field));
-        fields.iter_mut().for_each(|field| field.omits_zero = omitted::if_zero(one.name, field));
-        one.numbered = numbered(&fields);
-        one.fields = fields.into();
+
+    for ((ty, mut fields), number) in types.iter_mut().zip(fields).zip(1..) {
+        ty.number = NonZeroU16::new(number);
+        fields.iter_mut().for_each(|field| field.by_value = by_value::is_by_value(ty.name, field));
+        fields.iter_mut().filter(|field| (ty.name, field.name) == GRANULAR).for_each(|field| field.atomic = false);
+        fields.iter_mut().for_each(|field| field.zero = zero_values::written(ty.name, field));
+        fields.iter_mut().for_each(|field| field.omits_zero = omitted::if_zero(ty.name, field));
+        ty.numbered = numbered(&fields);
+        ty.fields = fields.into();
     }
+
     let with_kind =
-        types.iter().zip(0..).filter_map(|(one, index)| Some((one.kind?, TypeId(TypeSource::BuiltIn(index)))));
+        types.iter().zip(0..).filter_map(|(ty, index)| Some((ty.kind?, TypeId(TypeSource::BuiltIn(index)))));
     let mut kinds: Vec<_> = with_kind.collect();
     kinds.sort_unstable_by_key(|(kind, _)| *kind);
     Table { types, kinds }
@@ -55,16 +59,18 @@ fn numbered(fields: &[Field]) -> Box<[u16]> {
 fn head(line: &'static str) -> Type {
     let mut tokens = line.split(' ');
     let name = tokens.next().expect(TESTED);
-    let mut one =
+    let mut ty =
         Type { name, kind: None, atomic: false, fields: Box::default(), numbered: Box::default(), number: None };
+
     for token in tokens {
         match token.split_once('=') {
-            Some(("kind", path)) => one.kind = Some(kind(path)),
-            None if token == "atomic" => one.atomic = true,
+            Some(("kind", path)) => ty.kind = Some(kind(path)),
+            None if token == "atomic" => ty.atomic = true,
             _ => panic!("`{token}`: {TESTED}"),
         }
     }
-    one
+
+    ty
 }
 
 fn kind(path: &'static str) -> (&'static str, &'static str, &'static str) {
@@ -78,6 +84,7 @@ fn field(line: &'static str, names: &[&str], types: &[Type]) -> Field {
     let name = tokens.next().expect(TESTED);
     let (number, via) = number(tokens.next().expect(TESTED));
     let shape = shape(tokens.next().expect(TESTED), names);
+
     let mut field = Field {
         name,
         shape,
@@ -93,6 +100,7 @@ fn field(line: &'static str, names: &[&str], types: &[Type]) -> Field {
         zero: None,
         omits_zero: false,
     };
+
     tokens.for_each(|token| parse_attribute(&mut field, token));
     field
 }
@@ -137,6 +145,7 @@ fn shape(token: &str, names: &[&str]) -> Shape {
         let index = names.binary_search_by(order).expect(TESTED);
         return Shape::Ref(TypeId(TypeSource::BuiltIn(index.try_into().expect("fewer than 65,536 types"))));
     }
+
     let found = PLAIN.iter().find(|(known, _)| *known == token);
     found.unwrap_or_else(|| panic!("`{token}`: {TESTED}")).1
 }

@@ -28,6 +28,7 @@ fn show_attributes(field: &Field) -> String {
         ListKind::Set => parts.push("set".to_owned()),
         ListKind::Map(keys) => parts.push(format!("map({})", keys.join(","))),
     }
+
     parts.extend(field.patch.strategy.map(str::to_owned));
     parts.extend(field.patch.merge_key.map(|key| format!("by {key}")));
     parts.extend(field.default.map(|text| format!("= {text}")));
@@ -66,12 +67,14 @@ fn fields_match_upstream() {
     core("NodeStatus.conditions", "[]NodeCondition", "4 map(type) merge by type");
     core("NodeSpec.taints", "[]Taint", "5 atomic");
     core("NodeSpec.podCIDRs", "[]String", "7 set merge");
+
     check("api.rbac.v1.ClusterRole.rules", "[]PolicyRule", "2 atomic");
     check("api.coordination.v1.LeaseSpec.renewTime", "MicroTime", "4");
     check("api.apps.v1.DeploymentSpec.selector", "LabelSelector", "2 required whole");
     check("api.apps.v1.DeploymentSpec.strategy", "DeploymentStrategy", "4 retainKeys");
     check("api.authentication.v1.UserInfo.extra", "{}[]String", "4");
     check("api.autoscaling.v1.ScaleSpec.replicas", "Int32", "1 = 0");
+
     let meta = |path: &str, shape: &str, expected: &str| {
         check(&format!("apimachinery.pkg.apis.meta.v1.{path}"), shape, expected)
     };

@@ -69,6 +69,7 @@ pub(super) fn written(owner: &str, field: &Field) -> Option<&'static Value> {
     static ZEROS: LazyLock<[Value; 4]> = LazyLock::new(|| ["".into(), 0.into(), false.into(), "0".into()]);
     let is_named = OPTIONAL.iter().any(|(ty, fields)| *ty == owner && fields.contains(&field.name));
     let is_written = is_named || field.required && TYPES.contains(&owner.rsplit('.').next()?);
+
     let [text, number, boolean, quantity] = &*ZEROS;
     match field.shape {
         Shape::String if is_written => Some(text),

@@ -99,13 +99,16 @@ fn integer(text: &str) -> Option<Number> {
         [b'0', _, ..] => (&unsigned[1..], 8),
         _ => (unsigned, 10),
     };
+
     // Reject a second sign.
     if !digits.starts_with(|c: char| c.is_ascii_alphanumeric()) {
         return None;
     }
+
     if text.starts_with('-') {
         return i64::from_str_radix(&format!("-{digits}"), base).ok().map(Number::from);
     }
+
     let number = u64::from_str_radix(digits, base).ok()?;
     (!text.starts_with('+') || i64::try_from(number).is_ok()).then(|| number.into())
 }

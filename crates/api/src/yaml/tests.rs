@@ -19,6 +19,7 @@ fn plain_scalars_follow_yaml_1_1() {
     for no in ["N", "no", "OFF", "false"] {
         word(no, json!(false));
     }
+
     word("yEs", json!("yEs"));
     word("'yes'", json!("yes"));
     word("~", Value::Null);
@@ -45,6 +46,7 @@ fn plain_scalars_follow_yaml_1_1() {
     word("!!int '7'", json!(7));
     word("!mine 1", json!("1"));
     word("!!binary aGk=", json!("hi"));
+
     check("!!int a", Err("yaml: cannot decode !!str `a` as a !!int"));
     check(".inf", Err("yaml: json: unsupported value: inf"));
 }
@@ -80,8 +82,10 @@ fn rejects_alias_bombs() {
         format!("a{n}: &a{n} [{}]", vec![format!("*a{}", n.max(1) - 1); if n == 0 { 0 } else { 9 }].join(","))
     });
     check(&laughs, Err("yaml: document contains excessive aliasing"));
+
     let wide = format!("a: &a {}\nb:\n{}", "x".repeat(1 << 20), lines(10, &|_| "- *a".to_owned()));
     check(&wide, Err("yaml: document contains excessive aliasing"));
+
     let deep =
         lines(200, &|n| format!("a{n}: &a{n} [{}]", if n == 0 { String::new() } else { format!("*a{}", n - 1) }));
     check(&deep, Err("yaml: exceeded max depth"));

@@ -31,6 +31,7 @@ impl<'t> Tree<'t> {
         let mut options =
             options! { flow_nesting_limit: DEPTH_MAX, block_nesting_limit: DEPTH_MAX, emit_unresolved_aliases: true };
         options.set_emit_comments(false);
+
         let mut builder = TreeBuilder { tree: Self { nodes: Vec::new() }, open: Vec::new(), anchors: HashMap::new() };
         for event in Parser::new_from_str_with_options(text, options) {
             let (event, span) = event.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
@@ -54,6 +55,7 @@ impl<'t> Tree<'t> {
                 _ => {}
             }
         }
+
         Ok(builder.tree)
     }
 
@@ -103,17 +105,20 @@ impl<'t> TreeBuilder<'t> {
     fn add(&mut self, node: Node<'t>, line: usize, anchor: usize) -> usize {
         let at = self.tree.nodes.len();
         self.tree.nodes.push((node, line));
+
         // The parser counts anchors from 1.
         if anchor != 0 {
             self.anchors.insert(anchor, at);
         }
-        if let Some((around, key)) = self.open.last_mut() {
-            match (&mut self.tree.nodes[*around].0, key.take()) {
+
+        if let Some((parent, key)) = self.open.last_mut() {
+            match (&mut self.tree.nodes[*parent].0, key.take()) {
                 (Node::Sequence(items), _) => items.push(at),
                 (Node::Mapping(entries), Some(key)) => entries.push((key, at)),
                 _ => *key = Some(at),
             }
         }
+
         at
     }
 }

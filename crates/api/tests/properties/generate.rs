@@ -48,12 +48,15 @@ impl Generator<'_> {
         let mut object = Map::new();
         for field in &ty.fields {
             let chosen = field.required || self.random.below(OPTIONAL_ONE_IN) == 0;
-            if let (true, true, Some(left)) = (chosen, (self.include)(field), depth.checked_sub(1))
+            if chosen
+                && (self.include)(field)
+                && let Some(left) = depth.checked_sub(1)
                 && let Some(value) = self.field(field, left)
             {
                 object.insert(field.name, value);
             }
         }
+
         object.into()
     }
 
@@ -62,24 +65,26 @@ impl Generator<'_> {
         let count = 1 + self.random.below(ITEMS_MAX);
         let items: Option<Vec<Value>> = (0..count).map(|_| self.shape(*element, depth)).collect();
         let mut items = items?;
+
         match &field.list {
             // Unique items, in varying order.
             ListKind::Set => {
                 let first = self.random.below(ITEMS_MAX);
-                items
-                    .iter_mut()
-                    .enumerate()
-                    .for_each(|(at, item)| *item = distinct_scalar(Some(*element), (first + at) % 4));
+                for (at, item) in items.iter_mut().enumerate() {
+                    *item = distinct_scalar(Some(*element), (first + at) % 4);
+                }
             }
             ListKind::Map(keys) => {
                 let first = self.random.below(ITEMS_MAX);
-                let keyed = items.iter_mut().enumerate();
-                keyed.for_each(|(at, item)| {
-                    keys.iter().for_each(|key| set_key(item, *element, key, 1 + (first + at) % 4))
-                });
+                for (at, item) in items.iter_mut().enumerate() {
+                    for key in keys.iter() {
+                        set_key(item, *element, key, 1 + (first + at) % 4);
+                    }
+                }
             }
             ListKind::Unmarked | ListKind::Atomic => {}
         }
+
         Some(items.into())
     }
 

@@ -38,12 +38,13 @@ fn protobuf_round_trips_json() {
     for ty in type_info::types() {
         let Some((group, version, kind)) = ty.kind else { continue };
         let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
-        for start in 0..SEEDS {
-            let mut object = generate::object(ty, &mut Random::new(start), |field| field.number.is_some());
+
+        for seed in 0..SEEDS {
+            let mut object = generate::object(ty, &mut Random::new(seed), |field| field.number.is_some());
             object["apiVersion"] = api_version.as_str().into();
             object["kind"] = kind.into();
             let body = protobuf::encode(&object).unwrap_or_else(|| panic!("{api_version} {kind} is not known"));
-            assert_eq!(protobuf::decode(&body), Ok(object), "{api_version} {kind} from start {start}");
+            assert_eq!(protobuf::decode(&body), Ok(object), "{api_version} {kind} from seed {seed}");
         }
     }
 }
@@ -58,6 +59,7 @@ fn every_served_kind_encodes_as_protobuf() {
             "{api_version} {kind}"
         );
     };
+
     for kind in KINDS {
         check(kind.group, kind.version, kind.kind);
         for part in kind.subresources.iter().filter(|part| !part.type_name.is_empty()) {
@@ -66,6 +68,7 @@ fn every_served_kind_encodes_as_protobuf() {
             check(group, version, part.kind);
         }
     }
+
     for kind in ["Status", "APIVersions", "APIGroup", "APIGroupList", "APIResourceList"] {
         check("", "v1", kind);
     }
@@ -87,19 +90,21 @@ fn drop_empty(value: &mut Value) {
 #[test]
 fn apply_is_idempotent() {
     for kind in KINDS.iter().filter(|kind| kind.storage.is_some()) {
-        for start in 0..SEEDS {
-            let random = &mut Random::new(start);
+        for seed in 0..SEEDS {
+            let random = &mut Random::new(seed);
             let mut live: Option<Value> = None;
             for step in 0..STEPS {
                 let mut config = random_object(kind, random, |field| field.name != "managedFields");
                 drop_empty(&mut config);
                 // The manager and the content are random; the name is fixed.
                 config["metadata"]["name"] = "x".into();
+
                 let manager = MANAGERS[random.below(MANAGERS.len())];
                 let by = |time| Writer { manager, api_version: "v1", subresource: "", time, ignored: &["status"] };
-                let what = format!("{} from start {start}, step {step}", kind.kind);
+                let what = format!("{} from seed {seed}, step {step}", kind.kind);
                 let once = apply(live.as_ref(), &config, ty(kind), &by("2026-01-01T00:00:00Z"), true);
                 let once = once.unwrap_or_else(|status| panic!("{what}: {}", status.message));
+
                 for force in [false, true] {
                     let twice = apply(Some(&once), &config, ty(kind), &by("2026-01-01T00:00:01Z"), force);
                     let twice = twice.unwrap_or_else(|status| panic!("{what}: {}", status.message));

@@ -16,12 +16,15 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
     let is_shared = |field: &str| versions.windows(2).all(|two| two[0].get(field) == two[1].get(field));
     let shared_columns = is_shared("additionalPrinterColumns");
     let shared_schema = is_shared("schema");
+
     for (index, version) in versions.iter().enumerate() {
         let own = parent.index(index);
         deprecation_warning(version, &own.child("deprecationWarning"), errors);
+
         if !shared_columns || index == 0 {
             columns(version, if shared_columns { &SPEC } else { &own }, errors);
         }
+
         if !shared_schema || index == 0 {
             let at = if shared_schema { SPEC.child("validation") } else { own.child("schema") };
             let root = &version["schema"]["openAPIV3Schema"];
@@ -31,11 +34,14 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
             }
             if let Some(default) = root["default"].as_object() {
                 let missing = ["apiVersion", "kind"].into_iter().filter(|field| default.get(field).is_none());
-                missing.for_each(|field| errors.required(&at.child("default").child(field), ""));
+                for field in missing {
+                    errors.required(&at.child("default").child(field), "");
+                }
             }
             schema(root, &at, errors);
         }
     }
+
     review_versions(definition, errors);
     super::check_names(&definition["status"]["acceptedNames"], &Path::new("status").child("acceptedNames"), errors);
 }
@@ -49,6 +55,7 @@ fn deprecation_warning(version: &Value, at: &Path<'_>, errors: &mut Errors) {
         _ if !warning.chars().all(gotext::is_print) => "must only contain printable UTF-8 characters",
         _ => return,
     };
+
     errors.invalid(at, warning, why);
 }
 
@@ -60,7 +67,9 @@ fn review_versions(definition: &Value, errors: &mut Errors) {
     for (index, version) in versions.iter().filter_map(Value::as_str).enumerate() {
         let problems =
             if seen.insert(version) { names::dns1035_label(version) } else { vec!["duplicate version".into()] };
-        problems.into_iter().for_each(|why| errors.invalid(&list.index(index), version, why));
+        for why in problems {
+            errors.invalid(&list.index(index), version, why);
+        }
     }
 }
 
@@ -78,12 +87,14 @@ fn schema(value: &Value, at: &Path<'_>, errors: &mut Errors) {
     const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
     const MAP_TYPE: &str = "x-kubernetes-map-type";
     const MAP_TYPES: &[&str] = &["atomic", "granular"];
+
     if value[PRESERVE] == false {
         errors.invalid(&at.child(PRESERVE), false, "must be true or undefined");
     }
     if let Some(map_type) = value[MAP_TYPE].as_str().filter(|map_type| !MAP_TYPES.contains(map_type)) {
         errors.not_supported(&at.child(MAP_TYPE), map_type, MAP_TYPES);
     }
+
     if value["x-kubernetes-list-type"] == "" {
         errors.not_supported(&at.child("x-kubernetes-list-type"), "", &["atomic", "set", "map"]);
     }
@@ -94,9 +105,11 @@ fn schema(value: &Value, at: &Path<'_>, errors: &mut Errors) {
             "must be array if x-kubernetes-list-type is specified",
         );
     }
+
     if value["$schema"].is_string() {
         errors.invalid(at, "", "OpenAPIV3Schema 'schema' is not supported");
     }
+
     let properties = at.child("properties");
     for (name, property) in entries(value, "/properties") {
         schema(property, &properties.key(name), errors);

@@ -23,12 +23,14 @@ pub(super) fn check_all(versions: &[Value], errors: &mut Errors) {
     let shared: Vec<&str> = fields.into_iter().filter(is_shared).collect();
     let alike = |field: &str| shared.contains(&field);
     let steps = values::budget();
+
     for (index, version) in versions.iter().enumerate() {
         let own = parent.index(index);
-        let wrong = names::dns1035_label(text(version, "/name"));
-        if !wrong.is_empty() {
-            errors.invalid(&own.child("name"), text(version, "/name"), wrong.join(","));
+        let problems = names::dns1035_label(text(version, "/name"));
+        if !problems.is_empty() {
+            errors.invalid(&own.child("name"), text(version, "/name"), problems.join(","));
         }
+
         let mut part = |field: &str, check: fn(&Value, &Path<'_>, &mut Errors)| match alike(field) {
             true if index > 0 => {}
             true => check(version, &SPEC, errors),
@@ -56,18 +58,19 @@ fn scale(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(scale) = version.pointer("/subresources/scale") else { return };
     let path = path.child("subresources");
     let path = path.child("scale");
-    for (field, below, needed) in
+    for (field, parent_field, is_required) in
         [("specReplicasPath", ".spec", true), ("statusReplicasPath", ".status", true), ("labelSelectorPath", "", false)]
     {
         let json_path = text(scale, &format!("/{field}"));
         let path = path.child(field);
-        if json_path.is_empty() && needed {
+
+        if json_path.is_empty() && is_required {
             errors.required(&path, "");
         } else if !json_path.is_empty() && !json_path.starts_with('.') {
             errors.invalid(&path, json_path, "must be a simple json path starting with .");
-        } else if !json_path.starts_with(&format!("{below}.")) && needed {
-            errors.invalid(&path, json_path, format!("should be a json path under {below}"));
-        } else if !needed
+        } else if !json_path.starts_with(&format!("{parent_field}.")) && is_required {
+            errors.invalid(&path, json_path, format!("should be a json path under {parent_field}"));
+        } else if !is_required
             && !json_path.is_empty()
             && !json_path.starts_with(".spec.")
             && !json_path.starts_with(".status.")
@@ -83,20 +86,22 @@ fn columns(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     let parent = path.child("additionalPrinterColumns");
     for (index, column) in items(version, "/additionalPrinterColumns").iter().enumerate() {
         let path = parent.index(index);
-        let sort = text(column, "/type");
+        let column_type = text(column, "/type");
         let format = text(column, "/format");
+
         if text(column, "/name").is_empty() {
             errors.required(&path.child("name"), "");
         }
-        if sort.is_empty() {
+        if column_type.is_empty() {
             errors.required(&path.child("type"), format!("must be one of {}", TYPES.join(",")));
-        } else if !TYPES.contains(&sort) {
-            errors.invalid(&path.child("type"), sort, format!("must be one of {}", TYPES.join(",")));
+        } else if !TYPES.contains(&column_type) {
+            errors.invalid(&path.child("type"), column_type, format!("must be one of {}", TYPES.join(",")));
         }
         if !format.is_empty() && !FORMATS.contains(&format) {
             errors.invalid(&path.child("format"), format, format!("must be one of {}", FORMATS.join(",")));
         }
         if text(column, "/jsonPath").is_empty() {
+            // Upstream reports the name of the Go field.
             errors.required(&path.child("JSONPath"), "");
         }
     }
@@ -109,6 +114,7 @@ fn selectable(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     if all.len() > SELECTABLE_MAX {
         errors.too_many(&parent, all.len(), SELECTABLE_MAX);
     }
+
     let mut seen = std::collections::BTreeSet::new();
     for (index, field) in all.iter().enumerate() {
         let json_path = text(field, "/jsonPath");
@@ -118,10 +124,11 @@ fn selectable(version: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.required(&path, "");
             continue;
         }
+
         let steps = json_path.trim_start_matches('.').split('.');
-        let found =
+        let target =
             steps.fold(version.pointer("/schema/openAPIV3Schema"), |schema, step| schema?.get("properties")?.get(step));
-        match found {
+        match target {
             None => errors.invalid(&path, json_path, "is an invalid path: does not refer to a valid field"),
             Some(schema) if !KINDS.contains(&text(schema, "/type")) => {
                 let why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed.";

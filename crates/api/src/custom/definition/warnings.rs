@@ -21,14 +21,17 @@ fn unrecognized_formats(definition: &Value) -> BTreeSet<&str> {
     let roots = items(definition, "/spec/versions").iter().map(|version| &version["schema"]["openAPIV3Schema"]);
     let mut pending = Vec::from_iter(roots);
     let mut found = BTreeSet::new();
+
     while let Some(schema) = pending.pop() {
         let format = text(schema, "/format");
         if !format.is_empty() && !formats::is_recognized(format, text(schema, "/type")) {
             found.insert(format);
         }
+
         pending.extend(entries(schema, "/properties").map(|(_, property)| property));
         pending.extend(["items", "additionalProperties", "not"].iter().filter_map(|field| schema.get(field)));
         pending.extend(["/allOf", "/anyOf", "/oneOf"].iter().flat_map(|field| items(schema, field)));
     }
+
     found
 }

@@ -35,6 +35,7 @@ impl Total {
         if cost > COST_MAX {
             errors.forbidden(&path, exceeds(&format!("estimated {field} cost"), cost, COST_MAX));
         }
+
         self.sum = self.sum.saturating_add(cost);
         if cost >= TOTAL_MAX / 100 {
             self.highest.push((cost, path.to_string()));
@@ -48,6 +49,7 @@ impl Total {
 pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
     let mut total = Total::default();
     level(schema, true, at, &Nesting { cardinality: Some(1), uncorrelatable: None }, &mut total, errors);
+
     if total.sum > TOTAL_MAX {
         for (_, path) in &total.highest {
             let why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
@@ -69,20 +71,23 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, to
     if !all.is_empty() {
         let parent = at.child("x-kubernetes-validations");
         let this = SchemaType::of(schema, is_root);
-        for (index, one) in all.iter().enumerate() {
-            check_messages(one, schema, &parent.index(index), errors);
+        for (index, entry) in all.iter().enumerate() {
+            check_messages(entry, schema, &parent.index(index), errors);
             if let Some(this) = &this {
-                rule(one, this, &parent.index(index), nesting, total, errors);
+                rule(entry, this, &parent.index(index), nesting, total, errors);
             }
         }
+
         if this.is_none() {
             let why = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to convert structural schema to CEL declarations";
             errors.push(Kind::Internal, &parent, None, why);
         }
     }
-    for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
-        level(one, false, &at.child("properties").key(name), nesting, total, errors);
+
+    for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
+        level(property, false, &at.child("properties").key(name), nesting, total, errors);
     }
+
     let many = |size: &str| Some(nesting.cardinality?.saturating_mul(schema.get(size)?.as_u64()?));
     if let Some(items) = schema.get("items").filter(|items| items.is_object()) {
         let path = at.child("items");
@@ -93,6 +98,7 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, to
         };
         level(items, false, &path, &nesting, total, errors);
     }
+
     if let Some(values) = schema.get("additionalProperties").filter(|values| values.is_object()) {
         let path = at.child("additionalProperties");
         let nesting = Nesting { cardinality: many("maxProperties"), uncorrelatable: nesting.uncorrelatable };
@@ -101,9 +107,9 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, to
 }
 
 /// Checks a rule's `message`, `reason` and `fieldPath`.
-fn check_messages(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn check_messages(entry: &Value, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
     const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
-    let string_field = |field: &str| one.get(field).and_then(Value::as_str);
+    let string_field = |field: &str| entry.get(field).and_then(Value::as_str);
     match string_field("message") {
         Some(message) if message.trim().is_empty() && !message.is_empty() => {
             errors.invalid(&path.child("message"), message, "must be non-empty if specified");
@@ -111,11 +117,12 @@ fn check_messages(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Err
         Some(message) if message.trim().contains(['\n', '\r']) => {
             errors.invalid(&path.child("message"), message, "must not contain line breaks");
         }
-        None | Some("") if text(one, "/rule").trim().contains(['\n', '\r']) => {
+        None | Some("") if text(entry, "/rule").trim().contains(['\n', '\r']) => {
             errors.required(&path.child("message"), "message must be specified if rule contains line breaks");
         }
         _ => {}
     }
+
     if let Some(reason) = string_field("reason").filter(|reason| !REASONS.contains(reason)) {
         errors.not_supported(&path.child("reason"), reason, REASONS);
     }
@@ -126,35 +133,50 @@ fn check_messages(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Err
 }
 
 /// Checks one rule and its message expression, and adds their estimated costs to `total`.
-fn rule(one: &Value, this: &SchemaType, at: &Path<'_>, nesting: &Nesting<'_>, total: &mut Total, errors: &mut Errors) {
-    let old = if is_true(one, "/optionalOldSelf") { Type::optional(this.ty()) } else { this.ty() };
+fn rule(
+    entry: &Value,
+    this: &SchemaType,
+    at: &Path<'_>,
+    nesting: &Nesting<'_>,
+    total: &mut Total,
+    errors: &mut Errors,
+) {
+    let old = if is_true(entry, "/optionalOldSelf") { Type::optional(this.ty()) } else { this.ty() };
     let scope = [("self", this.ty()), ("oldSelf", old)];
+
     // Returns the cost, and whether the expression reads `oldSelf`.
     let compile = |source: &str, expected: Type<'static>, wrong_type: &str| {
-        expression::compile(source, &scope, Extension::None, |rule, checked| match checked.ty == expected {
-            true => Ok((checked.cost(&|path| this.max_size(path)), rule.names("oldSelf"))),
-            false => Err(wrong_type.to_owned()),
+        expression::compile(source, &scope, Extension::None, |rule, checked| {
+            if checked.ty == expected {
+                Ok((checked.cost(&|path| this.max_size(path)), rule.names("oldSelf")))
+            } else {
+                Err(wrong_type.to_owned())
+            }
         })
     };
-    let source = text(one, "/rule");
+
+    let source = text(entry, "/rule");
     let path = at.child("rule");
     if source.trim().is_empty() {
         return errors.required(&path, "rule is not specified");
     }
+
     let (cost, uses_old) = match compile(source, Type::Bool, "cel expression must evaluate to a bool") {
         Ok(found) => found,
         Err(why) => return errors.invalid(&path, source, why),
     };
     total.add(cost.saturating_mul(nesting.cardinality.unwrap_or(this.max_per_request())), at, "rule", errors);
+
     if let Some(lost) = nesting.uncorrelatable.filter(|_| uses_old) {
         let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {lost}");
         errors.invalid(&path, source, why);
     }
-    if let Some(is_optional) = one["optionalOldSelf"].as_bool().filter(|_| !uses_old) {
+    if let Some(is_optional) = entry["optionalOldSelf"].as_bool().filter(|_| !uses_old) {
         errors.invalid(&at.child("optionalOldSelf"), is_optional, "may not be set if oldSelf is not used in rule");
     }
+
     let path = at.child("messageExpression");
-    match text(one, "/messageExpression") {
+    match text(entry, "/messageExpression") {
         "" => {}
         source if source.trim().is_empty() => {
             errors.required(&path, "messageExpression must be non-empty if specified")
@@ -169,8 +191,8 @@ fn rule(one: &Value, this: &SchemaType, at: &Path<'_>, nesting: &Nesting<'_>, to
     }
 }
 
-fn exceeds(what: &str, cost: u64, most: u64) -> String {
-    let factor = match cost as f64 / most as f64 {
+fn exceeds(what: &str, cost: u64, limit: u64) -> String {
+    let factor = match cost as f64 / limit as f64 {
         factor if factor > 100.0 => "more than 100x".to_owned(),
         factor if factor < 1.5 => format!("{factor:.6}x"),
         factor => format!("{factor:.1}x"),
@@ -232,6 +254,7 @@ mod tests {
         let labels = json!({ "type": "object", "maxProperties": 4096, "additionalProperties": short });
         let list = |most: u64| json!({ "type": "array", "maxItems": most, "items": text });
         let object = json!({ "type": "object", "properties": { "namespace": text } });
+
         for (mut spec, rule, excess) in [
             (labels, "self.all(k, !k.contains('*'))", None),
             (list(100), "self.all(x, x in ['a', 'b'])", None),

@@ -14,6 +14,7 @@ pub(super) fn check(object: &Value, errors: &mut Errors) {
     let spec = &object["spec"];
     let path = Path::new("spec");
     param_kind(&spec["paramKind"], &path.child("paramKind"), errors);
+
     for matcher in ["matchConstraints", "matchResources"] {
         let path = path.child(matcher);
         for list in ["resourceRules", "excludeResourceRules"] {
@@ -22,6 +23,7 @@ pub(super) fn check(object: &Value, errors: &mut Errors) {
             }
         }
     }
+
     status(object, errors);
 }
 
@@ -33,16 +35,18 @@ fn status(policy: &Value, errors: &mut Errors) {
             errors.required(&list.index(index).child(field), "");
         }
     }
+
     crate::condition::validate(policy, errors);
 }
 
 /// Checks the syntax of the fields that are set.
 fn param_kind(kind: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let mut report = |field: &str, value: &str, prefix: &str, wrong: Vec<String>| {
-        if !value.is_empty() && !wrong.is_empty() {
-            errors.invalid(&path.child(field), value, format!("{prefix}{}", wrong.join(",")));
+    let mut report = |field: &str, value: &str, prefix: &str, problems: Vec<String>| {
+        if !value.is_empty() && !problems.is_empty() {
+            errors.invalid(&path.child(field), value, format!("{prefix}{}", problems.join(",")));
         }
     };
+
     let api_version = text(kind, "/apiVersion");
     let name = text(kind, "/kind");
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
@@ -51,6 +55,7 @@ fn param_kind(kind: &Value, path: &Path<'_>, errors: &mut Errors) {
         "" => report("apiVersion", api_version, "", vec!["version must be specified".to_owned()]),
         _ => report("apiVersion", version, "", names::dns1035_label(version)),
     }
+
     report(
         "kind",
         name,
@@ -62,7 +67,9 @@ fn param_kind(kind: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn resource_names(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mut seen = BTreeSet::new();
     for (index, name) in items(rule, "/resourceNames").iter().filter_map(Value::as_str).enumerate() {
-        names::path_segment(name).into_iter().for_each(|why| errors.invalid(&path.index(index), name, why));
+        for why in names::path_segment(name) {
+            errors.invalid(&path.index(index), name, why);
+        }
         if !seen.insert(name) {
             errors.duplicate(&path.index(index), name);
         }

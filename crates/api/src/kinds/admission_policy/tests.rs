@@ -119,6 +119,7 @@ fn status_reports_type_check_warnings() {
         "validations": [{ "expression": "variables.most <= 5" }, { "expression": "object.replicas > 1", "messageExpression": "object.spec.template.kind" }],
     } });
     prepare_create(&mut policy, &Ctx { now: jiff::Timestamp::UNIX_EPOCH });
+
     let error_fields = items(&policy, "/status/typeChecking/expressionWarnings");
     assert_eq!(error_fields.len(), 2, "{error_fields:?}");
     assert_eq!(error_fields[0]["fieldRef"], "spec.validations[1].expression");

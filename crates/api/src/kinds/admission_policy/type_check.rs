@@ -50,6 +50,7 @@ impl Resource {
         if kind.hooks.custom.is_none() {
             return type_info::ty(kind.type_name).map(Self::BuiltIn);
         }
+
         let definition = definition_of(kind)?;
         let version = items(&definition, "/spec/versions").iter().find(|version| version["name"] == kind.version)?;
         SchemaType::of(&version["schema"]["openAPIV3Schema"], true).map(Self::Custom)
@@ -74,37 +75,42 @@ fn warnings(policy: &Value, kinds: &[&Kind], definition_of: &dyn Fn(&Kind) -> Op
     let name = text(policy, "/spec/paramKind/kind");
     let parameters = kinds.iter().find(|kind| kind.kind == name && kind.api_version() == version);
     let parameters = parameters.and_then(|kind| Resource::of(kind, definition_of));
+
     let scope = |kind: &Kind| Some(Scope::new(policy, kind, Resource::of(kind, definition_of)?, parameters.as_ref()));
     let scopes: Vec<Scope<'_>> = matched_kinds(policy, kinds).into_iter().filter_map(scope).collect();
-    let mut all = Vec::new();
+
+    let mut all_warnings = Vec::new();
     let mut bytes = 0;
-    for (index, one) in items(policy, "/spec/validations").iter().enumerate() {
+    for (index, validation) in items(policy, "/spec/validations").iter().enumerate() {
         for field in ["expression", "messageExpression"] {
-            let Some(source) = one[field].as_str().filter(|_| bytes < WARNING_BYTES_MAX) else { continue };
+            let Some(source) = validation[field].as_str().filter(|_| bytes < WARNING_BYTES_MAX) else { continue };
             let Ok(rule) = Rule::read(source) else { continue };
             let message = |scope: &Scope<'_>| Some(format!("{}: {}\n", scope.kind, scope.check(&rule, source).err()?));
             let warning = scopes.iter().filter_map(message).collect::<Vec<_>>().join("\n");
             bytes += warning.len();
             if !warning.is_empty() {
-                all.push(json!({ "fieldRef": format!("spec.validations[{index}].{field}"), "warning": warning }));
+                all_warnings
+                    .push(json!({ "fieldRef": format!("spec.validations[{index}].{field}"), "warning": warning }));
             }
         }
     }
-    if all.is_empty() { json!({}) } else { json!({ "expressionWarnings": all }) }
+
+    if all_warnings.is_empty() { json!({}) } else { json!({ "expressionWarnings": all_warnings }) }
 }
 
 /// Returns the kinds that the policy's rules match without wildcards.
 fn matched_kinds<'a>(policy: &Value, kinds: &[&'a Kind]) -> Vec<&'a Kind> {
     let rules = items(policy, "/spec/matchConstraints/resourceRules");
     let has = |rule: &Value, field: &str, name: &str| items(rule, field).iter().any(|one| one == name);
-    let names = |kind: &Kind| {
+    let is_named = |kind: &Kind| {
         rules.iter().any(|rule| {
             has(rule, "/apiGroups", kind.group)
                 && has(rule, "/apiVersions", kind.version)
                 && has(rule, "/resources", kind.plural)
         })
     };
-    let mut matched: Vec<_> = kinds.iter().copied().filter(|kind| names(kind)).take(KINDS_MAX).collect();
+
+    let mut matched: Vec<_> = kinds.iter().copied().filter(|kind| is_named(kind)).take(KINDS_MAX).collect();
     matched.sort_by_key(|kind| (kind.group, kind.version, kind.kind));
     matched
 }
@@ -121,12 +127,13 @@ impl<'a> Scope<'a> {
     fn new(policy: &Value, kind: &Kind, object: Resource, parameters: Option<&'a Resource>) -> Self {
         let kind = format!("{}/{}, Kind={}", kind.group, kind.version, kind.kind);
         let mut scope = Self { kind, object, parameters, variables: Variables::default() };
-        for one in items(policy, "/spec/variables") {
+        for variable in items(policy, "/spec/variables") {
             // As upstream, a variable that does not fit this kind is untyped and causes no warning.
-            let source = text(one, "/expression");
+            let source = text(variable, "/expression");
             let ty = Rule::read(source).and_then(|rule| scope.check(&rule, source)).unwrap_or(Type::Any);
-            scope.variables.declare(text(one, "/name"), ty);
+            scope.variables.declare(text(variable, "/name"), ty);
         }
+
         scope
     }
 
@@ -137,6 +144,7 @@ impl<'a> Scope<'a> {
         known.extend(["object", "oldObject"].map(|name| (name, Type::Object(&self.object))));
         known.push(("params", self.parameters.map_or(Type::Any, |parameters| Type::Object(parameters))));
         known.push(("variables", Type::Object(&self.variables)));
+
         rule.check(source, &known, Extension::None).map(|checked| declared_type(&checked.ty))
     }
 }

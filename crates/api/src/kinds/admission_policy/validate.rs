@@ -26,36 +26,53 @@ pub(super) fn validating(policy: &Value, errors: &mut Errors) {
     let annotations = items(policy, "/spec/auditAnnotations");
     if rules.is_empty() && annotations.is_empty() {
         let why = "validations or auditAnnotations must contain at least one item";
-        ["validations", "auditAnnotations"].iter().for_each(|field| errors.required(&SPEC.child(field), why));
+        for field in ["validations", "auditAnnotations"] {
+            errors.required(&SPEC.child(field), why);
+        }
     }
+
     let path = SPEC.child("validations");
-    rules.iter().enumerate().for_each(|(index, one)| validation(one, &scope, &path.index(index), errors));
+    for (index, entry) in rules.iter().enumerate() {
+        validation(entry, &scope, &path.index(index), errors);
+    }
+
     let path = SPEC.child("auditAnnotations");
     if annotations.len() > ANNOTATIONS_MAX {
         let why = format!("must not have more than {ANNOTATIONS_MAX} auditAnnotations");
         errors.invalid(&path, annotations.to_vec(), why);
     }
+
     let mut seen = BTreeSet::new();
-    for (index, note) in annotations.iter().enumerate() {
+    for (index, annotation) in annotations.iter().enumerate() {
         let path = path.index(index);
-        let key = text(note, "/key");
-        let whole = format!("{}/{key}", meta::name(policy));
-        names::qualified_name(&whole)
-            .into_iter()
-            .for_each(|why| errors.invalid(&path.child("key"), whole.as_str(), why));
+        let key = text(annotation, "/key");
+        // The audit event has the key with the policy's name as its prefix, so that is what must be a qualified name.
+        let qualified_key = format!("{}/{key}", meta::name(policy));
+        for why in names::qualified_name(&qualified_key) {
+            errors.invalid(&path.child("key"), qualified_key.as_str(), why);
+        }
+
         if !seen.insert(key) {
             errors.duplicate(&path.child("key"), key);
         }
-        scope.check((note, "valueExpression"), Role::Annotation, "valueExpression is not specified", &path, errors);
+        scope.check(
+            (annotation, "valueExpression"),
+            Role::Annotation,
+            "valueExpression is not specified",
+            &path,
+            errors,
+        );
     }
 }
 
-fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
-    scope.check((one, "expression"), Role::Validation, "expression is not specified", path, errors);
-    if !text(one, "/messageExpression").is_empty() {
-        scope.check((one, "messageExpression"), Role::Message, "must be non-empty if specified", path, errors);
+fn validation(entry: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
+    scope.check((entry, "expression"), Role::Validation, "expression is not specified", path, errors);
+
+    if !text(entry, "/messageExpression").is_empty() {
+        scope.check((entry, "messageExpression"), Role::Message, "must be non-empty if specified", path, errors);
     }
-    if let Some(message) = one.get("message").and_then(Value::as_str) {
+
+    if let Some(message) = entry.get("message").and_then(Value::as_str) {
         let at = path.child("message");
         if message.trim().is_empty() {
             errors.invalid(&at, message, "message must be non-empty if specified");
@@ -63,7 +80,8 @@ fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) 
             errors.invalid(&at, message, "message must not contain line breaks");
         }
     }
-    if let Some(reason) = one.get("reason").and_then(Value::as_str).filter(|reason| !REASONS.contains(reason)) {
+
+    if let Some(reason) = entry.get("reason").and_then(Value::as_str).filter(|reason| !REASONS.contains(reason)) {
         errors.not_supported(&path.child("reason"), reason, REASONS);
     }
 }
@@ -72,39 +90,43 @@ fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) 
 pub(super) fn mutating(policy: &Value, errors: &mut Errors) {
     let scope = common(policy, errors);
     check_mutating_operations(policy, "/spec/matchConstraints/resourceRules", "matchConstraints", errors);
+
     let path = SPEC.child("mutations");
     let all = items(policy, "/spec/mutations");
     if all.is_empty() {
         errors.required(&path, "mutations must contain at least one item");
     }
-    for (index, one) in all.iter().enumerate() {
-        mutation(one, &scope, &path.index(index), errors);
+    for (index, entry) in all.iter().enumerate() {
+        mutation(entry, &scope, &path.index(index), errors);
     }
-    let again = text(policy, "/spec/reinvocationPolicy");
+
+    let reinvocation_policy = text(policy, "/spec/reinvocationPolicy");
     let allowed = ["IfNeeded", "Never"];
-    if again.is_empty() {
+    if reinvocation_policy.is_empty() {
         errors.required(&SPEC.child("reinvocationPolicy"), "");
-    } else if !allowed.contains(&again) {
-        errors.not_supported(&SPEC.child("reinvocationPolicy"), again, &allowed);
+    } else if !allowed.contains(&reinvocation_policy) {
+        errors.not_supported(&SPEC.child("reinvocationPolicy"), reinvocation_policy, &allowed);
     }
 }
 
-fn mutation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
-    const SORTS: &[(&str, &str)] = &[("ApplyConfiguration", "applyConfiguration"), ("JSONPatch", "jsonPatch")];
-    let sort = text(one, "/patchType");
-    let Some((_, own)) = SORTS.iter().find(|(known, _)| *known == sort) else {
-        return match sort {
+fn mutation(entry: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
+    const PATCH_TYPES: &[(&str, &str)] = &[("ApplyConfiguration", "applyConfiguration"), ("JSONPatch", "jsonPatch")];
+    let patch_type = text(entry, "/patchType");
+    let Some((_, own_field)) = PATCH_TYPES.iter().find(|(known, _)| *known == patch_type) else {
+        return match patch_type {
             "" => errors.required(&path.child("patchType"), ""),
-            _ => errors.not_supported(&path.child("patchType"), sort, &["ApplyConfiguration", "JSONPatch"]),
+            _ => errors.not_supported(&path.child("patchType"), patch_type, &["ApplyConfiguration", "JSONPatch"]),
         };
     };
-    let role = if sort == "JSONPatch" { Role::JsonPatch } else { Role::ApplyConfiguration };
-    match one.get(*own) {
-        Some(how) => _ = scope.check((how, "expression"), role, "", &path.child(own), errors),
-        None => errors.required(&path.child(own), format!("must be specified when patchType is {sort}")),
+
+    let role = if patch_type == "JSONPatch" { Role::JsonPatch } else { Role::ApplyConfiguration };
+    match entry.get(*own_field) {
+        Some(how) => _ = scope.check((how, "expression"), role, "", &path.child(own_field), errors),
+        None => errors.required(&path.child(own_field), format!("must be specified when patchType is {patch_type}")),
     }
-    for (_, other) in SORTS.iter().filter(|(known, other)| *known != sort && one.get(*other).is_some()) {
-        let why = format!("must not be specified when patchType is {sort}");
+
+    for (_, other) in PATCH_TYPES.iter().filter(|(known, other)| *known != patch_type && entry.get(*other).is_some()) {
+        let why = format!("must not be specified when patchType is {patch_type}");
         errors.invalid(&path.child(other), format!("{{{other}}}"), why);
     }
 }
@@ -115,9 +137,9 @@ fn check_mutating_operations(of: &Value, pointer: &str, parent: &str, errors: &m
     let operations = items(of, pointer).iter().flat_map(|rule| items(rule, "/operations")).filter_map(Value::as_str);
     let parent = SPEC.child(parent);
     let rules = parent.child("resourceRules");
-    operations
-        .filter(|operation| !ALLOWED.contains(operation))
-        .for_each(|operation| errors.not_supported(&rules.child("operations"), operation, ALLOWED));
+    for operation in operations.filter(|operation| !ALLOWED.contains(operation)) {
+        errors.not_supported(&rules.child("operations"), operation, ALLOWED);
+    }
 }
 
 /// Validates the fields that both policy kinds have. Returns the names that its other expressions can use.
@@ -127,6 +149,7 @@ fn common(policy: &Value, errors: &mut Errors) -> Scope {
     if !allowed.contains(&failure) {
         errors.not_supported(&SPEC.child("failurePolicy"), failure, &allowed);
     }
+
     if let Some(kind) = policy.pointer("/spec/paramKind").filter(|kind| kind.is_object()) {
         let path = SPEC.child("paramKind");
         for field in ["apiVersion", "kind"] {
@@ -135,6 +158,7 @@ fn common(policy: &Value, errors: &mut Errors) -> Scope {
             }
         }
     }
+
     let path = SPEC.child("matchConstraints");
     match policy.pointer("/spec/matchConstraints") {
         None => errors.required(&path, ""),
@@ -145,24 +169,29 @@ fn common(policy: &Value, errors: &mut Errors) -> Scope {
             }
         }
     }
+
     let mut scope = Scope {
         has_parameters: policy.pointer("/spec/paramKind").is_some_and(Value::is_object),
         variables: Variables::default(),
     };
+    // Match conditions are evaluated first, so they cannot use `variables`.
     let known = scope.known();
     expression::conditions(items(policy, "/spec/matchConditions"), &known, &SPEC.child("matchConditions"), errors);
+
     let path = SPEC.child("variables");
-    for (index, one) in items(policy, "/spec/variables").iter().enumerate() {
+    for (index, variable) in items(policy, "/spec/variables").iter().enumerate() {
         let path = path.index(index);
-        let name = text(one, "/name");
+        let name = text(variable, "/name");
         if name.trim().is_empty() {
             errors.required(&path.child("name"), "name is not specified");
         } else if !is_identifier(name) {
             errors.invalid(&path.child("name"), name, "must be a valid CEL identifier");
         }
-        let ty = scope.check((one, "expression"), Role::Variable, "expression is not specified", &path, errors);
+
+        let ty = scope.check((variable, "expression"), Role::Variable, "expression is not specified", &path, errors);
         scope.variables.declare(name, ty);
     }
+
     scope
 }
 
@@ -212,9 +241,12 @@ impl Scope {
             errors.required(&path.child(field), missing);
             return Type::Any;
         }
+
         let mut known = self.known();
+        // As upstream, a message expression has no authorizer.
         known.retain(|(name, _)| role != Role::Message || *name != "authorizer");
         known.push(("variables", Type::Object(&self.variables)));
+
         let (expected, extension) = match role {
             Role::Variable => (vec![], Extension::None),
             Role::Validation => (vec![Type::Bool], Extension::None),
@@ -223,6 +255,7 @@ impl Scope {
             Role::JsonPatch => (vec![Type::list(Type::named("JSONPatch"))], Extension::Mutation),
             Role::ApplyConfiguration => (vec![Type::named("Object")], Extension::Mutation),
         };
+
         let found = expression::check(source, &known, extension, &expected);
         declared_type(&found.unwrap_or_else(|why| {
             errors.invalid(&path.child(field), source, why);
@@ -237,15 +270,19 @@ fn resources(constraints: &Value, path: &Path<'_>, errors: &mut Errors) {
     if !allowed.contains(&policy) {
         errors.not_supported(&path.child("matchPolicy"), policy, &allowed);
     }
+
     for field in ["namespaceSelector", "objectSelector"] {
         if let Some(labels) = constraints.get(field) {
             selector::validate(labels, &path.child(field), errors);
         }
     }
+
     for field in ["resourceRules", "excludeResourceRules"] {
         let all = constraints.get(field).and_then(Value::as_array).into_iter().flatten();
         let path = path.child(field);
-        all.enumerate().for_each(|(index, rule)| parts::rule(rule, &path.index(index), errors));
+        for (index, rule) in all.enumerate() {
+            parts::rule(rule, &path.index(index), errors);
+        }
     }
 }
 
@@ -256,22 +293,25 @@ pub(super) fn binding(binding: &Value, is_validating: bool, errors: &mut Errors)
         "" => errors.required(&path, ""),
         name => names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&path, name, why)),
     }
+
     if let Some(reference) = binding.pointer("/spec/paramRef").filter(|reference| reference.is_object()) {
         parameters(reference, &SPEC.child("paramRef"), errors);
     }
     if let Some(matched) = binding.pointer("/spec/matchResources").filter(|matched| matched.is_object()) {
         resources(matched, &SPEC.child("matchResources"), errors);
     }
-    match is_validating {
-        true => actions(items(binding, "/spec/validationActions"), errors),
-        false => check_mutating_operations(binding, "/spec/matchResources/resourceRules", "matchResources", errors),
+
+    if is_validating {
+        actions(items(binding, "/spec/validationActions"), errors)
+    } else {
+        check_mutating_operations(binding, "/spec/matchResources/resourceRules", "matchResources", errors)
     }
 }
 
 fn parameters(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
     let name = text(reference, "/name");
-    let chosen = reference.get("selector");
-    match (name.is_empty(), chosen) {
+    let label_selector = reference.get("selector");
+    match (name.is_empty(), label_selector) {
         (true, None) => errors.required(path, "one of name or selector must be specified"),
         (false, Some(_)) => {
             for field in ["name", "selector"] {
@@ -280,15 +320,18 @@ fn parameters(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
         }
         (true, Some(labels)) => selector::validate(labels, &path.child("selector"), errors),
         (false, None) => {
-            names::path_segment(name).into_iter().for_each(|why| errors.invalid(&path.child("name"), name, why));
+            for why in names::path_segment(name) {
+                errors.invalid(&path.child("name"), name, why);
+            }
         }
     }
-    let missing = text(reference, "/parameterNotFoundAction");
+
+    let action = text(reference, "/parameterNotFoundAction");
     let allowed = ["Deny", "Allow"];
-    match missing {
+    match action {
         "" => errors.required(&path.child("parameterNotFoundAction"), ""),
-        _ if !allowed.contains(&missing) => {
-            errors.not_supported(&path.child("parameterNotFoundAction"), missing, &allowed);
+        _ if !allowed.contains(&action) => {
+            errors.not_supported(&path.child("parameterNotFoundAction"), action, &allowed);
         }
         _ => {}
     }
@@ -306,6 +349,7 @@ fn actions(all: &[Value], errors: &mut Errors) {
             errors.duplicate(&path.index(index), action);
         }
     }
+
     if seen.contains("Deny") && seen.contains("Warn") {
         let why = "must not contain both Deny and Warn (repeating the same validation failure information in the API response and headers serves no purpose)";
         errors.invalid(&path, all.to_vec(), why);

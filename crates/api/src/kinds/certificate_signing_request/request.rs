@@ -40,14 +40,17 @@ pub fn read(object: &Value) -> Result<Request, String> {
     if pem.len() > BYTES_MAX {
         return Err(format!("the request is larger than {BYTES_MAX} bytes"));
     }
-    let none = || "PEM block type must be CERTIFICATE REQUEST".to_owned();
-    let (_, block) = parse_x509_pem(&pem).map_err(|_| none())?;
+
+    let not_a_request = || "PEM block type must be CERTIFICATE REQUEST".to_owned();
+    let (_, block) = parse_x509_pem(&pem).map_err(|_| not_a_request())?;
     if block.label != "CERTIFICATE REQUEST" {
-        return Err(none());
+        return Err(not_a_request());
     }
-    let (_, read) = X509CertificationRequest::from_der(&block.contents).map_err(|error| error.to_string())?;
-    read.verify_signature().map_err(|_| "the request's signature does not match its public key".to_owned())?;
-    let subject = &read.certification_request_info.subject;
+
+    let (_, parsed) = X509CertificationRequest::from_der(&block.contents).map_err(|error| error.to_string())?;
+    parsed.verify_signature().map_err(|_| "the request's signature does not match its public key".to_owned())?;
+
+    let subject = &parsed.certification_request_info.subject;
     let attributes = |oid| {
         let all = subject.iter_attributes().filter(move |one| *one.attr_type() == oid);
         all.filter_map(|one| one.as_str().ok().map(str::to_owned)).collect::<Vec<_>>()
@@ -57,7 +60,8 @@ pub fn read(object: &Value) -> Result<Request, String> {
         organizations: attributes(OID_X509_ORGANIZATION_NAME),
         ..Request::default()
     };
-    for extension in read.requested_extensions().into_iter().flatten() {
+
+    for extension in parsed.requested_extensions().into_iter().flatten() {
         let ParsedExtension::SubjectAlternativeName(names) = extension else { continue };
         for name in &names.general_names {
             match name {
@@ -67,6 +71,7 @@ pub fn read(object: &Value) -> Result<Request, String> {
             }
         }
     }
+
     request.der = block.contents.clone();
     Ok(request)
 }

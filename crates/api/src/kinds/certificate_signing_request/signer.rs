@@ -29,20 +29,22 @@ pub enum Purpose {
 
 /// Returns what to sign for an approved request, or why it cannot be signed. Returns `None` if there is nothing to do.
 #[must_use]
-pub fn to_sign(one: &Value) -> Option<Result<(Purpose, Request), String>> {
-    let is_pending = has_condition(one, "Approved")
-        && !has_condition(one, "Denied")
-        && !has_condition(one, "Failed")
-        && text(one, "/status/certificate").is_empty();
-    let check = match text(one, "/spec/signerName") {
+pub fn to_sign(csr: &Value) -> Option<Result<(Purpose, Request), String>> {
+    let is_pending = has_condition(csr, "Approved")
+        && !has_condition(csr, "Denied")
+        && !has_condition(csr, "Failed")
+        && text(csr, "/status/certificate").is_empty();
+
+    let check = match text(csr, "/spec/signerName") {
         "kubernetes.io/kube-apiserver-client" => client,
         KUBELETS => kubelet,
         "kubernetes.io/kubelet-serving" => server,
         _ => return None,
     };
+
     let checked = || {
-        let request = read(one)?;
-        Ok((check(&request, &usages(one))?, request))
+        let request = read(csr)?;
+        Ok((check(&request, &usages(csr))?, request))
     };
     is_pending.then(checked)
 }
@@ -50,37 +52,39 @@ pub fn to_sign(one: &Value) -> Option<Result<(Purpose, Request), String>> {
 /// Returns the permission needed to auto-approve a pending kubelet request: `selfnodeclient` for a renewal,
 /// `nodeclient` for a first certificate.
 #[must_use]
-pub fn auto_approval_permission(one: &Value) -> Option<&'static str> {
+pub fn auto_approval_permission(csr: &Value) -> Option<&'static str> {
     let is_pending =
-        text(one, "/spec/signerName") == KUBELETS && !DECIDED.iter().any(|decided| has_condition(one, decided));
-    let request = is_pending.then(|| read(one).ok())??;
-    kubelet(&request, &usages(one)).ok()?;
-    Some(if text(one, "/spec/username") == request.name { "selfnodeclient" } else { "nodeclient" })
+        text(csr, "/spec/signerName") == KUBELETS && !DECIDED.iter().any(|decided| has_condition(csr, decided));
+    let request = is_pending.then(|| read(csr).ok())??;
+    kubelet(&request, &usages(csr)).ok()?;
+    Some(if text(csr, "/spec/username") == request.name { "selfnodeclient" } else { "nodeclient" })
 }
 
 /// Returns whether the request is old enough to be garbage-collected.
 #[must_use]
-pub fn is_expired(one: &Value, now: Timestamp) -> bool {
-    let decided =
-        items(one, "/status/conditions").iter().filter_map(|one| meta::parse_time(text(one, "/lastUpdateTime")));
+pub fn is_expired(csr: &Value, now: Timestamp) -> bool {
+    let decided = items(csr, "/status/conditions")
+        .iter()
+        .filter_map(|condition| meta::parse_time(text(condition, "/lastUpdateTime")));
     let (since, retention) = match decided.max() {
         Some(decided) => (Some(decided), DECIDED_SECONDS),
-        None => (meta::parse_time(meta::creation_timestamp(one)), UNDECIDED_SECONDS),
+        None => (meta::parse_time(meta::creation_timestamp(csr)), UNDECIDED_SECONDS),
     };
     since.is_some_and(|since| now.duration_since(since).as_secs() > retention)
 }
 
-fn usages(one: &Value) -> Vec<&str> {
-    items(one, "/spec/usages").iter().filter_map(Value::as_str).collect()
+fn usages(csr: &Value) -> Vec<&str> {
+    items(csr, "/spec/usages").iter().filter_map(Value::as_str).collect()
 }
 
 /// Checks that all required usages are present, and no others except digital signature and key encipherment.
 fn check_usages(usages: &[&str], needed: &[&str]) -> Result<(), &'static str> {
     let allowed = ["digital signature", "key encipherment"];
-    let is_fine = |usage: &&str| needed.contains(usage) || allowed.contains(usage);
-    match needed.iter().all(|one| usages.contains(one)) && usages.iter().all(is_fine) {
-        true => Ok(()),
-        false => Err("usages do not match those that this signer allows"),
+    let is_allowed = |usage: &&str| needed.contains(usage) || allowed.contains(usage);
+    if needed.iter().all(|usage| usages.contains(usage)) && usages.iter().all(is_allowed) {
+        Ok(())
+    } else {
+        Err("usages do not match those that this signer allows")
     }
 }
 
@@ -133,6 +137,7 @@ mod tests {
     fn signers_accept_only_their_usages() {
         let node = |hosts: &[&str]| request("system:node:a", &["system:nodes"], hosts);
         let jane = request("jane", &["devs"], &[]);
+
         assert_eq!(client(&jane, &["client auth"]), Ok(Purpose::Client));
         assert!(client(&jane, &["client auth", "server auth"]).is_err());
         assert_eq!(kubelet(&node(&[]), &["client auth", "digital signature"]), Ok(Purpose::Client));

@@ -26,6 +26,7 @@ fn parses_subject() {
     assert_eq!((request.name.as_str(), request.organizations.as_slice()), ("jane", &["devs".to_owned()][..]));
     assert_eq!(request.hosts, ["a.example.com"]);
     assert!(error_fields(|errors| validate::whole(&object(), errors)).is_empty());
+
     let mut other = object();
     other["spec"] = json!({ "request": "bm9uZQ==", "signerName": "x", "usages": [], "expirationSeconds": 1 });
     assert_eq!(

@@ -46,16 +46,18 @@ const USAGES: &[&str] = &[
 const SECONDS_MIN: i64 = 600;
 
 /// Validates a request.
-pub(super) fn whole(one: &Value, errors: &mut Errors) {
-    if let Err(why) = read(one) {
-        errors.invalid(&SPEC.child("request"), text(one, "/spec/request"), why);
+pub(super) fn whole(csr: &Value, errors: &mut Errors) {
+    if let Err(why) = read(csr) {
+        errors.invalid(&SPEC.child("request"), text(csr, "/spec/request"), why);
     }
-    let usages = items(one, "/spec/usages");
+
+    let usages = items(csr, "/spec/usages");
     let path = SPEC.child("usages");
     let mut seen = BTreeSet::new();
     if usages.is_empty() {
         errors.required(&path, "");
     }
+
     for (index, usage) in usages.iter().filter_map(Value::as_str).enumerate() {
         if !USAGES.contains(&usage) {
             errors.not_supported(&path.index(index), usage, USAGES);
@@ -64,14 +66,17 @@ pub(super) fn whole(one: &Value, errors: &mut Errors) {
             errors.duplicate(&path.index(index), usage);
         }
     }
-    signer(text(one, "/spec/signerName"), errors);
-    let seconds = one.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
+
+    signer(text(csr, "/spec/signerName"), errors);
+
+    let seconds = csr.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
     if let Some(seconds) = seconds.filter(|seconds| *seconds < SECONDS_MIN) {
         let why = "may not specify a duration less than 600 seconds (10 minutes)";
         errors.invalid(&SPEC.child("expirationSeconds"), seconds, why);
     }
-    conditions(items(one, "/status/conditions"), errors);
-    if let Err(why) = certificates(text(one, "/status/certificate")) {
+
+    conditions(items(csr, "/status/conditions"), errors);
+    if let Err(why) = certificates(text(csr, "/status/certificate")) {
         errors.invalid(&STATUS.child("certificate"), "<certificate data>", why);
     }
 }
@@ -85,50 +90,62 @@ fn signer(name: &str, errors: &mut Errors) {
     if name == "kubernetes.io/legacy-unknown" {
         return errors.invalid(&path, name, "the legacy signerName is not allowed via this API version");
     }
-    let Some((domain, own)) = name.split_once('/').filter(|(_, own)| !own.contains('/')) else {
+
+    let Some((domain, signer_path)) = name.split_once('/').filter(|(_, signer_path)| !signer_path.contains('/')) else {
         let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
         return errors.invalid(&path, name, why);
     };
-    let wrong = |whole: &str, check: fn(&str) -> Vec<String>| {
+
+    let problems_of = |whole: &str, check: fn(&str) -> Vec<String>| {
         let label = whole.split('.').find(|label| !check(label).is_empty())?.to_owned();
         Some(check(&label).into_iter().map(|why| format!("validating label {label:?}: {why}")).collect::<Vec<_>>())
     };
-    let report = |whole: &str, why: Option<Vec<String>>, errors: &mut Errors| {
-        why.into_iter().flatten().for_each(|why| errors.invalid(&path, whole, why));
+    let report = |whole: &str, problems: Option<Vec<String>>, errors: &mut Errors| {
+        for why in problems.into_iter().flatten() {
+            errors.invalid(&path, whole, why);
+        }
     };
-    report(domain, wrong(domain, names::dns1123_label), errors);
+
+    report(domain, problems_of(domain, names::dns1123_label), errors);
     if !domain.contains('.') {
         errors.invalid(&path, domain, "should be a domain with at least two segments separated by dots");
     }
-    report(own, wrong(own, names::dns1123_subdomain), errors);
+    report(signer_path, problems_of(signer_path, names::dns1123_subdomain), errors);
 }
 
 fn conditions(all: &[Value], errors: &mut Errors) {
     let path = STATUS.child("conditions");
     let mut seen = BTreeSet::new();
-    for (index, one) in all.iter().enumerate() {
+    for (index, condition) in all.iter().enumerate() {
         let path = path.index(index);
-        let sort = text(one, "/type");
-        let status = text(one, "/status");
-        if sort.is_empty() {
+        let condition_type = text(condition, "/type");
+        let status = text(condition, "/status");
+        if condition_type.is_empty() {
             errors.required(&path.child("type"), "");
         }
-        let allowed: &[&str] = if DECIDED.contains(&sort) { &["True"] } else { &["False", "True", "Unknown"] };
+
+        let allowed: &[&str] =
+            if DECIDED.contains(&condition_type) { &["True"] } else { &["False", "True", "Unknown"] };
         match status {
             "" => errors.required(&path.child("status"), ""),
             _ if !allowed.contains(&status) => errors.not_supported(&path.child("status"), status, allowed),
             _ => {}
         }
-        let other = match sort {
+
+        let opposite = match condition_type {
             "Approved" => "Denied",
             "Denied" => "Approved",
             _ => "",
         };
-        if !other.is_empty() && seen.contains(other) {
-            errors.invalid(&path.child("type"), sort, "Approved and Denied conditions are mutually exclusive");
+        if !opposite.is_empty() && seen.contains(opposite) {
+            errors.invalid(
+                &path.child("type"),
+                condition_type,
+                "Approved and Denied conditions are mutually exclusive",
+            );
         }
-        if !seen.insert(sort) {
-            errors.duplicate(&path.child("type"), sort);
+        if !seen.insert(condition_type) {
+            errors.duplicate(&path.child("type"), condition_type);
         }
     }
 }
@@ -137,6 +154,7 @@ fn certificates(written: &str) -> Result<(), String> {
     if written.is_empty() {
         return Ok(());
     }
+
     let pem = STANDARD.decode(written).map_err(|error| error.to_string())?;
     let mut count = 0;
     for block in Pem::iter_from_buffer(&pem) {
@@ -147,6 +165,7 @@ fn certificates(written: &str) -> Result<(), String> {
         block.parse_x509().map_err(|error| error.to_string())?;
         count += 1;
     }
+
     if count == 0 { Err("must contain at least one CERTIFICATE PEM block".to_owned()) } else { Ok(()) }
 }
 
@@ -154,21 +173,27 @@ fn certificates(written: &str) -> Result<(), String> {
 /// `approval`. The certificate is set once, through `status`.
 pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     let path = STATUS.child("conditions");
-    let of = |one: &Value, sort: &str| -> Vec<Value> {
-        items(one, "/status/conditions").iter().filter(|known| text(known, "/type") == sort).cloned().collect()
+    let of = |csr: &Value, condition_type: &str| -> Vec<Value> {
+        items(csr, "/status/conditions")
+            .iter()
+            .filter(|known| text(known, "/type") == condition_type)
+            .cloned()
+            .collect()
     };
-    for sort in DECIDED {
-        let before = of(old, sort);
-        let now = of(new, sort);
-        if now.len() < before.len() {
-            errors.forbidden(&path, format!("updates may not remove a condition of type {sort:?}"));
-        } else if part != APPROVAL && sort != "Failed" && now.len() > before.len() {
-            errors.forbidden(&path, format!("updates may not add a condition of type {sort:?}"));
-        } else if part != APPROVAL && sort != "Failed" && now != before {
-            errors.forbidden(&path, format!("updates may not modify a condition of type {sort:?}"));
+
+    for condition_type in DECIDED {
+        let before = of(old, condition_type);
+        let after = of(new, condition_type);
+        if after.len() < before.len() {
+            errors.forbidden(&path, format!("updates may not remove a condition of type {condition_type:?}"));
+        } else if part != APPROVAL && condition_type != "Failed" && after.len() > before.len() {
+            errors.forbidden(&path, format!("updates may not add a condition of type {condition_type:?}"));
+        } else if part != APPROVAL && condition_type != "Failed" && after != before {
+            errors.forbidden(&path, format!("updates may not modify a condition of type {condition_type:?}"));
         }
     }
-    let certificate = |one: &Value| text(one, "/status/certificate").to_owned();
+
+    let certificate = |csr: &Value| text(csr, "/status/certificate").to_owned();
     if certificate(new) != certificate(old) {
         let path = STATUS.child("certificate");
         if part != "status" {

@@ -8,6 +8,7 @@ fn object(change: &Value) -> Value {
     let pods = json!({ "restartPolicy": "Never", "containers": [{ "name": "c", "image": "a:1" }] });
     let mut spec = json!({ "schedule": "@hourly", "jobTemplate": { "spec": { "template": { "spec": pods } } } });
     crate::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a valid patch");
+
     let mut object = json!({ "metadata": { "name": "a" }, "spec": spec });
     crate::default::apply(&mut object, crate::type_info::ty(TYPE).expect("built in"));
     default(&mut object);
@@ -64,10 +65,12 @@ fn validates_schedule_time_zone_and_template() {
         json!({ "concurrencyPolicy": "No" }),
         &[r#"spec.concurrencyPolicy: Unsupported value: "No": supported values: "Allow", "Forbid", "Replace""#],
     );
+
     let negative = |field: &str| format!("spec.{field}: Invalid value: -1: must be greater than or equal to 0");
     for field in ["startingDeadlineSeconds", "successfulJobsHistoryLimit", "failedJobsHistoryLimit"] {
         check(json!({ field: -1 }), &[&negative(field)]);
     }
+
     let template =
         json!({ "selector": { "matchLabels": { "a": "b" } }, "manualSelector": true, "completionMode": "Indexed" });
     check(
@@ -103,6 +106,7 @@ fn update_tolerates_legacy_values() {
         validate_update(&new, &old, &mut errors);
         errors.to_string()
     };
+
     assert_eq!(messages(json!({ "suspend": true })), "[]");
     let both = "cannot use both timeZone field and TZ or CRON_TZ in schedule";
     assert!(messages(json!({ "timeZone": "UTC" })).ends_with(both));
@@ -112,6 +116,7 @@ fn update_tolerates_legacy_values() {
 fn table_matches_kubectl() {
     let mut object = object(&json!({ "timeZone": "Europe/Berlin" }));
     object["status"] = json!({ "active": [{}], "lastScheduleTime": "2026-01-01T00:00:00Z" });
+
     let now: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
     let cells: Vec<Value> = COLUMNS.iter().map(|column| (column.cell)(&object, now)).collect();
     let expect = json!(["a", "@hourly", "Europe/Berlin", "False", 1, "60s", "<unknown>", "c", "a:1", "<none>"]);

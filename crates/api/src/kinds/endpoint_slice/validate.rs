@@ -24,6 +24,7 @@ pub(super) fn validate(slice: &Value, errors: &mut Errors) {
         known if ADDRESS_TYPES.contains(&known) => {}
         other => errors.not_supported(&path, other, ADDRESS_TYPES),
     }
+
     check_endpoints(slice, errors);
     check_ports(slice, errors);
 }
@@ -41,12 +42,13 @@ fn check_endpoints(slice: &Value, errors: &mut Errors) {
     if all.len() > MAX_ENDPOINTS {
         return errors.too_many(&path, all.len(), MAX_ENDPOINTS);
     }
+
     for (index, endpoint) in all.iter().enumerate() {
         check_endpoint(endpoint, text(slice, "/addressType"), &path.index(index), errors);
     }
 }
 
-fn check_endpoint(endpoint: &Value, kind: &str, path: &Path<'_>, errors: &mut Errors) {
+fn check_endpoint(endpoint: &Value, address_type: &str, path: &Path<'_>, errors: &mut Errors) {
     let at = path.child("addresses");
     let addresses = items(endpoint, "/addresses");
     match addresses.len() {
@@ -54,25 +56,34 @@ fn check_endpoint(endpoint: &Value, kind: &str, path: &Path<'_>, errors: &mut Er
         1..=MAX_ADDRESSES => {}
         more => errors.too_many(&at, more, MAX_ADDRESSES),
     }
+
     for (index, address) in addresses.iter().filter_map(Value::as_str).enumerate() {
-        match kind {
+        match address_type {
             "FQDN" => check_name(address, &at.index(index), errors),
-            "IPv4" | "IPv6" => check_address(address, kind, &at, index, errors),
+            "IPv4" | "IPv6" => check_address(address, address_type, &at, index, errors),
             _ => {}
         }
     }
+
     if let Some(node) = endpoint.get("nodeName").and_then(Value::as_str) {
         let path = path.child("nodeName");
-        names::dns1123_subdomain(node).into_iter().for_each(|message| errors.invalid(&path, node, message));
+        for message in names::dns1123_subdomain(node) {
+            errors.invalid(&path, node, message);
+        }
     }
+
     let topology = endpoint.get("deprecatedTopology").and_then(Value::as_object).map_or(0, api_json::Map::len);
     if topology > MAX_TOPOLOGY {
         errors.too_many(&path.child("deprecatedTopology"), topology, MAX_TOPOLOGY);
     }
+
     if let Some(hostname) = endpoint.get("hostname").and_then(Value::as_str) {
         let path = path.child("hostname");
-        names::dns1123_label(hostname).into_iter().for_each(|message| errors.invalid(&path, hostname, message));
+        for message in names::dns1123_label(hostname) {
+            errors.invalid(&path, hostname, message);
+        }
     }
+
     check_hints(endpoint, &path.child("hints"), errors);
 }
 
@@ -80,23 +91,26 @@ fn check_name(text: &str, path: &Path<'_>, errors: &mut Errors) {
     if text.is_empty() {
         return errors.required(path, "");
     }
-    names::dns1123_subdomain(text.strip_suffix('.').unwrap_or(text))
-        .into_iter()
-        .for_each(|message| errors.invalid(path, text, message));
+
+    for message in names::dns1123_subdomain(text.strip_suffix('.').unwrap_or(text)) {
+        errors.invalid(path, text, message);
+    }
     if text.split('.').filter(|label| !label.is_empty()).count() < 2 {
         errors.invalid(path, text, "should be a domain with at least two segments separated by dots");
     }
 }
 
 /// As upstream, reports a wrong IP family at `list` and all other errors at the address itself.
-fn check_address(text: &str, kind: &str, list: &Path<'_>, index: usize, errors: &mut Errors) {
+fn check_address(text: &str, address_type: &str, list: &Path<'_>, index: usize, errors: &mut Errors) {
     let path = list.index(index);
     match address::ip(text) {
         Ok(ip) => {
-            if ip.is_ipv4() != (kind == "IPv4") {
-                errors.invalid(list, text, format!("must be an {kind} address"));
+            if ip.is_ipv4() != (address_type == "IPv4") {
+                errors.invalid(list, text, format!("must be an {address_type} address"));
             }
-            address::special(ip).into_iter().for_each(|why| errors.invalid(&path, text, why));
+            if let Some(why) = address::special(ip) {
+                errors.invalid(&path, text, why);
+            }
         }
         Err(why) => errors.invalid(&path, text, why),
     }
@@ -109,14 +123,17 @@ fn check_hints(endpoint: &Value, path: &Path<'_>, errors: &mut Errors) {
         if hints.len() > MAX_HINTS {
             return errors.too_many(&path, hints.len(), MAX_HINTS);
         }
+
         for (index, hint) in hints.iter().enumerate() {
             let name = text(hint, "/name");
             let path = path.index(index);
             if hints[..index].iter().any(|other| text(other, "/name") == name) {
                 errors.duplicate(&path.child("name"), name);
             }
-            let wrong = if field == "forZones" { names::label_value(name) } else { names::dns1123_subdomain(name) };
-            wrong.into_iter().for_each(|message| errors.invalid(&path.child("name"), name, message));
+            let problems = if field == "forZones" { names::label_value(name) } else { names::dns1123_subdomain(name) };
+            for message in problems {
+                errors.invalid(&path.child("name"), name, message);
+            }
         }
     }
 }
@@ -127,6 +144,7 @@ fn check_ports(slice: &Value, errors: &mut Errors) {
     if all.len() > MAX_PORTS {
         return errors.too_many(&path, all.len(), MAX_PORTS);
     }
+
     let mut names = std::collections::BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
         let path = path.index(index);

@@ -19,12 +19,14 @@ fn check_subset(subset: &Value, path: &Path<'_>, errors: &mut Errors) {
     if items(subset, "/addresses").is_empty() && items(subset, "/notReadyAddresses").is_empty() {
         errors.required(path, "must specify `addresses` or `notReadyAddresses`");
     }
+
     for field in ["addresses", "notReadyAddresses"] {
         let path = path.child(field);
         for (index, address) in items(subset, &format!("/{field}")).iter().enumerate() {
             check_address(address, &path.index(index), errors);
         }
     }
+
     let path = path.child("ports");
     let ports = items(subset, "/ports");
     for (index, one) in ports.iter().enumerate() {
@@ -41,20 +43,27 @@ fn check_subset(subset: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn check_address(endpoint: &Value, path: &Path<'_>, errors: &mut Errors) {
     let ip = text(endpoint, "/ip");
     check_ip(ip, &path.child("ip"), errors);
+
     let hostname = text(endpoint, "/hostname");
     if !hostname.is_empty() {
         let path = path.child("hostname");
-        names::dns1123_label(hostname).into_iter().for_each(|message| errors.invalid(&path, hostname, message));
+        for message in names::dns1123_label(hostname) {
+            errors.invalid(&path, hostname, message);
+        }
     }
+
     if let Some(node) = endpoint.get("nodeName").and_then(Value::as_str) {
         let path = path.child("nodeName");
-        names::dns1123_subdomain(node).into_iter().for_each(|message| errors.invalid(&path, node, message));
+        for message in names::dns1123_subdomain(node) {
+            errors.invalid(&path, node, message);
+        }
     }
 }
 
 fn check_ip(ip: &str, path: &Path<'_>, errors: &mut Errors) {
     match address::ip(ip) {
         Err(why) => {
+            // Upstream reports a malformed address twice: once as an IP, and once as a special IP.
             errors.invalid(path, ip, why);
             errors.invalid(path, ip, "must be a valid IP address");
         }

@@ -91,9 +91,10 @@ impl FieldPointers {
 
     fn count(&self, event: &Value) -> i64 {
         let number = |pointer: &str| event.pointer(pointer).and_then(Value::as_i64).unwrap_or_default();
-        match event.get("series").is_some_and(Value::is_object) {
-            true => number("/series/count"),
-            false => number(self.count).max(1),
+        if event.get("series").is_some_and(Value::is_object) {
+            number("/series/count")
+        } else {
+            number(self.count).max(1)
         }
     }
 

@@ -23,10 +23,12 @@ pub(super) fn events(event: &Value, errors: &mut Errors) {
     if text(event, "/eventTime").is_empty() {
         errors.required(&Path::new("eventTime"), "");
     }
+
     let kind = text(event, "/type");
     if !matches!(kind, "Normal" | "Warning") {
         errors.invalid(&Path::new("type"), "", format!("has invalid value: {kind}"));
     }
+
     if let Some(series) = event.get("series") {
         let path = Path::new("series");
         if series["count"].as_i64() < Some(2) {
@@ -36,6 +38,7 @@ pub(super) fn events(event: &Value, errors: &mut Errors) {
             errors.required(&path.child("lastObservedTime"), "");
         }
     }
+
     common(event, text(event, "/regarding/namespace"), "reportingController", "note", errors);
 }
 
@@ -70,6 +73,7 @@ pub(super) fn events_update(new: &Value, old: &Value, errors: &mut Errors) {
         ("reportingController", "reportingController"),
         ("reportingInstance", "reportingInstance"),
     ];
+
     let is_unset =
         |value: &Value| value.is_null() || value == "" || value.as_object().is_some_and(|map| map.is_empty());
     for (field, reported) in IMMUTABLE {
@@ -84,6 +88,8 @@ pub(super) fn events_update(new: &Value, old: &Value, errors: &mut Errors) {
 
 fn common(event: &Value, object_namespace: &str, reporter: &str, note: &str, errors: &mut Errors) {
     let namespace = meta::namespace(event);
+    // An Event about a cluster-scoped object is in a fixed namespace. Only an Event without `eventTime` must be in the
+    // namespace of its object.
     let agrees = match (text(event, "/eventTime").is_empty(), object_namespace) {
         (true, "") => matches!(namespace, "" | "default"),
         (true, object_namespace) => object_namespace == namespace,
@@ -93,9 +99,11 @@ fn common(event: &Value, object_namespace: &str, reporter: &str, note: &str, err
     if !agrees {
         errors.invalid(&OBJECT.child("namespace"), object_namespace, "does not match event.namespace");
     }
+
     if !text(event, "/eventTime").is_empty() {
         new_style(event, reporter, note, errors);
     }
+
     for message in names::dns1123_subdomain(namespace) {
         errors.invalid(&Path::new("namespace"), namespace, message);
     }
@@ -111,6 +119,7 @@ fn new_style(event: &Value, reporter: &str, note: &str, errors: &mut Errors) {
             }
         }
     }
+
     for name in ["reportingInstance", "action", "reason"] {
         match field(name).len() {
             0 => errors.required(&Path::new(name), ""),
@@ -118,6 +127,7 @@ fn new_style(event: &Value, reporter: &str, note: &str, errors: &mut Errors) {
             _ => errors.invalid(&Path::new(name), "", format!("can have at most {FIELD_MAX} characters")),
         }
     }
+
     if field(note).len() > NOTE_MAX {
         errors.invalid(&Path::new(note), "", format!("can have at most {NOTE_MAX} characters"));
     }

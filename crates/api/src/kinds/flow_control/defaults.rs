@@ -129,15 +129,20 @@ pub fn schemas() -> impl Iterator<Item = Value> {
 /// Returns the default priority levels.
 pub fn levels() -> impl Iterator<Item = Value> {
     let exempt = json!({ "type": "Exempt", "exempt": { "nominalConcurrencyShares": 0, "lendablePercent": 0 } });
-    let limited = LEVELS.iter().map(|(name, shares, lends, queues, hand)| {
+    let limited = LEVELS.iter().map(|(name, shares, lendable_percent, queues, hand_size)| {
         let response = match queues {
             0 => json!({ "type": "Reject" }),
-            _ => json!({ "type": "Queue", "queuing": { "queues": queues, "handSize": hand, "queueLengthLimit": QUEUE_LENGTH } }),
+            _ => {
+                let queuing = json!({ "queues": queues, "handSize": hand_size, "queueLengthLimit": QUEUE_LENGTH });
+                json!({ "type": "Queue", "queuing": queuing })
+            }
         };
-        let limited =
-            json!({ "nominalConcurrencyShares": shares, "lendablePercent": lends, "limitResponse": response });
+        let limited = json!({
+            "nominalConcurrencyShares": shares, "lendablePercent": lendable_percent, "limitResponse": response,
+        });
         object(name, json!({ "type": "Limited", "limited": limited }))
     });
+
     std::iter::once(object(EXEMPT, exempt)).chain(limited)
 }
 
@@ -157,18 +162,20 @@ fn object(name: &str, spec: Value) -> Value {
 
 impl Schema {
     fn object(&self) -> Value {
-        let Self(name, level, precedence, flows, matched_subjects, requests) = self;
+        let Self(name, level, precedence, distinguisher, matched_subjects, requests) = self;
         let subjects: Vec<Value> = matched_subjects.iter().flat_map(SubjectMatch::subjects).collect();
         let mut rule = json!({ "subjects": subjects });
         for one in *requests {
             one.add(&mut rule);
         }
+
         let mut spec = json!({
             "priorityLevelConfiguration": { "name": level }, "matchingPrecedence": precedence, "rules": [rule],
         });
-        if !flows.is_empty() {
-            spec["distinguisherMethod"] = json!({ "type": flows });
+        if !distinguisher.is_empty() {
+            spec["distinguisherMethod"] = json!({ "type": distinguisher });
         }
+
         object(name, spec)
     }
 }
@@ -203,6 +210,7 @@ impl RequestMatch {
             }
             one
         };
+
         match self {
             Self::All => {
                 put("resourceRules", resources(&["*"], "*", &["*"], true));

@@ -25,6 +25,7 @@ fn catch_all_is_immutable() {
     let mut schema = defaults::schema(defaults::CATCH_ALL).expect("there");
     schema["spec"]["matchingPrecedence"] = 9999.into();
     assert_eq!(error_fields(&FLOW_SCHEMA, schema), ["spec"]);
+
     let mut level = defaults::level("system").expect("there");
     level["spec"]["limited"]["limitResponse"]["queuing"]["handSize"] = 65.into();
     assert_eq!(error_fields(&PRIORITY_LEVEL_CONFIGURATION, level), ["spec.limited.limitResponse.queuing.handSize"]);

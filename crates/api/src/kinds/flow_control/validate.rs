@@ -30,6 +30,7 @@ pub(super) fn urls(schema: &Value, errors: &mut Errors) {
         _ if url.strip_suffix("/*").unwrap_or(url).contains('*') => Some("wildcard can only do suffix matching"),
         _ => None,
     };
+
     for (rule_index, rule) in items(schema, "/spec/rules").iter().enumerate() {
         for (index, one) in items(rule, "/nonResourceRules").iter().enumerate() {
             for (url_index, url) in items(one, "/nonResourceURLs").iter().enumerate() {
@@ -71,6 +72,7 @@ pub(super) fn schema(schema: &Value, errors: &mut Errors) {
     if precedence == 1 && meta::name(schema) != EXEMPT {
         errors.invalid(&path, precedence, "only the schema named 'exempt' may have matchingPrecedence 1");
     }
+
     if let Some(method) = schema.pointer("/spec/distinguisherMethod").filter(|method| method.is_object()) {
         let allowed = ["ByNamespace", "ByUser"];
         if !allowed.contains(&text(method, "/type")) {
@@ -78,14 +80,18 @@ pub(super) fn schema(schema: &Value, errors: &mut Errors) {
             errors.not_supported(&path.child("type"), method.clone(), &allowed);
         }
     }
+
     let path = SPEC.child("priorityLevelConfiguration");
     let path = path.child("name");
     match super::level(schema) {
         "" => errors.required(&path, "must reference a priority level"),
         name => names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&path, name, why)),
     }
+
     let path = SPEC.child("rules");
-    items(schema, "/spec/rules").iter().enumerate().for_each(|(index, one)| rule(one, &path.index(index), errors));
+    for (index, one) in items(schema, "/spec/rules").iter().enumerate() {
+        rule(one, &path.index(index), errors);
+    }
 }
 
 fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -94,16 +100,23 @@ fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     if subjects.is_empty() {
         errors.required(&at, "subjects must contain at least one value");
     }
-    subjects.iter().enumerate().for_each(|(index, one)| subject(one, &at.index(index), errors));
+    for (index, one) in subjects.iter().enumerate() {
+        subject(one, &at.index(index), errors);
+    }
+
     let resources = items(rule, "/resourceRules");
-    let others = items(rule, "/nonResourceRules");
-    if resources.is_empty() && others.is_empty() {
+    let non_resources = items(rule, "/nonResourceRules");
+    if resources.is_empty() && non_resources.is_empty() {
         errors.required(path, "at least one of resourceRules and nonResourceRules has to be non-empty");
     }
+
     let at = path.child("resourceRules");
-    resources.iter().enumerate().for_each(|(index, one)| resource(one, &at.index(index), errors));
+    for (index, one) in resources.iter().enumerate() {
+        resource(one, &at.index(index), errors);
+    }
+
     let at = path.child("nonResourceRules");
-    for (index, one) in others.iter().enumerate() {
+    for (index, one) in non_resources.iter().enumerate() {
         let path = at.index(index);
         verbs(one, &path, errors);
         let why = "nonResourceURLs must contain at least one value";
@@ -112,25 +125,30 @@ fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn subject(subject: &Value, path: &Path<'_>, errors: &mut Errors) {
-    const SORTS: &[(&str, &str)] = &[("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
-    let sort = text(subject, "/kind");
-    let Some((_, own)) = SORTS.iter().find(|(kind, _)| *kind == sort) else {
-        let kinds: Vec<&str> = SORTS.iter().map(|(kind, _)| *kind).collect();
-        return errors.not_supported(&path.child("kind"), sort, &kinds);
+    const SUBJECT_KINDS: &[(&str, &str)] =
+        &[("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
+    let subject_kind = text(subject, "/kind");
+    let Some((_, own_field)) = SUBJECT_KINDS.iter().find(|(kind, _)| *kind == subject_kind) else {
+        let kinds: Vec<&str> = SUBJECT_KINDS.iter().map(|(kind, _)| *kind).collect();
+        return errors.not_supported(&path.child("kind"), subject_kind, &kinds);
     };
-    let at = path.child(own);
-    match subject.get(*own) {
-        None => errors.required(&at, format!("{own} is required when subject kind is '{sort}'")),
+
+    let at = path.child(own_field);
+    match subject.get(*own_field) {
+        None => errors.required(&at, format!("{own_field} is required when subject kind is '{subject_kind}'")),
         Some(named) => {
             if text(named, "/name").is_empty() {
                 errors.required(&at.child("name"), "");
             }
-            if sort == "ServiceAccount" && text(named, "/namespace").is_empty() {
+            if subject_kind == "ServiceAccount" && text(named, "/namespace").is_empty() {
                 errors.required(&at.child("namespace"), "must specify namespace for service account");
             }
         }
     }
-    for (kind, other) in SORTS.iter().filter(|(kind, other)| *kind != sort && subject.get(*other).is_some()) {
+
+    for (kind, other) in
+        SUBJECT_KINDS.iter().filter(|(kind, other)| *kind != subject_kind && subject.get(*other).is_some())
+    {
         let why = format!("{other} is forbidden when subject kind is not '{kind}'");
         errors.forbidden(&path.child(other), why);
     }
@@ -160,10 +178,12 @@ fn resource(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     verbs(rule, path, errors);
     listed(rule, "apiGroups", "resource rules must supply at least one api group", "api groups", path, errors);
     listed(rule, "resources", "resource rules must supply at least one resource", "resources", path, errors);
+
     if !is_true(rule, "/clusterScope") || !items(rule, "/namespaces").is_empty() {
         let why = "resource rules that are not cluster scoped must supply at least one namespace";
         listed(rule, "namespaces", why, "namespaces", path, errors);
     }
+
     let path = path.child("namespaces");
     for (index, name) in items(rule, "/namespaces").iter().filter_map(Value::as_str).enumerate() {
         for why in names::dns1123_label(name).into_iter().filter(|_| name != "*") {
@@ -175,14 +195,15 @@ fn resource(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates a priority level.
 pub(super) fn level(level: &Value, errors: &mut Errors) {
-    let sort = text(level, "/spec/type");
-    if (meta::name(level) == EXEMPT) != (sort == "Exempt") {
-        errors.invalid(&SPEC.child("type"), sort, "must be 'Exempt' if and only if `name` is 'exempt'");
+    let level_type = text(level, "/spec/type");
+    if (meta::name(level) == EXEMPT) != (level_type == "Exempt") {
+        errors.invalid(&SPEC.child("type"), level_type, "must be 'Exempt' if and only if `name` is 'exempt'");
     }
+
     let limited = level.pointer("/spec/limited").filter(|limited| limited.is_object());
     let exempt = level.pointer("/spec/exempt").filter(|exempt| exempt.is_object());
     let path = SPEC.child("limited");
-    match (sort, limited) {
+    match (level_type, limited) {
         ("Exempt", Some(_)) => errors.forbidden(&path, "must be nil if the type is not Limited"),
         ("Limited", None) => errors.required(&path, "must not be empty when type is Limited"),
         ("Limited", Some(limited)) => {
@@ -190,10 +211,13 @@ pub(super) fn level(level: &Value, errors: &mut Errors) {
             response(&limited["limitResponse"], &path.child("limitResponse"), errors);
         }
         ("Exempt", None) => {}
-        _ => errors.not_supported(&SPEC.child("type"), sort, &["Exempt", "Limited"]),
+        _ => errors.not_supported(&SPEC.child("type"), level_type, &["Exempt", "Limited"]),
     }
+
     match exempt {
-        Some(_) if sort == "Limited" => errors.forbidden(&SPEC.child("exempt"), "must be nil if the type is Limited"),
+        Some(_) if level_type == "Limited" => {
+            errors.forbidden(&SPEC.child("exempt"), "must be nil if the type is Limited")
+        }
         Some(exempt) => shares(exempt, &SPEC.child("exempt"), errors),
         None => {}
     }
@@ -217,6 +241,7 @@ fn response(response: &Value, path: &Path<'_>, errors: &mut Errors) {
     let queuing = response.get("queuing").filter(|queuing| queuing.is_object());
     match (text(response, "/type"), queuing) {
         ("Reject", Some(_)) => {
+            // Upstream's messages say "Limited" where they mean "Queue".
             errors.forbidden(&at, "must be nil if limited.limitResponse.type is not Limited");
         }
         ("Reject", None) => {}
@@ -229,26 +254,29 @@ fn response(response: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn queues(queuing: &Value, path: &Path<'_>, errors: &mut Errors) {
     let number = |field: &str| queuing.get(field).and_then(Value::as_i64).unwrap_or_default();
     let queues = number("queues");
-    let hand = number("handSize");
+    let hand_size = number("handSize");
+
     for field in ["queueLengthLimit", "queues", "handSize"] {
         if number(field) <= 0 {
             errors.invalid(&path.child(field), number(field), "must be positive");
         }
     }
+
     if queues > QUEUES_MAX {
         errors.invalid(&path.child("queues"), queues, format!("must not be greater than {QUEUES_MAX}"));
     }
-    if hand > queues && queues > 0 {
-        errors.invalid(&path.child("handSize"), hand, format!("should not be greater than queues ({queues})"));
-    } else if hand > 0 && bits(queues, hand) > HASH_BITS {
-        let why =
-            format!("required entropy bits of deckSize {queues} and handSize {hand} should not be greater than 60");
-        errors.invalid(&path.child("handSize"), hand, why);
+    if hand_size > queues && queues > 0 {
+        errors.invalid(&path.child("handSize"), hand_size, format!("should not be greater than queues ({queues})"));
+    } else if hand_size > 0 && bits(queues, hand_size) > HASH_BITS {
+        let why = format!(
+            "required entropy bits of deckSize {queues} and handSize {hand_size} should not be greater than 60"
+        );
+        errors.invalid(&path.child("handSize"), hand_size, why);
     }
 }
 
 /// Returns the entropy bits needed to deal a hand of queues.
-fn bits(queues: i64, hand: i64) -> f64 {
+fn bits(queues: i64, hand_size: i64) -> f64 {
     // The cap only bounds the loop: a hand of 64 already needs too many bits.
-    (queues - hand.min(64) + 1..=queues).map(|left| (left.max(1) as f64).log2()).sum::<f64>().ceil()
+    (queues - hand_size.min(64) + 1..=queues).map(|left| (left.max(1) as f64).log2()).sum::<f64>().ceil()
 }

@@ -50,6 +50,8 @@ impl Carried {
             Self::Behavior => with_initials(&parsed, char::to_ascii_lowercase),
             Self::Conditions => parsed,
         };
+
+        // Decoding it as part of an object checks the types and drops unknown fields.
         let (parent, field, _) = self.names();
         let mut autoscaler = json!({});
         autoscaler[parent] = json!({});
@@ -84,6 +86,7 @@ fn fields(source: &str, amounts: &'static str) -> Vec<(String, Option<&'static s
     let average = amount("AverageValue", "averageValue");
     let name = plain("metricName", Some("metric"), "name");
     let selector = |flat| plain(flat, Some("metric"), "selector");
+
     match source {
         "object" => {
             let average = plain("averageValue", Some(amounts), "averageValue");
@@ -104,6 +107,8 @@ fn flatten(name: &str, source: &Value, amounts: &'static str) -> Value {
         Some((flat, parent.map_or(source, |parent| &source[parent]).get(field)?.clone()))
     };
     let mut flat: Map = fields(name, amounts).into_iter().filter_map(field).collect();
+
+    // These amounts are not optional in the flat form, so they are written as zero.
     let required = match (name, amounts) {
         ("object", _) | ("external", CURRENT) => Some("Value"),
         ("pods", _) | (_, CURRENT) => Some("AverageValue"),
@@ -112,14 +117,17 @@ fn flatten(name: &str, source: &Value, amounts: &'static str) -> Value {
     if let Some(key) = required.map(|suffix| format!("{amounts}{suffix}")).filter(|key| flat.get(key).is_none()) {
         flat.insert(key, "0".into());
     }
+
     Value::Object(flat)
 }
 
 /// Converts a source from the flat form to v2.
 fn nest(name: &str, source: &Value, amounts: &'static str) -> Value {
+    // Already in the v2 form.
     if source.get("metric").is_some() || (name != "object" && source.get(amounts).is_some()) {
         return source.clone();
     }
+
     let mut nested = json!({});
     nested[amounts] = json!({});
     for (flat, parent, field) in fields(name, amounts) {
@@ -129,6 +137,7 @@ fn nest(name: &str, source: &Value, amounts: &'static str) -> Value {
             (None, _) => {}
         }
     }
+
     if let (TARGET, Some(target)) = (amounts, nested[amounts].as_object_mut()) {
         set_target_type(name, target);
     }
@@ -148,6 +157,7 @@ fn set_target_type(source: &str, target: &mut Map) {
         // The flat form of an object metric has a value of zero if it is not used.
         target.retain(|field, amount| field != "value" || *amount != "0");
     }
+
     target.insert("type", target_type.into());
 }
 
@@ -175,6 +185,7 @@ mod tests {
             metric[name] = source;
             json!([metric])
         };
+
         let selector = json!({ "matchLabels": { "a": "b" } });
         let service = json!({ "kind": "Service", "name": "a" });
         let cases = [
@@ -227,6 +238,7 @@ mod tests {
                 json!({ "scaleUp": { "policies": [{ "type": "Pods", "value": 1, "periodSeconds": 15 }] } }),
             ),
         ];
+
         for (field, annotation, v2) in cases {
             assert_eq!(field.encode(&v2), annotation.to_string());
             assert_eq!(field.decode(&annotation.to_string()).as_ref(), Some(&v2));

@@ -29,6 +29,7 @@ fn rejects_invalid_specs() {
         let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
         assert_eq!(messages, expect);
     };
+
     check(json!({ "maxReplicas": 1, "scaleTargetRef": target("web") }), &[]);
     check(
         json!({ "minReplicas": 2, "maxReplicas": 1, "scaleTargetRef": { "kind": "Deployment" } }),
@@ -38,6 +39,7 @@ fn rejects_invalid_specs() {
             r#"spec.scaleTargetRef.apiVersion: Invalid value: "": apiVersion must specify API group"#,
         ],
     );
+
     let pods = json!({ "type": "Pods", "pods": { "metric": { "name": "rps" }, "target": { "type": "AverageValue" } } });
     check(
         json!({ "maxReplicas": 1, "scaleTargetRef": target("web"), "metrics": [pods] }),
@@ -51,11 +53,13 @@ fn v1_conversion_is_lossless() {
     let spec =
         json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "metrics": [pods, cpu_metric(50)], "behavior": {} });
     let stored = defaulted(spec);
+
     let mut seen = stored.clone();
     HORIZONTAL_POD_AUTOSCALER_V1.from_storage(&mut seen);
     assert_eq!(seen["spec"]["targetCPUUtilizationPercentage"], 50);
     assert!(seen["spec"].get("metrics").is_none());
     assert_eq!(v1::targets(&seen), "<unknown>/5, cpu: <unknown>/50%");
+
     HORIZONTAL_POD_AUTOSCALER_V1.to_storage(&mut seen);
     assert_eq!(seen, stored);
 }
@@ -66,10 +70,12 @@ fn v1_has_defaults_and_validation_of_v2() {
     let mut one = json!({ "metadata": { "name": "a" }, "spec": { "maxReplicas": 3, "scaleTargetRef": target("web") } });
     kind.default(&mut one);
     assert_eq!((&one["spec"]["minReplicas"], &one["spec"]["targetCPUUtilizationPercentage"]), (&json!(1), &json!(80)));
+
     one["spec"]["maxReplicas"] = 0.into();
     let mut errors = Errors::new();
     (kind.hooks.validate)(&one, &mut errors);
     assert_eq!(errors.0.len(), 2, "{errors:?}");
+
     kind.to_storage(&mut one);
     assert_eq!((text(&one, "/apiVersion"), items(&one, "/spec/metrics").len()), ("autoscaling/v2", 1));
     kind.from_storage(&mut one);
@@ -81,6 +87,7 @@ fn v2beta2_is_an_alias_of_v2() {
     let kind = &HORIZONTAL_POD_AUTOSCALER_V2BETA2;
     let mut one = json!({ "metadata": { "name": "a" }, "spec": { "maxReplicas": 3, "scaleTargetRef": target("web") } });
     kind.default(&mut one);
+
     let seen = one.clone();
     kind.to_storage(&mut one);
     assert_eq!((text(&one, "/apiVersion"), &one["spec"]), ("autoscaling/v2", &seen["spec"]));

@@ -17,63 +17,74 @@ fn is_cpu_utilization(metric: &Value) -> bool {
 }
 
 /// Converts v1 to v2.
-pub(super) fn to_storage(one: &mut Value) {
-    if let Some(status) = one.get_mut("status").and_then(Value::as_object_mut) {
+pub(super) fn to_storage(autoscaler: &mut Value) {
+    if let Some(status) = autoscaler.get_mut("status").and_then(Value::as_object_mut) {
         status.retain(|name, count| name != "currentReplicas" || *count != 0);
     }
+
     for carried in Carried::ALL {
         let (part, field, annotation) = carried.names();
-        let carried = meta::annotation(one, annotation).and_then(|text| carried.decode(text));
-        if let Some(annotations) = one.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        let carried = meta::annotation(autoscaler, annotation).and_then(|text| carried.decode(text));
+        if let Some(annotations) = autoscaler.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
             annotations.remove(annotation);
         }
         if let Some(carried) = carried
-            && let Some(into) = object(one, part)
+            && let Some(into) = object(autoscaler, part)
         {
             into.insert(field, carried);
         }
     }
-    if one.pointer("/metadata/annotations").and_then(Value::as_object).is_some_and(api_json::Map::is_empty) {
-        meta::set(one, "annotations", None);
+
+    if autoscaler.pointer("/metadata/annotations").and_then(Value::as_object).is_some_and(api_json::Map::is_empty) {
+        meta::set(autoscaler, "annotations", None);
     }
-    let percent = object(one, "spec").and_then(|spec| spec.remove("targetCPUUtilizationPercentage"));
+
+    let percent = object(autoscaler, "spec").and_then(|spec| spec.remove("targetCPUUtilizationPercentage"));
     if let Some(percent) = percent.as_ref().and_then(Value::as_i64) {
-        let metrics = items(one, "/spec/metrics").iter().cloned().chain([cpu_metric(percent)]);
-        one["spec"]["metrics"] = metrics.collect::<Vec<_>>().into();
+        let metrics = items(autoscaler, "/spec/metrics").iter().cloned().chain([cpu_metric(percent)]);
+        autoscaler["spec"]["metrics"] = metrics.collect::<Vec<_>>().into();
     }
-    let percent = one.get_mut("status").and_then(Value::as_object_mut);
+
+    let percent = autoscaler.get_mut("status").and_then(Value::as_object_mut);
     let percent = percent.and_then(|status| status.remove("currentCPUUtilizationPercentage"));
-    let is_annotated = items(one, "/status/currentMetrics").iter().any(is_cpu_utilization);
+    let is_annotated = items(autoscaler, "/status/currentMetrics").iter().any(is_cpu_utilization);
     if let Some(percent) = percent.as_ref().and_then(Value::as_i64).filter(|_| !is_annotated) {
-        let own =
+        let cpu_status =
             json!({ "type": "Resource", "resource": { "name": "cpu", "current": { "averageUtilization": percent } } });
-        let metrics = std::iter::once(own).chain(items(one, "/status/currentMetrics").iter().cloned());
-        one["status"]["currentMetrics"] = metrics.collect::<Vec<_>>().into();
+        let metrics = std::iter::once(cpu_status).chain(items(autoscaler, "/status/currentMetrics").iter().cloned());
+        autoscaler["status"]["currentMetrics"] = metrics.collect::<Vec<_>>().into();
     }
 }
 
 /// Converts v2 to v1.
-pub(super) fn from_storage(one: &mut Value) {
-    if let Some(status) = one.get_mut("status").and_then(Value::as_object_mut) {
+pub(super) fn from_storage(autoscaler: &mut Value) {
+    if let Some(status) = autoscaler.get_mut("status").and_then(Value::as_object_mut) {
         // It is required in v1 only.
         status.entry("currentReplicas").or_insert_with(|| json!(0));
     }
-    if let Some(metrics) = one.pointer_mut("/spec/metrics").and_then(Value::as_array_mut)
+
+    if let Some(metrics) = autoscaler.pointer_mut("/spec/metrics").and_then(Value::as_array_mut)
         && let Some(at) = metrics.iter().position(is_cpu_utilization)
     {
         let cpu = metrics.remove(at);
-        one["spec"]["targetCPUUtilizationPercentage"] = cpu["resource"]["target"]["averageUtilization"].clone();
+        autoscaler["spec"]["targetCPUUtilizationPercentage"] = cpu["resource"]["target"]["averageUtilization"].clone();
     }
+
     // Unlike in the spec, this metric is in the annotation too.
-    if let Some(cpu) = items(one, "/status/currentMetrics").iter().find(|metric| is_cpu_utilization(metric)).cloned() {
-        one["status"]["currentCPUUtilizationPercentage"] = cpu["resource"]["current"]["averageUtilization"].clone();
+    if let Some(cpu) =
+        items(autoscaler, "/status/currentMetrics").iter().find(|metric| is_cpu_utilization(metric)).cloned()
+    {
+        autoscaler["status"]["currentCPUUtilizationPercentage"] =
+            cpu["resource"]["current"]["averageUtilization"].clone();
     }
+
     for carried in Carried::ALL {
         let (part, field, annotation) = carried.names();
-        let taken = one.get_mut(part).and_then(Value::as_object_mut).and_then(|part| part.remove(field));
+        let taken = autoscaler.get_mut(part).and_then(Value::as_object_mut).and_then(|part| part.remove(field));
         let is_empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         let Some(taken) = taken.filter(|taken| !is_empty(taken)) else { continue };
-        if let Some(annotations) = meta::get_mut(one)
+
+        if let Some(annotations) = meta::get_mut(autoscaler)
             && let Some(annotations) = annotations.entry("annotations").or_insert_with(|| json!({})).as_object_mut()
         {
             annotations.insert(annotation, carried.encode(&taken).into());
@@ -82,15 +93,15 @@ pub(super) fn from_storage(one: &mut Value) {
 }
 
 /// Runs a v2 hook on a v1 object by converting it there and back.
-pub(super) fn as_v2(one: &mut Value, act: impl FnOnce(&mut Value)) {
-    to_storage(one);
-    act(one);
-    from_storage(one);
+pub(super) fn as_v2(autoscaler: &mut Value, act: impl FnOnce(&mut Value)) {
+    to_storage(autoscaler);
+    act(autoscaler);
+    from_storage(autoscaler);
 }
 
 /// Formats the Targets cell, which includes the metrics in the annotations.
-pub(super) fn targets(one: &Value) -> String {
-    let mut v2 = one.clone();
+pub(super) fn targets(autoscaler: &Value) -> String {
+    let mut v2 = autoscaler.clone();
     to_storage(&mut v2);
     super::targets(&v2)
 }

@@ -18,13 +18,15 @@ const PERIOD_MAX: i64 = 1800;
 const WINDOW_MAX: i64 = 3600;
 
 /// Validates an autoscaler.
-pub(super) fn autoscaler(one: &Value, errors: &mut Errors) {
-    let number = |field: &str| one["spec"].get(field).and_then(Value::as_i64);
+pub(super) fn autoscaler(hpa: &Value, errors: &mut Errors) {
+    let number = |field: &str| hpa["spec"].get(field).and_then(Value::as_i64);
     let min = number("minReplicas");
     let max = number("maxReplicas").unwrap_or_default();
+
     if let Some(min) = min.filter(|min| *min < 1) {
         errors.invalid(&SPEC.child("minReplicas"), min, "must be greater than or equal to 1");
     }
+
     let path = SPEC.child("maxReplicas");
     match max {
         0 => errors.invalid(&path, 0, "must be greater than 0"),
@@ -34,7 +36,8 @@ pub(super) fn autoscaler(one: &Value, errors: &mut Errors) {
     if min.is_some_and(|min| max < min) {
         errors.invalid(&path, max, "must be greater than or equal to `minReplicas`");
     }
-    let target = &one["spec"]["scaleTargetRef"];
+
+    let target = &hpa["spec"]["scaleTargetRef"];
     let path = SPEC.child("scaleTargetRef");
     reference(target, &path, errors);
     // ReplicationController is the only scalable kind in the core group.
@@ -42,19 +45,22 @@ pub(super) fn autoscaler(one: &Value, errors: &mut Errors) {
         let why = "apiVersion must specify API group";
         errors.invalid(&path.child("apiVersion"), text(target, "/apiVersion"), why);
     }
+
     let path = SPEC.child("metrics");
-    for (index, one) in items(one, "/spec/metrics").iter().enumerate() {
-        metric(one, &path.index(index), errors);
+    for (index, entry) in items(hpa, "/spec/metrics").iter().enumerate() {
+        metric(entry, &path.index(index), errors);
     }
+
     let can_scale_to_zero =
-        items(one, "/spec/metrics").iter().any(|one| ["Object", "External"].contains(&text(one, "/type")));
+        items(hpa, "/spec/metrics").iter().any(|hpa| ["Object", "External"].contains(&text(hpa, "/type")));
     if min == Some(0) && !can_scale_to_zero {
         let why = "must specify at least one Object or External metric to support scaling to zero replicas";
         errors.forbidden(&path, why);
     }
+
     let path = SPEC.child("behavior");
     for direction in ["scaleUp", "scaleDown"] {
-        if let Some(rules) = one.pointer(&format!("/spec/behavior/{direction}")).filter(|rules| rules.is_object()) {
+        if let Some(rules) = hpa.pointer(&format!("/spec/behavior/{direction}")).filter(|rules| rules.is_object()) {
             behavior(rules, &path.child(direction), errors);
         }
     }
@@ -76,26 +82,29 @@ fn name(of: &Value, field: &str, missing: &str, path: &Path<'_>, errors: &mut Er
 }
 
 fn metric(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let sort = text(spec, "/type");
-    if sort.is_empty() {
+    let metric_type = text(spec, "/type");
+    if metric_type.is_empty() {
         errors.required(&path.child("type"), "must specify a metric source type");
     }
-    let expected = SOURCES.iter().find(|(_, known)| *known == sort).map(|(field, _)| *field);
+
+    let expected = SOURCES.iter().find(|(_, known)| *known == metric_type).map(|(field, _)| *field);
     let given: Vec<&str> = SOURCES.iter().map(|(field, _)| *field).filter(|field| spec.get(*field).is_some()).collect();
     // If several sources are set, validate only the first. Setting several is an error of its own.
     if let Some(first) = given.first() {
         source(first, &spec[*first], &path.child(first), errors);
     }
+
     match expected {
         Some(expected) if !given.contains(&expected) => {
             errors.required(&path.child(expected), "must populate information for the given metric source");
         }
         Some(_) => {}
         None => {
-            let all: Vec<&str> = SOURCES.iter().map(|(_, sort)| *sort).collect();
-            errors.not_supported(&path.child("type"), sort, &all);
+            let all: Vec<&str> = SOURCES.iter().map(|(_, metric_type)| *metric_type).collect();
+            errors.not_supported(&path.child("type"), metric_type, &all);
         }
     }
+
     if given.len() > 1 {
         for other in given.into_iter().filter(|field| Some(*field) != expected) {
             errors.forbidden(&path.child(other), "must populate the given metric source only");
@@ -111,9 +120,11 @@ fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
         "resource" | "containerResource" => resource(field, source, path, errors),
         _ => name(&source["metric"], "name", "must specify a metric name", &path.child("metric"), errors),
     }
+
     let at = path.child("target");
     let metric_target = &source["target"];
     target(metric_target, &at, errors);
+
     let has = |name: &str| metric_target.get(name).is_some();
     let both = |first: &str, second: &str| has(first) && has(second);
     match field {
@@ -143,16 +154,18 @@ fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn resource(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let named = text(source, "/name");
-    if named.is_empty() {
+    let resource_name = text(source, "/name");
+    if resource_name.is_empty() {
         errors.required(&path.child("name"), "must specify a resource name");
     }
     if field == "resource" {
         return;
     }
-    if !named.is_empty() {
-        container_name(named, &path.child("name"), errors);
+
+    if !resource_name.is_empty() {
+        container_name(resource_name, &path.child("name"), errors);
     }
+
     let at = path.child("container");
     match text(source, "/container") {
         "" => errors.required(&at, "must specify a container"),
@@ -161,19 +174,21 @@ fn resource(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn target(metric_target: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let sort = text(metric_target, "/type");
-    if sort.is_empty() {
+    let target_type = text(metric_target, "/type");
+    if target_type.is_empty() {
         errors.required(&path.child("type"), "must specify a metric target type");
     }
-    if !["Utilization", "Value", "AverageValue"].contains(&sort) {
-        errors.invalid(&path.child("type"), sort, "must be either Utilization, Value, or AverageValue");
+    if !["Utilization", "Value", "AverageValue"].contains(&target_type) {
+        errors.invalid(&path.child("type"), target_type, "must be either Utilization, Value, or AverageValue");
     }
+
     for field in ["value", "averageValue"] {
         let amount = metric_target.get(field).and_then(|amount| Quantity::from_json(amount).ok());
         if let Some(amount) = amount.filter(|amount| amount.nanos() <= 0) {
             errors.invalid(&path.child(field), amount.to_string(), "must be positive");
         }
     }
+
     let percent = metric_target.get("averageUtilization").and_then(Value::as_i64);
     if let Some(percent) = percent.filter(|percent| *percent < 1) {
         errors.invalid(&path.child("averageUtilization"), percent, "must be greater than 0");
@@ -190,31 +205,37 @@ fn behavior(rules: &Value, path: &Path<'_>, errors: &mut Errors) {
         }
         _ => {}
     }
+
     let tolerance = rules.get("tolerance").and_then(|own| Quantity::from_json(own).ok());
     if let Some(tolerance) = tolerance.filter(|own| own.nanos() < 0) {
         errors.invalid(&path.child("tolerance"), tolerance.to_string(), "must be greater than or equal to 0");
     }
+
     let select = text(rules, "/selectPolicy");
     let allowed = ["Disabled", "Max", "Min"];
     if !allowed.contains(&select) {
         errors.not_supported(&path.child("selectPolicy"), select, &allowed);
     }
+
     let at = path.child("policies");
     let policies = items(rules, "/policies");
     if policies.is_empty() {
         errors.required(&at, "must specify at least one Policy");
     }
-    policies.iter().enumerate().for_each(|(index, one)| policy(one, &at.index(index), errors));
+    for (index, entry) in policies.iter().enumerate() {
+        policy(entry, &at.index(index), errors);
+    }
 }
 
-fn policy(one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let sort = text(one, "/type");
+fn policy(entry: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let policy_type = text(entry, "/type");
     let allowed = ["Percent", "Pods"];
-    if !allowed.contains(&sort) {
-        errors.not_supported(&path.child("type"), sort, &allowed);
+    if !allowed.contains(&policy_type) {
+        errors.not_supported(&path.child("type"), policy_type, &allowed);
     }
+
     for field in ["value", "periodSeconds"] {
-        let number = one.get(field).and_then(Value::as_i64).unwrap_or_default();
+        let number = entry.get(field).and_then(Value::as_i64).unwrap_or_default();
         if number <= 0 {
             errors.invalid(&path.child(field), number, "must be greater than zero");
         } else if field == "periodSeconds" && number > PERIOD_MAX {

@@ -63,12 +63,14 @@ fn validates_hosts() {
         spec["rules"][0]["host"] = name.into();
         spec
     };
+
     check(host("a.example.com"), &[]);
     check(host("*.example.com"), &[]);
     check(
         host("192.0.2.1"),
         &[r#"spec.rules[0].host: Invalid value: "192.0.2.1": must be a DNS name, not an IP address"#],
     );
+
     let mut spec = path("Prefix", "/");
     spec["tls"] = json!([{ "hosts": ["*."], "secretName": "a" }]);
     check(
@@ -85,6 +87,7 @@ fn truncates_columns() {
     assert_eq!(hosts(&json!({ "spec": { "rules": rules } })), "a,b,c + 2 more...");
     assert_eq!(hosts(&json!({ "spec": { "rules": [{ "host": "a" }] } })), "a");
     assert_eq!(hosts(&json!({})), "*");
+
     let points =
         json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "192.0.2.10" }, { "ip": "192.0.2.11" }] } } });
     assert_eq!(address(&points), "192.0.2.10,19...");

@@ -23,12 +23,15 @@ const FORBIDDEN_SUFFIXES: &[&str] = &["/..", "/."];
 pub(super) fn ingress(ingress: &Value, errors: &mut Errors) {
     let class = ingress.pointer("/spec/ingressClassName").and_then(Value::as_str);
     // As upstream, this applies only on create, so that existing objects can still be updated.
-    if let (Some(old), Some(_), true) =
-        (meta::annotation(ingress, CLASS_ANNOTATION), class, text(ingress, "/metadata/resourceVersion").is_empty())
+    let is_new = text(ingress, "/metadata/resourceVersion").is_empty();
+    if is_new
+        && class.is_some()
+        && let Some(annotation) = meta::annotation(ingress, CLASS_ANNOTATION)
     {
         let path = Path::new("annotations");
-        errors.invalid(&path.child(CLASS_ANNOTATION), old, "can not be set when the class field is also set");
+        errors.invalid(&path.child(CLASS_ANNOTATION), annotation, "can not be set when the class field is also set");
     }
+
     let backend = ingress.pointer("/spec/defaultBackend").filter(|backend| backend.is_object());
     let rules = items(ingress, "/spec/rules");
     match backend {
@@ -39,20 +42,31 @@ pub(super) fn ingress(ingress: &Value, errors: &mut Errors) {
         }
         None => {}
     }
+
     let path = SPEC.child("rules");
-    rules.iter().enumerate().for_each(|(index, rule)| check_rule(rule, &path.index(index), errors));
+    for (index, rule) in rules.iter().enumerate() {
+        check_rule(rule, &path.index(index), errors);
+    }
+
     let path = SPEC.child("tls");
-    items(ingress, "/spec/tls").iter().enumerate().for_each(|(index, tls)| check_tls(tls, &path.index(index), errors));
+    for (index, tls) in items(ingress, "/spec/tls").iter().enumerate() {
+        check_tls(tls, &path.index(index), errors);
+    }
+
     if let Some(class) = class {
         let path = SPEC.child("ingressClassName");
-        names::dns1123_subdomain(class).into_iter().for_each(|message| errors.invalid(&path, class, message));
+        for message in names::dns1123_subdomain(class) {
+            errors.invalid(&path, class, message);
+        }
     }
 }
 
 fn check_host(host: &str, path: &Path<'_>, errors: &mut Errors) {
     let messages =
         if host.contains('*') { names::wildcard_dns1123_subdomain(host) } else { names::dns1123_subdomain(host) };
-    messages.into_iter().for_each(|message| errors.invalid(path, host, message));
+    for message in messages {
+        errors.invalid(path, host, message);
+    }
 }
 
 fn check_rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -64,6 +78,7 @@ fn check_rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     if !host.is_empty() {
         check_host(host, &at, errors);
     }
+
     let Some(http) = rule.get("http").filter(|http| http.is_object()) else { return };
     let path = path.child("http");
     let path = path.child("paths");
@@ -71,15 +86,18 @@ fn check_rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     if paths.is_empty() {
         errors.required(&path, "");
     }
-    paths.iter().enumerate().for_each(|(index, one)| check_path(one, &path.index(index), errors));
+    for (index, http_path) in paths.iter().enumerate() {
+        check_path(http_path, &path.index(index), errors);
+    }
 }
 
-fn check_path(one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let url_path = text(one, "/path");
+fn check_path(http_path: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let url_path = text(http_path, "/path");
     let at = path.child("path");
-    let kind = path.child("pathType");
-    match one.get("pathType").and_then(Value::as_str) {
-        None => errors.required(&kind, "pathType must be specified"),
+    let type_at = path.child("pathType");
+
+    match http_path.get("pathType").and_then(Value::as_str) {
+        None => errors.required(&type_at, "pathType must be specified"),
         Some("Exact" | "Prefix") => {
             if !url_path.starts_with('/') {
                 errors.invalid(&at, url_path, ABSOLUTE);
@@ -96,9 +114,10 @@ fn check_path(one: &Value, path: &Path<'_>, errors: &mut Errors) {
                 errors.invalid(&at, url_path, ABSOLUTE);
             }
         }
-        Some(other) => errors.not_supported(&kind, other, PATH_TYPES),
+        Some(other) => errors.not_supported(&type_at, other, PATH_TYPES),
     }
-    check_backend(one.get("backend").unwrap_or(&Value::Null), &path.child("backend"), errors);
+
+    check_backend(http_path.get("backend").unwrap_or(&Value::Null), &path.child("backend"), errors);
 }
 
 fn check_backend(backend: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -116,17 +135,21 @@ fn check_service(service: &Value, path: &Path<'_>, errors: &mut Errors) {
     let name = text(service, "/name");
     let name_at = at.child("name");
     let port_at = at.child("port");
+
     match name {
         "" => errors.required(&name_at, ""),
         name => names::dns1123_label(name).into_iter().for_each(|message| errors.invalid(&name_at, name, message)),
     }
+
     let number = service.pointer("/port/number").and_then(Value::as_i64).filter(|number| *number != 0);
     match (text(service, "/port/name"), number) {
         ("", None) => errors.required(path, "port name or number is required"),
         ("", Some(number)) => port::check_number(number, &port_at.child("number"), errors),
         (name, None) => {
             let at = port_at.child("name");
-            port::port_name(name).into_iter().for_each(|message| errors.invalid(&at, name, message));
+            for message in port::port_name(name) {
+                errors.invalid(&at, name, message);
+            }
         }
         _ => errors.invalid(path, "", "cannot set both port name & port number"),
     }
@@ -137,10 +160,13 @@ fn check_tls(tls: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, host) in items(tls, "/hosts").iter().enumerate() {
         check_host(host.as_str().unwrap_or_default(), &hosts.index(index), errors);
     }
+
     let secret = text(tls, "/secretName");
     let at = path.child("secretName");
     if !secret.is_empty() {
-        names::dns1123_subdomain(secret).into_iter().for_each(|message| errors.invalid(&at, secret, message));
+        for message in names::dns1123_subdomain(secret) {
+            errors.invalid(&at, secret, message);
+        }
     }
 }
 
@@ -153,12 +179,18 @@ pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
         let ip = text(point, "/ip");
         let host = text(point, "/hostname");
         let at = path.index(index);
-        if let (false, Err(why)) = (ip.is_empty(), address::ip(ip)) {
+
+        if !ip.is_empty()
+            && let Err(why) = address::ip(ip)
+        {
             errors.invalid(&at.child("ip"), ip, why);
         }
+
         let at = at.child("hostname");
         if !host.is_empty() {
-            names::dns1123_subdomain(host).into_iter().for_each(|message| errors.invalid(&at, host, message));
+            for message in names::dns1123_subdomain(host) {
+                errors.invalid(&at, host, message);
+            }
         }
         if host.parse::<IpAddr>().is_ok() {
             errors.invalid(&at, host, "must be a DNS name, not an IP address");

@@ -77,13 +77,15 @@ impl FromIterator<(i64, i64)> for Indexes {
     fn from_iter<I: IntoIterator<Item = (i64, i64)>>(ranges: I) -> Self {
         let mut all: Vec<(i64, i64)> = ranges.into_iter().filter(|(first, last)| first <= last).collect();
         all.sort_unstable();
+
         let mut merged: Vec<(i64, i64)> = Vec::with_capacity(all.len());
         for (first, last) in all {
-            match merged.last_mut().filter(|before| first <= before.1 + 1) {
-                Some(before) => before.1 = before.1.max(last),
+            match merged.last_mut().filter(|previous| first <= previous.1 + 1) {
+                Some(previous) => previous.1 = previous.1.max(last),
                 None => merged.push((first, last)),
             }
         }
+
         Self(merged)
     }
 }
@@ -107,19 +109,21 @@ impl fmt::Display for Indexes {
 /// # Errors
 /// Fails with upstream's message if the list is invalid.
 pub(super) fn check(text: &str, completions: i64) -> Result<i64, String> {
-    let mut before = None;
+    let mut previous = None;
     let mut total = 0;
     if text.is_empty() {
         return Ok(0);
     }
+
     for part in text.split(',') {
         let (first, last) = range(part, completions)?;
-        if let Some(before) = before.filter(|before| *before >= first) {
-            return Err(format!("non-increasing order, previous: {before}, current: {first}"));
+        if let Some(previous) = previous.filter(|previous| *previous >= first) {
+            return Err(format!("non-increasing order, previous: {previous}, current: {first}"));
         }
         total += last - first + 1;
-        before = Some(last);
+        previous = Some(last);
     }
+
     Ok(total)
 }
 
@@ -141,6 +145,7 @@ fn range(part: &str, completions: i64) -> Result<(i64, i64), String> {
             text.parse().map_err(|_| format!("cannot convert string to integer for index: {}", quote(text)))?;
         if index >= completions { Err(format!("too large index: {}", quote(text))) } else { Ok(index) }
     };
+
     match ends[..] {
         [one] => index(one).map(|one| (one, one)),
         [one, other] => {
@@ -168,6 +173,7 @@ mod tests {
             let read = Indexes::read(text, completions);
             assert_eq!((read.to_string().as_str(), read.total()), (expect, total), "{text}");
         };
+
         check("", 5, "", 0);
         check("0", 5, "0", 1);
         check("0,1", 5, "0,1", 2);
@@ -194,6 +200,7 @@ mod tests {
         let assert_parsed = |text: &str, expect: Result<i64, &str>| {
             assert_eq!(check(text, 10), expect.map_err(str::to_owned), "{text}");
         };
+
         assert_parsed("", Ok(0));
         assert_parsed("1,3-5,9", Ok(5));
         assert_parsed("3,1", Err("non-increasing order, previous: 3, current: 1"));

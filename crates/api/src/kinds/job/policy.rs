@@ -39,6 +39,7 @@ pub(super) fn failure(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if rules.len() > RULES {
         errors.too_many(&path, rules.len(), RULES);
     }
+
     for (index, rule) in rules.iter().enumerate().take(RULES + 1) {
         failure_rule(spec, rule, &path.index(index), errors);
     }
@@ -52,12 +53,14 @@ fn failure_rule(spec: &Value, rule: &Value, path: &Path<'_>, errors: &mut Errors
         }
         action => one_of(action, ACTIONS, &at, errors),
     }
+
     let codes = rule.get("onExitCodes").filter(|codes| codes.is_object());
     if let Some(codes) = codes {
         exit_codes(spec, codes, &path.child("onExitCodes"), errors);
     }
     let patterns = items(rule, "/onPodConditions");
     conditions(patterns, &path.child("onPodConditions"), errors);
+
     let why = match (codes, patterns) {
         (Some(_), [_, ..]) => "specifying both OnExitCodes and OnPodConditions is not supported",
         (None, []) => "specifying one of OnExitCodes and OnPodConditions is required",
@@ -90,6 +93,7 @@ fn conditions(patterns: &[Value], path: &Path<'_>, errors: &mut Errors) {
 fn exit_codes(spec: &Value, requirement: &Value, path: &Path<'_>, errors: &mut Errors) {
     let operator = text(requirement, "/operator");
     one_of(operator, OPERATORS, &path.child("operator"), errors);
+
     let containers = ["/template/spec/containers", "/template/spec/initContainers"];
     let mut names = containers.iter().flat_map(|list| items(spec, list)).map(|one| text(one, "/name"));
     if let Some(name) = requirement.get("containerName").and_then(Value::as_str)
@@ -98,6 +102,7 @@ fn exit_codes(spec: &Value, requirement: &Value, path: &Path<'_>, errors: &mut E
         let why = "must be one of the container or initContainer names in the pod template";
         errors.invalid(&path.child("containerName"), name, why);
     }
+
     let values = items(requirement, "/values");
     let path = path.child("values");
     if values.is_empty() {
@@ -105,6 +110,7 @@ fn exit_codes(spec: &Value, requirement: &Value, path: &Path<'_>, errors: &mut E
     } else if values.len() > CODES {
         errors.too_many(&path, values.len(), CODES);
     }
+
     let mut seen = HashSet::new();
     for (index, value) in values.iter().enumerate() {
         if operator == "In" && value == 0 {
@@ -114,6 +120,7 @@ fn exit_codes(spec: &Value, requirement: &Value, path: &Path<'_>, errors: &mut E
             errors.duplicate(&path.index(index), value.clone());
         }
     }
+
     if !values.is_sorted_by_key(Value::as_i64) {
         errors.invalid(&path, values.to_vec(), "must be ordered");
     }
@@ -125,6 +132,7 @@ pub(super) fn success(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if text(spec, "/completionMode") != "Indexed" {
         return errors.invalid(path, policy.clone(), "requires indexed completion mode");
     }
+
     let rules = items(policy, "/rules");
     let path = path.child("rules");
     if rules.is_empty() {
@@ -133,6 +141,7 @@ pub(super) fn success(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if rules.len() > RULES {
         errors.too_many(&path, rules.len(), RULES);
     }
+
     let completions = spec.get("completions").and_then(Value::as_i64).unwrap_or_default();
     for (index, rule) in rules.iter().enumerate() {
         success_rule(rule, completions, &path.index(index), errors);
@@ -146,6 +155,7 @@ fn success_rule(rule: &Value, completions: i64, path: &Path<'_>, errors: &mut Er
         errors.required(path, "at least one of succeededCount or succeededIndexes must be specified");
     }
     let total = indexes.map(|text| succeeded_indexes(text, completions, &path.child("succeededIndexes"), errors));
+
     let Some(count) = count else { return };
     let path = path.child("succeededCount");
     if count < 0 {

@@ -24,8 +24,11 @@ struct StatusUpdate<'a> {
 
 /// Validates a status update.
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
-    COUNTS.iter().for_each(|count| not_negative(new, &STATUS, count, errors));
+    for count in COUNTS {
+        not_negative(new, &STATUS, count, errors);
+    }
     uncounted(new, errors);
+
     let change = StatusUpdate { new, old };
     change.terminal_conditions(errors);
     change.times(errors);
@@ -71,17 +74,18 @@ impl StatusUpdate<'_> {
 
     fn terminal_conditions(&self, errors: &mut Errors) {
         let complete = has_condition(self.new, "Complete");
-        let other = |condition| has_condition(self.new, condition);
-        if (self.flips("Complete") || self.flips("Failed")) && complete && other("Failed") {
+        let holds = |condition| has_condition(self.new, condition);
+
+        if (self.flips("Complete") || self.flips("Failed")) && complete && holds("Failed") {
             wrong_conditions("cannot set Complete=True and Failed=true conditions", errors);
         }
-        if (self.flips("Complete") || self.flips("FailureTarget")) && complete && other("FailureTarget") {
+        if (self.flips("Complete") || self.flips("FailureTarget")) && complete && holds("FailureTarget") {
             wrong_conditions("cannot set Complete=True and FailureTarget=true conditions", errors);
         }
-        if (self.flips("Failed") || self.changes("failedIndexes")) && other("Failed") && !other("FailureTarget") {
+        if (self.flips("Failed") || self.changes("failedIndexes")) && holds("Failed") && !holds("FailureTarget") {
             wrong_conditions("cannot set Failed=True condition without the FailureTarget=true condition", errors);
         }
-        if (self.flips("Complete") || self.flips("SuccessCriteriaMet")) && complete && !other("SuccessCriteriaMet") {
+        if (self.flips("Complete") || self.flips("SuccessCriteriaMet")) && complete && !holds("SuccessCriteriaMet") {
             let why = "cannot set Complete=True condition without the SuccessCriteriaMet=true condition";
             wrong_conditions(why, errors);
         }
@@ -91,6 +95,7 @@ impl StatusUpdate<'_> {
         let complete = has_condition(self.new, "Complete");
         let at = STATUS.child("completionTime");
         let end = self.value("completionTime");
+
         if self.flips("Complete") || self.changes("completionTime") {
             if !end.is_null() && !complete {
                 let why = "cannot set completionTime when there is no Complete=True condition";
@@ -100,6 +105,7 @@ impl StatusUpdate<'_> {
                 errors.required(&at, "completionTime is required for Complete jobs");
             }
         }
+
         if self.changes("startTime") || self.changes("completionTime") {
             let time = |field: &str| meta::parse_time(text(self.new, field));
             let start = time("/status/startTime");
@@ -112,27 +118,34 @@ impl StatusUpdate<'_> {
 
     fn finished(&self, errors: &mut Errors) {
         let finished = is_finished(self.new);
-        let turns = finished != is_finished(self.old);
+        let finished_changes = finished != is_finished(self.old);
         let active = count(self.new, "/status/active");
-        if (turns || self.changes("active")) && active > 0 && finished {
+        if (finished_changes || self.changes("active")) && active > 0 && finished {
             errors.invalid(&STATUS.child("active"), active, "active>0 is invalid for finished job");
         }
+
         let ready = count(self.new, "/status/ready");
         let terminating = count(self.new, "/status/terminating");
         if (self.changes("ready") || self.changes("active")) && ready > active.max(0) {
             errors.invalid(&STATUS.child("ready"), ready, "cannot set more ready pods than active");
         }
-        if (turns || self.changes("terminating")) && terminating > 0 && finished {
+        if (finished_changes || self.changes("terminating")) && terminating > 0 && finished {
             errors.invalid(&STATUS.child("terminating"), terminating, "terminating>0 is invalid for finished job");
         }
+
         // A suspended Job without completions finishes before it starts.
         let must_start = !is_true(self.new, "/spec/suspend") || self.new["spec"]["completions"] != 0;
-        if (turns || self.changes("startTime")) && self.value("startTime").is_null() && finished && must_start {
+        if (finished_changes || self.changes("startTime"))
+            && self.value("startTime").is_null()
+            && finished
+            && must_start
+        {
             errors.required(&STATUS.child("startTime"), "startTime is required for finished job");
         }
+
         let uncounted = self.value("uncountedTerminatedPods");
-        let some = ["/succeeded", "/failed"].iter().any(|list| !items(&uncounted, list).is_empty());
-        if (turns || self.changes("uncountedTerminatedPods")) && finished && some {
+        let has_uncounted = ["/succeeded", "/failed"].iter().any(|list| !items(&uncounted, list).is_empty());
+        if (finished_changes || self.changes("uncountedTerminatedPods")) && finished && has_uncounted {
             let why = "must be empty for finished job";
             errors.invalid(&STATUS.child("uncountedTerminatedPods"), uncounted, why);
         }
@@ -141,47 +154,59 @@ impl StatusUpdate<'_> {
     fn indexes(&self, errors: &mut Errors) {
         let completed = text(self.new, "/status/completedIndexes");
         let failed = self.value("failedIndexes");
-        let done_change = self.changes("completedIndexes");
-        let failed_change = self.changes("failedIndexes");
+        let completed_changes = self.changes("completedIndexes");
+        let failed_changes = self.changes("failedIndexes");
         let completions = self.new.pointer("/spec/completions").and_then(Value::as_i64);
         let per_index = self.new.pointer("/spec/backoffLimitPerIndex").is_some_and(Value::is_number);
-        let done_at = STATUS.child("completedIndexes");
+        let completed_at = STATUS.child("completedIndexes");
         let failed_at = STATUS.child("failedIndexes");
-        if let (true, Some(Err(why))) = (done_change, completions.map(|all| indexes::check(completed, all))) {
-            errors.invalid(&done_at, completed, format!("error parsing completedIndexes: {why}"));
+
+        if completed_changes
+            && let Some(completions) = completions
+            && let Err(why) = indexes::check(completed, completions)
+        {
+            errors.invalid(&completed_at, completed, format!("error parsing completedIndexes: {why}"));
         }
-        if let (true, true, Some(text), Some(all)) = (failed_change, per_index, failed.as_str(), completions)
-            && let Err(why) = indexes::check(text, all)
+        if failed_changes
+            && per_index
+            && let Some(text) = failed.as_str()
+            && let Some(completions) = completions
+            && let Err(why) = indexes::check(text, completions)
         {
             errors.invalid(&failed_at, text, format!("error parsing failedIndexes: {why}"));
         }
-        if done_change && !completed.is_empty() && !is_indexed(self.new) {
+
+        if completed_changes && !completed.is_empty() && !is_indexed(self.new) {
             let why = "cannot set non-empty completedIndexes when non-indexed completion mode";
-            errors.invalid(&done_at, completed, why);
+            errors.invalid(&completed_at, completed, why);
         }
-        if failed_change && !per_index && !failed.is_null() {
+        if failed_changes && !per_index && !failed.is_null() {
             let why = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
             errors.invalid(&failed_at, failed.clone(), why);
         }
-        if let (true, Some(text), Some(all)) = (done_change || failed_change, failed.as_str(), completions)
-            && let Some(both) = indexes::overlap(completed, text, all)
+
+        if (completed_changes || failed_changes)
+            && let Some(text) = failed.as_str()
+            && let Some(completions) = completions
+            && let Some(index) = indexes::overlap(completed, text, completions)
         {
-            let why = format!("failedIndexes and completedIndexes overlap at index: {both}");
+            let why = format!("failedIndexes and completedIndexes overlap at index: {index}");
             errors.invalid(&failed_at, text, why);
         }
     }
 
     fn criteria(&self, errors: &mut Errors) {
         let met = has_condition(self.new, "SuccessCriteriaMet");
-        let is = |condition| has_condition(self.new, condition);
-        if met && is("Failed") {
+        let holds = |condition| has_condition(self.new, condition);
+        if met && holds("Failed") {
             wrong_conditions("cannot set SuccessCriteriaMet=True and Failed=true conditions", errors);
         }
-        if met && is("FailureTarget") {
+        if met && holds("FailureTarget") {
             wrong_conditions("cannot set SuccessCriteriaMet=True and FailureTarget=true conditions", errors);
         }
+
         let policy = self.new.pointer("/spec/successPolicy").is_some_and(Value::is_object);
-        if policy && !met && is("Complete") {
+        if policy && !met && holds("Complete") {
             let why = "cannot set Complete=True for Job with SuccessPolicy unless SuccessCriteriaMet=True";
             wrong_conditions(why, errors);
         }
@@ -193,26 +218,31 @@ impl StatusUpdate<'_> {
         for condition in ["Failed", "Complete", "FailureTarget"].into_iter().filter(|one| lost(one)) {
             wrong_conditions(&format!("cannot disable the terminal {condition}=True condition"), errors);
         }
+
         let spec = |field: &str| self.new.pointer(&format!("/spec/{field}"));
+        // Scaling down an elastic Indexed Job removes succeeded indexes.
         let elastic = is_indexed(self.new) && spec("completions") == spec("parallelism");
-        for (field, only) in [("failed", true), ("succeeded", !elastic)] {
+        for (field, is_monotonic) in [("failed", true), ("succeeded", !elastic)] {
             let number = |job| count(job, &format!("/status/{field}"));
-            if only && number(self.new) < number(self.old) {
+            if is_monotonic && number(self.new) < number(self.old) {
                 let why = format!("cannot decrease the {field} counter");
                 errors.invalid(&STATUS.child(field), number(self.new), why);
             }
         }
+
         let had = |field: &str| self.old.pointer(&format!("/status/{field}")).is_some_and(Value::is_string);
         let end = self.value("completionTime");
         if had("completionTime") && !end.is_null() && self.changes("completionTime") {
             errors.invalid(&STATUS.child("completionTime"), end, "field is immutable");
         }
+
         let resumes = has_condition(self.old, "Suspended")
             && condition::of(self.new, "Suspended").is_some_and(|one| one["status"] == "False");
         if had("startTime") && self.changes("startTime") && !is_true(self.new, "/spec/suspend") && !resumes {
             let why = "field is immutable for unsuspended job once set";
             errors.invalid(&STATUS.child("startTime"), self.value("startTime"), why);
         }
+
         if lost("SuccessCriteriaMet") {
             wrong_conditions("cannot disable the SuccessCriteriaMet=True condition", errors);
         }

@@ -24,9 +24,11 @@ fn created(change: &Value) -> Value {
     let mut job = object(change);
     crate::default::apply(&mut job, crate::type_info::ty(TYPE).expect("built in"));
     default(&mut job);
+
     let once = job.clone();
     default(&mut job);
     assert_eq!(job, once, "defaults are idempotent");
+
     prepare_create(&mut job, &Ctx { now: Timestamp::UNIX_EPOCH });
     job
 }
@@ -57,10 +59,12 @@ fn applies_defaults() {
         "selector": { "matchLabels": { CONTROLLER_UID: "u" } },
     });
     assert_eq!(Value::from(fields), expect);
+
     let field = |change: Value, field: &str| created(&change)["spec"].get(field).cloned().unwrap_or_default();
     assert_eq!(field(json!({ "parallelism": 3 }), "completions"), Value::Null, "a work queue has no completions");
     assert_eq!(field(json!({ "completions": 3 }), "parallelism"), 1);
     assert_eq!(field(indexed(&json!({ "backoffLimitPerIndex": 1 })), "backoffLimit"), i32::MAX);
+
     let rule = json!({ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget" }] });
     let policy = json!({ "podFailurePolicy": { "rules": [rule] } });
     assert_eq!(field(policy.clone(), "podReplacementPolicy"), "Failed");
@@ -72,6 +76,7 @@ fn generates_selector_unless_manual() {
     let job = created(&json!({}));
     let labels = json!({ "controller-uid": "u", CONTROLLER_UID: "u", "job-name": "pi", JOB_NAME: "pi" });
     assert_eq!((&job["spec"]["template"]["metadata"]["labels"], &job["metadata"]["labels"]), (&labels, &labels));
+
     let own = created(&json!({ "template": { "metadata": { "labels": { "a": "b" } } } }));
     assert_eq!(own["metadata"]["labels"], own["spec"]["template"]["metadata"]["labels"]);
     check(
@@ -81,6 +86,7 @@ fn generates_selector_unless_manual() {
             "spec.template.metadata.labels: Invalid value: null: `selector` does not match template `labels`",
         ],
     );
+
     let labels = json!({ "a": "b" });
     let manual = json!({ "manualSelector": true, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels } } });
     check(manual, &[]);
@@ -109,6 +115,7 @@ fn validates_counts_and_modes() {
     for field in ["parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "ttlSecondsAfterFinished"] {
         check(json!({ field: -1 }), &[&negative(field)]);
     }
+
     check(
         json!({ "completionMode": "Some" }),
         &[r#"spec.completionMode: Unsupported value: "Some": supported values: "NonIndexed", "Indexed""#],
@@ -146,6 +153,7 @@ fn validates_counts_and_modes() {
         &[r#"spec.managedBy: Invalid value: "me": must be a domain-prefixed path (such as "acme.io/foo")"#],
     );
     check(json!({ "managedBy": "acme.io/foo" }), &[]);
+
     let pods = |policy: &str| json!({ "template": { "spec": { "restartPolicy": policy } } });
     check(pods("Always"), &[r#"spec.template.spec.restartPolicy: Required value: valid values: "OnFailure", "Never""#]);
     check(pods("OnFailure"), &[]);
@@ -153,6 +161,7 @@ fn validates_counts_and_modes() {
         json!({ "podReplacementPolicy": "No" }),
         &[r#"spec.podReplacementPolicy: Unsupported value: "No": supported values: "Failed", "TerminatingOrFailed""#],
     );
+
     let mut long = created(&indexed(&json!({})));
     meta::set_name(&mut long, "a".repeat(62));
     let mut errors = Errors::new();
@@ -172,6 +181,7 @@ fn validates_pod_failure_policy() {
         let expect: Vec<String> = expect.iter().map(|one| format!("{at}{one}")).collect();
         check(change, &expect.iter().map(String::as_str).collect::<Vec<_>>());
     };
+
     check(codes("In", &[1, 42]), &[]);
     check(codes("In", &[0]), &[".onExitCodes.values[0]: Invalid value: 0: must not be 0 for the In operator"]);
     check(codes("NotIn", &[0]), &[]);
@@ -195,6 +205,7 @@ fn validates_pod_failure_policy() {
             r#".onPodConditions[0].status: Unsupported value: "Maybe": supported values: "False", "True", "Unknown""#,
         ],
     );
+
     let codes = json!({ "operator": "In", "values": [1], "containerName": "x" });
     let both = json!({ "action": "FailIndex", "onExitCodes": codes, "onPodConditions": [{ "type": "a" }] });
     check(
@@ -246,6 +257,7 @@ fn updated(spec: Value, old: Value, change: Value, expect: &[&str]) {
     merge(&mut before, &old);
     let mut new = before.clone();
     merge(&mut new, &change);
+
     workload::prepare_update(&mut new, &before);
     let mut errors = Errors::new();
     update::check(&new, &before, &mut errors);
@@ -258,6 +270,7 @@ fn updated(spec: Value, old: Value, change: Value, expect: &[&str]) {
 fn rejects_changes_to_immutable_fields() {
     let spec = |change: Value| json!({ "spec": change });
     let none = || json!({});
+
     updated(
         none(),
         none(),
@@ -271,6 +284,7 @@ fn rejects_changes_to_immutable_fields() {
     updated(indexed(&none()), none(), spec(json!({ "completions": 7 })), &["spec.completions"]);
     updated(none(), none(), spec(json!({ "managedBy": "a.io/b" })), &["spec.managedBy"]);
     updated(none(), none(), spec(json!({ "completionMode": "Indexed" })), &["spec.completionMode"]);
+
     let nodes = || {
         json!({ "template": { "metadata": { "annotations": { "a": "b" } }, "spec": {
         "nodeSelector": { "a": "b" }, "tolerations": [{ "operator": "Exists" }],
@@ -280,6 +294,7 @@ fn rejects_changes_to_immutable_fields() {
     } } })
     };
     updated(none(), none(), spec(nodes()), &["spec.template"]);
+
     let suspended = || json!({ "suspend": true });
     updated(suspended(), none(), spec(nodes()), &[]);
     updated(suspended(), none(), spec(json!({ "template": { "spec": { "hostNetwork": true } } })), &["spec.template"]);
@@ -300,6 +315,7 @@ fn table_matches_kubectl() {
         let cells = COLUMNS[1..4].iter().map(|column| (column.cell)(&job, now));
         assert_eq!(cells.collect::<Vec<_>>(), expect);
     };
+
     let holds = |name: &str| json!([{ "type": name, "status": "True" }]);
     check(json!({}), json!({}), ["Running", "0/1", ""]);
     check(json!({ "parallelism": 3 }), json!({ "startTime": AT, "succeeded": 1 }), ["Running", "1/1 of 3", "60s"]);

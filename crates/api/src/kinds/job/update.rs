@@ -25,7 +25,9 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     completions(new, old, errors);
     check_immutable(new, old, "selector", errors);
     template(new, old, errors);
-    IMMUTABLE_FIELDS.iter().for_each(|name| check_immutable(new, old, name, errors));
+    for name in IMMUTABLE_FIELDS {
+        check_immutable(new, old, name, errors);
+    }
 }
 
 fn field(job: &Value, name: &str) -> Value {
@@ -33,10 +35,10 @@ fn field(job: &Value, name: &str) -> Value {
 }
 
 fn check_immutable(new: &Value, old: &Value, name: &str, errors: &mut Errors) {
-    let now = field(new, name);
+    let after = field(new, name);
     let before = field(old, name);
-    if now != before {
-        errors.invalid(&SPEC.child(name), now, IMMUTABLE);
+    if after != before {
+        errors.invalid(&SPEC.child(name), after, IMMUTABLE);
     }
 }
 
@@ -53,32 +55,36 @@ fn completions(new: &Value, old: &Value, errors: &mut Errors) {
 
 /// The template is immutable, except for scheduling directives and resources while a suspended Job has no active pods.
 fn template(new: &Value, old: &Value, errors: &mut Errors) {
-    let now = field(new, "template");
+    let after = field(new, "template");
     let mut before = field(old, "template");
+
     let is_idle = text(old, "/status/startTime").is_empty() || has_condition(old, "Suspended");
     if is_true(old, "/spec/suspend") && is_idle && count(old, "/status/active") == 0 {
-        copy_mutable(&mut before, &now);
+        copy_mutable(&mut before, &after);
     }
-    if now != before {
-        errors.invalid(&SPEC.child("template"), now, IMMUTABLE);
+
+    if after != before {
+        errors.invalid(&SPEC.child("template"), after, IMMUTABLE);
     }
 }
 
 /// Copies the mutable fields of the new template into the old one.
-fn copy_mutable(before: &mut Value, now: &Value) {
+fn copy_mutable(before: &mut Value, after: &Value) {
     let part =
         |template: &Value, name: &str| template.get(name).and_then(Value::as_object).cloned().unwrap_or_default();
     let mut metadata = part(before, "metadata");
     let mut spec = part(before, "spec");
-    let new_metadata = part(now, "metadata");
-    let new_spec = part(now, "spec");
+    let new_metadata = part(after, "metadata");
+    let new_spec = part(after, "spec");
+
     ["labels", "annotations"].iter().for_each(|name| copy_field(&mut metadata, &new_metadata, name));
     DIRECTIVES.iter().for_each(|name| copy_field(&mut spec, &new_spec, name));
     affinity(&mut spec, &new_spec);
     for list in ["containers", "initContainers"] {
         resources(&mut spec, &new_spec, list);
     }
-    if now.get("metadata").is_some() || !metadata.is_empty() {
+
+    if after.get("metadata").is_some() || !metadata.is_empty() {
         before["metadata"] = metadata.into();
     }
     before["spec"] = spec.into();
@@ -98,6 +104,7 @@ fn affinity(old: &mut Map, new: &Map) {
     let requested = of(new);
     let mut merged = given.unwrap_or_default();
     copy_field(&mut merged, requested.as_ref().unwrap_or(&Map::new()), "nodeAffinity");
+
     if merged.is_empty() && requested.is_none() {
         old.remove("affinity");
     } else {

@@ -40,9 +40,12 @@ const COUNTS: &[&str] = &[
 pub(super) fn job(job: &Value, errors: &mut Errors) {
     generated(job, errors);
     whole_spec(job, errors);
+
+    // A pod's hostname is the Job's name and its index, so the highest index gives the longest one.
     let last = count(job, "/spec/completions") - 1;
     let hostname = format!("{}-{last}", meta::name(job));
     if is_indexed(job) && last >= 0 && !names::dns1123_label(&hostname).is_empty() {
+        // The grammar is upstream's.
         let why = format!("will not able to create pod with invalid DNS label: {hostname}");
         errors.invalid(&Path::new("metadata").child("name"), meta::name(job), why);
     }
@@ -53,6 +56,7 @@ pub(super) fn whole_spec(job: &Value, errors: &mut Errors) {
     let none = Value::Null;
     let body = job.get("spec").unwrap_or(&none);
     spec(body, &SPEC, errors);
+
     let at = SPEC.child("selector");
     let Some(pod_selector) = body.get("selector").filter(|pod_selector| pod_selector.is_object()) else {
         errors.required(&at, "");
@@ -69,10 +73,10 @@ fn selector_matches(spec: &Value, pod_selector: &selector::Labels, errors: &mut 
     let template = spec.get("template").unwrap_or(&Value::Null);
     let labels: Vec<(&str, &str)> = meta::labels(template).collect();
     if !pod_selector.matches(&labels) {
-        let own = template.pointer("/metadata/labels").cloned().unwrap_or_default();
+        let template_labels = template.pointer("/metadata/labels").cloned().unwrap_or_default();
         let path = SPEC.child("template");
         let path = path.child("metadata");
-        errors.invalid(&path.child("labels"), own, "`selector` does not match template `labels`");
+        errors.invalid(&path.child("labels"), template_labels, "`selector` does not match template `labels`");
     }
 }
 
@@ -84,18 +88,20 @@ fn generated(job: &Value, errors: &mut Errors) {
     if is_true(job, "/spec/manualSelector") {
         return;
     }
+
     let uid = meta::uid(job);
     let name = meta::name(job);
     if uid.is_empty() {
         errors.required(&Path::new("metadata").child("uid"), "");
     }
-    let made = [(LEGACY[0], uid), (LEGACY[1], name), (CONTROLLER_UID, uid), (JOB_NAME, name)];
+
+    let expected = [(LEGACY[0], uid), (LEGACY[1], name), (CONTROLLER_UID, uid), (JOB_NAME, name)];
     let empty = Map::new();
     let labels = job.pointer("/spec/template/metadata/labels").and_then(Value::as_object).unwrap_or(&empty);
     let path = SPEC.child("template");
     let path = path.child("metadata");
     let path = path.child("labels");
-    for (key, value) in made {
+    for (key, value) in expected {
         let why = format!("must be '{value}'");
         match labels.get(key).map(Value::as_str) {
             None => errors.required(&path.key(key), why),
@@ -103,9 +109,11 @@ fn generated(job: &Value, errors: &mut Errors) {
             _ => {}
         }
     }
-    let mut made = made;
-    made.sort_unstable();
-    if selector::Labels::from_object(pod_selector).is_ok_and(|pod_selector| !pod_selector.matches(&made)) {
+
+    let mut expected = expected;
+    // `matches` needs the labels sorted by key.
+    expected.sort_unstable();
+    if selector::Labels::from_object(pod_selector).is_ok_and(|pod_selector| !pod_selector.matches(&expected)) {
         errors.invalid(&SPEC.child("selector"), pod_selector.clone(), "`selector` not auto-generated");
     }
 }
@@ -116,21 +124,26 @@ pub(in crate::kinds) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors)
     if let Some(manager) = spec.get("managedBy").and_then(Value::as_str) {
         managed_by(manager, &path.child("managedBy"), errors);
     }
+
     match spec.get("completionMode").and_then(Value::as_str) {
         Some("Indexed") => indexed(spec, path, errors),
         None | Some("NonIndexed") => not_indexed(spec, path, errors),
         Some(other) => errors.not_supported(&path.child("completionMode"), other, &["NonIndexed", "Indexed"]),
     }
+
     policy::failure(spec, &path.child("podFailurePolicy"), errors);
     policy::success(spec, &path.child("successPolicy"), errors);
     replacement(spec, &path.child("podReplacementPolicy"), errors);
+
     let path = path.child("template");
     let none = Value::Null;
     let template = spec.get("template").unwrap_or(&none);
     template::validate(template, &path, errors);
+
     let path = path.child("spec");
     let path = path.child("restartPolicy");
     match text(template, "/spec/restartPolicy") {
+        // "Always" is the template's default, so it is reported as a missing value.
         "" | "Always" => errors.required(&path, r#"valid values: "OnFailure", "Never""#),
         "OnFailure" if spec.get("podFailurePolicy").is_some_and(Value::is_object) => {
             errors.invalid(&path, "OnFailure", r#"only "Never" is supported when podFailurePolicy is specified"#);
@@ -147,6 +160,7 @@ fn numbers(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid(&path.child(field), number, NOT_NEGATIVE);
         }
     }
+
     let given = |field: &str| spec.get(field).is_some_and(|value| !value.is_null());
     if given("maxFailedIndexes") && !given("backoffLimitPerIndex") {
         errors.required(&path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified");
@@ -168,6 +182,7 @@ fn managed_by(manager: &str, path: &Path<'_>, errors: &mut Errors) {
         }
         _ => errors.invalid(path, manager, r#"must be a domain-prefixed path (such as "acme.io/foo")"#),
     }
+
     if manager.len() > MANAGER_BYTES {
         errors.too_long(path, MANAGER_BYTES);
     }
@@ -175,34 +190,39 @@ fn managed_by(manager: &str, path: &Path<'_>, errors: &mut Errors) {
 
 fn indexed(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let number = |field: &str| spec.get(field).and_then(Value::as_i64);
-    let parallel = number("parallelism");
-    let failing = number("maxFailedIndexes");
-    let parallel_at = path.child("parallelism");
-    let failing_at = path.child("maxFailedIndexes");
+    let parallelism = number("parallelism");
+    let max_failed = number("maxFailedIndexes");
+    let parallelism_at = path.child("parallelism");
+    let max_failed_at = path.child("maxFailedIndexes");
     let completions = number("completions");
+
     if completions.is_none() {
         errors.required(&path.child("completions"), "when completion mode is Indexed");
     }
-    if let Some(parallel) = parallel.filter(|parallel| *parallel > INDEXED_MAX) {
+    if let Some(parallelism) = parallelism.filter(|parallelism| *parallelism > INDEXED_MAX) {
         let why = format!("must be less than or equal to {INDEXED_MAX} when completion mode is Indexed");
-        errors.invalid(&parallel_at, parallel, why);
+        errors.invalid(&parallelism_at, parallelism, why);
     }
-    if let (Some(failing), Some(_)) = (failing, completions.filter(|all| failing.is_some_and(|some| some > *all))) {
-        errors.invalid(&failing_at, failing, "must be less than or equal to completions");
+    if let Some(max_failed) = max_failed
+        && completions.is_some_and(|completions| max_failed > completions)
+    {
+        errors.invalid(&max_failed_at, max_failed, "must be less than or equal to completions");
     }
-    if let Some(failing) = failing.filter(|failing| *failing > INDEXED_MAX) {
-        errors.invalid(&failing_at, failing, format!("must be less than or equal to {INDEXED_MAX}"));
+    if let Some(max_failed) = max_failed.filter(|max_failed| *max_failed > INDEXED_MAX) {
+        errors.invalid(&max_failed_at, max_failed, format!("must be less than or equal to {INDEXED_MAX}"));
     }
+
     if completions.is_none_or(|all| all <= INDEXED_MAX) || number("backoffLimitPerIndex").is_none() {
         return;
     }
-    if failing.is_none() {
-        errors.required(&failing_at, format!("must be specified when completions is above {INDEXED_MAX}"));
+    if max_failed.is_none() {
+        errors.required(&max_failed_at, format!("must be specified when completions is above {INDEXED_MAX}"));
     }
+
     let why = format!(
         "must be less than or equal to {LARGE_INDEXED_MAX} when completions are above {INDEXED_MAX} and used with backoff limit per index"
     );
-    for (number, at) in [(parallel, parallel_at), (failing, failing_at)] {
+    for (number, at) in [(parallelism, parallelism_at), (max_failed, max_failed_at)] {
         if let Some(number) = number.filter(|number| *number > LARGE_INDEXED_MAX) {
             errors.invalid(&at, number, why.as_str());
         }

@@ -25,6 +25,7 @@ const FEATURE_MAX: usize = 253;
 pub(super) fn node(node: &Value, errors: &mut Errors) {
     taints(node, errors);
     amounts(node, errors);
+
     // As upstream, the swap capacity is checked only in a new Node.
     let is_new = crate::meta::resource_version(node).is_empty();
     if let Some(bytes) =
@@ -33,6 +34,7 @@ pub(super) fn node(node: &Value, errors: &mut Errors) {
         let swap = METADATA.child("nodeSwapStatus");
         errors.invalid(&swap.child("capacity"), bytes, "must be greater than zero");
     }
+
     features(node, errors);
     ranges(node, errors);
 }
@@ -48,12 +50,15 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
             errors.duplicate(&path.index(index), address.clone());
         }
     }
+
     pod_cidr_update(new, old, errors);
+
     let provider = |node| text(node, "/spec/providerID");
     if !provider(old).is_empty() && provider(new) != provider(old) {
         let why = "node updates may not change providerID except from \"\" to valid";
         errors.forbidden(&SPEC.child("providerID"), why);
     }
+
     if text(new, "/spec/externalID") != text(old, "/spec/externalID") {
         errors.forbidden(&SPEC.child("externalID"), "may not be updated");
     }
@@ -70,6 +75,7 @@ fn pod_cidr_update(new: &Value, old: &Value, errors: &mut Errors) {
         _ if new.len() != old.len() => 1,
         _ => old.iter().zip(new).filter(|(old, new)| old != new).count(),
     };
+
     for _ in 0..differing {
         let why = "node updates may not change podCIDR except from \"\" to valid";
         errors.forbidden(&SPEC.child("podCIDRs"), why);
@@ -86,6 +92,7 @@ fn taints(node: &Value, errors: &mut Errors) {
         let key = text(taint, "/key");
         let value = text(taint, "/value");
         let effect = text(taint, "/effect");
+
         for message in names::qualified_name(key) {
             errors.invalid(&path.child("key"), key, message);
         }
@@ -93,11 +100,13 @@ fn taints(node: &Value, errors: &mut Errors) {
         if !messages.is_empty() {
             errors.invalid(&path.child("value"), value, messages.join(";"));
         }
+
         match effect {
             "" => errors.required(&path.child("effect"), ""),
             known if EFFECTS.contains(&known) => {}
             other => errors.not_supported(&path.child("effect"), other, EFFECTS),
         }
+
         if !seen.insert((key, effect)) {
             let why = "taints must be unique by key and effect pair";
             errors.push(Wrong::Duplicate, &path, Some(taint.clone()), why);
@@ -119,6 +128,7 @@ fn features(node: &Value, errors: &mut Errors) {
     let path = STATUS.child("declaredFeatures");
     let names: Vec<&str> =
         items(node, "/status/declaredFeatures").iter().map(|name| name.as_str().unwrap_or_default()).collect();
+
     for (index, name) in names.iter().enumerate() {
         if let Some(why) = feature(name) {
             errors.invalid(&path.index(index), *name, why);
@@ -139,6 +149,7 @@ fn feature(name: &str) -> Option<String> {
     if name.len() > FEATURE_MAX {
         return Some(format!("{what} must be no more than {FEATURE_MAX} characters"));
     }
+
     let part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphabetic()) && part.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
@@ -159,6 +170,7 @@ fn ranges(node: &Value, errors: &mut Errors) {
             Err(why) => errors.invalid(&path.index(index), range, why),
         }
     }
+
     let dual = matches!(families[..], [first, second] if IpAddr::is_ipv4(&first) != IpAddr::is_ipv4(&second));
     if all.len() > 1 && !(dual && all.len() == 2) {
         errors.invalid(&path, all.to_vec(), "may specify no more than one CIDR for each IP family");
@@ -258,15 +270,18 @@ mod tests {
         let ranges = r#"spec.podCIDRs: Forbidden: node updates may not change podCIDR except from "" to valid"#;
         change(spec(json!({})), spec(json!({ "podCIDRs": ["10.0.0.0/24"], "providerID": "x" })), &[]);
         change(spec(json!({ "podCIDRs": ["10.0.0.0/24"] })), spec(json!({})), &[ranges]);
+
         let both = json!({ "podCIDRs": ["10.0.0.0/24", "fd00::/64"] });
         change(spec(json!({ "podCIDRs": ["10.0.0.0/24"] })), spec(both.clone()), &[]);
         change(spec(json!({ "podCIDRs": ["fd00::/64"] })), spec(both.clone()), &[ranges]);
         change(spec(both), spec(json!({ "podCIDRs": ["10.0.0.0/24"] })), &[ranges]);
         change(spec(json!({ "podCIDRs": ["a", "b"] })), spec(json!({ "podCIDRs": ["c", "d"] })), &[ranges, ranges]);
+
         let provider = r#"spec.providerID: Forbidden: node updates may not change providerID except from "" to valid"#;
         change(spec(json!({ "providerID": "x" })), spec(json!({ "unschedulable": true })), &[provider]);
         let external = "spec.externalID: Forbidden: may not be updated";
         change(spec(json!({})), spec(json!({ "externalID": "x" })), &[external]);
+
         let address = json!({ "type": "InternalIP", "address": "10.0.0.1" });
         change(
             json!({}),
@@ -281,6 +296,7 @@ mod tests {
         let mut made = whole();
         (NODE.hooks.prepare_create)(&mut made, &Ctx { now: Timestamp::UNIX_EPOCH });
         assert_eq!(made, json!({ "spec": {}, "status": {} }));
+
         let mut changed = whole();
         (NODE.hooks.prepare_update)(&mut changed, &whole());
         assert_eq!(changed, whole());

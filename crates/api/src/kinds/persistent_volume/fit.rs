@@ -40,19 +40,23 @@ pub fn best<'a, V: AsRef<Value>>(
 ) -> Result<Option<&'a V>, String> {
     let requirements = Requirements::of(claim)?;
     let mut free = Vec::new();
+
     for volume in volumes {
-        let one = volume.as_ref();
-        if !requirements.is_compatible(one) {
+        let object = volume.as_ref();
+        if !requirements.is_compatible(object) {
             continue;
         }
-        match one.pointer("/spec/claimRef").is_some_and(Value::is_object) {
-            true if is_for(one, claim) => return Ok(Some(volume)),
-            true => {}
-            false => free.extend(requirements.is_eligible(one).then_some(volume)),
+        let is_claimed = object.pointer("/spec/claimRef").is_some_and(Value::is_object);
+        if is_claimed && is_for(object, claim) {
+            return Ok(Some(volume));
+        }
+        if !is_claimed && requirements.is_eligible(object) {
+            free.push(volume);
         }
     }
-    let rank = |one: &Value| (items(one, "/spec/accessModes").len(), size(one, "/spec/capacity/storage"));
-    Ok(free.into_iter().min_by(|one, other| rank(one.as_ref()).cmp(&rank(other.as_ref()))))
+
+    let rank = |object: &Value| (items(object, "/spec/accessModes").len(), size(object, "/spec/capacity/storage"));
+    Ok(free.into_iter().min_by(|object, other| rank(object.as_ref()).cmp(&rank(other.as_ref()))))
 }
 
 /// The requirements of a claim.
@@ -180,6 +184,7 @@ mod tests {
         let larger = json!({ "spec": { "capacity": { "storage": "2Gi" } } });
         let both = json!({ "spec": { "accessModes": ["ReadWriteOnce", "ReadOnlyMany"] } });
         let plain = json!({});
+
         let of = |names: &[&str]| {
             let all = [("large", &larger), ("both", &both), ("small", &plain), ("chosen", &chosen)];
             let volumes: Vec<Named> = all
@@ -189,9 +194,11 @@ mod tests {
                 .collect();
             taken(&claim(&json!({})), &volumes).map(str::to_owned)
         };
+
         assert_eq!(of(&["large", "both", "small", "chosen"]).as_deref(), Some("chosen"));
         assert_eq!(of(&["large", "both", "small"]).as_deref(), Some("small"));
         assert_eq!(of(&["large", "both"]).as_deref(), Some("large"), "fewer access modes take precedence over size");
+
         let unreadable =
             claim(&json!({ "spec": { "selector": { "matchExpressions": [{ "key": "a", "operator": "Near" }] } } }));
         assert!(best(&unreadable, &[volume("v", &json!({}))]).is_err());

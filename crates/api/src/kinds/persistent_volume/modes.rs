@@ -39,7 +39,10 @@ pub(in crate::kinds) fn abbreviations(object: &Value, pointer: &str) -> String {
 pub(in crate::kinds) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let path = path.child("accessModes");
     let modes = items(spec, "/accessModes").iter().filter_map(Value::as_str);
-    modes.clone().filter(|mode| !MODES.contains(mode)).for_each(|mode| errors.not_supported(&path, mode, MODES));
+    for mode in modes.clone().filter(|mode| !MODES.contains(mode)) {
+        errors.not_supported(&path, mode, MODES);
+    }
+
     let mut known = modes.filter(|mode| MODES.contains(mode));
     if known.clone().any(|mode| mode == EXCLUSIVE_MODE) && known.any(|mode| mode != EXCLUSIVE_MODE) {
         errors.forbidden(&path, "may not use ReadWriteOncePod with other access modes");
@@ -49,12 +52,16 @@ pub(in crate::kinds) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors
 /// Validates the `volumeMode` of a spec.
 pub(in crate::kinds) fn check_volume_mode(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mode = spec.get("volumeMode").and_then(Value::as_str).filter(|mode| !VOLUME_MODES.contains(mode));
-    mode.into_iter().for_each(|mode| errors.not_supported(&path.child("volumeMode"), mode, VOLUME_MODES));
+    if let Some(mode) = mode {
+        errors.not_supported(&path.child("volumeMode"), mode, VOLUME_MODES);
+    }
 }
 
 /// Validates the class name in `field`, if it is set.
 pub(in crate::kinds) fn check_class(spec: &Value, field: &str, path: &Path<'_>, errors: &mut Errors) {
     let name = spec.get(field).and_then(Value::as_str).unwrap_or_default();
-    let wrong = if name.is_empty() { Vec::new() } else { names::dns1123_subdomain(name) };
-    wrong.into_iter().for_each(|why| errors.invalid(&path.child(field), name, why));
+    let problems = if name.is_empty() { Vec::new() } else { names::dns1123_subdomain(name) };
+    for why in problems {
+        errors.invalid(&path.child(field), name, why);
+    }
 }

@@ -18,9 +18,11 @@ fn created(change: &Value) -> Value {
     crate::patch::merge(&mut volume, json!({ "spec": change }).to_string().as_bytes()).expect("a patch");
     crate::default::apply(&mut volume, crate::type_info::ty(TYPE).expect("built in"));
     (KIND.hooks.default)(&mut volume);
+
     let once = volume.clone();
     (KIND.hooks.default)(&mut volume);
     assert_eq!(volume, once, "defaults are idempotent");
+
     (KIND.hooks.prepare_create)(&mut volume, &Ctx { now: Timestamp::UNIX_EPOCH });
     volume
 }
@@ -50,6 +52,7 @@ fn applies_defaults() {
     });
     let status = json!({ "phase": "Pending", "lastPhaseTransitionTime": "1970-01-01T00:00:00Z" });
     assert_eq!((&volume["spec"], &volume["status"]), (&spec, &status));
+
     let iscsi = created(&json!({ "hostPath": null, "iscsi": {} }));
     assert_eq!(iscsi["spec"]["iscsi"], json!({ "iscsiInterface": "default" }));
 }
@@ -119,6 +122,7 @@ fn local_volumes_require_node_affinity() {
         { "key": "kubernetes.io/hostname", "operator": "In", "values": ["node-1"] },
     ] }] });
     let local = |affinity: Value| json!({ "hostPath": null, "local": { "path": "/d" }, "nodeAffinity": affinity });
+
     check(local(affinity(here)), &[]);
     check(local(Value::Null), &["spec.nodeAffinity: Required value: Local volume requires node affinity"]);
     check(local(json!({})), &["spec.nodeAffinity.required: Required value: must specify required node constraints"]);
@@ -163,6 +167,7 @@ fn source_and_node_affinity_are_immutable() {
             r#"volumeMode: Invalid value: "Block": field is immutable"#,
         ],
     );
+
     let secret = json!({ "name": "s", "namespace": "n" });
     let plain = json!({ "driver": "d", "volumeHandle": "h" });
     check_update(
@@ -170,6 +175,7 @@ fn source_and_node_affinity_are_immutable() {
         csi(json!({ "driver": "d", "volumeHandle": "h", "controllerExpandSecretRef": secret })),
         &[],
     );
+
     let class = |name: Value| json!({ "hostPath": null, "csi": plain.clone(), "volumeAttributesClassName": name });
     check_update(class(Value::Null), class("a".into()), &[]);
     check_update(
@@ -177,6 +183,7 @@ fn source_and_node_affinity_are_immutable() {
         class(Value::Null),
         &["spec.volumeAttributesClassName: Forbidden: update from non-nil value to nil is forbidden"],
     );
+
     let at = |key: &str, value: &str| {
         let one = json!({ "key": key, "operator": "In", "values": [value] });
         json!({ "nodeAffinity": { "required": { "nodeSelectorTerms": [{ "matchExpressions": [one] }] } } })
@@ -202,6 +209,7 @@ fn stamps_phase_transitions() {
         (KIND.hooks.stamp)(&mut new, &old, &at(60));
         assert_eq!(new["status"]["lastPhaseTransitionTime"], expect, "{status}");
     };
+
     check(json!({ "phase": "Available" }), time(60));
     check(json!({ "phase": "Available", "lastPhaseTransitionTime": null }), time(60));
     check(json!({ "phase": "Available", "lastPhaseTransitionTime": time(5) }), time(5));
@@ -217,10 +225,13 @@ fn table_and_warnings_match_upstream() {
     let cells = |volume: &Value| -> Vec<Value> {
         KIND.columns.iter().map(|column| (column.cell)(volume, Timestamp::UNIX_EPOCH)).collect()
     };
+
     let expect = ["v", "1Gi", "RWO,RWX", "Retain", "Pending", "n/c", "s", "<unset>", "", "<unknown>", "Filesystem"];
     assert_eq!(cells(&volume), expect);
+
     volume["metadata"]["deletionTimestamp"] = "1970-01-01T00:00:00Z".into();
     assert_eq!(cells(&volume)[4], "Terminating");
+
     volume["metadata"]["annotations"] = json!({ "volume.beta.kubernetes.io/mount-options": "ro" });
     volume["spec"] = json!({ "persistentVolumeReclaimPolicy": "Recycle", "storageos": {}, "nodeAffinity": { "required": {
         "nodeSelectorTerms": [{ "matchExpressions": [{ "key": "beta.kubernetes.io/os" }] }],

@@ -52,21 +52,25 @@ const POLICIES: &[&str] = &["Delete", "Recycle", "Retain"];
 pub(super) fn whole(object: &Value, errors: &mut Errors) {
     let empty = json!({});
     let spec = object.get("spec").unwrap_or(&empty);
+
     if items(spec, "/accessModes").is_empty() {
         errors.required(&SPEC.child("accessModes"), "");
     }
     modes::check(spec, &SPEC, errors);
     capacity(spec, errors);
+
     let policy = text(spec, "/persistentVolumeReclaimPolicy");
     let at = SPEC.child("persistentVolumeReclaimPolicy");
     if !policy.is_empty() && !POLICIES.contains(&policy) {
         errors.not_supported(&at, policy, POLICIES);
     }
+
     affinity(spec, errors);
     source(spec, meta::name(object), errors);
     if policy == "Recycle" && is_root(text(spec, "/hostPath/path")) {
         errors.forbidden(&at, "may not be 'recycle' for a hostPath mount of '/'");
     }
+
     modes::check_class(spec, "storageClassName", &SPEC, errors);
     modes::check_volume_mode(spec, &SPEC, errors);
     attributes(spec, errors);
@@ -77,8 +81,9 @@ pub(super) fn whole(object: &Value, errors: &mut Errors) {
 fn options(object: &Value, spec: &Value, errors: &mut Errors) {
     const NEVER: &[&str] =
         &["hostPath", "flocker", "fc", "flexVolume", "portworxVolume", "scaleIO", "local", "storageos", "csi"];
-    let known = SOURCES.iter().any(|(field, ..)| !NEVER.contains(field) && given(spec, field).is_some());
-    if !known && meta::annotation(object, MOUNT_OPTIONS).is_some() {
+
+    let supports_annotation = SOURCES.iter().any(|(field, ..)| !NEVER.contains(field) && given(spec, field).is_some());
+    if !supports_annotation && meta::annotation(object, MOUNT_OPTIONS).is_some() {
         let metadata = Path::new("metadata");
         let path = metadata.child("annotations");
         errors.forbidden(&path.child(MOUNT_OPTIONS), "may not specify mount options for this volume type");
@@ -94,6 +99,7 @@ fn capacity(spec: &Value, errors: &mut Errors) {
     if count != 1 || spec.pointer("/capacity/storage").is_none() {
         errors.not_supported(&path, spec.get("capacity").cloned().unwrap_or_default(), &["storage"]);
     }
+
     for (name, amount) in entries(spec, "/capacity") {
         positive(amount, &path.key(name), errors);
     }
@@ -132,14 +138,18 @@ fn source(spec: &Value, name: &str, errors: &mut Errors) {
         Some((_, path_name, check, source)) => check(source, &SPEC.child(path_name), errors),
         None => errors.required(&SPEC, "must specify a volume type"),
     }
+
     for (field, ..) in sources {
+        // Upstream capitalizes this one name, and only in this error.
         let path_name = if field == "cephfs" { "cephFS" } else { field };
         errors.forbidden(&SPEC.child(path_name), "may not specify more than 1 volume type");
     }
+
     let long = given(spec, "iscsi").and_then(|source| Some((source, remote::portal_too_long(source, name)?)));
     if let Some((source, why)) = long {
         errors.invalid(&SPEC.child("iscsi").child("targetportal"), text(source, "/targetPortal"), why);
     }
+
     if given(spec, "local").is_some() && given(spec, "nodeAffinity").is_none() {
         errors.required(&SPEC.child("nodeAffinity"), "Local volume requires node affinity");
     }
@@ -155,6 +165,7 @@ fn attributes(spec: &Value, errors: &mut Errors) {
     if name.is_empty() {
         errors.required(&SPEC.child("volumeAttributesClassName"), "an empty string is disallowed");
     }
+
     modes::check_class(spec, "volumeAttributesClassName", &SPEC, errors);
     if given(spec, "csi").is_none() {
         errors.required(&SPEC.child("csi"), "has to be specified when using volumeAttributesClassName");
@@ -164,26 +175,30 @@ fn attributes(spec: &Value, errors: &mut Errors) {
 /// Validates an update. The source, volume mode and node affinity are immutable.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     let mut before = sources(old);
-    let mut fixed = sources(new);
+    let mut after = sources(new);
     // `readOnly: false` equals an absent `readOnly`. Which one is stored depends on the client that wrote the volume.
-    let both = [&mut before, &mut fixed].into_iter().filter_map(Value::as_object_mut).flat_map(|all| all.values_mut());
+    let both = [&mut before, &mut after].into_iter().filter_map(Value::as_object_mut).flat_map(|all| all.values_mut());
     both.filter_map(Value::as_object_mut).for_each(|source| source.retain(|_, value| *value != false));
+
     if before.pointer("/csi").is_some() && before.pointer("/csi/controllerExpandSecretRef").is_none() {
         // `controllerExpandSecretRef` may be added later.
-        fixed.get_mut("csi").and_then(Value::as_object_mut).map(|csi| csi.remove("controllerExpandSecretRef"));
+        after.get_mut("csi").and_then(Value::as_object_mut).map(|csi| csi.remove("controllerExpandSecretRef"));
     }
-    if fixed != before {
-        let diff = difference(&before, &fixed);
+
+    if after != before {
+        let diff = difference(&before, &after);
         let why = format!("spec.persistentvolumesource is immutable after creation\n{diff}");
         errors.forbidden(&SPEC.child("persistentvolumesource"), why);
     }
+
     let mode = |object: &Value| object.pointer("/spec/volumeMode").cloned().unwrap_or_default();
     if mode(new) != mode(old) {
         errors.invalid(&Path::new("volumeMode"), mode(new), "field is immutable");
     }
+
     affinity_update(new, old, errors);
-    let class = |object: &Value| object.pointer("/spec/volumeAttributesClassName").is_some_and(Value::is_string);
-    if class(old) && !class(new) {
+    let has_class = |object: &Value| object.pointer("/spec/volumeAttributesClassName").is_some_and(Value::is_string);
+    if has_class(old) && !has_class(new) {
         let why = "update from non-nil value to nil is forbidden";
         errors.forbidden(&SPEC.child("volumeAttributesClassName"), why);
     }
@@ -204,9 +219,11 @@ fn affinity_update(new: &Value, old: &Value, errors: &mut Errors) {
     let after = affinity(new);
     let is_moved = text(old, "/spec/csi/driver") == LOCAL
         && meta::annotation(old, LOCAL_NODE) != meta::annotation(new, LOCAL_NODE);
+
     if before.is_null() || is_moved {
         return;
     }
+
     rename(&mut before, &after);
     if before != after {
         let why = "field is immutable, except for updating from beta label to GA";
@@ -217,12 +234,15 @@ fn affinity_update(new: &Value, old: &Value, errors: &mut Errors) {
 /// Renames beta labels in the old affinity wherever the new one uses the GA name.
 fn rename(old: &mut Value, new: &Value) {
     let terms = old.pointer_mut("/required/nodeSelectorTerms").and_then(Value::as_array_mut);
-    for (term, now) in terms.into_iter().flatten().zip(items(new, "/required/nodeSelectorTerms")) {
+    for (term, new_term) in terms.into_iter().flatten().zip(items(new, "/required/nodeSelectorTerms")) {
         let expressions = term.get_mut("matchExpressions").and_then(Value::as_array_mut);
-        for (one, now) in expressions.into_iter().flatten().zip(items(now, "/matchExpressions")) {
-            let is_renamed = |(was, _, is): &&(&str, &str, &str)| text(one, "/key") == *was && text(now, "/key") == *is;
-            if let Some((_, _, is)) = RENAMED.iter().find(is_renamed) {
-                one["key"] = (*is).into();
+        for (expression, new_expression) in expressions.into_iter().flatten().zip(items(new_term, "/matchExpressions"))
+        {
+            let is_renamed = |(beta_key, _, ga_key): &&(&str, &str, &str)| {
+                text(expression, "/key") == *beta_key && text(new_expression, "/key") == *ga_key
+            };
+            if let Some((_, _, ga_key)) = RENAMED.iter().find(is_renamed) {
+                expression["key"] = (*ga_key).into();
             }
         }
     }

@@ -29,27 +29,33 @@ const REMOVED_SOURCES: &[(&str, &str, &str, &str)] = &[
 pub(super) fn of(volume: &Value) -> Vec<String> {
     let mut messages = annotations(volume, ANNOTATIONS);
     let spec = Path::new("spec");
+
     if text(volume, "/spec/persistentVolumeReclaimPolicy") == "Recycle" {
         let path = spec.child("persistentVolumeReclaimPolicy");
         messages.push(format!("{path}: The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."));
     }
+
     let affinity = spec.child("nodeAffinity");
     let required = affinity.child("required");
     let list = required.child("nodeSelectorTerms");
     for (index, term) in items(volume, "/spec/nodeAffinity/required/nodeSelectorTerms").iter().enumerate() {
         let path = list.index(index);
         let list = path.child("matchExpressions");
-        for (index, one) in items(term, "/matchExpressions").iter().enumerate() {
-            for (label, since, now) in RENAMED.iter().filter(|(label, ..)| text(one, "/key") == *label) {
+        for (index, expression) in items(term, "/matchExpressions").iter().enumerate() {
+            for (label, since, replacement) in RENAMED.iter().filter(|(label, ..)| text(expression, "/key") == *label) {
                 let path = list.index(index);
-                messages
-                    .push(format!("{}: {label} is deprecated since {since}; use {now:?} instead", path.child("key")));
+                messages.push(format!(
+                    "{}: {label} is deprecated since {since}; use {replacement:?} instead",
+                    path.child("key")
+                ));
             }
         }
     }
+
     for (_, name, since, removed) in REMOVED_SOURCES.iter().filter(|(field, ..)| volume["spec"].get(*field).is_some()) {
         messages.push(format!("{}: deprecated in {since}, non-functional in {removed}+", spec.child(name)));
     }
+
     messages
 }
 

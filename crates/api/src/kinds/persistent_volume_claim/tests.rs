@@ -15,9 +15,11 @@ fn created(change: &Value) -> Value {
     let mut claim = json!({ "metadata": { "name": "c", "namespace": "n" }, "spec": spec });
     crate::patch::merge(&mut claim, json!({ "spec": change }).to_string().as_bytes()).expect("a patch");
     (KIND.hooks.default)(&mut claim);
+
     let once = claim.clone();
     (KIND.hooks.default)(&mut claim);
     assert_eq!(claim, once, "defaults are idempotent");
+
     (KIND.hooks.prepare_create)(&mut claim, &Ctx { now: Timestamp::UNIX_EPOCH });
     claim
 }
@@ -38,6 +40,7 @@ fn check_update((spec, status): (Value, Value), patch: Value, expect: &[&str]) {
     crate::patch::merge(&mut old, json!({ "status": status }).to_string().as_bytes()).expect("a patch");
     let mut new = old.clone();
     crate::patch::merge(&mut new, patch.to_string().as_bytes()).expect("a patch");
+
     (KIND.hooks.prepare_update)(&mut new, &old);
     assert_eq!(error_messages(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{patch}");
 }
@@ -57,12 +60,15 @@ fn mirrors_or_drops_data_sources() {
         let claim = created(&change);
         [claim["spec"]["dataSource"].clone(), claim["spec"]["dataSourceRef"].clone()]
     };
+
     let other = json!({ "kind": "PersistentVolumeClaim", "name": "a" });
     assert_eq!(sources(json!({ "dataSource": other })), [other.clone(), other.clone()]);
     assert_eq!(sources(json!({ "dataSourceRef": other })), [other.clone(), other]);
+
     let custom = json!({ "apiGroup": "example.com", "kind": "Image", "name": "a" });
     assert_eq!(sources(json!({ "dataSource": custom })), [Value::Null, Value::Null]);
     assert_eq!(sources(json!({ "dataSourceRef": custom })), [custom.clone(), custom]);
+
     let elsewhere = json!({ "kind": "PersistentVolumeClaim", "name": "a", "namespace": "b" });
     assert_eq!(sources(json!({ "dataSourceRef": elsewhere })), [Value::Null, Value::Null]);
 }
@@ -77,6 +83,7 @@ fn requires_size_and_access_modes() {
             "spec.resources[storage]: Required value",
         ],
     );
+
     let size = |amount: &str| json!({ "resources": { "requests": { "storage": amount } } });
     check(size("0"), &[&format!(r#"{SIZE}: Invalid value: "0": must be greater than zero"#)]);
     check(size("-1Gi"), &[&format!(r#"{SIZE}: Invalid value: "-1Gi": must be greater than zero"#)]);
@@ -154,6 +161,7 @@ fn bound_claim_allows_only_resize() {
     check_update(bound(), resized("1024Mi"), &[]);
     let less = "spec.resources.requests.storage: Forbidden: field can not be less than status.capacity";
     check_update(bound(), resized("512Mi"), &[less]);
+
     let failed = || {
         let spec = json!({ "volumeName": "v", "resources": { "requests": { "storage": "9Gi" } } });
         (spec, json!({ "phase": "Bound", "capacity": { "storage": "1Gi" } }))
@@ -184,12 +192,15 @@ fn pending_claim_sets_volume_and_class_once() {
 "#;
     check_update(waiting(), resized("2Gi"), &[&immutable(was, r#"+ resources.requests.storage: "2Gi""#)]);
     check_update(waiting(), json!({ "spec": { "storageClassName": "a" } }), &[]);
+
     let classed = || (json!({ "storageClassName": "a" }), json!({}));
     let why = immutable("- storageClassName: \"a\"\n", "+ storageClassName: \"b\"");
     check_update(classed(), json!({ "spec": { "storageClassName": "b" } }), &[&why]);
+
     let annotated = json!({ "metadata": { "annotations": { CLASS_ANNOTATION: "a" } } });
     let why = format!(r#"metadata.annotations.{CLASS_ANNOTATION}: Invalid value: "a": field is immutable"#);
     check_update(waiting(), annotated, &[&why]);
+
     let none = (json!({ "volumeAttributesClassName": "a" }), json!({ "phase": "Bound" }));
     check_update(
         none,
@@ -222,11 +233,14 @@ fn table_and_warnings_match_upstream() {
     let cells = |claim: &Value| -> Vec<Value> {
         KIND.columns.iter().map(|column| (column.cell)(claim, Timestamp::UNIX_EPOCH)).collect()
     };
+
     assert_eq!(cells(&claim), ["c", "Pending", "", "", "", "s", "<unset>", "<unknown>", "Filesystem"]);
+
     claim["spec"]["volumeName"] = "v".into();
     claim["status"] =
         json!({ "phase": "Bound", "capacity": { "storage": "2Gi" }, "accessModes": ["ReadWriteOncePod"] });
     assert_eq!(cells(&claim), ["c", "Bound", "v", "2Gi", "RWOP", "s", "<unset>", "<unknown>", "Filesystem"]);
+
     claim["metadata"]["annotations"] = json!({ CLASS_ANNOTATION: "s" });
     let expect = [
         r#"metadata.annotations[volume.beta.kubernetes.io/storage-class]: deprecated since v1.8; use "storageClassName" attribute instead"#,

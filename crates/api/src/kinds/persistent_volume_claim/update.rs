@@ -30,11 +30,14 @@ const RESIZES: &[&str] = &[
 pub(super) fn whole(new: &Value, old: &Value, errors: &mut Errors) {
     let mut after = spec(new);
     let before = spec(old);
+
+    // Undo each permitted change in `after`. Any difference that is left is forbidden.
     class(new, old, &mut after, errors);
     volume(&mut after, &before);
     if text(new, "/status/phase") == "Bound" {
         resizable(&mut after, &before);
     }
+
     let after = Value::Object(after);
     let before = Value::Object(before);
     if after != before {
@@ -44,11 +47,14 @@ pub(super) fn whole(new: &Value, old: &Value, errors: &mut Errors) {
         );
         errors.forbidden(&SPEC, why);
     }
+
     size(new, old, errors);
+
     let mode = |claim: &Value| claim.pointer("/spec/volumeMode").cloned().unwrap_or_default();
     if mode(new) != mode(old) {
         errors.invalid(&Path::new("volumeMode"), mode(new), IMMUTABLE);
     }
+
     attributes(new, old, errors);
 }
 
@@ -64,6 +70,7 @@ fn spec(claim: &Value) -> Map {
             }
         }
     }
+
     without_empty(&mut spec);
     spec
 }
@@ -77,6 +84,7 @@ fn without_empty(fields: &mut Map) {
         Value::Object(fields) => fields.is_empty(),
         _ => false,
     };
+    // An empty selector differs from an absent one.
     fields.retain(|name, value| !empty(value) || name == "selector");
 }
 
@@ -85,24 +93,28 @@ fn class(new: &Value, old: &Value, after: &mut Map, errors: &mut Errors) {
     const FIELD: &str = "storageClassName";
     let field =
         |claim| -> Option<String> { Some(Value::pointer(claim, "/spec/storageClassName")?.as_str()?.to_owned()) };
-    let was = meta::annotation(old, CLASS_ANNOTATION);
-    let is = meta::annotation(new, CLASS_ANNOTATION);
-    let (None, Some(given)) = (field(old), field(new)) else { return check_class_annotation(was, is, errors) };
-    if was == Some(&given) && is.is_none_or(|is| is == given) {
+    let old_annotation = meta::annotation(old, CLASS_ANNOTATION);
+    let new_annotation = meta::annotation(new, CLASS_ANNOTATION);
+
+    let (None, Some(given)) = (field(old), field(new)) else {
+        return check_class_annotation(old_annotation, new_annotation, errors);
+    };
+    if old_annotation == Some(&given) && new_annotation.is_none_or(|new_annotation| new_annotation == given) {
         after.remove(FIELD);
         return;
     }
-    check_class_annotation(was, is, errors);
-    if was.is_none_or(|was| was == given) {
+
+    check_class_annotation(old_annotation, new_annotation, errors);
+    if old_annotation.is_none_or(|old_annotation| old_annotation == given) {
         after.remove(FIELD);
     }
 }
 
-fn check_class_annotation(was: Option<&str>, is: Option<&str>, errors: &mut Errors) {
-    if is.unwrap_or_default() != was.unwrap_or_default() {
+fn check_class_annotation(old_annotation: Option<&str>, new_annotation: Option<&str>, errors: &mut Errors) {
+    if new_annotation.unwrap_or_default() != old_annotation.unwrap_or_default() {
         let metadata = Path::new("metadata");
         let path = metadata.child("annotations");
-        errors.invalid(&path.child(CLASS_ANNOTATION), is.unwrap_or_default(), IMMUTABLE);
+        errors.invalid(&path.child(CLASS_ANNOTATION), new_annotation.unwrap_or_default(), IMMUTABLE);
     }
 }
 
@@ -124,6 +136,7 @@ fn resizable(after: &mut Map, before: &Map) {
     if let (Some(size), Some(requests)) = (size, requests.and_then(Value::as_object_mut)) {
         requests.insert("storage", size.clone());
     }
+
     if after.contains_key("volumeAttributesClassName") {
         match before.get("volumeAttributesClassName") {
             Some(class) => _ = after.insert("volumeAttributesClassName", class.clone()),
@@ -138,6 +151,7 @@ fn size(new: &Value, old: &Value, errors: &mut Errors) {
         let read = claim.pointer(pointer).and_then(|amount| Quantity::from_json(amount).ok());
         read.map_or(0, |amount| amount.nanos())
     };
+
     let requested = |claim| amount(claim, "/spec/resources/requests/storage");
     if requested(new) < requested(old) && requested(new) <= amount(old, "/status/capacity/storage") {
         let resources = SPEC.child("resources");
@@ -159,7 +173,11 @@ fn attributes(new: &Value, old: &Value, errors: &mut Errors) {
 /// Validates an update of the status subresource.
 pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let path = STATUS.child("capacity");
-    entries(new, "/status/capacity").for_each(|(name, amount)| non_negative(amount, &path.key(name), errors));
+    for (name, amount) in entries(new, "/status/capacity") {
+        non_negative(amount, &path.key(name), errors);
+    }
+
+    // Upstream's path lacks the plural of the field's name.
     let path = STATUS.child("allocatedResourceStatus");
     for (name, resize) in entries(new, "/status/allocatedResourceStatuses") {
         resource(name, &path, errors);
@@ -167,6 +185,7 @@ pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
             errors.not_supported(&path, name, RESIZES);
         }
     }
+
     let path = STATUS.child("allocatedResources");
     for (name, amount) in entries(new, "/status/allocatedResources") {
         if resource(name, &path, errors) {
@@ -185,7 +204,10 @@ fn non_negative(amount: &Value, path: &Path<'_>, errors: &mut Errors) {
 /// Validates a resource name in the status and returns whether it is valid.
 fn resource(name: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
     let before = errors.0.len();
-    names::qualified_name(name).into_iter().for_each(|why| errors.invalid(path, name, why));
+    for why in names::qualified_name(name) {
+        errors.invalid(path, name, why);
+    }
+
     let native = !name.contains('/') || name.contains("kubernetes.io/");
     if errors.0.len() == before && native && name != "storage" {
         errors.not_supported(path, name, &["storage"]);

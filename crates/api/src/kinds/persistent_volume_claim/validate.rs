@@ -39,12 +39,15 @@ pub(in crate::kinds) fn template(template: &Value, path: &Path<'_>, errors: &mut
     let at = path.child("metadata");
     let metadata = template.get("metadata").unwrap_or(&empty);
     let map = |name: &str| metadata.get(name).and_then(Value::as_object);
+
     object_meta::check_annotations(map("annotations"), &at.child("annotations"), errors);
     object_meta::check_labels(map("labels"), &at.child("labels"), errors);
+
     let is_set = |value: &Value| ![json!(null), json!(""), json!(0), json!([])].contains(value);
     for (_, path_name) in NOT_IN_TEMPLATES.iter().filter(|(field, _)| metadata.get(*field).is_some_and(is_set)) {
         errors.forbidden(&at.child(path_name), "cannot be set");
     }
+
     spec(template.get("spec").unwrap_or(&empty), &path.child("spec"), errors);
 }
 
@@ -56,6 +59,7 @@ pub(in crate::kinds) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors)
     if let Some(label_selector) = spec.get("selector").filter(|label_selector| label_selector.is_object()) {
         selector::validate(label_selector, &path.child("selector"), errors);
     }
+
     modes::check(spec, path, errors);
     size(spec, &path.child("resources").key("storage"), errors);
     modes::check_class(spec, "storageClassName", path, errors);
@@ -75,20 +79,24 @@ fn size(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 /// Validates `dataSource` and `dataSourceRef`.
 fn sources(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let given = |field: &str| spec.get(field).filter(|source| source.is_object());
-    let old = given("dataSource");
-    let new = given("dataSourceRef");
-    for (field, source) in [("dataSource", old), ("dataSourceRef", new)] {
-        source.into_iter().for_each(|source| self::source(source, &path.child(field), errors));
+    let data_source = given("dataSource");
+    let reference = given("dataSourceRef");
+    for (field, source) in [("dataSource", data_source), ("dataSourceRef", reference)] {
+        if let Some(source) = source {
+            self::source(source, &path.child(field), errors);
+        }
     }
-    let (Some(old), Some(new)) = (old, new) else { return };
+
+    let (Some(data_source), Some(reference)) = (data_source, reference) else { return };
     let part = |source: &Value, field: &str| source.get(field).filter(|value| !value.is_null()).cloned();
-    let why = if !text(new, "/namespace").is_empty() {
+    let why = if !text(reference, "/namespace").is_empty() {
         "may not be specified when dataSourceRef.namespace is specified"
-    } else if ["apiGroup", "kind", "name"].iter().any(|field| part(old, field) != part(new, field)) {
+    } else if ["apiGroup", "kind", "name"].iter().any(|field| part(data_source, field) != part(reference, field)) {
         "must match dataSourceRef"
     } else {
         return;
     };
+
     // Upstream passes a field path as the value, and that prints as an empty object.
     errors.invalid(path, json!({}), why);
 }
@@ -97,6 +105,7 @@ fn source(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     let kind = text(source, "/kind");
     let group = text(source, "/apiGroup");
     let namespace = text(source, "/namespace");
+
     for field in ["name", "kind"] {
         if text(source, &format!("/{field}")).is_empty() {
             errors.required(&path.child(field), "");
@@ -105,9 +114,15 @@ fn source(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     if group.is_empty() && kind != "PersistentVolumeClaim" {
         errors.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup");
     }
-    let wrong = |value: &str, check: fn(&str) -> Vec<String>| if value.is_empty() { Vec::new() } else { check(value) };
+
+    let problems_of =
+        |value: &str, check: fn(&str) -> Vec<String>| if value.is_empty() { Vec::new() } else { check(value) };
     let at = path.child("apiGroup");
-    wrong(group, names::dns1123_subdomain).into_iter().for_each(|why| errors.invalid(&at, group, why));
+    for why in problems_of(group, names::dns1123_subdomain) {
+        errors.invalid(&at, group, why);
+    }
     let at = path.child("namespace");
-    wrong(namespace, names::dns1123_label).into_iter().for_each(|why| errors.invalid(&at, namespace, why));
+    for why in problems_of(namespace, names::dns1123_label) {
+        errors.invalid(&at, namespace, why);
+    }
 }

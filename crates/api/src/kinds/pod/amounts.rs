@@ -46,8 +46,8 @@ pub fn pod_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
 #[must_use]
 pub fn effective_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
     let mut sum = pod_requests(spec);
-    for (name, more) in quantities(spec, "/overhead") {
-        let total = sum.get(name).map_or_else(|| more.clone(), |known| known.plus(&more));
+    for (name, overhead) in quantities(spec, "/overhead") {
+        let total = sum.get(name).map_or_else(|| overhead.clone(), |known| known.plus(&overhead));
         sum.insert(name, total);
     }
     sum
@@ -57,9 +57,9 @@ pub fn effective_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
 #[must_use]
 pub fn effective_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
     let mut sum = pod_limits(spec);
-    for (name, more) in quantities(spec, "/overhead") {
+    for (name, overhead) in quantities(spec, "/overhead") {
         if let Some(known) = sum.get_mut(name) {
-            *known = known.plus(&more);
+            *known = known.plus(&overhead);
         }
     }
     sum
@@ -76,6 +76,7 @@ pub fn reserved_spec(pod: &Value) -> Cow<'_, Value> {
     let infeasible = condition::of(pod, "PodResizePending").is_some_and(|pending| {
         pending["reason"] == "Infeasible" && pending["observedGeneration"] == pod["metadata"]["generation"]
     });
+
     let mut reserved = Cow::Borrowed(spec);
     for (list, statuses) in
         [("containers", "/status/containerStatuses"), ("initContainers", "/status/initContainerStatuses")]
@@ -88,6 +89,7 @@ pub fn reserved_spec(pod: &Value) -> Cow<'_, Value> {
             }
         }
     }
+
     for (part, name, amount) in reserved_amounts(spec, &pod["status"], infeasible) {
         reserved.to_mut()["resources"][part][name] = amount.to_string().into();
     }
@@ -99,6 +101,7 @@ fn reserved_amounts(spec: &Value, status: &Value, infeasible: bool) -> Vec<(&'st
     let (Some(desired), Some(actual)) = (spec.get("resources"), status.get("resources")) else { return Vec::new() };
     let parse = |amount: &Value| Quantity::from_json(amount).ok();
     let zero = || Quantity::from_nanos(0, Format::DecimalSi);
+
     let reserved = |(part, name): (&'static str, &'static str)| {
         let desired = desired[part].get(name)?;
         let actual = &actual[part][name];
@@ -106,11 +109,14 @@ fn reserved_amounts(spec: &Value, status: &Value, infeasible: bool) -> Vec<(&'st
         if desired == actual && desired == allocated {
             return None;
         }
-        let most = [actual, allocated].into_iter().filter_map(parse).max_by_key(Quantity::nanos);
+
+        let largest = [actual, allocated].into_iter().filter_map(parse).max_by_key(Quantity::nanos);
         // A pod's status includes its overhead.
-        let most = most.map_or_else(zero, |most| most.minus(&parse(&spec["overhead"][name]).unwrap_or_else(zero)));
-        (infeasible || most > parse(desired)?).then_some((part, name, most))
+        let largest =
+            largest.map_or_else(zero, |largest| largest.minus(&parse(&spec["overhead"][name]).unwrap_or_else(zero)));
+        (infeasible || largest > parse(desired)?).then_some((part, name, largest))
     };
+
     let all = [("requests", "cpu"), ("requests", "memory"), ("limits", "cpu"), ("limits", "memory")];
     all.into_iter().filter_map(reserved).collect()
 }
@@ -134,22 +140,26 @@ fn aggregate<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
     let mut sum: BTreeMap<&str, Quantity> = BTreeMap::new();
     let mut sidecars = sum.clone();
     let mut peak = sum.clone();
+
     for container in items(spec, "/containers") {
         add(&mut sum, container, which);
     }
+
     for container in items(spec, "/initContainers") {
         if text(container, "/restartPolicy") == "Always" {
             add(&mut sum, container, which);
             add(&mut sidecars, container, which);
         }
+
         // Only the resources that this container names can reach a new peak.
         let running = |(name, _)| sidecars.get(name).map(|amount: &Quantity| (name, amount.clone()));
-        let mut now: BTreeMap<&str, Quantity> = quantities(container, which).filter_map(running).collect();
+        let mut concurrent: BTreeMap<&str, Quantity> = quantities(container, which).filter_map(running).collect();
         if text(container, "/restartPolicy") != "Always" {
-            add(&mut now, container, which);
+            add(&mut concurrent, container, which);
         }
-        raise(&mut peak, now);
+        raise(&mut peak, concurrent);
     }
+
     raise(&mut sum, peak);
     sum
 }
@@ -191,12 +201,14 @@ mod tests {
                 assert_eq!(effective_requests(&reserved_spec(&pod))["cpu"].value(), expect, "{pod}");
             }
         };
+
         check(["1", "1", "1"], 0, 1);
         check(["3", "1", "1"], 0, 3);
         check(["1", "3", "2"], 0, 3);
         check(["1", "1", "3"], 0, 3);
         check(["9", "2", "1"], 2, 2);
         check(["9", "2", "1"], 1, 9);
+
         let status = json!({ "resources": cpu("3"), "allocatedResources": { "cpu": "3" } });
         let with_overhead = json!({ "spec": { "resources": cpu("2"), "overhead": { "cpu": "1" } }, "status": status });
         assert!(matches!(reserved_spec(&with_overhead), Cow::Borrowed(_)));

@@ -28,9 +28,11 @@ pub(super) fn convert_annotations(pod: &mut Value) {
         .filter_map(|(key, value)| Some((key.strip_prefix(ANNOTATION)?.to_owned(), profile(value.as_str()?)?)));
     let mut profiles: BTreeMap<String, Value> = profiles.collect();
     profiles.retain(|_, profile| *profile != pod["spec"]["securityContext"]["appArmorProfile"]);
+
     if profiles.is_empty() || text(pod, "/spec/os/name") == "windows" {
         return;
     }
+
     for list in ["/spec/initContainers", "/spec/containers"] {
         for container in pod.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
             if let Some(profile) = profiles.remove(text(container, "/name"))

@@ -79,14 +79,17 @@ pub fn bind(pod: &mut Value, binding: &Value, now: Timestamp) -> Result<(), Bind
     if pod.pointer("/spec/schedulingGates").and_then(Value::as_array).is_some_and(|gates| !gates.is_empty()) {
         return Err(BindError::Gated(name()));
     }
+
     pod["spec"]["nodeName"] = text(binding, "/target/name").into();
     for field in ["annotations", "labels"] {
         merge(pod, binding, field);
     }
+
     if let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) {
         // Release the capacity reserved on the nominated node.
         status.remove("nominatedNodeName");
     }
+
     // The kubelet adds the generation.
     let scheduled =
         Condition { r#type: "PodScheduled", status: "True", reason: "", message: "", observed_generation: 0 };
@@ -98,6 +101,7 @@ fn merge(pod: &mut Value, binding: &Value, field: &str) {
     let Some(added) = meta::get(binding).and_then(|metadata| metadata.get(field)).and_then(Value::as_object) else {
         return;
     };
+
     let mut all = meta::get(pod)
         .and_then(|metadata| metadata.get(field))
         .cloned()
@@ -105,5 +109,6 @@ fn merge(pod: &mut Value, binding: &Value, field: &str) {
     if let Some(all) = all.as_object_mut() {
         all.extend(added.clone());
     }
+
     meta::set(pod, field, Some(all));
 }

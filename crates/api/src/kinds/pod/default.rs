@@ -46,21 +46,26 @@ pub(super) fn pod(pod: &mut Value) {
     if let Some(spec) = child(pod, "spec") {
         Fact::PodDefaults.ensure(spec, pod_spec);
     }
+
+    // The order matters: pod-level requests come from the containers' requests and from the huge page limits.
     pod_huge_pages(pod);
     pod_requests(pod);
     status(pod);
 }
 
 fn pod_spec(spec: &mut Object) {
-    let host = spec.get("hostNetwork") == Some(&Value::Bool(true));
+    let is_host_network = spec.get("hostNetwork") == Some(&Value::Bool(true));
     put(spec, "enableServiceLinks", || true.into());
+
     let grace = spec.get_mut("terminationGracePeriodSeconds");
+    // As upstream, a negative grace period becomes one second.
     if let Some(grace) = grace.filter(|grace| grace.as_i64().is_some_and(i64::is_negative)) {
         *grace = 1.into();
     }
+
     each(spec, &["containers", "initContainers"], |container| {
         requests_from_limits(container);
-        if host {
+        if is_host_network {
             host_ports(container);
         }
     });
@@ -91,17 +96,20 @@ fn container(container: &mut Object) {
     put(container, "resources", || json!({}));
     put(container, "terminationMessagePath", || "/dev/termination-log".into());
     put(container, "terminationMessagePolicy", || "File".into());
+
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         if let Some(probe) = container.get_mut(name).and_then(Value::as_object_mut) {
             fill(probe, PROBE);
             http_get(probe);
         }
     }
+
     if let Some(lifecycle) = container.get_mut("lifecycle").and_then(Value::as_object_mut) {
         for name in ["postStart", "preStop"] {
             lifecycle.get_mut(name).and_then(Value::as_object_mut).map(http_get);
         }
     }
+
     each(container, &["env"], |variable| {
         variable.get_mut("valueFrom").and_then(Value::as_object_mut).map(field_ref);
     });
@@ -122,9 +130,11 @@ fn is_latest(image: &str) -> bool {
     if !image.chars().all(is_allowed) || has_bad_segment || has_bad_name {
         return false;
     }
+
     if image.contains('@') {
         return image.split('@').next().is_some_and(|named| named.ends_with(":latest"));
     }
+
     let last = image.rsplit('/').next().unwrap_or_default();
     last.split_once(':').is_none_or(|(_, tag)| tag == "latest")
 }
@@ -146,27 +156,34 @@ fn field_ref(source: &mut Object) {
 }
 
 fn volume(volume: &mut Object) {
+    // A volume without a source is an `emptyDir`.
     if volume.keys().all(|key| key == "name") {
         volume.insert("emptyDir", json!({}));
     }
+
     for name in WITH_MODE {
         if let Some(source) = volume.get_mut(name).and_then(Value::as_object_mut) {
             put(source, "defaultMode", || FILE_MODE.into());
         }
     }
+
     if let Some(path) = volume.get_mut("hostPath").and_then(Value::as_object_mut) {
         path.entry("type").or_insert_with(|| "".into());
     }
+
     if let Some(source) = volume.get_mut("image").and_then(Value::as_object_mut) {
         let policy = pull_policy(source.get("reference"));
         put(source, "pullPolicy", || policy.into());
     }
+
     if let Some(downward) = volume.get_mut("downwardAPI").and_then(Value::as_object_mut) {
         each(downward, &["items"], field_ref);
     }
+
     if let Some(projected) = volume.get_mut("projected").and_then(Value::as_object_mut) {
         each(projected, &["sources"], projection);
     }
+
     if let Some(template) = volume.get_mut("ephemeral").and_then(|source| source.get_mut("volumeClaimTemplate")) {
         persistent_volume_claim::default_spec(template);
     }
@@ -192,6 +209,7 @@ fn fill_requests(resources: &mut Object) {
     let Some(limits) = resources.get("limits").and_then(Value::as_object).filter(|limits| !limits.is_empty()) else {
         return;
     };
+
     let limits = limits.clone();
     let requests = resources.entry("requests").or_insert_with(|| json!({}));
     if let Some(requests) = requests.as_object_mut() {
@@ -207,6 +225,7 @@ fn pod_huge_pages(pod: &mut Value) {
     if !amounts::has_pod_level_resources(spec) {
         return;
     }
+
     let is_unset = |name: &str| ["requests", "limits"].iter().all(|part| spec["resources"][part].get(name).is_none());
     let missing =
         amounts::limits(spec).into_iter().filter(|(name, _)| name.starts_with("hugepages-") && is_unset(name));
@@ -214,6 +233,7 @@ fn pod_huge_pages(pod: &mut Value) {
     if missing.is_empty() {
         return;
     }
+
     if let Some(limits) = pod.pointer_mut("/spec/resources").and_then(|resources| child(resources, "limits")) {
         limits.extend(missing);
     }
@@ -225,19 +245,21 @@ fn pod_requests(pod: &mut Value) {
     if limits.is_empty() {
         return;
     }
+
     let limits = limits.clone();
     let shared = |name: &str| matches!(name, "cpu" | "memory");
-    let sum = pod.get("spec").map(amounts::requests).unwrap_or_default();
-    let sum: Vec<(String, Value)> = sum
+    let totals = pod.get("spec").map(amounts::requests).unwrap_or_default();
+    let totals: Vec<(String, Value)> = totals
         .into_iter()
         .filter(|(name, _)| shared(name))
         .map(|(name, amount)| (name.to_owned(), amount.to_string().into()))
         .collect();
+
     let Some(requests) = pod.pointer_mut("/spec/resources").and_then(|resources| child(resources, "requests")) else {
         return;
     };
     let supported = limits.into_iter().filter(|(name, _)| shared(name) || name.starts_with("hugepages-"));
-    for (name, amount) in sum.into_iter().chain(supported) {
+    for (name, amount) in totals.into_iter().chain(supported) {
         requests.entry(name).or_insert(amount);
     }
 }
@@ -258,6 +280,7 @@ fn status(pod: &mut Value) {
     let single = status.get("podIP").and_then(Value::as_str).filter(|one| !one.is_empty()).map(str::to_owned);
     let first = status.get("podIPs").and_then(|list| list[0]["ip"].as_str()).map(str::to_owned);
     match (single, first) {
+        // As upstream, `podIP` wins if the two disagree, because an older client updates only that field.
         (Some(single), first) if first.as_ref() != Some(&single) => {
             status.insert("podIPs", json!([{ "ip": single }]));
         }
@@ -275,6 +298,7 @@ fn put(object: &mut Object, name: &str, value: impl Fn() -> Value) {
     let is_unset = match object.get(name) {
         None | Some(Value::Null) => true,
         Some(Value::String(text)) => text.is_empty(),
+        // Zero is a valid value in other fields, such as `terminationGracePeriodSeconds`.
         Some(Value::Number(number)) => number.as_i64() == Some(0) && PROBE.iter().any(|(known, _)| *known == name),
         Some(_) => false,
     };

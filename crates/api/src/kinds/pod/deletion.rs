@@ -14,8 +14,9 @@ pub fn grace(pod: &Value, requested: Option<i64>) -> i64 {
     if text(pod, "/spec/nodeName").is_empty() || is_terminal(pod) {
         return 0;
     }
-    let own = || pod.pointer("/spec/terminationGracePeriodSeconds").and_then(Value::as_i64);
-    match requested.or_else(own).unwrap_or(0) {
+
+    let of_spec = || pod.pointer("/spec/terminationGracePeriodSeconds").and_then(Value::as_i64);
+    match requested.or_else(of_spec).unwrap_or(0) {
         // 0 would mean immediate deletion, so a negative value becomes the shortest graceful period.
         ..0 => 1,
         seconds => seconds,

@@ -50,6 +50,7 @@ mod tests {
             json!({ "spec": { "resources": cpu(whole), "initContainers": init, "containers": [{ "resources": cpu(main) }] } })
         };
         let check = |new: [u8; 4], expect: &[&str]| assert_eq!(required_to_update(&pod([1; 4]), &pod(new)), expect);
+
         check([1, 1, 2, 2], &[]);
         check([2, 1, 1, 1], &[POD_LEVEL_RESIZE]);
         check([1, 2, 1, 1], &[INIT_CONTAINER_RESIZE]);

@@ -22,6 +22,7 @@ pub(super) fn merge(pod: &mut Value) {
     let mut labels = pod.pointer("/metadata/labels").and_then(Value::as_object).cloned().unwrap_or_default();
     // Validation rejects longer values later. They must not be copied once per key before that.
     labels.retain(|_, value| value.as_str().is_some_and(|value| value.len() <= crate::names::LABEL_MAX));
+
     let Some(spec) = pod.get_mut("spec") else { return };
     for (list, rule) in RULES {
         let items = spec.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
@@ -36,6 +37,7 @@ fn merge_one(rule: &mut Value, labels: &Map) {
         let known = keys.filter_map(|key| Some((key, labels.get(key)?)));
         added.extend(known.map(|(key, value)| json!({ "key": key, "operator": operator, "values": [value] })));
     }
+
     // A rule without a selector matches no pods, regardless of its keys.
     let Some(selector) = rule.get_mut("labelSelector").and_then(Value::as_object_mut).filter(|_| !added.is_empty())
     else {

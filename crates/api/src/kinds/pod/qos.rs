@@ -17,12 +17,14 @@ type Amounts<'a> = BTreeMap<&'a str, Quantity>;
 /// Returns the pod's class: `Guaranteed`, `Burstable` or `BestEffort`.
 #[must_use]
 pub fn class(pod: &Value) -> &'static str {
-    let whole = pod.pointer("/spec/resources");
+    let pod_level = pod.pointer("/spec/resources");
     let parts = ["/spec/containers", "/spec/initContainers"].iter().flat_map(|list| items(pod, list));
-    let parts: Vec<&Value> = match whole {
-        Some(whole) => vec![whole],
+    // Pod-level resources, if there are any, decide alone.
+    let parts: Vec<&Value> = match pod_level {
+        Some(pod_level) => vec![pod_level],
         None => parts.filter_map(|container| container.get("resources").or(Some(&Value::Null))).collect(),
     };
+
     let mut requests = Amounts::new();
     let mut limits = Amounts::new();
     let mut guaranteed = true;
@@ -30,21 +32,24 @@ pub fn class(pod: &Value) -> &'static str {
         add(&mut requests, part, "/requests");
         guaranteed &= add(&mut limits, part, "/limits") == COUNTED.len();
     }
-    match () {
-        () if requests.is_empty() && limits.is_empty() => "BestEffort",
-        () if guaranteed && requests == limits => "Guaranteed",
-        () => "Burstable",
+
+    if requests.is_empty() && limits.is_empty() {
+        "BestEffort"
+    } else if guaranteed && requests == limits {
+        "Guaranteed"
+    } else {
+        "Burstable"
     }
 }
 
 /// Adds the non-zero CPU and memory amounts of `part` to `sum`, and returns how many there were.
 fn add<'a>(sum: &mut Amounts<'a>, part: &'a Value, which: &str) -> usize {
-    let mut named = 0;
+    let mut count = 0;
     for (name, amount) in entries(part, which).filter(|(name, _)| COUNTED.contains(name)) {
         let Some(amount) = Quantity::from_json(amount).ok().filter(|amount| !amount.is_zero()) else { continue };
-        named += 1;
+        count += 1;
         let total = sum.get(name).map_or_else(|| amount.clone(), |known| known.plus(&amount));
         sum.insert(name, total);
     }
-    named
+    count
 }

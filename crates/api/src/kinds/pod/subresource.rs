@@ -66,23 +66,31 @@ fn keep_resources(new: &mut Value, old: &Value) {
     carry_over(new, old, "metadata");
     carry_over(new, old, "spec");
     carry_over(new, old, "status");
+
     if let Some(spec) = new.get_mut("spec") {
         carry_over(spec, &requested, "resources");
     }
+
     for list in ["containers", "initContainers"] {
         let pointer = format!("/spec/{list}");
         let desired = items(&requested, &format!("/{list}"));
         let stored = items(old, &pointer);
-        if !desired.iter().map(|one| text(one, "/name")).eq(stored.iter().map(|one| text(one, "/name"))) {
+        if !desired
+            .iter()
+            .map(|container| text(container, "/name"))
+            .eq(stored.iter().map(|container| text(container, "/name")))
+        {
             set(new, list, requested.get(list).cloned());
             continue;
         }
+
         let containers = new.pointer_mut(&pointer).and_then(Value::as_array_mut);
         for (container, desired) in containers.into_iter().flatten().zip(desired) {
             carry_over(container, desired, "resources");
             carry_over(container, desired, "resizePolicy");
         }
     }
+
     super::count_generation(new, old);
 }
 
@@ -93,6 +101,7 @@ fn keep_status(new: &mut Value, old: &Value) {
         let stored = old["metadata"].get(field).cloned();
         crate::meta::set(new, field, stored);
     }
+
     if let (Some(status), Some(class)) = (child(new, "status"), old.pointer("/status/qosClass")) {
         status.entry("qosClass").or_insert_with(|| class.clone());
     }

@@ -70,14 +70,18 @@ impl Summary {
             restarts: 0,
             last: None,
         };
+
         let (all, of_sidecars) = summary.initialize(pod, init);
         let initializing = summary.reason.starts_with("Init:");
         let mut restarts = all;
+        // After initialization, only the restarts of sidecars and regular containers are shown.
         if !initializing || condition::holds(pod, "Initialized") {
             restarts = of_sidecars;
             summary.run(pod, &mut restarts);
         }
-        (summary.restarts, summary.last) = (restarts.count, restarts.last);
+
+        summary.restarts = restarts.count;
+        summary.last = restarts.last;
         summary.end(pod);
         summary
     }
@@ -89,12 +93,14 @@ impl Summary {
         let mut of_sidecars = Restarts::default();
         let sidecars: BTreeSet<&str> =
             init.iter().filter(|one| is_sidecar(one)).map(|one| text(one, "/name")).collect();
+
         for (index, status) in items(pod, "/status/initContainerStatuses").iter().enumerate() {
             let sidecar = sidecars.contains(text(status, "/name"));
             all.add(status);
             if sidecar {
                 of_sidecars.add(status);
             }
+
             let terminated = status.pointer("/state/terminated");
             if terminated.is_some_and(|terminated| exit_code(terminated) == 0) {
                 continue;
@@ -103,6 +109,7 @@ impl Summary {
                 self.ready += usize::from(is_true(status, "/ready"));
                 continue;
             }
+
             let waiting_reason = text(status, "/state/waiting/reason");
             self.reason = match terminated {
                 Some(terminated) => format!("Init:{}", end_reason(terminated)),
@@ -113,6 +120,7 @@ impl Summary {
             };
             break;
         }
+
         (all, of_sidecars)
     }
 
@@ -133,6 +141,7 @@ impl Summary {
                 None => {}
             }
         }
+
         if running && self.reason == "Completed" {
             self.reason = if condition::holds(pod, "Ready") { "Running" } else { "NotReady" }.to_owned();
         }
@@ -142,6 +151,7 @@ impl Summary {
         if !meta::is_being_deleted(pod) {
             return;
         }
+
         if text(pod, "/status/reason") == "NodeLost" {
             "Unknown".clone_into(&mut self.reason);
         } else if !super::is_terminal(pod) {
@@ -162,6 +172,7 @@ fn phase(pod: &Value) -> String {
     if condition::of(pod, "PodScheduled").is_some_and(|one| text(one, "/reason") == "SchedulingGated") {
         return "SchedulingGated".to_owned();
     }
+
     let reason = text(pod, "/status/reason");
     if reason.is_empty() { text(pod, "/status/phase") } else { reason }.to_owned()
 }
@@ -187,6 +198,6 @@ fn gates(pod: &Value) -> String {
     let gates = items(pod, "/spec/readinessGates");
     let conditions = indexed(items(pod, "/status/conditions"), "/type");
     let found = gates.iter().filter_map(|gate| conditions.get(text(gate, "/conditionType")));
-    let open = found.filter(|condition| text(condition, "/status") == "True").count();
-    if gates.is_empty() { NONE.to_owned() } else { format!("{open}/{}", gates.len()) }
+    let satisfied = found.filter(|condition| text(condition, "/status") == "True").count();
+    if gates.is_empty() { NONE.to_owned() } else { format!("{satisfied}/{}", gates.len()) }
 }

@@ -16,13 +16,16 @@ pub fn default(template: &mut Value) {
 /// the selector and `restartPolicy`.
 pub fn validate(template: &Value, path: &Path<'_>, errors: &mut Errors) {
     let map = |name: &str| template.pointer(&format!("/metadata/{name}")).and_then(Value::as_object);
+    // As upstream, these paths have no `metadata` segment.
     object_meta::check_labels(map("labels"), &path.child("labels"), errors);
     object_meta::check_annotations(map("annotations"), &path.child("annotations"), errors);
     super::validate::annotations(template, &path.child("annotations"), errors);
+
     let none = Value::Null;
     let path = path.child("spec");
     let spec = template.get("spec").unwrap_or(&none);
     super::validate::spec(spec, None, &path, errors);
+
     if spec.get("ephemeralContainers").is_some() {
         errors.forbidden(&path.child("ephemeralContainers"), "ephemeral containers not allowed in pod template");
     }

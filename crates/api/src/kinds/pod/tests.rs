@@ -47,6 +47,7 @@ fn pull_policy_depends_on_tag() {
     let policy = |image: &str, expect: &str| {
         check(json!({ "image": image }), json!({}), "/spec/containers/0/imagePullPolicy", expect.into());
     };
+
     policy("busybox", "Always");
     policy("busybox:latest", "Always");
     policy("localhost:5000/busybox", "Always");
@@ -90,6 +91,7 @@ fn defaults_containers_and_volumes() {
         &format!("{first}/resources/requests"),
         json!({ "cpu": "500m", "memory": "1Gi" }),
     );
+
     let volume =
         |volume: Value, expect: Value| check(json!({}), json!({ "volumes": [volume] }), "/spec/volumes/0", expect);
     volume(json!({ "name": "v" }), json!({ "name": "v", "emptyDir": {} }));
@@ -108,6 +110,7 @@ fn defaults_containers_and_volumes() {
             { "downwardAPI": { "items": [{ "path": "n", "fieldRef": { "apiVersion": "v1", "fieldPath": "metadata.name" } }] } },
         ] } }),
     );
+
     check(json!({}), json!({ "serviceAccount": "s" }), "/spec/serviceAccountName", "s".into());
     check(json!({}), json!({ "serviceAccountName": "s" }), "/spec/serviceAccount", "s".into());
 }
@@ -127,6 +130,7 @@ fn merges_label_keys_into_selectors_on_create() {
         let term = &pod["spec"]["affinity"]["podAntiAffinity"][required][0];
         assert_eq!(term.get("labelSelector").unwrap_or(&Value::Null), &expect);
     };
+
     check(
         json!({ "matchLabelKeys": ["a"] }),
         json!({ "matchExpressions": [{ "key": "a", "operator": "In", "values": ["1"] }] }),
@@ -171,6 +175,7 @@ fn computes_qos_class() {
         let pod = defaulted(json!({ "spec": { "containers": containers } }));
         assert_eq!(qos::class(&pod), expect, "{pod}");
     };
+
     check(json!([{}]), "BestEffort");
     check(json!([{ "resources": { "requests": { "cpu": "0" } } }]), "BestEffort");
     check(json!([{ "resources": { "requests": { "cpu": "1" } } }]), "Burstable");
@@ -192,11 +197,13 @@ fn binds_only_unassigned_pod() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
     let binding = json!({ "metadata": { "annotations": { "a": "1" } }, "target": { "kind": "Node", "name": "n" } });
     let mut pod = json!({ "metadata": { "name": "p" }, "spec": {}, "status": { "nominatedNodeName": "m" } });
+
     binding::bind(&mut pod, &binding, now).expect("the pod is unassigned");
     assert_eq!(pod["spec"]["nodeName"], "n");
     assert_eq!(pod["metadata"]["annotations"], json!({ "a": "1" }));
     let scheduled = json!({ "type": "PodScheduled", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z" });
     assert_eq!(pod["status"], json!({ "conditions": [scheduled] }));
+
     let check = |mut pod: Value, expect: &str| {
         let why = binding::bind(&mut pod, &binding, now).expect_err("the pod is already assigned").to_string();
         assert_eq!(why, expect);
@@ -227,6 +234,7 @@ fn printed(pod: Value, expect: [&str; 3]) {
 fn table_shows_pod_status() {
     let spec = json!({ "containers": [{ "name": "a" }, { "name": "b" }] });
     let status = |status: Value| json!({ "metadata": {}, "spec": spec, "status": status });
+
     printed(status(json!({ "phase": "Pending" })), ["0/2", "Pending", "0"]);
     printed(
         status(json!({ "phase": "Pending", "conditions": [{ "type": "PodScheduled", "reason": "SchedulingGated" }] })),
@@ -238,6 +246,7 @@ fn table_shows_pod_status() {
         ),
         ["0/2", "ContainerCreating", "0"],
     );
+
     let running = json!({ "ready": true, "state": { "running": {} } });
     printed(status(json!({ "phase": "Running", "containerStatuses": [running, running] })), ["2/2", "Running", "0"]);
     let back_off = json!({
@@ -248,6 +257,7 @@ fn table_shows_pod_status() {
         status(json!({ "phase": "Running", "containerStatuses": [back_off, running] })),
         ["1/2", "CrashLoopBackOff", "3 (5s ago)"],
     );
+
     let done = json!({ "state": { "terminated": { "exitCode": 0, "reason": "Completed" } } });
     printed(status(json!({ "phase": "Succeeded", "containerStatuses": [done, done] })), ["0/2", "Completed", "0"]);
     printed(
@@ -257,6 +267,7 @@ fn table_shows_pod_status() {
         ["1/2", "Running", "0"],
     );
     printed(status(json!({ "phase": "Running", "containerStatuses": [done, running] })), ["1/2", "NotReady", "0"]);
+
     let ended = |ended: Value| json!({ "state": { "terminated": ended } });
     let failed = |state: Value, word: &str| {
         printed(status(json!({ "phase": "Failed", "containerStatuses": [ended(state)] })), ["0/2", word, "0"]);
@@ -266,6 +277,7 @@ fn table_shows_pod_status() {
     failed(json!({ "exitCode": 3 }), "ExitCode:3");
     failed(json!({ "exitCode": 137, "signal": 9 }), "Signal:9");
     printed(status(json!({ "phase": "Failed", "reason": "Evicted" })), ["0/2", "Evicted", "0"]);
+
     let mut dying = status(json!({ "phase": "Running", "containerStatuses": [running, running] }));
     dying["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:30Z".into();
     printed(dying.clone(), ["2/2", "Terminating", "0"]);
@@ -287,6 +299,7 @@ fn table_shows_init_progress() {
     let done = json!({ "name": "i", "state": { "terminated": { "exitCode": 0 } } });
     let sidecar = json!({ "name": "s", "started": true, "ready": true, "restartCount": 1, "state": { "running": {} } });
     let running = json!({ "ready": true, "state": { "running": {} } });
+
     check(json!([{ "name": "i", "state": { "running": {} } }]), json!([]), ["0/2", "Init:0/2", "0"]);
     check(json!([done, { "name": "s", "state": { "running": {} } }]), json!([]), ["0/2", "Init:1/2", "0"]);
     check(

@@ -38,6 +38,7 @@ fn add(pod: &mut Value, key: &str, seconds: i64) {
     if items(pod, "/spec/tolerations").iter().any(|toleration| covers(toleration, key)) {
         return;
     }
+
     let Some(spec) = child(pod, "spec") else { return };
     if let Some(list) = spec.entry("tolerations").or_insert_with(|| json!([])).as_array_mut() {
         list.push(json!({ "effect": "NoExecute", "key": key, "operator": "Exists", "tolerationSeconds": seconds }));

@@ -30,7 +30,9 @@ const DIFFERENCES_MAX: usize = 16;
 /// Validates an update of the main resource.
 pub(super) fn spec(new: &Value, old: &Value, errors: &mut Errors) {
     annotations(new, old, errors);
+
     for list in CONTAINERS {
+        // The checks below pair containers by position, so they need lists of equal length.
         if !same_containers(new, old, list, errors) {
             return;
         }
@@ -38,13 +40,16 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut Errors) {
     if !deadline(new, old, errors) {
         return;
     }
+
     tolerations(new, old, errors);
     gates(new, old, errors);
-    let munged = munged(new, old, errors);
-    let left = old.get("spec").unwrap_or(&Value::Null);
-    let right = munged.get("spec").unwrap_or(&Value::Null);
-    if left != right {
-        let why = format!("pod updates may not change fields other than {CHANGEABLE}\n{}", difference(left, right));
+
+    let comparable = without_permitted_changes(new, old, errors);
+    let old_spec = old.get("spec").unwrap_or(&Value::Null);
+    let new_spec = comparable.get("spec").unwrap_or(&Value::Null);
+    if old_spec != new_spec {
+        let why =
+            format!("pod updates may not change fields other than {CHANGEABLE}\n{}", difference(old_spec, new_spec));
         errors.forbidden(&SPEC, why);
     }
 }
@@ -64,6 +69,7 @@ fn annotations(new: &Value, old: &Value, errors: &mut Errors) {
     let path = Path::new("metadata");
     let path = path.child("annotations");
     let path = path.key(validate::MIRROR);
+
     match (meta::annotation(old, validate::MIRROR), meta::annotation(new, validate::MIRROR)) {
         (Some(old), new) if new != Some(old) => {
             errors.forbidden(&path, "may not remove or update mirror pod annotation")
@@ -76,25 +82,26 @@ fn annotations(new: &Value, old: &Value, errors: &mut Errors) {
 fn same_containers(new: &Value, old: &Value, list: &str, errors: &mut Errors) -> bool {
     let pointer = format!("/spec/{list}");
     let path = SPEC.child(list);
-    let now = items(new, &pointer).len();
+    let after = items(new, &pointer).len();
     let before = items(old, &pointer).len();
-    if now != before {
+    if after != before {
         errors.forbidden(&path, "pod updates may not add or remove containers");
     }
-    now == before
+    after == before
 }
 
 /// `activeDeadlineSeconds` may be set or reduced. Returns whether to continue validating.
 fn deadline(new: &Value, old: &Value, errors: &mut Errors) -> bool {
     let path = SPEC.child("activeDeadlineSeconds");
     let seconds = |pod: &Value| pod.pointer("/spec/activeDeadlineSeconds").and_then(Value::as_i64);
+
     match (seconds(new), seconds(old)) {
-        (Some(now), _) if !(0..=i64::from(i32::MAX)).contains(&now) => {
-            errors.invalid(&path, now, format!("must be between 0 and {}, inclusive", i32::MAX));
+        (Some(after), _) if !(0..=i64::from(i32::MAX)).contains(&after) => {
+            errors.invalid(&path, after, format!("must be between 0 and {}, inclusive", i32::MAX));
             false
         }
-        (Some(now), Some(before)) if before < now => {
-            errors.invalid(&path, now, "must be less than or equal to previous value");
+        (Some(after), Some(before)) if before < after => {
+            errors.invalid(&path, after, "must be less than or equal to previous value");
             false
         }
         (None, Some(_)) => {
@@ -113,8 +120,9 @@ fn tolerations(new: &Value, old: &Value, errors: &mut Errors) {
         plain.as_object_mut().map(|fields| fields.remove("tolerationSeconds"));
         plain
     };
-    let now: HashSet<Value> = list.iter().map(without_time).collect();
-    let is_retained = |old: &Value| now.contains(&without_time(old));
+
+    let after: HashSet<Value> = list.iter().map(without_time).collect();
+    let is_retained = |old: &Value| after.contains(&without_time(old));
     if !items(old, "/spec/tolerations").iter().all(is_retained) {
         errors.forbidden(&path, "existing toleration can not be modified except its tolerationSeconds");
     }
@@ -133,29 +141,33 @@ fn gates(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 /// Returns the new pod with all mutable fields reset to their old values.
-fn munged(new: &Value, old: &Value, errors: &mut Errors) -> Value {
-    let mut munged = json!({ "spec": new.get("spec").cloned().unwrap_or_default() });
+fn without_permitted_changes(new: &Value, old: &Value, errors: &mut Errors) -> Value {
+    let mut comparable = json!({ "spec": new.get("spec").cloned().unwrap_or_default() });
     for list in CONTAINERS {
         let before = items(old, &format!("/spec/{list}"));
-        let now = munged.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut);
-        for (container, before) in now.into_iter().flatten().zip(before) {
+        let after = comparable.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut);
+        for (container, before) in after.into_iter().flatten().zip(before) {
             restore(container, before, "image");
         }
     }
+
     let none = Value::Null;
     let before = old.get("spec").unwrap_or(&none);
-    let Some(spec) = munged.get_mut("spec") else { return munged };
+    let Some(spec) = comparable.get_mut("spec") else { return comparable };
     for field in ["activeDeadlineSeconds", "schedulingGates", "tolerations"] {
         restore(spec, before, field);
     }
+
     let grace = |spec: &Value| spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
     if grace(before).is_some_and(|seconds| seconds < 0) && grace(spec) == Some(1) {
         restore(spec, before, "terminationGracePeriodSeconds");
     }
+
     if !items(old, "/spec/schedulingGates").is_empty() {
         narrowed(spec, before, errors);
     }
-    munged
+
+    comparable
 }
 
 fn restore(new: &mut Value, old: &Value, field: &str) {
@@ -173,12 +185,14 @@ fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
         errors.invalid(&SPEC.child("nodeSelector"), selector.clone(), why);
     }
     restore(spec, before, "nodeSelector");
+
     node_affinity(spec, before, errors);
-    let own = spec.get("affinity").cloned();
-    let other = before.get("affinity");
-    let mut affinity = own.unwrap_or_else(|| json!({}));
-    restore(&mut affinity, other.unwrap_or(&empty), "nodeAffinity");
-    if other.is_none() && affinity == empty {
+
+    let new_affinity = spec.get("affinity").cloned();
+    let old_affinity = before.get("affinity");
+    let mut affinity = new_affinity.unwrap_or_else(|| json!({}));
+    restore(&mut affinity, old_affinity.unwrap_or(&empty), "nodeAffinity");
+    if old_affinity.is_none() && affinity == empty {
         spec.as_object_mut().map(|spec| spec.remove("affinity"));
     } else {
         spec["affinity"] = affinity;
@@ -194,18 +208,20 @@ fn node_affinity(spec: &Value, before: &Value, errors: &mut Errors) {
     let path = path.child("nodeSelectorTerms");
     let new = items(spec, TERMS);
     let old = items(before, TERMS);
+
     if !old.is_empty() && old.len() != new.len() {
         let why = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
         return errors.invalid(&path, new.to_vec(), why);
     }
+
     for (index, (new, old)) in new.iter().zip(old).enumerate() {
         let was_empty = ["/matchExpressions", "/matchFields"].iter().all(|list| items(old, list).is_empty());
-        let only_more = ["/matchExpressions", "/matchFields"].iter().all(|list| {
+        let has_only_additions = ["/matchExpressions", "/matchFields"].iter().all(|list| {
             let new = items(new, list);
             let old = items(old, list);
             if was_empty { new.is_empty() } else { new.starts_with(old) }
         });
-        if !only_more {
+        if !has_only_additions {
             errors.invalid(&path.index(index), new.clone(), "only additions are allowed (no mutations or deletions)");
         }
     }
@@ -215,17 +231,19 @@ fn node_affinity(spec: &Value, before: &Value, errors: &mut Errors) {
 fn ephemeral(new: &Value, old: &Value, errors: &mut Errors) {
     annotations(new, old, errors);
     if meta::annotation(old, validate::MIRROR).is_some() {
+        // Upstream returns this error alone.
         errors.0.clear();
         return errors.forbidden(&Path::new(""), "static pods do not support ephemeral containers");
     }
+
     let path = SPEC.child("ephemeralContainers");
     let list = indexed(items(new, "/spec/ephemeralContainers"), "/name");
     for before in items(old, "/spec/ephemeralContainers") {
         let name = gotext::quote(text(before, "/name"));
         match list.get(text(before, "/name")).copied() {
             None => errors.forbidden(&path, format!("existing ephemeral containers {name} may not be removed\n")),
-            Some(now) if now != before => {
-                let diff = difference(before, now);
+            Some(after) if after != before => {
+                let diff = difference(before, after);
                 errors.forbidden(&path, format!("existing ephemeral containers {name} may not be changed\n{diff}"));
             }
             Some(_) => {}
@@ -241,6 +259,7 @@ pub(in crate::kinds) fn difference(old: &Value, new: &Value) -> String {
         lines.truncate(2 * DIFFERENCES_MAX);
         lines.push("  ...".to_owned());
     }
+
     lines.join("\n")
 }
 
@@ -249,6 +268,7 @@ fn compare(old: &Value, new: &Value, field_path: &mut String, lines: &mut Vec<St
     if lines.len() > 2 * DIFFERENCES_MAX {
         return;
     }
+
     let length = field_path.len();
     match (old, new) {
         (Value::Object(left), Value::Object(right)) => {

@@ -64,13 +64,16 @@ const SEARCH_CHARACTERS_MAX: usize = 2048;
 /// Validates a pod.
 pub(super) fn pod(pod: &Value, errors: &mut Errors) {
     annotations(pod, &Path::new("metadata").child("annotations"), errors);
+
     let path = Path::new("spec");
     let none = Value::Null;
     let body = pod.get("spec").unwrap_or(&none);
     spec(body, Some(pod), &path, errors);
+
     if text(body, "/serviceAccountName").is_empty() {
         no_tokens(body, &path, errors);
     }
+
     for list in ["containers", "initContainers"] {
         let path = path.child(list);
         for (index, one) in items(body, &format!("/{list}")).iter().enumerate() {
@@ -95,8 +98,9 @@ pub(super) fn annotations(owner: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(value) = meta::annotation(owner, MIRROR).filter(|_| text(owner, "/spec/nodeName").is_empty()) {
         errors.invalid(&path.key(MIRROR), value, "must set spec.nodeName if mirror pod annotation is set");
     }
-    let cost = |text: &&str| text.parse::<i32>().is_err() || text.starts_with('+') || is_padded(text);
-    if let Some(value) = meta::annotation(owner, DELETION_COST).filter(cost) {
+
+    let is_invalid_cost = |text: &&str| text.parse::<i32>().is_err() || text.starts_with('+') || is_padded(text);
+    if let Some(value) = meta::annotation(owner, DELETION_COST).filter(is_invalid_cost) {
         errors.invalid(&path.key(DELETION_COST), value, "must be a 32bit integer");
     }
 }
@@ -128,14 +132,18 @@ pub(super) fn spec(spec: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &
     if grace.is_none() {
         errors.required(&path.child("terminationGracePeriodSeconds"), "");
     }
+
+    // Containers refer to volumes and claims by name, so those are validated first.
     let volumes = volume::all(spec, pod, &path.child("volumes"), errors);
     let claims = resources::pod_claims(spec, &path.child("resourceClaims"), errors);
     let scope = Scope { spec, pod, volumes, claims, grace };
+
     container::all(&scope, path, errors);
     resources::of_pod(spec, &path.child("resources"), errors);
     host_ports(&scope, path, errors);
     primitives::choice(text(spec, "/restartPolicy"), POLICIES, &path.child("restartPolicy"), errors);
     primitives::choice(text(spec, "/dnsPolicy"), DNS_POLICIES, &path.child("dnsPolicy"), errors);
+
     let selector = spec.get("nodeSelector").and_then(Value::as_object);
     crate::object_meta::check_labels(selector, &path.child("nodeSelector"), errors);
     security::of_pod(spec, &path.child("securityContext"), errors);
@@ -145,6 +153,7 @@ pub(super) fn spec(spec: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &
     scheduling::spread(spec, pod.is_some(), &path.child("topologySpreadConstraints"), errors);
     security::user_namespace(spec, path, errors);
     env::file_volumes(spec, path, errors);
+
     names(spec, path, errors);
     rest(spec, path, errors);
 }
@@ -160,10 +169,11 @@ const NAMES: &[(&str, bool)] = &[
 ];
 
 fn names(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
-    for (field, dots) in NAMES {
+    for (field, is_subdomain) in NAMES {
         let value = spec.get(*field).and_then(Value::as_str);
+        // `runtimeClassName` is a pointer upstream, so an empty string there is a value, and an invalid one.
         let Some(value) = value.filter(|value| !value.is_empty() || *field == "runtimeClassName") else { continue };
-        let check = if *dots { primitives::subdomain } else { primitives::label };
+        let check = if *is_subdomain { primitives::subdomain } else { primitives::label };
         check(value, &path.child(field), errors);
     }
 }
@@ -172,16 +182,20 @@ fn rest(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(seconds) = spec.get("activeDeadlineSeconds").and_then(Value::as_i64) {
         primitives::within(seconds, (1, i64::from(i32::MAX)), &path.child("activeDeadlineSeconds"), errors);
     }
+
     tolerations(items(spec, "/tolerations"), &path.child("tolerations"), errors);
     host_aliases(spec, &path.child("hostAliases"), errors);
     if let Some(policy) = spec.get("preemptionPolicy").and_then(Value::as_str) {
         primitives::choice(policy, &["PreemptLowerPriority", "Never"], &path.child("preemptionPolicy"), errors);
     }
+
     if spec.get("overhead").is_some() {
         let overhead = entries(spec, "/overhead");
         let path = path.child("overhead");
+        // Upstream validates the overhead as a list of limits, which shows in the path.
         resources::amounts(overhead, resources::container_name, &path.child("limits"), errors);
     }
+
     if spec.get("os").is_some() {
         let path = path.child("os");
         match text(spec, "/os/name") {
@@ -197,17 +211,18 @@ fn host_ports(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Errors) {
     if !is_true(scope.spec, "/hostNetwork") {
         return;
     }
+
     let path = path.child("containers");
     for (index, container) in items(scope.spec, "/containers").iter().enumerate() {
         let path = path.index(index);
         let path = path.child("ports");
         for (index, port) in items(container, "/ports").iter().enumerate() {
             let number = |field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
-            let host = number("hostPort");
-            let own = number("containerPort");
-            if host != own && (scope.pod.is_some() || host != 0) {
+            let host_port = number("hostPort");
+            let container_port = number("containerPort");
+            if host_port != container_port && (scope.pod.is_some() || host_port != 0) {
                 let why = "must match `containerPort` when `hostNetwork` is true";
-                errors.invalid(&path.index(index).child("hostPort"), host, why);
+                errors.invalid(&path.index(index).child("hostPort"), host_port, why);
             }
         }
     }
@@ -217,6 +232,7 @@ fn dns_config(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let config = spec.get("dnsConfig");
     let list = |name: &str| config.map_or(&[][..], |config| items(config, &format!("/{name}")));
     let servers = list("nameservers");
+
     if text(spec, "/dnsPolicy") == "None" {
         if config.is_none() {
             return errors.required(path, "must provide `dnsConfig` when `dnsPolicy` is None");
@@ -226,6 +242,7 @@ fn dns_config(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
             return errors.required(&path.child("nameservers"), why);
         }
     }
+
     let field = path.child("nameservers");
     if servers.len() > NAMESERVERS_MAX {
         errors.invalid(&field, servers.to_vec(), format!("must not have more than {NAMESERVERS_MAX} nameservers"));
@@ -233,6 +250,7 @@ fn dns_config(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, server) in servers.iter().enumerate() {
         primitives::address(server.as_str().unwrap_or_default(), &field.index(index), errors);
     }
+
     searches(list("searches"), &path.child("searches"), errors);
     for (index, option) in list("options").iter().enumerate() {
         if text(option, "/name").is_empty() {
@@ -245,12 +263,14 @@ fn searches(searches: &[Value], path: &Path<'_>, errors: &mut Errors) {
     if searches.len() > SEARCHES_MAX {
         errors.invalid(path, searches.to_vec(), format!("must not have more than {SEARCHES_MAX} search paths"));
     }
+
     let domains: Vec<&str> = searches.iter().filter_map(Value::as_str).collect();
     if domains.join(" ").len() > SEARCH_CHARACTERS_MAX {
-        let most = SEARCH_CHARACTERS_MAX;
-        let why = format!("must not have more than {most} characters (including spaces) in the search list");
+        let limit = SEARCH_CHARACTERS_MAX;
+        let why = format!("must not have more than {limit} characters (including spaces) in the search list");
         errors.invalid(path, searches.to_vec(), why);
     }
+
     for (index, domain) in domains.into_iter().enumerate().filter(|(_, domain)| *domain != ".") {
         let domain = domain.strip_suffix('.').unwrap_or(domain);
         search(domain, &path.index(index), errors);
@@ -265,6 +285,7 @@ fn search(domain: &str, path: &Path<'_>, errors: &mut Errors) {
         let label = label.strip_prefix('_').unwrap_or(label);
         label.starts_with(edge) && label.ends_with(edge) && label.chars().all(|c| edge(c) || c == '-' || c == '_')
     };
+
     if domain.len() > crate::names::SUBDOMAIN_MAX {
         errors.invalid(path, domain, format!("must be no more than {} characters", crate::names::SUBDOMAIN_MAX));
     }
@@ -278,6 +299,7 @@ fn gates(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, gate) in items(spec, "/readinessGates").iter().enumerate() {
         primitives::qualified(text(gate, "/conditionType"), &list.index(index).child("conditionType"), errors);
     }
+
     let list = path.child("schedulingGates");
     let gates = items(spec, "/schedulingGates");
     let mut seen = BTreeSet::new();
@@ -311,5 +333,7 @@ pub(in crate::kinds) fn required(source: &Value, fields: &[&str], path: &Path<'_
         Some(Value::Array(list)) => list.is_empty(),
         other => other.is_none(),
     };
-    fields.iter().filter(empty).for_each(|field| errors.required(&path.child(field), ""));
+    for field in fields.iter().filter(empty) {
+        errors.required(&path.child(field), "");
+    }
 }

@@ -51,11 +51,15 @@ const BYTES: &[&str] = &["memory", "ephemeral-storage"];
 #[must_use]
 pub fn pod(pod: &Value) -> Vec<String> {
     let mut messages = Vec::new();
-    let wrong = names::dns1123_label(meta::name(pod));
-    if !meta::name(pod).is_empty() && !wrong.is_empty() {
-        let wrong = wrong.join(" ");
-        messages.push(format!("metadata.name: this is used in the Pod's hostname, which can result in surprising behavior; a DNS label is recommended: [{wrong}]"));
+    let problems = names::dns1123_label(meta::name(pod));
+    if !meta::name(pod).is_empty() && !problems.is_empty() {
+        let problems = problems.join(" ");
+        messages.push(format!(
+            "metadata.name: this is used in the Pod's hostname, which can result in surprising behavior; \
+             a DNS label is recommended: [{problems}]"
+        ));
     }
+
     PodPaths { metadata: "metadata".to_owned(), spec: "spec".to_owned(), template: false }
         .add_warnings(pod, &mut messages);
     messages
@@ -79,9 +83,11 @@ impl PodPaths {
         let nothing = Value::Null;
         let path = &self.spec;
         let spec = pod.get("spec").unwrap_or(&nothing);
+
         for (label, _) in entries(spec, "/nodeSelector") {
             messages.extend(renamed(label).map(|why| format!("{path}.nodeSelector[{label}]: {why}")));
         }
+
         self.affinity_to_nodes(spec, messages);
         for (index, constraint) in items(spec, "/topologySpreadConstraints").iter().enumerate() {
             let at = format!("{path}.topologySpreadConstraints[{index}]");
@@ -89,35 +95,43 @@ impl PodPaths {
             messages.extend(renamed(key).map(|why| format!("{at}.topologyKey: {key} is {why}")));
             no_selector(constraint, &at, messages);
         }
+
         for (name, why) in REMOVED_ANNOTATIONS.iter().filter(|(name, _)| meta::annotation(pod, name).is_some()) {
             messages.push(self.of_annotation(name, why));
         }
+
         volumes::add_warnings(items(spec, "/volumes"), path, messages);
         duplicates(spec, path, ("hostAliases", "ip"), messages);
         duplicates(spec, path, ("imagePullSecrets", "name"), messages);
         for (index, _) in
-            items(spec, "/imagePullSecrets").iter().enumerate().filter(|(_, one)| text(one, "/name").is_empty())
+            items(spec, "/imagePullSecrets").iter().enumerate().filter(|(_, entry)| text(entry, "/name").is_empty())
         {
             messages.push(format!("{path}.imagePullSecrets[{index}].name: invalid empty name \"\""));
         }
+
         fractions(spec, "overhead", path, messages);
         if spec.pointer("/securityContext/seccompProfile").is_none() && meta::annotation(pod, SECCOMP).is_some() {
             messages.push(self.of_annotation(SECCOMP, SECCOMP_WARNING));
         }
+
         containers::add_warnings(self, pod, spec, messages);
+
         if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds < 0) {
             let why = "must be >= 0; negative values are invalid and will be treated as 1";
             messages.push(format!("{path}.terminationGracePeriodSeconds: {why}"));
         }
+
         self.affinity_to_pods(spec, messages);
+
         for (index, server) in items(spec, "/dnsConfig/nameservers").iter().enumerate() {
-            let odd = address::non_canonical_warning(server.as_str().unwrap_or_default());
-            messages.extend(odd.map(|why| format!("{path}.dnsConfig.nameservers[{index}]: {why}")));
+            let non_canonical = address::non_canonical_warning(server.as_str().unwrap_or_default());
+            messages.extend(non_canonical.map(|why| format!("{path}.dnsConfig.nameservers[{index}]: {why}")));
         }
         for (index, alias) in items(spec, "/hostAliases").iter().enumerate() {
-            let odd = address::non_canonical_warning(text(alias, "/ip"));
-            messages.extend(odd.map(|why| format!("{path}.hostAliases[{index}].ip: {why}")));
+            let non_canonical = address::non_canonical_warning(text(alias, "/ip"));
+            messages.extend(non_canonical.map(|why| format!("{path}.hostAliases[{index}].ip: {why}")));
         }
+
         messages.truncate(WARNINGS_MAX);
     }
 
@@ -133,6 +147,7 @@ impl PodPaths {
         for (index, term) in required.iter().enumerate() {
             node_term(term, &format!("{at}.{REQUIRED}.nodeSelectorTerms[{index}]"), false, messages);
         }
+
         for (index, term) in items(spec, &format!("/affinity/nodeAffinity/{PREFERRED}")).iter().enumerate() {
             node_term(&term["preference"], &format!("{at}.{PREFERRED}[{index}].preference"), true, messages);
         }
@@ -154,21 +169,21 @@ impl PodPaths {
 
 /// Returns a warning if a node label is deprecated.
 fn renamed(label: &str) -> Option<String> {
-    let (_, since, now) = RENAMED.iter().find(|(old, ..)| *old == label)?;
-    Some(format!("deprecated since {since}; use {now:?} instead"))
+    let (_, since, replacement) = RENAMED.iter().find(|(old, ..)| *old == label)?;
+    Some(format!("deprecated since {since}; use {replacement:?} instead"))
 }
 
 /// Warns about a node selector term. With `values`, also warns about invalid label values, which validation accepts in
 /// preferred terms.
 fn node_term(term: &Value, at: &str, values: bool, messages: &mut Vec<String>) {
-    for (index, one) in items(term, "/matchExpressions").iter().enumerate() {
+    for (index, entry) in items(term, "/matchExpressions").iter().enumerate() {
         let at = format!("{at}.matchExpressions[{index}]");
-        let key = text(one, "/key");
+        let key = text(entry, "/key");
         messages.extend(renamed(key).map(|why| format!("{at}.key: {key} is {why}")));
-        for (index, value) in items(one, "/values").iter().enumerate().filter(|_| values) {
+        for (index, value) in items(entry, "/values").iter().enumerate().filter(|_| values) {
             let value = value.as_str().unwrap_or_default();
-            let wrong = names::label_value(value).into_iter();
-            messages.extend(wrong.map(|why| format!("{at}.values[{index}]: {value} is invalid, {why}")));
+            let problems = names::label_value(value).into_iter();
+            messages.extend(problems.map(|why| format!("{at}.values[{index}]: {value} is invalid, {why}")));
         }
     }
 }
@@ -181,10 +196,10 @@ fn no_selector(term: &Value, at: &str, messages: &mut Vec<String>) {
 
 fn duplicates(spec: &Value, path: &str, (list, field): (&str, &str), messages: &mut Vec<String>) {
     let all = items(spec, &format!("/{list}"));
-    let value = |one: &Value| one.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let value = |entry: &Value| entry.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     let mut seen = BTreeSet::new();
-    for (index, one) in all.iter().enumerate() {
-        let value_here = value(one);
+    for (index, entry) in all.iter().enumerate() {
+        let value_here = value(entry);
         if !seen.insert(value_here.clone()) {
             messages.push(format!("{path}.{list}[{index}].{field}: duplicate {field} {value_here:?}"));
         }

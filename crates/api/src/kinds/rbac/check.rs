@@ -13,6 +13,7 @@ pub(super) fn role(role: &Value, errors: &mut Errors) {
 
 pub(super) fn cluster_role(role: &Value, errors: &mut Errors) {
     rules(role, false, errors);
+
     let aggregation = role.get("aggregationRule").filter(|rule| rule.is_object());
     let Some(selectors) = aggregation.map(|rule| items(rule, "/clusterRoleSelectors")) else { return };
     let path = Path::new("aggregationRule");
@@ -20,9 +21,10 @@ pub(super) fn cluster_role(role: &Value, errors: &mut Errors) {
     if selectors.is_empty() {
         errors.required(&path, "at least one clusterRoleSelector required if aggregationRule is non-nil");
     }
-    for (index, one) in selectors.iter().enumerate() {
-        selector::validate(one, &path.index(index), errors);
-        if selector::Labels::from_object(one).is_err() {
+
+    for (index, label_selector) in selectors.iter().enumerate() {
+        selector::validate(label_selector, &path.index(index), errors);
+        if selector::Labels::from_object(label_selector).is_err() {
             errors.invalid(&path.index(index), Value::Null, "invalid label selector.");
         }
     }
@@ -36,26 +38,28 @@ fn rules(role: &Value, namespaced: bool, errors: &mut Errors) {
 }
 
 fn rule(rule: &Value, path: &Path<'_>, namespaced: bool, errors: &mut Errors) {
-    let empty = |pointer: &str| items(rule, pointer).is_empty();
-    if empty("/verbs") {
+    let is_empty = |pointer: &str| items(rule, pointer).is_empty();
+    if is_empty("/verbs") {
         errors.required(&path.child("verbs"), "verbs must contain at least one value");
     }
-    if !empty("/nonResourceURLs") {
+
+    if !is_empty("/nonResourceURLs") {
         let path = path.child("nonResourceURLs");
         let urls = &rule["nonResourceURLs"];
         if namespaced {
             errors.invalid(&path, urls.clone(), "namespaced rules cannot apply to non-resource URLs");
         }
-        if !(empty("/apiGroups") && empty("/resources") && empty("/resourceNames")) {
+        if !(is_empty("/apiGroups") && is_empty("/resources") && is_empty("/resourceNames")) {
             let why = "rules cannot apply to both regular resources and non-resource URLs";
             errors.invalid(&path, urls.clone(), why);
         }
         return;
     }
-    if empty("/apiGroups") {
+
+    if is_empty("/apiGroups") {
         errors.required(&path.child("apiGroups"), "resource rules must supply at least one api group");
     }
-    if empty("/resources") {
+    if is_empty("/resources") {
         errors.required(&path.child("resources"), "resource rules must supply at least one resource");
     }
 }
@@ -66,9 +70,11 @@ pub(super) fn default_binding(binding: &mut Value) {
             value["apiGroup"] = GROUP.into();
         }
     };
+
     if let Some(role_ref) = binding.get_mut("roleRef") {
         fill(role_ref);
     }
+
     let subjects = binding.get_mut("subjects").and_then(Value::as_array_mut);
     for subject in subjects.into_iter().flatten() {
         if matches!(text(subject, "/kind"), "User" | "Group") {
@@ -100,12 +106,14 @@ fn role_ref(binding: &Value, kinds: &[&str], errors: &mut Errors) {
     let group = get("/roleRef/apiGroup");
     let kind = get("/roleRef/kind");
     let name = get("/roleRef/name");
+
     if group != GROUP {
         errors.not_supported(&path.child("apiGroup"), group, &[GROUP]);
     }
     if !kinds.contains(&kind.as_str()) {
         errors.not_supported(&path.child("kind"), kind, kinds);
     }
+
     if name.is_empty() {
         errors.required(&path.child("name"), "");
     }
@@ -128,13 +136,17 @@ fn subject(subject: &Value, path: &Path<'_>, namespaced: bool, errors: &mut Erro
     if name.is_empty() {
         errors.required(&path.child("name"), "");
     }
+
     match kind {
         "ServiceAccount" => {
             let messages = if name.is_empty() { Vec::new() } else { names::dns1123_subdomain(name) };
-            messages.into_iter().for_each(|message| errors.invalid(&path.child("name"), name, message));
+            for message in messages {
+                errors.invalid(&path.child("name"), name, message);
+            }
             if !group.is_empty() {
                 errors.not_supported(&path.child("apiGroup"), group, &[""]);
             }
+            // In a RoleBinding, the namespace defaults to that of the binding.
             if !namespaced && text(subject, "/namespace").is_empty() {
                 errors.required(&path.child("namespace"), "");
             }

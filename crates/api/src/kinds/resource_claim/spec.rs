@@ -24,30 +24,39 @@ pub(super) type Names = BTreeSet<String>;
 pub(super) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let devices = path.child("devices");
     let known = names_of(spec);
+
     let path = devices.child("requests");
     let all = bounded(items(spec, "/devices/requests"), LIST_MAX, &path, errors);
-    all.iter().enumerate().for_each(|(index, one)| request(one, &path.index(index), errors));
-    distinct(all.iter().map(|one| text(one, "/name")), &path, errors);
+    for (index, entry) in all.iter().enumerate() {
+        request(entry, &path.index(index), errors);
+    }
+    distinct(all.iter().map(|entry| text(entry, "/name")), &path, errors);
+
     let path = devices.child("constraints");
     let all = bounded(items(spec, "/devices/constraints"), LIST_MAX, &path, errors);
-    all.iter().enumerate().for_each(|(index, one)| constraint(one, &known, &path.index(index), errors));
+    for (index, entry) in all.iter().enumerate() {
+        constraint(entry, &known, &path.index(index), errors);
+    }
+
     let path = devices.child("config");
     let all = items(spec, "/devices/config");
     configs(all, LIST_MAX, &path, errors);
-    all.iter()
-        .take(LIST_MAX)
-        .enumerate()
-        .for_each(|(index, one)| request_refs(one, &known, &path.index(index), errors));
+    for (index, entry) in all.iter().take(LIST_MAX).enumerate() {
+        request_refs(entry, &known, &path.index(index), errors);
+    }
 }
 
 /// Returns the names by which a claim's requests can be referenced.
 pub(super) fn names_of(spec: &Value) -> Names {
     let mut known = Names::new();
-    for one in items(spec, "/devices/requests") {
-        let name = text(one, "/name");
+    for entry in items(spec, "/devices/requests") {
+        let name = text(entry, "/name");
         known.insert(name.to_owned());
-        known.extend(items(one, "/firstAvailable").iter().map(|other| format!("{name}/{}", text(other, "/name"))));
+        known.extend(
+            items(entry, "/firstAvailable").iter().map(|alternative| format!("{name}/{}", text(alternative, "/name"))),
+        );
     }
+
     known
 }
 
@@ -66,63 +75,73 @@ pub(super) fn reference(name: &str, known: &Names, path: &Path<'_>, errors: &mut
     const WHY: &str =
         "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
     if name.split('/').count() <= 2 {
-        name.split('/').for_each(|part| label(part, path, errors));
+        for part in name.split('/') {
+            label(part, path, errors);
+        }
     }
+
     if !known.contains(name) {
         errors.invalid(path, name, WHY);
     }
 }
 
-fn constraint(one: &Value, known: &Names, path: &Path<'_>, errors: &mut Errors) {
+fn constraint(entry: &Value, known: &Names, path: &Path<'_>, errors: &mut Errors) {
     const NONE: &str =
         r#"exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set"#;
-    request_refs(one, known, path, errors);
-    let named = ["matchAttribute", "distinctAttribute"].into_iter().find_map(|field| Some((field, one.get(field)?)));
+    request_refs(entry, known, path, errors);
+
+    let named = ["matchAttribute", "distinctAttribute"].into_iter().find_map(|field| Some((field, entry.get(field)?)));
     match named {
         Some((field, name)) => fully_qualified(name.as_str().unwrap_or_default(), &path.child(field), errors),
         None => errors.required(path, NONE),
     }
 }
 
-fn request(one: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn request(request: &Value, path: &Path<'_>, errors: &mut Errors) {
     const WHY: &str = "exactly one of `exactly` or `firstAvailable` is required";
-    label(text(one, "/name"), &path.child("name"), errors);
-    let others = items(one, "/firstAvailable");
-    match (one.get("exactly"), others.is_empty()) {
+    label(text(request, "/name"), &path.child("name"), errors);
+
+    let alternatives = items(request, "/firstAvailable");
+    match (request.get("exactly"), alternatives.is_empty()) {
         (None, true) => errors.required(path, WHY),
         (Some(_), false) => errors.invalid(path, Value::Null, format!("{WHY}, but multiple fields are set")),
         (Some(exactly), true) => device(exactly, &path.child("exactly"), errors),
         (None, false) => {
             let path = path.child("firstAvailable");
-            let others = bounded(others, ALTERNATIVES_MAX, &path, errors);
-            for (index, other) in others.iter().enumerate() {
+            let alternatives = bounded(alternatives, ALTERNATIVES_MAX, &path, errors);
+            for (index, alternative) in alternatives.iter().enumerate() {
                 let path = path.index(index);
-                label(text(other, "/name"), &path.child("name"), errors);
-                device(other, &path, errors);
+                label(text(alternative, "/name"), &path.child("name"), errors);
+                device(alternative, &path, errors);
             }
-            distinct(others.iter().map(|other| text(other, "/name")), &path, errors);
+            distinct(alternatives.iter().map(|alternative| text(alternative, "/name")), &path, errors);
         }
     }
 }
 
-fn device(one: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn device(request: &Value, path: &Path<'_>, errors: &mut Errors) {
     let at = path.child("deviceClassName");
-    match text(one, "/deviceClassName") {
+    match text(request, "/deviceClassName") {
         "" => errors.required(&at, ""),
         name => names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&at, name, why)),
     }
-    selectors(items(one, "/selectors"), &path.child("selectors"), errors);
-    let count = one.get("count").and_then(Value::as_i64).unwrap_or_default();
-    match text(one, "/allocationMode") {
+
+    selectors(items(request, "/selectors"), &path.child("selectors"), errors);
+
+    let count = request.get("count").and_then(Value::as_i64).unwrap_or_default();
+    match text(request, "/allocationMode") {
         "ExactCount" if count <= 0 => errors.invalid(&path.child("count"), count, "must be greater than zero"),
         "All" if count != 0 => {
             errors.invalid(&path.child("count"), count, "must not be specified when allocationMode is 'All'");
         }
         "ExactCount" | "All" => {}
-        other => errors.not_supported(&path.child("allocationMode"), other, MODES),
+        alternative => errors.not_supported(&path.child("allocationMode"), alternative, MODES),
     }
-    tolerations(items(one, "/tolerations"), &path.child("tolerations"), errors);
+
+    tolerations(items(request, "/tolerations"), &path.child("tolerations"), errors);
     let capacity = path.child("capacity");
     let path = capacity.child("requests");
-    entries(one, "/capacity/requests").for_each(|(name, _)| qualified(name, &path, errors));
+    for (name, _) in entries(request, "/capacity/requests") {
+        qualified(name, &path, errors);
+    }
 }

@@ -37,34 +37,39 @@ fn allocated(claim: &Value) -> BTreeSet<Id<'_>> {
 /// Removes the status entries of devices that are no longer allocated.
 pub(super) fn drop_devices(new: &mut Value, old: &Value) {
     let before = allocated(old);
-    let now = allocated(new);
-    let deallocated: BTreeSet<Id<'_>> = before.difference(&now).copied().collect();
-    let left: Vec<Value> =
-        items(new, "/status/devices").iter().filter(|one| !deallocated.contains(&id(one))).cloned().collect();
-    if left.len() == items(new, "/status/devices").len() {
+    let after = allocated(new);
+    let deallocated: BTreeSet<Id<'_>> = before.difference(&after).copied().collect();
+    let remaining: Vec<Value> =
+        items(new, "/status/devices").iter().filter(|entry| !deallocated.contains(&id(entry))).cloned().collect();
+
+    if remaining.len() == items(new, "/status/devices").len() {
         return;
     }
-    match left.is_empty() {
-        true => _ = new["status"].as_object_mut().map(|status| status.remove("devices")),
-        false => new["status"]["devices"] = left.into(),
+
+    if !remaining.is_empty() {
+        new["status"]["devices"] = remaining.into();
+    } else if let Some(status) = new["status"].as_object_mut() {
+        status.remove("devices");
     }
 }
 
 pub(super) fn validate(new: &Value, old: &Value, errors: &mut Errors) {
     let status = Path::new("status");
     users(new, old, &status.child("reservedFor"), errors);
+
     let path = status.child("devices");
     let known = allocated(new);
-    for (index, one) in items(new, "/status/devices").iter().enumerate() {
-        device(one, &known, &path.index(index), errors);
+    for (index, entry) in items(new, "/status/devices").iter().enumerate() {
+        device(entry, &known, &path.index(index), errors);
     }
+
     let path = status.child("allocation");
     let before = old.pointer("/status/allocation");
     match new.pointer("/status/allocation") {
-        Some(now) if before.is_some_and(|before| before != now) => {
-            errors.invalid(&path, now.clone(), "field is immutable")
+        Some(after) if before.is_some_and(|before| before != after) => {
+            errors.invalid(&path, after.clone(), "field is immutable")
         }
-        Some(now) if before.is_none() => allocation(now, &names_of(&new["spec"]), &path, errors),
+        Some(after) if before.is_none() => allocation(after, &names_of(&new["spec"]), &path, errors),
         _ => {}
     }
 }
@@ -72,19 +77,22 @@ pub(super) fn validate(new: &Value, old: &Value, errors: &mut Errors) {
 fn users(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
     let all = items(new, "/status/reservedFor");
     let before = items(old, "/status/reservedFor");
-    for (index, one) in bounded(all, USERS_MAX, path, errors).iter().enumerate() {
-        for field in ["resource", "name", "uid"].into_iter().filter(|field| text(one, &format!("/{field}")).is_empty())
+
+    for (index, entry) in bounded(all, USERS_MAX, path, errors).iter().enumerate() {
+        for field in
+            ["resource", "name", "uid"].into_iter().filter(|field| text(entry, &format!("/{field}")).is_empty())
         {
             errors.required(&path.index(index).child(field), "");
         }
     }
-    distinct(all.iter().map(|one| text(one, "/uid")), path, errors);
+    distinct(all.iter().map(|entry| text(entry, "/uid")), path, errors);
+
     if all.is_empty() {
         return;
     }
     if new.pointer("/status/allocation").is_none() {
         errors.forbidden(path, "may not be specified when `allocated` is not set");
-    } else if meta::is_being_deleted(new) && all.iter().take(USERS_MAX).any(|one| !before.contains(one)) {
+    } else if meta::is_being_deleted(new) && all.iter().take(USERS_MAX).any(|entry| !before.contains(entry)) {
         errors.forbidden(
             path,
             "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set",
@@ -92,13 +100,14 @@ fn users(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn device(one: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    device_id(one, path, errors);
-    if !known.contains(&id(one)) {
-        let named = id(one)[..3].join("/");
+fn device(entry: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut Errors) {
+    device_id(entry, path, errors);
+    if !known.contains(&id(entry)) {
+        let named = id(entry)[..3].join("/");
         errors.invalid(path, named, "must be an allocated device in the claim");
     }
-    if let Some(data) = one.get("data") {
+
+    if let Some(data) = entry.get("data") {
         raw(Some(data), &path.child("data"), errors);
     }
 }
@@ -108,11 +117,13 @@ pub(super) fn validate_ratcheted(claim: &Value, errors: &mut Errors) {
     let status = Path::new("status");
     let mut seen = BTreeSet::new();
     let list = status.child("devices");
+
     for (index, device) in items(claim, "/status/devices").iter().enumerate() {
         let path = list.index(index);
         if !seen.insert(id(device)) {
             errors.duplicate(&path, id(device)[..3].join("/"));
         }
+
         let conditions = path.child("conditions");
         condition::validate_list(
             bounded(items(device, "/conditions"), CONDITIONS_MAX, &conditions, errors),
@@ -129,6 +140,7 @@ fn network_data(data: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.too_long(&path.child(field), max);
         }
     }
+
     let list = path.child("ips");
     let ips = bounded(items(data, "/ips"), IPS_MAX, &list, errors).iter().filter_map(Value::as_str);
     distinct(ips.clone(), &list, errors);
@@ -158,28 +170,31 @@ fn allocation(allocation: &Value, known: &Names, path: &Path<'_>, errors: &mut E
     let devices = path.child("devices");
     let results = devices.child("results");
     let all = bounded(items(allocation, "/devices/results"), LIST_MAX, &results, errors);
-    for (index, one) in all.iter().enumerate() {
+
+    for (index, entry) in all.iter().enumerate() {
         let path = results.index(index);
-        reference(text(one, "/request"), known, &path.child("request"), errors);
-        device_id(one, &path, errors);
-        binding(one, &path, errors);
-        if let Some(share) = one["shareID"].as_str().filter(|share| !is_uuid(share)) {
+        reference(text(entry, "/request"), known, &path.child("request"), errors);
+        device_id(entry, &path, errors);
+        binding(entry, &path, errors);
+        if let Some(share) = entry["shareID"].as_str().filter(|share| !is_uuid(share)) {
             errors.invalid(&path.child("shareID"), share, "must be a UUID in lowercase, with hyphens");
         }
     }
+
     let list = devices.child("config");
     let all = items(allocation, "/devices/config");
     // Configurations come from both the classes and the claim.
     configs(all, 2 * LIST_MAX, &list, errors);
-    for (index, one) in all.iter().enumerate() {
+    for (index, entry) in all.iter().enumerate() {
         let path = list.index(index);
-        match text(one, "/source") {
+        match text(entry, "/source") {
             "" => errors.required(&path.child("source"), ""),
             source if SOURCES.contains(&source) => {}
             other => errors.not_supported(&path.child("source"), other, SOURCES),
         }
-        request_refs(one, known, &path, errors);
+        request_refs(entry, known, &path, errors);
     }
+
     if let Some(selector) = allocation.get("nodeSelector") {
         node_selector(selector, &path.child("nodeSelector"), errors);
     }

@@ -29,15 +29,16 @@ const COUNTERS_MAX: usize = 32;
 /// Matches a semantic version (semver.org).
 static VERSION: LazyLock<Regex> = LazyLock::new(|| {
     let number = r"(0|[1-9]\d*)";
-    let before = r"(0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)";
+    let prerelease = r"(0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)";
     let build = "[0-9a-zA-Z-]+";
-    let text = format!(r"^{number}\.{number}\.{number}(-{before}(\.{before})*)?(\+{build}(\.{build})*)?$");
+    let text = format!(r"^{number}\.{number}\.{number}(-{prerelease}(\.{prerelease})*)?(\+{build}(\.{build})*)?$");
     Regex::new(&text).expect("a valid regular expression")
 });
 
 /// Validates a device. `per_device` is the slice's `perDeviceNodeSelection`.
 pub(super) fn validate(device: &Value, per_device: bool, path: &Path<'_>, errors: &mut Errors) {
     label(text(device, "/name"), &path.child("name"), errors);
+
     let attributes = path.child("attributes");
     let capacity = path.child("capacity");
     let count = entries(device, "/attributes").count() + entries(device, "/capacity").count();
@@ -45,22 +46,31 @@ pub(super) fn validate(device: &Value, per_device: bool, path: &Path<'_>, errors
         let why = format!("the total number of attributes and capacities must not exceed {ATTRIBUTES_MAX}");
         errors.invalid(path, count, why);
     }
+
     for (name, value) in entries(device, "/attributes") {
         qualified(name, &attributes, errors);
         attribute(value, &attributes.key(name), errors);
     }
+
     let is_shared = device["allowMultipleAllocations"] == true;
-    for (name, one) in entries(device, "/capacity") {
+    for (name, entry) in entries(device, "/capacity") {
         qualified(name, &capacity, errors);
-        policy::validate(one, is_shared, &capacity.key(name), errors);
+        policy::validate(entry, is_shared, &capacity.key(name), errors);
     }
+
     let list = path.child("taints");
     let taints = bounded(items(device, "/taints"), TAINTS_MAX, &list, errors);
-    taints.iter().enumerate().for_each(|(index, one)| taint(one, &list.index(index), errors));
+    for (index, entry) in taints.iter().enumerate() {
+        taint(entry, &list.index(index), errors);
+    }
+
     let list = path.child("consumesCounters");
     let sets = bounded(items(device, "/consumesCounters"), CONSUMED_MAX, &list, errors);
-    sets.iter().enumerate().for_each(|(index, set)| counters(set, "counterSet", &list.index(index), errors));
+    for (index, set) in sets.iter().enumerate() {
+        counters(set, "counterSet", &list.index(index), errors);
+    }
     distinct(sets.iter().map(|set| text(set, "/counterSet")), &list, errors);
+
     binding(device, path, errors);
     check_node_selection(device, per_device, path, errors);
 }
@@ -74,6 +84,7 @@ fn check_node_selection(device: &Value, per_device: bool, path: &Path<'_>, error
         }
         return;
     }
+
     match node_selection(device, &["allNodes"], path, errors).as_slice() {
         [] => errors.required(path, why),
         [_] => {}
@@ -91,6 +102,7 @@ fn attribute(value: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.too_long(&path, VALUE_MAX);
         }
     }
+
     let given = value.as_object().map_or(0, api_json::Map::len);
     if given != 1 {
         errors.invalid(path, if given == 0 { json!("") } else { value.clone() }, "exactly one value must be specified");
@@ -103,6 +115,7 @@ pub(super) fn counters(set: &Value, field: &str, path: &Path<'_>, errors: &mut E
         "" => errors.required(&path.child(field), ""),
         name => label(name, &path.child(field), errors),
     }
+
     let path = path.child("counters");
     let count = entries(set, "/counters").count();
     match count {

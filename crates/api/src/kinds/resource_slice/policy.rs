@@ -14,15 +14,18 @@ const VALUES_MAX: usize = 10;
 
 /// Validates a capacity. `is_shared` is the device's `allowMultipleAllocations`.
 pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, errors: &mut Errors) {
-    let (path, Some(policy)) = (path.child("requestPolicy"), capacity.get("requestPolicy")) else { return };
+    let Some(policy) = capacity.get("requestPolicy") else { return };
+    let path = path.child("requestPolicy");
     if !is_shared {
         return errors.forbidden(&path, "allowMultipleAllocations must be true");
     }
-    let all = amount(capacity, "value");
+
+    let total = amount(capacity, "value");
     let default_value = amount(policy, "default");
     let values = items(policy, "/validValues");
     let range = policy.get("validRange");
     let required = |field: &str| format!("required when {field} is defined");
+
     match (values.is_empty(), range, default_value) {
         (false, Some(_), _) => {
             let why = r#"exactly one policy can be specified, cannot specify "validValues" and "validRange" at the same time"#;
@@ -31,10 +34,10 @@ pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, error
         (false, None, None) => errors.required(&path.child("default"), required("validValues")),
         (true, Some(_), None) => errors.required(&path.child("default"), required("validRange")),
         (false, None, Some(default_value)) => {
-            choice(values, &default_value, all.as_ref(), &path.child("validValues"), errors)
+            choice(values, &default_value, total.as_ref(), &path.child("validValues"), errors)
         }
         (true, Some(range), Some(default_value)) => {
-            between(range, &default_value, all.as_ref(), &path.child("validRange"), errors)
+            between(range, &default_value, total.as_ref(), &path.child("validRange"), errors)
         }
         (true, None, _) => {}
     }
@@ -44,55 +47,61 @@ fn amount(of: &Value, field: &str) -> Option<Quantity> {
     Quantity::from_json(of.get(field)?).ok()
 }
 
-fn choice(values: &[Value], default_value: &Quantity, all: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
+fn choice(values: &[Value], default_value: &Quantity, total: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
     let known: Vec<Quantity> =
         bounded(values, VALUES_MAX, path, errors).iter().filter_map(|value| Quantity::from_json(value).ok()).collect();
+
     for (index, value) in known.iter().enumerate() {
         let path = path.index(index);
         if index > 0 && known[index - 1] > *value {
             errors.invalid(&path, value.to_string(), "values must be sorted in ascending order");
         }
-        if let Some(all) = all.filter(|all| value > *all) {
-            errors.invalid(&path, value.to_string(), format!("option is larger than capacity value: {all}"));
+        if let Some(total) = total.filter(|total| value > *total) {
+            errors.invalid(&path, value.to_string(), format!("option is larger than capacity value: {total}"));
         }
         if known[..index].contains(value) {
             errors.duplicate(&path, value.to_string());
         }
     }
+
     if !known.contains(default_value) {
         errors.invalid(path, default_value.to_string(), "default value is not valid according to the requestPolicy");
     }
 }
 
-fn between(range: &Value, default_value: &Quantity, all: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
+fn between(range: &Value, default_value: &Quantity, total: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
     let [min, max, step] = ["min", "max", "step"].map(|field| amount(range, field));
     let Some(min) = min else { return errors.required(&path.child("min"), "required when validRange is defined") };
-    let mut compare = |field: &str, is_wrong: bool, value: &Quantity, why: String| {
+    let mut report_if = |field: &str, is_wrong: bool, value: &Quantity, why: String| {
         if is_wrong {
             errors.invalid(&path.child(field), value.to_string(), why);
         }
     };
-    if let Some(all) = all {
-        compare("min", min > *all, &min, format!("min is larger than capacity value: {all}"));
+
+    if let Some(total) = total {
+        report_if("min", min > *total, &min, format!("min is larger than capacity value: {total}"));
     }
-    compare("default", *default_value < min, default_value, format!("default is less than min: {min}"));
+    report_if("default", *default_value < min, default_value, format!("default is less than min: {min}"));
+
     if let Some(max) = &max {
-        compare("max", min > *max, &min, format!("min is larger than max: {max}"));
-        if let Some(all) = all {
-            compare("max", max > all, max, format!("max is larger than capacity value: {all}"));
+        report_if("max", min > *max, &min, format!("min is larger than max: {max}"));
+        if let Some(total) = total {
+            report_if("max", max > total, max, format!("max is larger than capacity value: {total}"));
         }
-        compare("default", default_value > max, default_value, format!("default is more than max: {max}"));
+        report_if("default", default_value > max, default_value, format!("default is more than max: {max}"));
     }
+
     let Some(step) = step else { return };
     if step.nanos() <= 0 {
-        return compare("step", true, &step, "must be greater than zero".to_owned());
+        return report_if("step", true, &step, "must be greater than zero".to_owned());
     }
-    if let Some(all) = all {
+
+    if let Some(total) = total {
         let added = min.plus(&step);
-        compare("step", added > *all, &step, format!("one step {added} is larger than capacity value: {all}"));
+        report_if("step", added > *total, &step, format!("one step {added} is larger than capacity value: {total}"));
     }
     for value in [Some(default_value), max.as_ref()].into_iter().flatten() {
         let is_between = (value.nanos() - min.nanos()) % step.nanos() != 0;
-        compare("step", is_between, value, format!("value is not a multiple of a given step ({step}) from ({min})"));
+        report_if("step", is_between, value, format!("value is not a multiple of a given step ({step}) from ({min})"));
     }
 }

@@ -17,27 +17,34 @@ pub(super) fn default(service: &mut Value) {
     for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
         port_defaults(port);
     }
+
     let external = is_external(service);
-    let of = service_type(service).to_owned();
+    let type_name = service_type(service).to_owned();
     let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return };
+
     if external {
         set_default(spec, "externalTrafficPolicy", "Cluster");
     }
-    if matches!(of.as_str(), "ClusterIP" | "NodePort" | "LoadBalancer") {
+
+    if matches!(type_name.as_str(), "ClusterIP" | "NodePort" | "LoadBalancer") {
         spec.entry("internalTrafficPolicy").or_insert_with(|| "Cluster".into());
     }
+
     // An invalid value is left for validation to reject.
-    if of == "ExternalName" && spec.get("internalTrafficPolicy").is_some_and(|is| is == "Cluster" || is == "Local") {
+    if type_name == "ExternalName"
+        && spec.get("internalTrafficPolicy").is_some_and(|policy| policy == "Cluster" || policy == "Local")
+    {
         spec.remove("internalTrafficPolicy");
     }
-    if of == "LoadBalancer" {
+
+    if type_name == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", true);
         ingress_modes(service);
     }
 }
 
 fn set_default(fields: &mut Map, name: &str, value: impl Into<Value>) {
-    if fields.get(name).is_none_or(|there| there.is_null() || there == "") {
+    if fields.get(name).is_none_or(|existing| existing.is_null() || existing == "") {
         fields.insert(name, value.into());
     }
 }
@@ -61,6 +68,7 @@ fn port_defaults(port: &mut Value) {
     let number = port.get("port").cloned();
     let Some(port) = port.as_object_mut() else { return };
     set_default(port, "protocol", "TCP");
+
     let target = port.get("targetPort");
     let unset = target.is_none_or(|target| target.is_null() || *target == 0 || target == "");
     if let Some(number) = number.filter(|_| unset) {

@@ -40,7 +40,9 @@ pub fn check(service: &Value, errors: &mut Errors) {
     if !needs_cluster_ip(service) {
         return;
     }
+
     check_single(service, errors);
+
     let path = SPEC.child("ipFamilies");
     let all = families(service);
     let mut seen = HashSet::new();
@@ -52,10 +54,12 @@ pub fn check(service: &Value, errors: &mut Errors) {
             errors.duplicate(&path.index(index), *family);
         }
     }
+
     let policy = policy(service);
     if service["spec"]["ipFamilyPolicy"].is_string() && !POLICIES.contains(&policy) {
         errors.not_supported(&SPEC.child("ipFamilyPolicy"), policy, POLICIES);
     }
+
     check_addresses(service, errors);
 }
 
@@ -78,6 +82,7 @@ fn check_single(service: &Value, errors: &mut Errors) {
 fn check_addresses(service: &Value, errors: &mut Errors) {
     let path = SPEC.child("clusterIPs");
     let all = cluster_ips(service);
+
     let mut valid = true;
     for (index, ip) in all.iter().enumerate() {
         if index == 0 && *ip == HEADLESS {
@@ -90,16 +95,19 @@ fn check_addresses(service: &Value, errors: &mut Errors) {
             errors.invalid(&path.index(index), *ip, why);
         }
     }
+
     if all.len() > MAX {
         errors.invalid(&path, list(&all), "may only hold up to 2 values");
     }
     if !valid {
         return;
     }
-    let single = all.iter().all(|ip| family_of(ip) == family_of(all[0]));
-    if all.len() > 1 && (single || all.len() > MAX) {
+
+    let is_single_family = all.iter().all(|ip| family_of(ip) == family_of(all[0]));
+    if all.len() > 1 && (is_single_family || all.len() > MAX) {
         errors.invalid(&path, list(&all), "may specify no more than one IP for each IP family");
     }
+
     if !is_headless(service) {
         for (index, (ip, family)) in all.iter().zip(families(service)).enumerate() {
             if FAMILIES.contains(&family) && family_of(ip) != family {
@@ -115,19 +123,24 @@ pub fn choose(new: &mut Value, old: Option<&Value>, configured: &[&'static str],
     if !needs_cluster_ip(new) || old.is_some_and(|old| is_settled(new, old)) {
         return;
     }
+
     if policy(new).is_empty() {
-        let chosen = old.map(policy).filter(|policy| !policy.is_empty()).unwrap_or(match is_unconstrained(new) {
-            true => "RequireDualStack",
-            false => "SingleStack",
+        let chosen = old.map(policy).filter(|policy| !policy.is_empty()).unwrap_or(if is_unconstrained(new) {
+            "RequireDualStack"
+        } else {
+            "SingleStack"
         });
         let chosen = chosen.to_owned();
         new["spec"]["ipFamilyPolicy"] = chosen.into();
     }
+
     if let Some(old) = old {
         shrink(new, old, errors);
     }
+
     check_policy(new, errors);
     infer(new, configured, errors);
+
     if errors.is_empty() && !is_unconstrained(new) {
         check_configured(new, configured, errors);
     }
@@ -156,6 +169,7 @@ fn shrink(new: &mut Value, old: &Value, errors: &mut Errors) {
     let path = SPEC.child("ipFamilyPolicy");
     if policy(new) == "SingleStack" {
         for field in ["clusterIPs", "ipFamilies"] {
+            // Only a list that the client left unchanged is cut. A changed one is validated as it was sent.
             let same = new["spec"].get(field) == old["spec"].get(field);
             if let Some(all) = new["spec"].get_mut(field).and_then(Value::as_array_mut).filter(|_| same) {
                 all.truncate(1);
@@ -163,6 +177,7 @@ fn shrink(new: &mut Value, old: &Value, errors: &mut Errors) {
         }
         return;
     }
+
     let fewer = |of: fn(&Value) -> Vec<&str>| !of(new).is_empty() && of(new).len() < of(old).len();
     if fewer(cluster_ips) {
         errors.invalid(&path, policy(new), "must be 'SingleStack' to release the secondary cluster IP");
@@ -178,6 +193,7 @@ fn check_policy(service: &Value, errors: &mut Errors) {
     if policy(service) != "SingleStack" {
         return;
     }
+
     if cluster_ips(service).len() == 2 {
         errors.invalid(&path, policy(service), format!("{WHY} cluster IPs are specified"));
     }
@@ -188,19 +204,20 @@ fn check_policy(service: &Value, errors: &mut Errors) {
 
 /// Infers missing IP families from the requested cluster IPs.
 fn infer(service: &mut Value, configured: &[&'static str], errors: &mut Errors) {
-    let mut found: Vec<String> = families(service).into_iter().map(str::to_owned).collect();
+    let mut chosen: Vec<String> = families(service).into_iter().map(str::to_owned).collect();
     let all: Vec<String> = cluster_ips(service).into_iter().map(str::to_owned).collect();
-    for (index, ip) in all.iter().enumerate().skip(found.len()).filter(|(_, ip)| *ip != HEADLESS) {
+    for (index, ip) in all.iter().enumerate().skip(chosen.len()).filter(|(_, ip)| *ip != HEADLESS) {
         let family = family_of(ip);
         if configured.contains(&family) {
-            found.push(family.to_owned());
+            chosen.push(family.to_owned());
         } else {
             let why = format!("{family} is not configured on this cluster");
             errors.invalid(&SPEC.child("clusterIPs").index(index), all.clone(), why);
         }
     }
-    if !found.is_empty() {
-        service["spec"]["ipFamilies"] = found.into();
+
+    if !chosen.is_empty() {
+        service["spec"]["ipFamilies"] = chosen.into();
     }
 }
 
@@ -215,16 +232,18 @@ fn check_configured(service: &Value, configured: &[&'static str], errors: &mut E
 }
 
 fn complete(service: &mut Value, configured: &[&'static str]) {
-    let mut found: Vec<&str> = families(service);
-    if found.is_empty() {
-        found.extend(configured.first());
+    let mut chosen: Vec<&str> = families(service);
+    if chosen.is_empty() {
+        chosen.extend(configured.first());
     }
+
     let both = is_unconstrained(service) || configured.len() == 2;
-    if both && policy(service) != "SingleStack" && found.len() == 1 {
-        found.extend(FAMILIES.iter().find(|family| **family != found[0]));
+    if both && policy(service) != "SingleStack" && chosen.len() == 1 {
+        chosen.extend(FAMILIES.iter().find(|family| **family != chosen[0]));
     }
-    let found = list(&found);
-    service["spec"]["ipFamilies"] = found;
+
+    let chosen = list(&chosen);
+    service["spec"]["ipFamilies"] = chosen;
 }
 
 /// Validates an update. The primary IP and family are immutable; the secondary ones can be added or removed as the
@@ -233,6 +252,7 @@ pub fn check_change(new: &Value, old: &Value, errors: &mut Errors) {
     if !needs_cluster_ip(new) || !needs_cluster_ip(old) {
         return;
     }
+
     if !(is_headless(new) && is_headless(old)) {
         check_list_update(
             "clusterIPs",
@@ -259,20 +279,24 @@ fn check_list_update(
     errors: &mut Errors,
 ) {
     let path = SPEC.child(field);
-    let is = of(new);
-    let was = of(old);
+    let after = of(new);
+    let before = of(old);
+
     // An absent `ipFamilies` is filled in later.
-    if was.is_empty() || (is.is_empty() && field == "ipFamilies") {
+    if before.is_empty() || (after.is_empty() && field == "ipFamilies") {
         return;
     }
-    if is.is_empty() {
-        return errors.invalid(&path.index(0), list(&is), unset);
+    if after.is_empty() {
+        return errors.invalid(&path.index(0), list(&after), unset);
     }
-    let retained = if is.len() == was.len() { was.len() } else { 1 };
-    for index in (0..retained).filter(|index| is[*index] != was[*index]) {
-        errors.invalid(&path.index(index), list(&is), "may not change once set");
+
+    // If the length changes, a secondary value is added or removed, and only the primary one is compared.
+    let retained = if after.len() == before.len() { before.len() } else { 1 };
+    for index in (0..retained).filter(|index| after[*index] != before[*index]) {
+        errors.invalid(&path.index(index), list(&after), "may not change once set");
     }
-    if is.len() < was.len() && policy(new) != "SingleStack" {
+
+    if after.len() < before.len() && policy(new) != "SingleStack" {
         let why = format!("must be set to 'SingleStack' when releasing the secondary {what}");
         errors.invalid(&SPEC.child("ipFamilyPolicy"), new["spec"]["ipFamilyPolicy"].clone(), why);
     }

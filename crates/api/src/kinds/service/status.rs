@@ -17,6 +17,7 @@ pub(super) fn validate(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let points = items(new, "/status/loadBalancer/ingress");
     let path = path.child("loadBalancer");
     let path = path.child("ingress");
+
     if service_type(new) != "LoadBalancer" && !points.is_empty() {
         return errors.forbidden(&path, "may only be used when `spec.type` is 'LoadBalancer'");
     }
@@ -28,9 +29,12 @@ pub(super) fn validate(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
 fn check(point: &Value, path: &Path<'_>, errors: &mut Errors) {
     let ip = text(point, "/ip");
     let hostname = text(point, "/hostname");
-    if let (false, Err(why)) = (ip.is_empty(), address::ip(ip)) {
+    if !ip.is_empty()
+        && let Err(why) = address::ip(ip)
+    {
         errors.invalid(&path.child("ip"), ip, why);
     }
+
     let mode = path.child("ipMode");
     match text(point, "/ipMode") {
         "" if ip.is_empty() => {}
@@ -39,11 +43,14 @@ fn check(point: &Value, path: &Path<'_>, errors: &mut Errors) {
         known if MODES.contains(&known) => {}
         other => errors.not_supported(&mode, other, MODES),
     }
+
     if hostname.is_empty() {
         return;
     }
     let path = path.child("hostname");
-    names::dns1123_subdomain(hostname).into_iter().for_each(|message| errors.invalid(&path, hostname, message));
+    for message in names::dns1123_subdomain(hostname) {
+        errors.invalid(&path, hostname, message);
+    }
     if hostname.parse::<IpAddr>().is_ok() {
         errors.invalid(&path, hostname, "must be a DNS name, not an IP address");
     }

@@ -13,6 +13,7 @@ fn service(spec: Value) -> Value {
 fn defaulted(spec: Value) -> Value {
     let mut object = service(spec);
     (SERVICE.hooks.default)(&mut object);
+
     let once = object.clone();
     (SERVICE.hooks.default)(&mut object);
     assert_eq!(object, once, "defaults are idempotent");
@@ -35,6 +36,7 @@ fn updated(old: Value, new: Value) -> (Value, Vec<String>) {
     let old = defaulted(old);
     let mut new = defaulted(new);
     (SERVICE.hooks.prepare_update)(&mut new, &old);
+
     let mut errors = Errors::new();
     (SERVICE.hooks.validate)(&new, &mut errors);
     (SERVICE.hooks.validate_update)(&new, &old, &mut errors);
@@ -56,6 +58,7 @@ fn applies_defaults() {
         ],
     });
     assert_eq!(object["spec"], expect);
+
     let object = defaulted(json!({ "type": "LoadBalancer", "sessionAffinity": "ClientIP", "ports": port(80) }));
     let spec = &object["spec"];
     assert_eq!(spec["externalTrafficPolicy"], "Cluster");
@@ -160,6 +163,7 @@ fn choose(spec: Value, configured: &[&'static str], expect: Result<&[&str], &str
 fn ip_families_default_from_cluster_config() {
     const FOUR: &[&str] = &["IPv4"];
     const BOTH: &[&str] = &["IPv4", "IPv6"];
+
     choose(json!({ "ports": port(1) }), FOUR, Ok(FOUR));
     choose(json!({ "ports": port(1) }), BOTH, Ok(FOUR));
     choose(json!({ "ports": port(1), "ipFamilyPolicy": "PreferDualStack" }), FOUR, Ok(FOUR));
@@ -186,21 +190,25 @@ fn update_keeps_allocated_values() {
         "type": "NodePort", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"], "ipFamilies": ["IPv4"],
         "ipFamilyPolicy": "SingleStack", "ports": [{ "name": "p", "port": 80, "nodePort": 30001 }],
     });
+
     let (new, errors) = updated(given.clone(), json!({ "type": "NodePort", "ports": [{ "name": "p", "port": 81 }] }));
     assert_eq!(errors, [""; 0]);
     assert_eq!(new["spec"]["clusterIPs"], json!(["10.0.0.1"]));
     assert_eq!(new["spec"]["ports"][0]["nodePort"], 30001);
+
     let mut plain = given.clone();
     plain["type"] = json!("ClusterIP");
     let (new, errors) = updated(given.clone(), plain);
     assert_eq!(errors, [""; 0]);
     assert_eq!(new["spec"]["ports"][0].get("nodePort"), None, "a type change releases node ports");
+
     let mut named = given.clone();
     named["type"] = json!("ExternalName");
     named["externalName"] = json!("a.example");
     let (new, errors) = updated(given.clone(), named);
     assert_eq!(errors, ["spec.externalTrafficPolicy"; 0]);
     assert_eq!((new["spec"].get("clusterIP"), new["spec"].get("clusterIPs")), (None, None));
+
     let mut moved = given.clone();
     moved["clusterIP"] = json!("10.0.0.2");
     assert_eq!(
@@ -254,11 +262,14 @@ fn table_matches_kubectl() {
     };
     let spec = json!({ "type": "NodePort", "clusterIPs": ["10.0.0.1"], "selector": { "a": "b", "c": "d" },
         "ports": [{ "port": 80, "nodePort": 30001, "protocol": "TCP" }, { "port": 53, "protocol": "UDP" }] });
+
     let expect = json!(["a", "NodePort", "10.0.0.1", "<none>", "80:30001/TCP,53/UDP", "<unknown>", "a=b,c=d"]);
     assert_eq!(json!(cells(spec, json!({}))), expect);
     assert_eq!(cells(json!({ "type": "LoadBalancer" }), json!({}))[3], "<pending>");
+
     let ingress = json!({ "loadBalancer": { "ingress": [{ "hostname": "h" }, { "ip": "1.2.3.4" }] } });
     assert_eq!(cells(json!({ "type": "LoadBalancer" }), ingress)[3], "1.2.3.4,h");
+
     let external = cells(json!({ "type": "ExternalName", "externalName": "x.example" }), json!({}));
     assert_eq!(external[2..5], ["<none>", "x.example", "<none>"]);
 }

@@ -19,6 +19,7 @@ pub(super) fn prepare_create(service: &mut Value, _: &Ctx) {
     if let Some(fields) = service.as_object_mut() {
         fields.insert("status", json!({ "loadBalancer": {} }));
     }
+
     let single = text(service, "/spec/clusterIP").to_owned();
     if !single.is_empty() && cluster_ips(service).is_empty() {
         set(service, "clusterIPs", Some(json!([single])));
@@ -63,9 +64,11 @@ fn keep_allocated(new: &mut Value, old: &Value) {
             keep(new, old, "clusterIPs");
         }
     }
+
     if needs_node_ports(old) && needs_node_ports(new) {
         keep_node_ports(new, old);
     }
+
     if needs_health_check(old) && needs_health_check(new) && health_check_port(new) == 0 {
         keep(new, old, "healthCheckNodePort");
     }
@@ -77,13 +80,14 @@ fn node_ports(service: &Value) -> BTreeSet<i64> {
 
 /// Restores node ports by port name, unless the update uses them for another port.
 fn keep_node_ports(new: &mut Value, old: &Value) {
-    let named: BTreeSet<i64> = node_ports(new).intersection(&node_ports(old)).copied().collect();
+    let claimed: BTreeSet<i64> = node_ports(new).intersection(&node_ports(old)).copied().collect();
     let known: BTreeMap<&str, i64> =
         ports(old).iter().map(|port| (text(port, "/name"), number(port, "nodePort"))).collect();
+
     let all = new.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
     for port in all.into_iter().flatten().filter(|port| number(port, "nodePort") == 0) {
         let known = known.get(text(port, "/name")).copied().unwrap_or_default();
-        if known != 0 && !named.contains(&known) {
+        if known != 0 && !claimed.contains(&known) {
             port["nodePort"] = known.into();
         }
     }
@@ -93,9 +97,11 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
 fn align_addresses(new: &mut Value, old: &Value) {
     let single = text(new, "/spec/clusterIP").to_owned();
     let former = text(old, "/spec/clusterIP");
+
     if cluster_ips(new).is_empty() && !cluster_ips(old).is_empty() && single == former {
         keep(new, old, "clusterIPs");
     }
+
     if single != former && cluster_ips(new) == cluster_ips(old) {
         set(new, "clusterIPs", (!single.is_empty()).then(|| json!([single])));
     }
@@ -122,20 +128,23 @@ fn drop_unused(new: &mut Value, old: &Value) {
             set(new, "ipFamilyPolicy", None);
         }
     }
+
     if needs_node_ports(old) && !needs_node_ports(new) && node_ports(new).is_subset(&node_ports(old)) {
         drop_node_ports(new);
     }
+
     let drops: [(&str, UsesField); 4] = [
         ("healthCheckNodePort", needs_health_check),
         ("allocateLoadBalancerNodePorts", is_load_balancer),
         ("loadBalancerClass", is_load_balancer),
         ("externalTrafficPolicy", is_external),
     ];
-    for (field, fits) in drops {
-        if fits(old) && !fits(new) && same(new, old, field) {
+    for (field, uses_field) in drops {
+        if uses_field(old) && !uses_field(new) && same(new, old, field) {
             set(new, field, None);
         }
     }
+
     if !is_load_balancer(new) && new.pointer("/status/loadBalancer").is_some() {
         new["status"]["loadBalancer"] = json!({});
     }

@@ -37,11 +37,13 @@ pub(super) fn validate(service: &Value, errors: &mut Errors) {
     check_affinity(service, errors);
     families::check(service, errors);
     check_external_ips(service, errors);
+
     match service_type(service) {
         "" => errors.required(&SPEC.child("type"), ""),
         known if TYPES.contains(&known) => {}
         other => errors.not_supported(&SPEC.child("type"), other, TYPES),
     }
+
     check_node_ports(service, errors);
     check_duplicate_ports(service, errors);
     check_balancer(service, errors);
@@ -51,11 +53,13 @@ pub(super) fn validate(service: &Value, errors: &mut Errors) {
 /// Validates an update.
 pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     families::check_change(new, old, errors);
+
     let class = |service: &Value| service.pointer("/spec/loadBalancerClass").cloned().unwrap_or_default();
-    let balanced = |service: &Value| service_type(service) == "LoadBalancer";
-    if balanced(new) && balanced(old) && class(new) != class(old) {
+    let is_load_balancer = |service: &Value| service_type(service) == "LoadBalancer";
+    if is_load_balancer(new) && is_load_balancer(old) && class(new) != class(old) {
         errors.invalid(&SPEC.child("loadBalancerClass"), class(new), "may not change once set");
     }
+
     if needs_health_check(new) && needs_health_check(old) && health_check_port(new) != health_check_port(old) {
         errors.forbidden(&SPEC.child("healthCheckNodePort"), "field is immutable");
     }
@@ -73,15 +77,15 @@ fn check_topology(service: &Value, errors: &mut Errors) {
 }
 
 fn check_type_fields(service: &Value, errors: &mut Errors) {
-    let of = service_type(service);
-    if ports(service).is_empty() && !is_headless(service) && of != "ExternalName" {
+    let type_name = service_type(service);
+    if ports(service).is_empty() && !is_headless(service) && type_name != "ExternalName" {
         errors.required(&SPEC.child("ports"), "");
     }
     if needs_node_ports(service) && is_headless(service) {
-        let why = format!("may not be set to 'None' for {of} services");
+        let why = format!("may not be set to 'None' for {type_name} services");
         errors.invalid(&SPEC.child("clusterIPs").index(0), "None", why);
     }
-    if of == "ExternalName" {
+    if type_name == "ExternalName" {
         check_external_name(service, errors);
     }
 }
@@ -93,45 +97,55 @@ fn check_external_name(service: &Value, errors: &mut Errors) {
             errors.forbidden(&SPEC.child(field), WHY);
         }
     }
+
     if !text(service, "/spec/ipFamilyPolicy").is_empty() {
         errors.forbidden(&SPEC.child("ipFamilyPolicy"), WHY);
     }
+
     let path = SPEC.child("externalName");
     let name = text(service, "/spec/externalName");
     let name = name.strip_suffix('.').unwrap_or(name);
     if name.is_empty() {
         return errors.required(&path, "");
     }
-    names::dns1123_subdomain(name).into_iter().for_each(|message| errors.invalid(&path, name, message));
+    for message in names::dns1123_subdomain(name) {
+        errors.invalid(&path, name, message);
+    }
 }
 
 fn check_ports(service: &Value, errors: &mut Errors) {
     let path = SPEC.child("ports");
     let all = ports(service);
     let mut seen = BTreeSet::new();
-    for (index, one) in all.iter().enumerate() {
+
+    for (index, service_port) in all.iter().enumerate() {
         let path = path.index(index);
-        let name = text(one, "/name");
+        let name = text(service_port, "/name");
         port::check_name(name, all.len() > 1, !seen.insert(name), &path.child("name"), errors);
-        port::check_number(number(one, "port"), &path.child("port"), errors);
-        port::check_protocol(text(one, "/protocol"), &path.child("protocol"), errors);
-        port::check_number_or_name(one.get("targetPort"), &path.child("targetPort"), errors);
-        port::check_app_protocol(one, &path.child("appProtocol"), errors);
+        port::check_number(number(service_port, "port"), &path.child("port"), errors);
+        port::check_protocol(text(service_port, "/protocol"), &path.child("protocol"), errors);
+        port::check_number_or_name(service_port.get("targetPort"), &path.child("targetPort"), errors);
+        port::check_app_protocol(service_port, &path.child("appProtocol"), errors);
     }
 }
 
 fn check_selector(service: &Value, errors: &mut Errors) {
     let path = SPEC.child("selector");
     for (key, value) in entries(service, "/spec/selector") {
-        names::qualified_name(key).into_iter().for_each(|message| errors.invalid(&path, key, message));
+        for message in names::qualified_name(key) {
+            errors.invalid(&path, key, message);
+        }
         let value = value.as_str().unwrap_or_default();
-        names::label_value(value).into_iter().for_each(|message| errors.invalid(&path.key(key), value, message));
+        for message in names::label_value(value) {
+            errors.invalid(&path.key(key), value, message);
+        }
     }
 }
 
 fn check_affinity(service: &Value, errors: &mut Errors) {
     let path = SPEC.child("sessionAffinityConfig");
     let config = service.pointer("/spec/sessionAffinityConfig").filter(|config| !config.is_null());
+
     match text(service, "/spec/sessionAffinity") {
         "" => errors.required(&SPEC.child("sessionAffinity"), ""),
         "None" if config.is_some() => errors.forbidden(&path, "must not be set when session affinity is None"),
@@ -158,7 +172,9 @@ fn check_external_ips(service: &Value, errors: &mut Errors) {
         match address::ip(ip) {
             Err(why) => errors.invalid(&path.index(index), ip, why),
             Ok(address) => {
-                address::special(address).into_iter().for_each(|why| errors.invalid(&path.index(index), ip, why));
+                if let Some(why) = address::special(address) {
+                    errors.invalid(&path.index(index), ip, why);
+                }
             }
         }
     }
@@ -168,13 +184,15 @@ fn check_node_ports(service: &Value, errors: &mut Errors) {
     let path = SPEC.child("ports");
     let all = ports(service);
     let mut seen = BTreeSet::new();
-    for (index, one) in all.iter().enumerate().filter(|(_, one)| number(one, "nodePort") != 0) {
+    for (index, service_port) in
+        all.iter().enumerate().filter(|(_, service_port)| number(service_port, "nodePort") != 0)
+    {
         if service_type(service) == "ClusterIP" {
             let path = path.index(index);
             errors.forbidden(&path.child("nodePort"), "may not be used when `type` is 'ClusterIP'");
         }
-        if !seen.insert((number(one, "nodePort"), text(one, "/protocol"))) {
-            errors.duplicate(&path.index(index).child("nodePort"), number(one, "nodePort"));
+        if !seen.insert((number(service_port, "nodePort"), text(service_port, "/protocol"))) {
+            errors.duplicate(&path.index(index).child("nodePort"), number(service_port, "nodePort"));
         }
     }
 }
@@ -184,9 +202,10 @@ fn check_duplicate_ports(service: &Value, errors: &mut Errors) {
     let all = ports(service);
     let mut seen = BTreeSet::new();
     let key = |port: &Value| (number(port, "port"), text(port, "/protocol").to_owned());
-    for (index, one) in all.iter().enumerate() {
-        if !seen.insert(key(one)) {
-            let (number, protocol) = key(one);
+    for (index, service_port) in all.iter().enumerate() {
+        if !seen.insert(key(service_port)) {
+            let (number, protocol) = key(service_port);
+            // Upstream shows its Go struct, with only the two fields of the key filled in.
             let shown = json!({
                 "AppProtocol": null, "Name": "", "NodePort": 0, "Port": number, "Protocol": protocol, "TargetPort": 0,
             });
@@ -197,32 +216,40 @@ fn check_duplicate_ports(service: &Value, errors: &mut Errors) {
 
 fn check_balancer(service: &Value, errors: &mut Errors) {
     const WHY: &str = "may only be used when `type` is 'LoadBalancer'";
-    let balanced = service_type(service) == "LoadBalancer";
+    let is_load_balancer = service_type(service) == "LoadBalancer";
     let ranges = items(service, "/spec/loadBalancerSourceRanges");
+    // The capital is upstream's.
     let path = SPEC.child("LoadBalancerSourceRanges");
+
     if !ranges.is_empty() {
-        if !balanced {
+        if !is_load_balancer {
             errors.forbidden(&path, WHY);
         }
         for (index, range) in ranges.iter().filter_map(Value::as_str).map(str::trim).enumerate() {
             check_range(range, &path.index(index), errors);
         }
+    // The annotation counts only if the field is empty.
     } else if let Some(ranges) = meta::annotation(service, RANGES_ANNOTATION) {
         let path = Path::new("metadata");
         let path = path.child("annotations");
         let path = path.key(RANGES_ANNOTATION);
-        if !balanced {
+        if !is_load_balancer {
             errors.forbidden(&path, WHY);
         }
         let ranges = ranges.trim();
-        ranges.split(',').filter(|_| !ranges.is_empty()).for_each(|range| check_range(range.trim(), &path, errors));
+        for range in ranges.split(',').filter(|_| !ranges.is_empty()) {
+            check_range(range.trim(), &path, errors);
+        }
     }
-    if !balanced && service.pointer("/spec/allocateLoadBalancerNodePorts").is_some_and(|value| !value.is_null()) {
+
+    if !is_load_balancer && service.pointer("/spec/allocateLoadBalancerNodePorts").is_some_and(|value| !value.is_null())
+    {
         errors.forbidden(&SPEC.child("allocateLoadBalancerNodePorts"), WHY);
     }
+
     let class = service.pointer("/spec/loadBalancerClass").and_then(Value::as_str);
     match class {
-        Some(class) if balanced => names::qualified_name(class)
+        Some(class) if is_load_balancer => names::qualified_name(class)
             .into_iter()
             .for_each(|message| errors.invalid(&SPEC.child("loadBalancerClass"), class, message)),
         Some(_) => errors.forbidden(&SPEC.child("loadBalancerClass"), WHY),
@@ -254,14 +281,16 @@ fn check_traffic(service: &Value, errors: &mut Errors) {
         (true, known) if POLICIES.contains(&known) => {}
         (true, other) => errors.not_supported(&path, other, POLICIES),
     }
+
     let path = SPEC.child("healthCheckNodePort");
-    let check = health_check_port(service);
-    if check != 0 && !needs_health_check(service) {
+    let health_port = health_check_port(service);
+    if health_port != 0 && !needs_health_check(service) {
         let why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
-        errors.invalid(&path, check, why);
-    } else if check != 0 {
-        port::check_number(check, &path, errors);
+        errors.invalid(&path, health_port, why);
+    } else if health_port != 0 {
+        port::check_number(health_port, &path, errors);
     }
+
     for (field, allowed) in [("internalTrafficPolicy", POLICIES), ("trafficDistribution", DISTRIBUTIONS)] {
         let value = service.get("spec").and_then(|spec| spec.get(field)).and_then(Value::as_str);
         if let Some(value) = value.filter(|value| !allowed.contains(value)) {

@@ -15,9 +15,11 @@ fn applies_defaults() {
     let fields = ["podManagementPolicy", "replicas", "revisionHistoryLimit", "serviceName"];
     assert_eq!(fields.map(|field| spec[field].clone()), [json!("OrderedReady"), json!(1), json!(10), json!("")]);
     assert_eq!(made["status"], json!({ "availableReplicas": 0, "replicas": 0 }));
+
     for strategy in [json!({ "type": "OnDelete" }), json!({ "type": "RollingUpdate" })] {
         assert_eq!(created(KIND, &json!({ "updateStrategy": strategy }))["spec"]["updateStrategy"], strategy);
     }
+
     let claims = created(KIND, &json!({ "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] }));
     let claim = json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": { "name": "data" },
@@ -36,14 +38,17 @@ fn validates_with_upstream_messages() {
     check(KIND, json!({ "selector": {} }), &[empty]);
     let policy = r#"spec.podManagementPolicy: Invalid value: "Any": must be 'OrderedReady' or 'Parallel'"#;
     check(KIND, json!({ "podManagementPolicy": "Any" }), &[policy]);
+
     let below = |field: &str| format!("spec.{field}: Invalid value: -1: must be greater than or equal to 0");
     check(KIND, json!({ "replicas": -1 }), &[&below("replicas")]);
     check(KIND, json!({ "minReadySeconds": -1 }), &[&below("minReadySeconds")]);
     check(KIND, json!({ "ordinals": { "start": -1 } }), &[&below("ordinals.start")]);
+
     let name = "spec.serviceName: Invalid value: \"A.b\": a lowercase RFC 1123 label must consist of lower case \
                 alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  \
                 or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
     check(KIND, json!({ "serviceName": "A.b" }), &[name]);
+
     let mut template = object(&json!({}))["spec"]["template"].clone();
     template["spec"]["restartPolicy"] = "Never".into();
     template["spec"]["activeDeadlineSeconds"] = 5.into();
@@ -70,6 +75,7 @@ fn invalid_max_unavailable_is_ignored_with_a_warning() {
 fn validates_update_strategies() {
     let rolling = |kind: &str, rolling: Value| json!({ "updateStrategy": { "type": kind, "rollingUpdate": rolling } });
     let at = "spec.updateStrategy";
+
     check(KIND, rolling("RollingUpdate", json!({ "partition": 2, "maxUnavailable": "50%" })), &[]);
     let part = format!("{at}.rollingUpdate.partition: Invalid value: -1: must be greater than or equal to 0");
     check(KIND, rolling("RollingUpdate", json!({ "partition": -1 })), &[&part]);
@@ -87,13 +93,16 @@ fn claim_templates_count_as_pod_volumes() {
     template["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": "data", "mountPath": "/data" }]);
     let claim = |spec: Value| json!({ "metadata": { "name": "data" }, "spec": spec });
     let sound = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
+
     check(KIND, json!({ "template": template, "volumeClaimTemplates": [claim(sound)] }), &[]);
     let missing = r#"spec.template.spec.containers[0].volumeMounts[0].name: Not found: "data""#;
     check(KIND, json!({ "template": template }), &[missing]);
+
     let at = "spec.volumeClaimTemplates[0].spec";
     let modes = format!("{at}.accessModes: Required value: at least 1 access mode is required");
     let size = format!("{at}.resources[storage]: Required value");
     check(KIND, json!({ "volumeClaimTemplates": [claim(json!({}))] }), &[&modes, &size]);
+
     let policy = |word: &str| json!({ "persistentVolumeClaimRetentionPolicy": { "whenScaled": word } });
     check(KIND, policy("Delete"), &[]);
     let unknown = "spec.persistentVolumeClaimRetentionPolicy.whenScaled: Unsupported value: \"Keep\": supported values: \
@@ -109,6 +118,7 @@ fn rejects_changes_to_immutable_fields() {
     let check = |field: &str, value: Value, generation, expect: &[&str]| {
         _ = check_update(KIND, &|one| one["spec"][field] = value.clone(), generation, expect);
     };
+
     check("replicas", json!(5), 2, &[]);
     check("replicas", json!(1), 1, &[]);
     check("ordinals", json!({ "start": 3 }), 2, &[]);

@@ -79,6 +79,7 @@ fn validate_claims(object: &Value, errors: &mut Errors) {
             errors.not_supported(&at.child(field), value, RETENTION);
         }
     }
+
     let at = SPEC.child("volumeClaimTemplates");
     for (index, claim) in items(object, "/spec/volumeClaimTemplates").iter().enumerate() {
         let at = at.index(index);
@@ -92,7 +93,9 @@ fn validate_service_name(object: &Value, errors: &mut Errors) {
     let name = text(object, "/spec/serviceName");
     if !name.is_empty() {
         let at = SPEC.child("serviceName");
-        names::dns1123_label(name).into_iter().for_each(|why| errors.invalid(&at, name, why));
+        for why in names::dns1123_label(name) {
+            errors.invalid(&at, name, why);
+        }
     }
 }
 
@@ -105,24 +108,27 @@ fn with_claims(object: &Value) -> Cow<'_, Value> {
     if claims.is_empty() && !REPLACED.into_iter().any(is_set) {
         return Cow::Borrowed(object);
     }
+
     let names: BTreeSet<&str> = claims.iter().map(meta::name).collect();
     let named = |volume: &Value| names.contains(text(volume, "/name"));
-    let own = items(object, "/spec/template/spec/volumes").iter().filter(|volume| !named(volume)).cloned();
+    let declared = items(object, "/spec/template/spec/volumes").iter().filter(|volume| !named(volume)).cloned();
     let claimed = names.iter().map(|name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
-    let volumes: Vec<Value> = own.chain(claimed).collect();
-    let mut whole = object.clone();
-    if let Some(Value::Object(spec)) = whole.pointer_mut("/spec/template/spec") {
+    let volumes: Vec<Value> = declared.chain(claimed).collect();
+
+    let mut completed = object.clone();
+    if let Some(Value::Object(spec)) = completed.pointer_mut("/spec/template/spec") {
         spec.retain(|field, _| !REPLACED.contains(&field.as_str()));
         spec.insert("volumes", volumes.into());
     }
-    Cow::Owned(whole)
+    Cow::Owned(completed)
 }
 
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     const WHY: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
                        'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and \
                        'minReadySeconds' are forbidden";
-    let fixed = |object: &Value| {
+
+    let immutable_part = |object: &Value| {
         let mut spec = object.get("spec").cloned().unwrap_or_default();
         if let Some(fields) = spec.as_object_mut() {
             fields.retain(|field, _| !MUTABLE.contains(&field.as_str()));
@@ -134,7 +140,8 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
         }
         spec
     };
-    if fixed(new) != fixed(old) {
+
+    if immutable_part(new) != immutable_part(old) {
         errors.forbidden(&SPEC, WHY);
     }
 }
@@ -143,6 +150,7 @@ pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     if part != "status" {
         return update(new, old, errors);
     }
+
     const COUNTS: &[&str] = &[
         "replicas",
         "readyReplicas",
@@ -153,6 +161,7 @@ pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
         "collisionCount",
     ];
     const ABOVE: &str = "cannot be greater than status.replicas";
+
     let limits = [
         ("readyReplicas", "replicas", ABOVE),
         ("currentReplicas", "replicas", ABOVE),

@@ -41,6 +41,7 @@ fn validates_provisioner() {
         ],
     );
     check(json!({ "parameters": { "": "a" } }), &[r#"parameters: Invalid value: "": field can not be empty."#]);
+
     let many: api_json::Map = (0..513).map(|number| (number.to_string(), "a".into())).collect();
     check(json!({ "parameters": many }), &["parameters: Too long: may not be more than 512 bytes"]);
     let big = "x".repeat(256 * 1024);
@@ -92,6 +93,7 @@ fn the_newest_default_class_wins() {
     let check = |classes: Vec<Value>, expect: Option<&str>| {
         assert_eq!(default_of(classes).as_ref().map(meta::name), expect);
     };
+
     let early = "2026-01-01T00:00:00Z";
     let late = "2026-01-01T00:00:01Z";
     check(vec![class("a", early, false)], None);
@@ -106,6 +108,7 @@ fn table_and_warnings_match_upstream() {
     let cells: Vec<Value> = KIND.columns.iter().map(|column| (column.cell)(&class, Timestamp::UNIX_EPOCH)).collect();
     let expect = json!(["s (default)", "example.com/p", "Delete", "Immediate", false, "<unknown>"]);
     assert_eq!(Value::from(cells), expect);
+
     let messages =
         r#"allowedTopologies[0].matchLabelExpressions[0]: deprecated since v1.14; use "kubernetes.io/os" instead"#;
     assert_eq!((KIND.hooks.warnings)(&class), [messages]);

@@ -22,14 +22,17 @@ const BINDING_MODES: &[&str] = &["Immediate", "WaitForFirstConsumer"];
 pub(super) fn whole(class: &Value, errors: &mut Errors) {
     provisioner(text(class, "/provisioner"), &Path::new("provisioner"), errors);
     parameters(class, &Path::new("parameters"), errors);
+
     let policy = text(class, "/reclaimPolicy");
     if !policy.is_empty() && !POLICIES.contains(&policy) {
         errors.not_supported(&Path::new("reclaimPolicy"), policy, POLICIES);
     }
+
     let mode = text(class, "/volumeBindingMode");
     if !BINDING_MODES.contains(&mode) {
         errors.not_supported(&Path::new("volumeBindingMode"), mode, BINDING_MODES);
     }
+
     topologies(items(class, "/allowedTopologies"), &Path::new("allowedTopologies"), errors);
 }
 
@@ -46,6 +49,7 @@ pub(in crate::kinds) fn parameters(class: &Value, path: &Path<'_>, errors: &mut 
     if entries(class, "/parameters").count() > PARAMETERS_MAX {
         return errors.too_long(path, PARAMETERS_MAX);
     }
+
     let mut bytes = 0;
     for (key, value) in entries(class, "/parameters") {
         if key.is_empty() {
@@ -53,6 +57,7 @@ pub(in crate::kinds) fn parameters(class: &Value, path: &Path<'_>, errors: &mut 
         }
         bytes += key.len() + value.as_str().map_or(0, str::len);
     }
+
     if bytes > PARAMETER_BYTES_MAX {
         errors.too_long(path, PARAMETER_BYTES_MAX);
     }
@@ -64,10 +69,10 @@ type Term<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 /// Checks that topology terms are unique and not empty.
 fn topologies(terms: &[Value], path: &Path<'_>, errors: &mut Errors) {
     let mut seen = BTreeSet::new();
-    for (index, one) in terms.iter().enumerate() {
+    for (index, entry) in terms.iter().enumerate() {
         let path = path.index(index);
         let path = path.child("matchLabelExpressions");
-        let term = term(one, &path, errors);
+        let term = term(entry, &path, errors);
         // Upstream reports an empty term as a duplicate.
         if term.is_empty() || !seen.insert(term) {
             errors.duplicate(&path, "");
@@ -77,15 +82,18 @@ fn topologies(terms: &[Value], path: &Path<'_>, errors: &mut Errors) {
 
 fn term<'a>(term: &'a Value, path: &Path<'_>, errors: &mut Errors) -> Term<'a> {
     let mut labels = Term::new();
-    for (index, one) in items(term, "/matchLabelExpressions").iter().enumerate() {
+    for (index, entry) in items(term, "/matchLabelExpressions").iter().enumerate() {
         let path = path.index(index);
-        let key = text(one, "/key");
-        let values = values(one, &path.child("values"), errors);
-        names::qualified_name(key).into_iter().for_each(|why| errors.invalid(&path.child("key"), key, why));
+        let key = text(entry, "/key");
+        let values = values(entry, &path.child("values"), errors);
+        for why in names::qualified_name(key) {
+            errors.invalid(&path.child("key"), key, why);
+        }
         if labels.insert(key, values).is_some() {
             errors.duplicate(&path.child("key"), key);
         }
     }
+
     labels
 }
 
@@ -95,6 +103,7 @@ fn values<'a>(requirement: &'a Value, path: &Path<'_>, errors: &mut Errors) -> B
     if values.is_empty() {
         errors.required(path, "");
     }
+
     for (index, value) in values.iter().filter_map(Value::as_str).enumerate() {
         if !seen.insert(value) {
             errors.duplicate(&path.index(index), value);
@@ -111,6 +120,7 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
             errors.forbidden(&Path::new(field), format!("updates to {field} are forbidden."));
         }
     }
+
     let mode = |class: &Value| text(class, "/volumeBindingMode").to_owned();
     if mode(new) != mode(old) {
         errors.invalid(&Path::new("volumeBindingMode"), mode(new), "field is immutable");

@@ -38,6 +38,7 @@ fn url(address: &str, path: &Path<'_>, errors: &mut Errors) {
     if scheme != "https" {
         errors.invalid(path, scheme, format!("'https' is the only allowed URL scheme; {FORM}"));
     }
+
     let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let authority = rest.split('/').next().unwrap_or_default();
@@ -45,6 +46,7 @@ fn url(address: &str, path: &Path<'_>, errors: &mut Errors) {
     if host.is_empty() {
         errors.invalid(path, host, format!("host must be specified; {FORM}"));
     }
+
     let unwanted = [(user, "user information is"), (fragment, "fragments are"), (query, "query parameters are")];
     for (given, what) in unwanted.iter().filter(|(given, _)| !given.is_empty()) {
         errors.invalid(path, *given, format!("{what} not permitted in the URL"));
@@ -57,19 +59,23 @@ fn service(service: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.required(&path.child(field), "");
         }
     }
+
     let port = service.get("port").and_then(Value::as_i64).unwrap_or(443);
     if !(1..=65535).contains(&port) {
         let why = "port is not valid: must be between 1 and 65535, inclusive";
         errors.invalid(&path.child("port"), port, why);
     }
+
     let given = text(service, "/path");
     let path = path.child("path");
     if ["", "/"].contains(&given) {
         return;
     }
+
     if !given.starts_with('/') {
         errors.invalid(&path, given, "must start with a '/'");
     }
+
     let steps = given.trim_start_matches(|letter| letter != '/');
     let steps = steps.strip_prefix('/').unwrap_or_default();
     for (index, step) in steps.strip_suffix('/').unwrap_or(steps).split('/').enumerate() {
@@ -92,18 +98,21 @@ pub(crate) fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
         if given.is_empty() {
             errors.required(&path, "");
         }
-        if given.len() > 1 && !what.is_empty() && given.iter().any(|one| one == "*") {
+        if given.len() > 1 && !what.is_empty() && given.iter().any(|value| value == "*") {
             errors.invalid(&path, Value::from(given), format!("if '*' is present, must not specify other {what}"));
         }
-        for (index, one) in given.iter().filter_map(Value::as_str).enumerate() {
-            if field == "operations" && !OPERATIONS.contains(&one) {
-                errors.not_supported(&path.index(index), one, OPERATIONS);
-            } else if one.is_empty() && field != "apiGroups" {
+
+        for (index, value) in given.iter().filter_map(Value::as_str).enumerate() {
+            if field == "operations" && !OPERATIONS.contains(&value) {
+                errors.not_supported(&path.index(index), value, OPERATIONS);
+            } else if value.is_empty() && field != "apiGroups" {
                 errors.required(&path.index(index), "");
             }
         }
     }
+
     resources(items(rule, "/resources"), &path.child("resources"), errors);
+
     let scope = text(rule, "/scope");
     if !["*", "Cluster", "Namespaced"].contains(&scope) {
         errors.not_supported(&path.child("scope"), scope, &["*", "Cluster", "Namespaced"]);
@@ -112,20 +121,31 @@ pub(crate) fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 /// Rejects resources that a wildcard in the same list already covers.
 fn resources(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
-    let mut parts_of = BTreeSet::new();
-    let mut part_of_all = BTreeSet::new();
+    let mut wildcard_resources = BTreeSet::new();
+    let mut wildcard_subresources = BTreeSet::new();
     let names: Vec<&str> = all.iter().filter_map(Value::as_str).collect();
+    // As upstream, a wildcard covers only the entries after it.
     for (index, name) in names.iter().enumerate().filter(|(_, name)| **name != "*/*") {
-        let Some((resource, part)) = name.split_once('/') else { continue };
-        if parts_of.contains(resource) {
+        let Some((resource, subresource)) = name.split_once('/') else { continue };
+        if wildcard_resources.contains(resource) {
             errors.invalid(&path.index(index), *name, format!("if '{resource}/*' is present, must not specify {name}"));
         }
-        if part_of_all.contains(part) {
-            errors.invalid(&path.index(index), *name, format!("if '*/{part}' is present, must not specify {name}"));
+        if wildcard_subresources.contains(subresource) {
+            errors.invalid(
+                &path.index(index),
+                *name,
+                format!("if '*/{subresource}' is present, must not specify {name}"),
+            );
         }
-        _ = part == "*" && parts_of.insert(resource);
-        _ = resource == "*" && part_of_all.insert(part);
+
+        if subresource == "*" {
+            wildcard_resources.insert(resource);
+        }
+        if resource == "*" {
+            wildcard_subresources.insert(subresource);
+        }
     }
+
     if names.len() > 1 && names.contains(&"*/*") {
         errors.invalid(path, Value::from(all), "if '*/*' is present, must not specify other resources");
     }

@@ -62,6 +62,7 @@ mod tests {
     fn rounds_percentages_up_or_down() {
         let check =
             |value: Value, total, up, down| assert_eq!((of(&value, total, true), of(&value, total, false)), (up, down));
+
         check(json!("25%"), 10, 3, 2);
         check(json!("25%"), 4, 1, 1);
         check(json!("25%"), 1, 1, 0);

@@ -44,25 +44,30 @@ pub(crate) const fn subresource(prepare_update: fn(&mut Value, &Value)) -> Subre
 #[must_use]
 pub fn of(kind: &Kind, object: &Value) -> Value {
     let paths = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
-    let (spec, status) = paths.map_or(("/spec/replicas", "/status/replicas"), |own| (&own.spec, &own.status));
+    let (spec, status) = paths.map_or(("/spec/replicas", "/status/replicas"), |paths| (&paths.spec, &paths.status));
+
     let mut scale = json!({
         "kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": {},
         "spec": {}, "status": { "replicas": super::count(object, status) },
     });
+
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         meta::set_text(&mut scale, field, meta::text(object, field));
     }
+
     let desired = super::count(object, spec);
     if desired != 0 {
         scale["spec"]["replicas"] = desired.into();
     }
+
     let selector = match paths {
-        Some(own) => own.selector.as_ref().map_or("", |at| text(object, at)).to_owned(),
+        Some(paths) => paths.selector.as_ref().map_or("", |at| text(object, at)).to_owned(),
         None => super::selector(object).to_string(),
     };
     if !selector.is_empty() {
         scale["status"]["selector"] = selector.into();
     }
+
     scale
 }
 
@@ -73,15 +78,17 @@ pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
             meta::set_text(object, field, meta::text(scale, field));
         }
     }
+
     let paths = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
-    let (parent, field) = paths.and_then(|own| own.spec.rsplit_once('/')).unwrap_or(("/spec", "replicas"));
-    let mut inside = Some(&mut *object);
+    let (parent, field) = paths.and_then(|paths| paths.spec.rsplit_once('/')).unwrap_or(("/spec", "replicas"));
+    let mut container = Some(&mut *object);
     for name in parent.split('/').skip(1) {
-        inside = inside
+        container = container
             .and_then(|object| object.as_object_mut())
             .map(|fields| fields.entry(name).or_insert_with(|| json!({})));
     }
-    if let Some(fields) = inside.and_then(Value::as_object_mut) {
+
+    if let Some(fields) = container.and_then(Value::as_object_mut) {
         fields.insert(field, super::count(scale, "/spec/replicas").into());
     }
 }
@@ -91,6 +98,7 @@ pub(crate) fn validate_paths(object: &Value, paths: &ScalePaths, errors: &mut Er
     let mut reject = |pointer: &str, value: &Value, why: &str| {
         errors.invalid(&Path::new(&pointer.replace('/', ".")), value.clone(), why);
     };
+
     for pointer in [&paths.spec, &paths.status] {
         let Some(replicas) = object.pointer(pointer) else { continue };
         match replicas.as_i64() {
@@ -101,6 +109,7 @@ pub(crate) fn validate_paths(object: &Value, paths: &ScalePaths, errors: &mut Er
             _ => reject(pointer, replicas, "should be a non-negative integer"),
         }
     }
+
     if let Some(pointer) = &paths.selector
         && let Some(selector) = object.pointer(pointer).filter(|selector| !selector.is_string())
     {

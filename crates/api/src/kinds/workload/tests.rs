@@ -58,8 +58,10 @@ fn applies_deployment_defaults() {
     assert_eq!(spec["strategy"], strategy);
     let numbers = ["replicas", "revisionHistoryLimit", "progressDeadlineSeconds"].map(|field| spec[field].clone());
     assert_eq!(numbers, [json!(1), json!(10), json!(600)]);
+
     let recreate = created(&DEPLOYMENT, &json!({ "strategy": { "type": "Recreate" } }));
     assert_eq!(recreate["spec"]["strategy"], json!({ "type": "Recreate" }));
+
     let given = json!({ "rollingUpdate": { "maxSurge": 1 } });
     let filled = json!({ "type": ROLLING, "rollingUpdate": { "maxSurge": 1, "maxUnavailable": "25%" } });
     assert_eq!(created(&DEPLOYMENT, &json!({ "strategy": given }))["spec"]["strategy"], filled);
@@ -99,12 +101,14 @@ fn replication_controller_selects_by_label_map() {
     );
     assert_eq!((&made["spec"]["replicas"], &made["status"]), (&json!(1), &json!({ "replicas": 0 })));
     assert_eq!(scale::of(rc, &made)["status"]["selector"], "app=x");
+
     check(rc, json!({ "selector": { "app": "x" } }), &[]);
     let why =
         "spec.template.metadata.labels: Invalid value: {\"app\":\"x\"}: `selector` does not match template `labels`";
     check(rc, json!({ "selector": { "app": "y" } }), &[why]);
     let missing = ["spec.selector: Required value", "spec.template: Required value"];
     check(rc, json!({ "selector": null, "template": null }), &missing);
+
     let mut template = object(&json!({}))["spec"]["template"].clone();
     template["spec"]["activeDeadlineSeconds"] = 5.into();
     let why = "spec.template.spec.activeDeadlineSeconds: Forbidden: activeDeadlineSeconds in ReplicationController is not Supported";
@@ -115,6 +119,7 @@ fn replication_controller_selects_by_label_map() {
 fn validates_strategies() {
     let rolling = |surge: Value, unavailable: Value| json!({ "strategy": { "type": ROLLING, "rollingUpdate": { "maxSurge": surge, "maxUnavailable": unavailable } } });
     let at = "spec.strategy.rollingUpdate";
+
     let both = format!("{at}.maxUnavailable: Invalid value: 0: may not be 0 when `maxSurge` is 0");
     check(&DEPLOYMENT, rolling(json!(0), json!(0)), &[&both]);
     let both = format!("{at}.maxUnavailable: Invalid value: \"0%\": may not be 0 when `maxSurge` is 0");
@@ -126,11 +131,13 @@ fn validates_strategies() {
          '%' (e.g. '1%',  or '93%', regex used for validation is '[0-9]+%')"
     );
     check(&DEPLOYMENT, rolling(json!("many"), json!(1)), &[&no_share]);
+
     let recreate = json!({ "strategy": { "type": "Recreate", "rollingUpdate": { "maxSurge": 1 } } });
     let why = format!("{at}: Forbidden: may not be specified when strategy `type` is 'Recreate'");
     check(&DEPLOYMENT, recreate, &[&why]);
     let unknown = r#"spec.strategy: Unsupported value: {"type":"Blue"}: supported values: "Recreate", "RollingUpdate""#;
     check(&DEPLOYMENT, json!({ "strategy": { "type": "Blue" } }), &[unknown]);
+
     let late = "spec.progressDeadlineSeconds: Invalid value: 5: must be greater than minReadySeconds";
     check(&DEPLOYMENT, json!({ "progressDeadlineSeconds": 5, "minReadySeconds": 5 }), &[late]);
 }
@@ -207,6 +214,7 @@ fn scale_is_a_view_of_the_object() {
     meta::set_namespace(&mut object, "n");
     meta::set_resource_version(&mut object, "7");
     object["status"] = json!({ "replicas": 2 });
+
     let view = scale::of(&DEPLOYMENT, &object);
     let expect = json!({
         "kind": "Scale", "apiVersion": "autoscaling/v1",
@@ -214,8 +222,10 @@ fn scale_is_a_view_of_the_object() {
         "spec": { "replicas": 3 }, "status": { "replicas": 2, "selector": "app=x" },
     });
     assert_eq!(view, expect);
+
     scale::apply(&DEPLOYMENT, &mut object, &json!({ "metadata": { "resourceVersion": "6" }, "spec": {} }));
     assert_eq!((&object["spec"]["replicas"], meta::resource_version(&object)), (&json!(0), "6"));
+
     let mut errors = Errors::new();
     scale::validate(&json!({ "spec": { "replicas": -1 } }), &mut errors);
     assert_eq!(errors.to_string(), "spec.replicas: Invalid value: -1: must be greater than or equal to 0");

@@ -38,6 +38,7 @@ fn terminal_state_is_irreversible() {
             "status.conditions: Invalid value: cannot disable the SuccessCriteriaMet=True condition",
         ],
     );
+
     let failed = json!({ "startTime": AT, "active": 1, "uncountedTerminatedPods": { "failed": ["a"] }, "conditions": conditions(&["FailureTarget", "Failed"]) });
     check(
         json!({}),
@@ -99,6 +100,7 @@ fn rejects_duplicate_pods_and_indexes() {
             r#"status.uncountedTerminatedPods.failed[1]: Duplicate value: "a""#,
         ],
     );
+
     let spec = || json!({ "completionMode": "Indexed", "completions": 5, "backoffLimitPerIndex": 1 });
     check(
         spec(),

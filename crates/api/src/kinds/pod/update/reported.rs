@@ -30,14 +30,17 @@ pub(super) fn check(pod: &Value, errors: &mut Errors) {
     for (index, condition) in items(pod, "/status/conditions").iter().enumerate() {
         generation(condition, &STATUS.child("conditions").index(index), errors);
     }
+
     claims(pod, errors);
     extended_resources(pod, errors);
+
     for (list, containers) in LISTS {
         let containers = containers.map(|name| indexed(items(&pod["spec"][name], ""), "/name"));
         for (index, status) in items(&pod["status"][list], "").iter().enumerate() {
             let path = STATUS.child(list);
             let path = path.index(index);
             user(pod, &status["user"]["linux"], &path.child("user").child("linux"), errors);
+
             let resources = items(status, "/allocatedResourcesStatus");
             let path = path.child("allocatedResourcesStatus");
             match &containers {
@@ -59,6 +62,7 @@ fn claims(pod: &Value, errors: &mut Errors) {
     let declared = texts(items(pod, "/spec/resourceClaims"), "/name");
     let mut seen = BTreeSet::new();
     let list = STATUS.child("resourceClaimStatuses");
+
     for (index, status) in items(pod, "/status/resourceClaimStatuses").iter().enumerate() {
         let name = text(status, "/name");
         let path = list.index(index);
@@ -80,12 +84,14 @@ fn extended_resources(pod: &Value, errors: &mut Errors) {
                               spec.initContainers.resources.requests or spec.containers.resources.requests";
     const FIELDS: [&str; 3] = ["containerName", "resourceName", "requestName"];
     let Some(status) = pod["status"].get("extendedResourceClaimStatus") else { return };
+
     let path = STATUS.child("extendedResourceClaimStatus");
     let mappings = items(status, "/requestMappings");
     let list = path.child("requestMappings");
     if mappings.is_empty() {
         errors.required(&list, "at least one request mapping is required");
     }
+
     let mut containers = indexed(items(pod, "/spec/initContainers"), "/name");
     containers.extend(indexed(items(pod, "/spec/containers"), "/name"));
     let mut seen = BTreeSet::new();
@@ -98,11 +104,15 @@ fn extended_resources(pod: &Value, errors: &mut Errors) {
             Some(spec) if !requests(spec, resource) => errors.invalid(&at.child("resourceName"), resource, NO_REQUEST),
             Some(_) => {}
         }
+
         label(request, &path.child("requestName"), errors);
         if !seen.insert(values) {
-            FIELDS.into_iter().zip(values).for_each(|(field, value)| errors.duplicate(&at.child(field), value));
+            for (field, value) in FIELDS.into_iter().zip(values) {
+                errors.duplicate(&at.child(field), value);
+            }
         }
     }
+
     match text(status, "/resourceClaimName") {
         "" => errors.required(&path.child("resourceClaimName"), ""),
         name => subdomain(name, &path.child("resourceClaimName"), errors),
@@ -117,7 +127,10 @@ fn user(pod: &Value, linux: &Value, path: &Path<'_>, errors: &mut Errors) {
     if linux.is_object() && text(pod, "/spec/os/name") == "windows" {
         return errors.forbidden(path, "cannot be set for a windows pod");
     }
-    ["uid", "gid"].into_iter().for_each(|field| id(linux.get(field), &path.child(field), errors));
+
+    for field in ["uid", "gid"] {
+        id(linux.get(field), &path.child(field), errors);
+    }
     for (index, group) in items(&linux["supplementalGroups"], "").iter().enumerate() {
         id(Some(group), &path.child("supplementalGroups").index(index), errors);
     }
@@ -128,7 +141,8 @@ fn devices(resources: &[Value], container: Option<&Value>, path: &Path<'_>, erro
     const NO_CLAIM: &str = "must match one of the container's resource claims in a format \
                             'claim:<claimName>/<request>' or 'claim:<claimName>' if request is empty";
     let claims = container.into_iter().flat_map(|spec| items(spec, "/resources/claims"));
-    let claims: BTreeSet<(&str, &str)> = claims.map(|one| (text(one, "/name"), text(one, "/request"))).collect();
+    let claims: BTreeSet<(&str, &str)> = claims.map(|claim| (text(claim, "/name"), text(claim, "/request"))).collect();
+
     for (index, resource) in resources.iter().enumerate() {
         let name = text(resource, "/name");
         let path = path.index(index);
@@ -141,6 +155,7 @@ fn devices(resources: &[Value], container: Option<&Value>, path: &Path<'_>, erro
             }
             _ => {}
         }
+
         let list = path.child("resources");
         let mut seen = BTreeSet::new();
         for (index, device) in items(resource, "/resources").iter().enumerate() {

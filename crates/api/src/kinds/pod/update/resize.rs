@@ -18,33 +18,43 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
         _ => None,
     };
     if let Some(why) = unsupported {
+        // Upstream returns this error alone.
         errors.0.clear();
         return errors.forbidden(&Path::new(""), why);
     }
+
     if qos::class(new) != text(old, "/status/qosClass") {
         let class = text(new, "/status/qosClass");
         errors.invalid(&SPEC, class, "Pod QOS Class may not change as a result of resizing");
     }
+
     let running = items(old, "/status/containerStatuses").iter().find(|one| one.pointer("/state/running").is_some());
+    // A kubelet that can resize reports the resources of each running container.
     if running.is_some_and(|status| status.get("resources").is_none()) {
         errors.forbidden(&SPEC, "Pod running on node without support for resize");
     }
+
     pod_level(&new["spec"], &old["spec"], errors);
+
+    // Both lists are checked before returning, so that each reports its errors.
     if CONTAINERS.map(|list| same_order(new, old, list, errors)).contains(&false) {
         return;
     }
+
     for list in ["initContainers", "containers"] {
-        for (index, (now, before)) in pairs(new, old, list) {
-            none_removed(now, before, "resource", &SPEC.child(list).index(index).child("resources"), errors);
+        for (index, (after, before)) in pairs(new, old, list) {
+            none_removed(after, before, "resource", &SPEC.child(list).index(index).child("resources"), errors);
         }
     }
-    for (_, (now, before)) in pairs(new, old, "containers") {
-        if !only_resized(now, before) {
+
+    for (_, (after, before)) in pairs(new, old, "containers") {
+        if !only_resized(after, before) {
             errors.forbidden(&SPEC, "only cpu and memory resources are mutable");
         }
     }
-    for (index, (now, before)) in pairs(new, old, "initContainers") {
-        init_container(now, before, &SPEC.child("initContainers").index(index), errors);
+
+    for (index, (after, before)) in pairs(new, old, "initContainers") {
+        init_container(after, before, &SPEC.child("initContainers").index(index), errors);
     }
 }
 
@@ -63,6 +73,7 @@ fn pod_level(new: &Value, old: &Value, errors: &mut Errors) {
     if new.get("resources").is_none() && !old["resources"].as_object().is_none_or(api_json::Map::is_empty) {
         return errors.forbidden(&path, "pod-level resources cannot be removed");
     }
+
     none_removed(new, old, "pod-level resource", &path, errors);
     if !fixed_amounts(new).eq(fixed_amounts(old)) {
         errors.forbidden(&SPEC, "only cpu and memory resources are mutable at pod-level");
@@ -77,8 +88,9 @@ fn same_order(new: &Value, old: &Value, list: &str, errors: &mut Errors) -> bool
         errors.forbidden(&path, format!("{list} may not be added or removed on resize"));
         return false;
     }
+
     let mut same = true;
-    for (index, _) in pairs(new, old, list).filter(|(_, (now, before))| now["name"] != before["name"]) {
+    for (index, _) in pairs(new, old, list).filter(|(_, (after, before))| after["name"] != before["name"]) {
         errors.forbidden(&path.index(index).child("name"), format!("{list} may not be renamed or reordered on resize"));
         same = false;
     }
@@ -89,6 +101,7 @@ fn init_container(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors
     if !only_resized(new, old) {
         errors.forbidden(path, "only cpu and memory resources for init or sidecar containers are mutable");
     }
+
     let restarts = items(new, "/resizePolicy").iter().any(|policy| policy["restartPolicy"] == "RestartContainer");
     if restarts && text(new, "/restartPolicy") != "Always" && new != old {
         errors

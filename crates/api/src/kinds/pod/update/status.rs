@@ -24,6 +24,7 @@ const LISTS: &[(&str, Option<&str>)] =
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     super::annotations(new, old, errors);
     conditions(new, errors);
+
     let nominated = text(new, "/status/nominatedNodeName");
     if !nominated.is_empty() && nominated != text(old, "/status/nominatedNodeName") {
         let path = STATUS.child("nominatedNodeName");
@@ -32,13 +33,16 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
             errors.forbidden(&path, "may not be set on pods that are already bound to a node");
         }
     }
+
     let class = text(new, "/status/qosClass");
     if class != text(old, "/status/qosClass") {
         errors.invalid(&STATUS.child("qosClass"), class, "field is immutable");
     }
+
     for (list, policy) in LISTS {
         restarts(new, old, list, policy.unwrap_or(text(old, "/spec/restartPolicy")), errors);
     }
+
     addresses(new, errors);
     errors.ratchet(super::reported::check, new, Some(old));
 }
@@ -48,6 +52,7 @@ fn conditions(new: &Value, errors: &mut Errors) {
     for (index, condition) in items(new, "/status/conditions").iter().enumerate() {
         let name = text(condition, "/type");
         if !SYSTEM.contains(&name) {
+            // The capital is upstream's.
             validate::qualified(name, &path.index(index).child("Type"), errors);
         }
     }
@@ -60,9 +65,11 @@ fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Err
     if policy == "Always" || (list != "ephemeralContainerStatuses" && restarts_all(old)) {
         return;
     }
+
     let containers = if list == "initContainerStatuses" { "/spec/initContainers" } else { "/spec/containers" };
     let containers = indexed(items(old, containers), "/name");
     let statuses = indexed(items(new, &pointer), "/name");
+
     for (index, before) in items(old, &pointer).iter().enumerate() {
         let Some(terminated) = before.pointer("/state/terminated") else { continue };
         let failed = terminated.get("exitCode").and_then(Value::as_i64).unwrap_or_default() != 0;
@@ -70,7 +77,8 @@ fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Err
         if (failed && policy == "OnFailure") || containers.get(name).copied().is_some_and(restarts_itself) {
             continue;
         }
-        if statuses.get(name).is_some_and(|now| now.pointer("/state/terminated").is_none()) {
+
+        if statuses.get(name).is_some_and(|after| after.pointer("/state/terminated").is_none()) {
             errors.forbidden(&path.index(index).child("state"), "may not be transitioned to non-terminated state");
         }
     }
@@ -87,19 +95,21 @@ fn addresses(new: &Value, errors: &mut Errors) {
     for (single, list) in [("hostIP", "hostIPs"), ("podIP", "podIPs")] {
         let path = STATUS.child(list);
         let all = items(new, &format!("/status/{list}"));
-        let Some(first) = all.first().map(|one| text(one, "/ip")) else { continue };
+        let Some(first) = all.first().map(|entry| text(entry, "/ip")) else { continue };
         if single == "hostIP" && text(new, "/status/hostIP") != first {
             errors.invalid(&path.index(0).child("ip"), first, "must be equal to `hostIP`");
         }
+
         let mut seen = HashSet::new();
-        for (index, one) in all.iter().enumerate() {
-            validate::address(text(one, "/ip"), &path.index(index), errors);
-            if !seen.insert(one) {
-                errors.duplicate(&path.index(index), one.clone());
+        for (index, entry) in all.iter().enumerate() {
+            validate::address(text(entry, "/ip"), &path.index(index), errors);
+            if !seen.insert(entry) {
+                errors.duplicate(&path.index(index), entry.clone());
             }
         }
-        let six = all.iter().filter(|one| text(one, "/ip").contains(':')).count();
-        if six > 1 || all.len() - six > 1 {
+
+        let ipv6_count = all.iter().filter(|entry| text(entry, "/ip").contains(':')).count();
+        if ipv6_count > 1 || all.len() - ipv6_count > 1 {
             errors.invalid(&path, all.to_vec(), "may specify no more than one IP for each IP family");
         }
     }

@@ -35,6 +35,7 @@ fn most_of_the_spec_is_immutable() {
     let spec = |before: Value, after: Value, expect: &[&str]| {
         check("", json!({ "spec": before }), json!({ "spec": after }), expect);
     };
+
     let mut other = pod(&json!({}))["spec"]["containers"].clone();
     other[0]["image"] = "i:2".into();
     spec(json!({}), json!({ "containers": other }), &[]);
@@ -71,6 +72,7 @@ fn most_of_the_spec_is_immutable() {
         json!({ "schedulingGates": [{ "name": "g" }] }),
         &["spec.schedulingGates[0].name: Forbidden: only deletion is allowed, but found new scheduling gate 'g'"],
     );
+
     let gated = json!({ "schedulingGates": [{ "name": "g" }], "nodeSelector": { "a": "1" } });
     spec(gated.clone(), json!({ "nodeSelector": { "b": "2" } }), &[]);
     spec(
@@ -95,6 +97,7 @@ fn status_cannot_regress() {
         check("status", json!({ "status": before }), json!({ "status": after }), expect);
     };
     let state = |state: Value| json!({ "containerStatuses": [{ "name": "a", "state": state }] });
+
     status(json!({}), json!({ "phase": "Succeeded" }), &[]);
     status(
         json!({}),
@@ -106,12 +109,14 @@ fn status_cannot_regress() {
         state(json!({ "running": {} })),
         &["status.containerStatuses[0].state: Forbidden: may not be transitioned to non-terminated state"],
     );
+
     let rule = json!({ "action": "RestartAllContainers", "exitCodes": { "operator": "In", "values": [5] } });
     let other = json!({ "name": "b", "image": "i", "restartPolicy": "Never", "restartPolicyRules": [rule] });
     let containers = json!([{ "name": "a", "image": "i" }, other]);
     let ended = state(json!({ "terminated": { "exitCode": 0 } }));
     let before = json!({ "spec": { "containers": containers }, "status": ended });
     check("status", before, json!({ "status": state(json!({ "running": {} })) }), &[]);
+
     status(
         json!({}),
         json!({ "podIPs": [{ "ip": "10.0.0.1" }, { "ip": "10.0.0.2" }] }),
@@ -135,6 +140,7 @@ fn status_must_match_the_spec() {
         let mappings = json!([{ "containerName": container, "resourceName": resource, "requestName": "r" }]);
         json!({ "resourceClaimName": "c", "requestMappings": mappings })
     };
+
     let rows = [
         ("containerStatuses", device("a.io/gpu", "Healthy"), ""),
         ("containerStatuses", device("claim:c/r", "Unknown"), ""),
@@ -151,6 +157,7 @@ fn status_must_match_the_spec() {
         ("extendedResourceClaimStatus", mapping("a", "a.io/nic"), ".requestMappings[0].resourceName"),
         ("conditions", json!([{ "type": "Ready", "observedGeneration": -1 }]), "[0].observedGeneration"),
     ];
+
     for (field, value, wrong) in rows {
         let old = pod(&json!({ "spec": spec }));
         let new = pod(&json!({ "spec": spec, "status": { field: value } }));
@@ -159,6 +166,7 @@ fn status_must_match_the_spec() {
         assert_eq!(found, Vec::from_iter((!wrong.is_empty()).then(|| format!("status.{field}{wrong}"))), "{value}");
         assert_eq!(errors("status", &new, &new), [""; 0], "a stored error does not block updates: {value}");
     }
+
     let bound = "status.nominatedNodeName: Forbidden: may not be set on pods that are already bound to a node";
     check("status", json!({ "spec": spec }), json!({ "status": { "nominatedNodeName": "m" } }), &[bound]);
 }
@@ -188,11 +196,13 @@ fn resize_keeps_qos_class() {
     let old = pod(&with(json!({ "cpu": "1" })));
     let new = pod(&with(json!({ "cpu": "2" })));
     assert_eq!(errors("resize", &new, &old), [""; 0]);
+
     let none = pod(&with(json!({ "memory": "1Gi" })));
     assert_eq!(
         errors("resize", &none, &old),
         ["spec.containers[0].resources.requests: Forbidden: resource requests cannot be removed"],
     );
+
     let guaranteed = json!({ "spec": { "containers": [{ "name": "a", "image": "i:1", "resources": { "limits": { "cpu": "1", "memory": "1Gi" } } }] }, "status": { "qosClass": "Burstable" } });
     let messages = errors("resize", &pod(&guaranteed), &old);
     assert_eq!(
@@ -211,6 +221,7 @@ fn resize_changes_only_cpu_and_memory() {
         },
         "status": { "qosClass": "Burstable" },
     }));
+
     let check = |pointer: &str, value: Value, expect: &[&str]| {
         let mut new = old.clone();
         *new.pointer_mut(pointer).expect("a field") = value.clone();
@@ -219,6 +230,7 @@ fn resize_changes_only_cpu_and_memory() {
         assert_eq!(errors("resize", &new, &old), expect, "{pointer}");
         assert!(!expect.is_empty() || new.pointer(pointer) == Some(&value), "{pointer} is not reset");
     };
+
     check("/spec/initContainers/0/resources/requests/cpu", "2".into(), &[]);
     check("/spec/resources/requests", json!({ "cpu": "3", "memory": "1Gi" }), &[]);
     check("/spec/resources", Value::Null, &["spec.resources: Forbidden: pod-level resources cannot be removed"]);
@@ -259,6 +271,7 @@ fn pod_level_requests_bound_only_their_resources() {
     let resources = json!({ "requests": { "cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi" } });
     let containers = json!([{ "name": "a", "image": "i:1", "resources": resources }]);
     let pod = pod(&json!({ "spec": { "resources": { "requests": { "cpu": "1" } }, "containers": containers } }));
+
     let mut errors = Errors::new();
     (POD.hooks.validate)(&pod, &mut errors);
     assert!(errors.is_empty(), "{errors:?}");
@@ -271,6 +284,7 @@ fn defaults_pod_level_huge_pages_and_negative_grace_period() {
     let pod = pod(
         &json!({ "spec": { "resources": resources, "containers": containers, "terminationGracePeriodSeconds": -5 } }),
     );
+
     let expect = json!({ "requests": { "cpu": "2", "hugepages-2Mi": "4Mi" }, "limits": { "hugepages-2Mi": "4Mi" } });
     assert_eq!((&pod["spec"]["resources"], &pod["spec"]["terminationGracePeriodSeconds"]), (&expect, &json!(1)));
 }
@@ -284,6 +298,7 @@ fn subresources_change_only_their_fields() {
     (POD.subresource("ephemeralcontainers").expect("a subresource").prepare_update)(&mut new, &old);
     assert_eq!((&new["spec"]["hostname"], &new["status"]["phase"]), (&Value::Null, &json!("Running")));
     assert_eq!(new["spec"]["ephemeralContainers"][0]["name"], "e");
+
     let mut new = pod(&json!({ "spec": { "nodeName": "n" }, "status": { "phase": "Failed", "qosClass": null } }));
     (POD.subresource("status").expect("a subresource").prepare_update)(&mut new, &old);
     assert_eq!(new["spec"], old["spec"]);
@@ -302,12 +317,14 @@ fn new_pod_has_stricter_rules_than_stored_one() {
         assert_eq!(fields(None), expect, "{spec}");
         assert_eq!(fields(Some(&pod)), [""; 0], "{spec}");
     };
+
     let field = ["spec.hostnameOverride"];
     check(json!({ "hostnameOverride": "a.b" }), &[]);
     check(json!({ "hostnameOverride": "Not_DNS" }), &field);
     check(json!({ "hostnameOverride": "a".repeat(65) }), &field);
     check(json!({ "hostnameOverride": "a", "hostNetwork": true }), &field);
     check(json!({ "hostnameOverride": "a", "setHostnameAsFQDN": true }), &field);
+
     let policy = json!([{ "resourceName": "cpu", "restartPolicy": "RestartContainer" }]);
     check(
         json!({ "restartPolicy": "Always", "initContainers": [{ "name": "i", "image": "i", "resizePolicy": policy }] }),

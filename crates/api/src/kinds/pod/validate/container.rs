@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use api_json::Value;
 
 use super::super::super::read::{items, text};
-use super::primitives::{self, choice, label, port_name, port_number, present};
+use super::primitives::{self, choice, label, port_number, present};
 use super::{Scope, env, mount, probe, resources, security};
 use crate::field::{Errors, Path};
+use crate::kinds::port::port_name;
 
 const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
 
@@ -57,6 +58,7 @@ fn regular<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors
     if containers.is_empty() {
         return errors.required(path, "");
     }
+
     for (index, container) in containers.iter().enumerate() {
         let path = path.index(index);
         common(scope, container, &path, errors);
@@ -64,6 +66,7 @@ fn regular<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors
         probe::all(scope, container, &path, errors);
         restart_policy(container, RESTART_POLICIES, &path, errors);
     }
+
     host_ports(containers, path, errors);
 }
 
@@ -74,12 +77,15 @@ fn initial<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors
         common(scope, container, &path, errors);
         restart_policy(container, RESTART_POLICIES, &path, errors);
         unique(container, names, &path, errors);
+
         // Init containers run one at a time, so their host ports cannot conflict with each other.
         host_ports(std::slice::from_ref(container), list, errors);
+
         if text(container, "/restartPolicy") == "Always" {
             probe::all(scope, container, &path, errors);
             continue;
         }
+
         for field in ONLY_RUNNING.iter().filter(|field| container.get(**field).is_some()) {
             let why = "may not be set for init containers without restartPolicy=Always";
             errors.forbidden(&path.child(field), why);
@@ -89,24 +95,28 @@ fn initial<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors
 
 fn ephemeral<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors: &mut Errors) {
     const WHY: &str = "cannot be set for an Ephemeral Container";
+    // Copied before any ephemeral container is added, because one cannot be the target of another.
     let others = names.clone();
     for (index, container) in items(scope.spec, "/ephemeralContainers").iter().enumerate() {
         let path = path.index(index);
         common(scope, container, &path, errors);
         check_image_whitespace(container, &path, errors);
         unique(container, names, &path, errors);
+
         let target = text(container, "/targetContainerName");
         if !target.is_empty() && !others.contains(target) {
             errors.not_found(&path.child("targetContainerName"), target);
         }
-        let set = |field: &&&str| container.get(**field).is_some_and(|value| !is_empty(value));
-        for field in NOT_EPHEMERAL.iter().filter(set) {
+
+        let is_set = |field: &&&str| container.get(**field).is_some_and(|value| !is_empty(value));
+        for field in NOT_EPHEMERAL.iter().filter(is_set) {
             errors.forbidden(&path.child(field), WHY);
         }
+
         let list = path.child("volumeMounts");
         for (index, mount) in items(container, "/volumeMounts").iter().enumerate() {
             for field in
-                ["subPath", "subPathExpr"].into_iter().filter(|field| mount.get(field).is_some_and(|v| v != ""))
+                ["subPath", "subPathExpr"].into_iter().filter(|field| mount.get(field).is_some_and(|value| value != ""))
             {
                 errors.forbidden(&list.index(index).child(field), WHY);
             }
@@ -143,14 +153,17 @@ fn common(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Er
         "" => errors.required(&path.child("name"), ""),
         name => label(name, &path.child("name"), errors),
     }
+
     present(text(container, "/image"), &path.child("image"), errors);
     let policy = text(container, "/terminationMessagePolicy");
     choice(policy, MESSAGE_POLICIES, &path.child("terminationMessagePolicy"), errors);
+
     ports(container, &path.child("ports"), errors);
     env::variables(container, &path.child("env"), errors);
     env::sources(container, &path.child("envFrom"), errors);
     mount::mounts(scope, container, &path.child("volumeMounts"), errors);
     mount::devices(scope, container, &path.child("volumeDevices"), errors);
+
     choice(text(container, "/imagePullPolicy"), PULL_POLICIES, &path.child("imagePullPolicy"), errors);
     resources::of_container(&scope.claims, container, &path.child("resources"), errors);
     resources::resize_policy(scope.spec, container, &path.child("resizePolicy"), errors);
@@ -162,13 +175,14 @@ fn ports(container: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, port) in items(container, "/ports").iter().enumerate() {
         let path = path.index(index);
         let name = text(port, "/name");
-        let wrong = port_name(text(port, "/name"));
+        let problems = port_name(name);
         match name {
             "" => {}
-            _ if !wrong.is_empty() => primitives::all(wrong, name, &path.child("name"), errors),
+            _ if !problems.is_empty() => primitives::all(problems, name, &path.child("name"), errors),
             _ if !names.insert(name) => errors.duplicate(&path.child("name"), name),
             _ => {}
         }
+
         let number = |field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
         match number("containerPort") {
             0 => errors.required(&path.child("containerPort"), ""),
@@ -178,6 +192,7 @@ fn ports(container: &Value, path: &Path<'_>, errors: &mut Errors) {
             0 => {}
             given => port_number(given, &path.child("hostPort"), errors),
         }
+
         choice(text(port, "/protocol"), PROTOCOLS, &path.child("protocol"), errors);
     }
 }
@@ -203,17 +218,20 @@ fn host_ports(containers: &[Value], path: &Path<'_>, errors: &mut Errors) {
 /// Validates a container's restart policy and the restart rules that take precedence over it.
 fn restart_policy(container: &Value, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
     primitives::optional(container.get("restartPolicy"), allowed, &path.child("restartPolicy"), errors);
+
     let rules = items(container, "/restartPolicyRules");
     let list = path.child("restartPolicyRules");
     if rules.is_empty() {
         return;
     }
+
     if container.get("restartPolicy").is_none() {
         errors.required(&path.child("restartPolicy"), "must specify restartPolicy when restart rules are used");
     }
     if rules.len() > RULES_MAX {
         errors.too_many(&list, rules.len(), RULES_MAX);
     }
+
     for (index, rule) in rules.iter().enumerate() {
         let path = list.index(index);
         choice(text(rule, "/action"), &["Restart", "RestartAllContainers"], &path.child("action"), errors);
@@ -225,6 +243,7 @@ fn exit_codes(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     if rule.get("exitCodes").is_none() {
         return errors.required(path, "must be specified");
     }
+
     choice(text(rule, "/exitCodes/operator"), &["In", "NotIn"], &path.child("operator"), errors);
     let count = items(rule, "/exitCodes/values").len();
     if count > EXIT_CODES_MAX {

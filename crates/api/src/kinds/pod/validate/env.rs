@@ -94,6 +94,7 @@ fn value_from(variable: &Value, from: &Value, path: &Path<'_>, errors: &mut Erro
             check(source, &path.child(name), errors);
         }
     }
+
     let why = match count {
         0 => "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`",
         _ if !text(variable, "/value").is_empty() => "may not be specified when `value` is not empty",
@@ -112,12 +113,15 @@ pub(super) fn sources(container: &Value, path: &Path<'_>, errors: &mut Errors) {
             "" => {}
             prefix => all(names::env_var(prefix), prefix, &path.child("prefix"), errors),
         }
+
         let named = ["configMapRef", "secretRef"].into_iter().filter(|name| source.get(name).is_some());
         let count = named.clone().count();
         for name in named {
             object_name(text(source, &format!("/{name}/name")), &path.child(name).child("name"), errors);
         }
+
         match count {
+            // As upstream, these errors are reported at the list, without the index.
             0 => errors.invalid(list, "", "must specify one of: `configMapRef` or `secretRef`"),
             1 => {}
             _ => errors.invalid(list, "", "may not have more than one field specified at a time"),
@@ -150,6 +154,7 @@ fn file_ref(source: &Value, path: &Path<'_>, errors: &mut Errors) {
         "" => errors.required(&path.child("volumeName"), ""),
         name => label(name, &path.child("volumeName"), errors),
     }
+
     let file = text(source, "/path");
     present(file, &path.child("path"), errors);
     unreserved(file, &path.child("path"), errors);
@@ -191,12 +196,14 @@ pub(super) fn field_ref(source: &Value, allowed: &[&str], path: &Path<'_>, error
     if field.is_empty() {
         return errors.required(&path.child("fieldPath"), "");
     }
+
     let subscript = field.strip_suffix("']").and_then(|rest| rest.split_once("['"));
     let known = subscript.map_or(field, |(base, _)| base);
     if version != "v1" {
         let why = format!("error converting fieldPath: unsupported pod version: {version}");
         return errors.invalid(&path.child("fieldPath"), field, why);
     }
+
     let subscripted = matches!(known, "metadata.annotations" | "metadata.labels");
     if !KNOWN.contains(&known) || (subscript.is_some() && !subscripted) {
         let why = match subscript {
@@ -205,6 +212,7 @@ pub(super) fn field_ref(source: &Value, allowed: &[&str], path: &Path<'_>, error
         };
         return errors.invalid(&path.child("fieldPath"), field, why);
     }
+
     match subscript {
         Some(("metadata.annotations", key)) => qualified(&key.to_lowercase(), path, errors),
         Some((_, key)) => qualified(key, path, errors),
@@ -216,12 +224,13 @@ pub(super) fn field_ref(source: &Value, allowed: &[&str], path: &Path<'_>, error
 /// Validates a `resourceFieldRef`. In a volume, it must name the container.
 pub(super) fn resource_ref(source: &Value, in_volume: bool, path: &Path<'_>, errors: &mut Errors) {
     let resource = text(source, "/resource");
-    let huge = HUGE_PAGES.iter().any(|prefix| resource.starts_with(prefix));
+    let is_huge_pages = HUGE_PAGES.iter().any(|prefix| resource.starts_with(prefix));
+
     if in_volume && text(source, "/containerName").is_empty() {
         errors.required(&path.child("containerName"), "");
     } else if resource.is_empty() {
         errors.required(&path.child("resource"), "");
-    } else if !RESOURCES.contains(&resource) && !huge {
+    } else if !RESOURCES.contains(&resource) && !is_huge_pages {
         errors.not_supported(&path.child("resource"), resource, RESOURCES);
     }
     divisor(source, resource, &path.child("divisor"), errors);
@@ -236,6 +245,7 @@ fn divisor(source: &Value, resource: &str, path: &Path<'_>, errors: &mut Errors)
         other if other.starts_with("hugepages-") => (SIZES, SIZES.join(", "), "hugepages"),
         _ => return,
     };
+
     if !divisor.is_zero() && !allowed.contains(&divisor.to_string().as_str()) {
         errors.invalid(
             path,

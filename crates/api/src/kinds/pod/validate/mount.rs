@@ -21,25 +21,30 @@ pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, erro
     let devices = items(container, "/volumeDevices");
     let device_names = texts(devices, "/name");
     let device_paths = texts(devices, "/devicePath");
+
     for (index, mount) in items(container, "/volumeMounts").iter().enumerate() {
         let list = path;
         let path = path.index(index);
         let name = text(mount, "/name");
         let target = text(mount, "/mountPath");
+
         present(name, &path.child("name"), errors);
         if !scope.volumes.contains_key(name) {
             errors.not_found(&path.child("name"), name);
         }
+
         present(target, &path.child("mountPath"), errors);
         if !targets.insert(target) {
             errors.invalid(&path.child("mountPath"), target, "must be unique");
         }
+
         if device_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeDevices");
         }
         if device_paths.contains(target) {
             errors.invalid(&path.child("mountPath"), target, "must not already exist as a path in volumeDevices");
         }
+
         // Upstream omits the index from the error paths of these checks.
         sub_path(mount, list, &path, errors);
         propagation(mount, container, list, errors);
@@ -67,6 +72,7 @@ fn propagation(mount: &Value, container: &Value, list: &Path<'_>, errors: &mut E
         let why = "Bidirectional mount propagation is available only to privileged containers";
         errors.forbidden(&list.child("mountPropagation"), why);
     }
+
     let path = list.child("recursiveReadOnly");
     optional(mount.get("recursiveReadOnly"), RECURSIVE, &path, errors);
     if matches!(text(mount, "/recursiveReadOnly"), "Enabled" | "IfPossible") {
@@ -87,10 +93,12 @@ pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, err
     let mount_paths = texts(mounts, "/mountPath");
     let mut names = BTreeSet::new();
     let mut targets = BTreeSet::new();
+
     for (index, device) in devices.iter().enumerate() {
         let path = path.index(index);
         let name = text(device, "/name");
         let target = text(device, "/devicePath");
+
         present(name, &path.child("name"), errors);
         if !name.is_empty() && !names.insert(name) {
             errors.invalid(&path.child("name"), name, "must be unique");
@@ -103,6 +111,7 @@ pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, err
             Some(_) => {}
             None => errors.not_found(&path.child("name"), name),
         }
+
         present(target, &path.child("devicePath"), errors);
         if !targets.insert(target) {
             errors.invalid(&path.child("devicePath"), target, "must be unique");
@@ -110,6 +119,7 @@ pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, err
         if target.split('/').any(|step| step == "..") {
             errors.invalid(&path.child("devicePath"), target, "can not contain backsteps ('..')");
         }
+
         if mount_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeMounts");
         }

@@ -38,22 +38,30 @@ pub(super) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if os == "windows" {
         forbid_on_windows(spec, LINUX_SPEC, path, errors);
     }
+
     let of_pod = security_context(spec, os, path, errors);
-    let mut all = 0;
+    let mut container_count = 0;
     let mut host_processes = 0;
     for field in CONTAINERS {
         let list = path.child(field);
         for (index, container) in items(&spec[field], "").iter().enumerate() {
-            let own = security_context(container, os, &list.index(index), errors);
-            if let Some((own, of_pod)) = own.zip(of_pod).filter(|(own, of_pod)| own != of_pod) {
+            let of_container = security_context(container, os, &list.index(index), errors);
+            if let Some((of_container, of_pod)) =
+                of_container.zip(of_pod).filter(|(of_container, of_pod)| of_container != of_pod)
+            {
                 let why = format!("pod hostProcess value must be identical if both are specified, was {of_pod}");
-                errors.invalid(&list.index(index).child("securityContext.windowsOptions.hostProcess"), own, why);
+                errors.invalid(
+                    &list.index(index).child("securityContext.windowsOptions.hostProcess"),
+                    of_container,
+                    why,
+                );
             }
-            all += 1;
-            host_processes += usize::from(own.or(of_pod) == Some(true));
+            container_count += 1;
+            host_processes += usize::from(of_container.or(of_pod) == Some(true));
         }
     }
-    if host_processes > 0 && host_processes != all {
+
+    if host_processes > 0 && host_processes != container_count {
         let why = "If pod contains any hostProcess containers then all containers must be HostProcess containers";
         errors.invalid(path, "", why);
     }
@@ -76,11 +84,13 @@ fn security_context(owner: &Value, os: &str, path: &Path<'_>, errors: &mut Error
     if os == "windows" {
         forbid_on_windows(context, LINUX_CONTEXT, &path, errors);
     }
+
     let options = context.get("windowsOptions")?;
     let path = path.child("windowsOptions");
     if os == "linux" {
         errors.forbidden(&path, "windows options cannot be set for a linux pod");
     }
+
     if let Some(name) = options["gmsaCredentialSpecName"].as_str() {
         primitives::subdomain(name, &path.child("gmsaCredentialSpecName"), errors);
     }
@@ -92,6 +102,7 @@ fn security_context(owner: &Value, os: &str, path: &Path<'_>, errors: &mut Error
     {
         errors.invalid(&path.child("runAsUserName"), name, why);
     }
+
     options["hostProcess"].as_bool()
 }
 
@@ -106,6 +117,7 @@ fn user_name_error(name: &str) -> Option<&'static str> {
             && !domain.contains(|c| r#"/:*?"<>|"#.contains(c));
         is_netbios || crate::names::dns1123_subdomain(&domain.to_ascii_lowercase()).is_empty()
     };
+
     let rules = [
         (name.contains(|c: char| c.is_ascii_control()), "runAsUserName cannot contain control characters"),
         (user.contains('\\'), "runAsUserName cannot contain more than one backslash"),

@@ -3,17 +3,17 @@
 use api_json::Value;
 
 use crate::field::{Errors, Path};
+use crate::kinds::port::port_name;
 use crate::names;
-
-/// Maximum length of a port name (RFC 6335).
-const PORT_NAME_MAX: usize = 15;
 
 /// Maximum user or group ID.
 const ID_MAX: i64 = i32::MAX as i64;
 
 /// Reports one `Invalid` error per message.
 pub(super) fn all(messages: Vec<String>, value: &str, path: &Path<'_>, errors: &mut Errors) {
-    messages.into_iter().for_each(|message| errors.invalid(path, value, message));
+    for message in messages {
+        errors.invalid(path, value, message);
+    }
 }
 
 /// Validates an RFC 1123 label.
@@ -100,22 +100,6 @@ pub(super) fn port(value: Option<&Value>, path: &Path<'_>, errors: &mut Errors) 
         Some(Value::String(name)) => all(port_name(name), name, path, errors),
         other => port_number(other.and_then(Value::as_i64).unwrap_or_default(), path, errors),
     }
-}
-
-/// Returns the error messages for a port name.
-pub(super) fn port_name(name: &str) -> Vec<String> {
-    let charset = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let rules = [
-        (name.len() <= PORT_NAME_MAX, format!("must be no more than {PORT_NAME_MAX} characters")),
-        (
-            !name.is_empty() && name.chars().all(charset),
-            "must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned(),
-        ),
-        (name.contains(|c: char| c.is_ascii_lowercase()), "must contain at least one letter (a-z)".to_owned()),
-        (!name.contains("--"), "must not contain consecutive hyphens".to_owned()),
-        (!name.starts_with('-') && !name.ends_with('-'), "must not begin or end with a hyphen".to_owned()),
-    ];
-    rules.into_iter().filter(|(holds, _)| !holds).map(|(_, message)| message).collect()
 }
 
 /// Checks that a path is relative and does not contain `..`.

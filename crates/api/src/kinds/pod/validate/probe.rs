@@ -22,16 +22,17 @@ const NUMBERS: &[&str] =
 pub(super) fn all(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let lifecycle = path.child("lifecycle");
     for name in ["postStart", "preStop"] {
-        if let Some(found) = container.get("lifecycle").and_then(|lifecycle| lifecycle.get(name)) {
-            handler(scope, found, &lifecycle.child(name), errors);
+        if let Some(hook) = container.get("lifecycle").and_then(|lifecycle| lifecycle.get(name)) {
+            handler(scope, hook, &lifecycle.child(name), errors);
         }
     }
     if let Some(stop) = container.pointer("/lifecycle/stopSignal") {
         stop_signal(scope, stop, &lifecycle.child("stopSignal"), errors);
     }
+
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        if let Some(found) = container.get(name) {
-            probe(scope, found, name, &path.child(name), errors);
+        if let Some(settings) = container.get(name) {
+            probe(scope, settings, name, &path.child(name), errors);
         }
     }
 }
@@ -48,11 +49,13 @@ fn probe(scope: &Scope<'_>, probe: &Value, name: &str, path: &Path<'_>, errors: 
     for field in NUMBERS {
         not_negative(number(probe, field), &path.child(field), errors);
     }
+
     let grace = probe.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
     let field = path.child("terminationGracePeriodSeconds");
     if let Some(seconds) = grace.filter(|seconds| *seconds <= 0) {
         errors.invalid(&field, seconds, "must be greater than 0");
     }
+
     match (name, grace, number(probe, "successThreshold")) {
         ("readinessProbe", Some(seconds), _) => errors.invalid(&field, seconds, "must not be set for readinessProbes"),
         ("readinessProbe", ..) | (_, _, 1) => {}
@@ -70,7 +73,9 @@ fn handler(scope: &Scope<'_>, handler: &Value, path: &Path<'_>, errors: &mut Err
         Some((name, check, action)) => check(scope, action, &path.child(name), errors),
         None => errors.required(path, "must specify a handler type"),
     }
-    given.for_each(|(name, ..)| errors.forbidden(&path.child(name), "may not specify more than 1 handler type"));
+    for (name, ..) in given {
+        errors.forbidden(&path.child(name), "may not specify more than 1 handler type");
+    }
 }
 
 fn exec(_: &Scope<'_>, action: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -82,10 +87,12 @@ fn exec(_: &Scope<'_>, action: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn http_get(_: &Scope<'_>, action: &Value, path: &Path<'_>, errors: &mut Errors) {
     present(text(action, "/path"), &path.child("path"), errors);
     port(action.get("port"), &path.child("port"), errors);
+
     match text(action, "/scheme") {
         "HTTP" | "HTTPS" => {}
         other => errors.not_supported(&path.child("scheme"), other, &["HTTP", "HTTPS"]),
     }
+
     for name in items(action, "/httpHeaders").iter().map(|one| text(one, "/name")) {
         if let Some(why) = header(name) {
             errors.invalid(&path.child("httpHeaders"), name, why);

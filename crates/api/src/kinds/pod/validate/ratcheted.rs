@@ -29,6 +29,7 @@ pub(in crate::kinds::pod) fn check(pod: &Value, annotations: &Path<'_>, path: &P
 fn hostname_override(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     const LENGTH_MAX: usize = 64;
     let Some(name) = spec["hostnameOverride"].as_str() else { return };
+
     for field in ["setHostnameAsFQDN", "hostNetwork"].into_iter().filter(|field| spec[field] == true) {
         errors.forbidden(path, format!("may not be specified when {field} is true"));
     }
@@ -42,6 +43,7 @@ fn hostname_override(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn profile_annotations(pod: &Value, path: &Path<'_>, errors: &mut Errors) {
     let containers = os::CONTAINERS.iter().flat_map(|list| items(&pod["spec"][list], ""));
     let names: BTreeSet<&str> = containers.map(|container| text(container, "/name")).collect();
+
     for (key, value) in entries(pod, "/metadata/annotations") {
         let value = value.as_str().unwrap_or_default();
         if let Some(name) = key.strip_prefix(app_armor::ANNOTATION) {

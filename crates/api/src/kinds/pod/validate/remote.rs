@@ -36,6 +36,7 @@ fn disk(source: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     required(source, &[name], path, errors);
     let partition = number(source, "partition");
     if !(UNITS.0..=UNITS.1).contains(&partition) {
+        // Upstream's message says 1, although it accepts 0.
         errors.invalid(&path.child("partition"), partition, "must be between 1 and 255, inclusive");
     }
 }
@@ -62,6 +63,7 @@ pub(in crate::kinds) fn fibre(source: &Value, path: &Path<'_>, errors: &mut Erro
     let targets = items(source, "/targetWWNs");
     let ids = items(source, "/wwids");
     let at = path.child("targetWWNs");
+
     match (targets.is_empty(), ids.is_empty()) {
         (true, true) => errors.required(&at, "must specify either targetWWNs or wwids, but not both"),
         (false, false) => {
@@ -69,6 +71,7 @@ pub(in crate::kinds) fn fibre(source: &Value, path: &Path<'_>, errors: &mut Erro
         }
         _ => {}
     }
+
     match source.get("lun").and_then(Value::as_i64) {
         _ if targets.is_empty() => {}
         None => errors.required(&path.child("lun"), "lun is required if targetWWNs is specified"),
@@ -87,8 +90,11 @@ pub(in crate::kinds) fn quobyte(source: &Value, path: &Path<'_>, errors: &mut Er
         errors.required(&path.child("tenant"), "must be a UUID and may not exceed a length of 64 characters");
     } else {
         let pairs = registry.split(',').filter(|pair| !is_host_and_port(pair));
-        pairs.for_each(|_| errors.invalid(&at, registry, PAIRS));
+        for _ in pairs {
+            errors.invalid(&at, registry, PAIRS);
+        }
     }
+
     required(source, &["volume"], path, errors);
 }
 
@@ -108,6 +114,7 @@ pub(super) fn gluster(source: &Value, path: &Path<'_>, errors: &mut Errors) {
 /// `glusterfs` of a PersistentVolume.
 pub(in crate::kinds) fn gluster_volume(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     gluster(source, path, errors);
+
     let at = path.child("endpointsNamespace");
     match source.get("endpointsNamespace").and_then(Value::as_str) {
         None => {}
@@ -126,6 +133,7 @@ pub(in crate::kinds) fn flocker(source: &Value, path: &Path<'_>, errors: &mut Er
         }
         _ => {}
     }
+
     if name.contains('/') {
         errors.invalid(&path.child("datasetName"), name, "must not contain '/'");
     }
@@ -183,6 +191,7 @@ pub(in crate::kinds) fn azure_disk(source: &Value, path: &Path<'_>, errors: &mut
     const MANAGED: &str =
         "/subscriptions/{sub-id}/resourcegroups/{group-name}/providers/microsoft.compute/disks/{disk-id}";
     const BLOB: &str = "https://{account-name}.blob.core.windows.net/{container-name}/{disk-name}.vhd";
+
     required(source, &["diskName", "diskURI"], path, errors);
     primitives::optional(
         source.get("cachingMode"),
@@ -191,6 +200,7 @@ pub(in crate::kinds) fn azure_disk(source: &Value, path: &Path<'_>, errors: &mut
         errors,
     );
     primitives::optional(source.get("kind"), &["Dedicated", "Managed", "Shared"], &path.child("kind"), errors);
+
     let uri = text(source, "/diskURI");
     let at = path.child("diskURI");
     match source.get("kind").and_then(Value::as_str) {
@@ -237,7 +247,9 @@ fn storage_os_names(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     required(source, &["volumeName"], path, errors);
     for field in ["volumeName", "volumeNamespace"] {
         let name = source.get(field).and_then(Value::as_str).filter(|name| !name.is_empty());
-        name.into_iter().for_each(|name| primitives::label(name, &path.child(field), errors));
+        if let Some(name) = name {
+            primitives::label(name, &path.child(field), errors);
+        }
     }
 }
 
@@ -247,6 +259,7 @@ pub(super) fn csi(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(secret) = source.get("nodePublishSecretRef").filter(|secret| secret.is_object()) {
         match text(secret, "/name") {
             "" => errors.required(&path.child("nodePublishSecretRef").child("name"), ""),
+            // As upstream, this path lacks `nodePublishSecretRef`.
             name => primitives::subdomain(name, &path.child("name"), errors),
         }
     }
@@ -258,6 +271,7 @@ pub(in crate::kinds) fn csi_volume(source: &Value, path: &Path<'_>, errors: &mut
         &["controllerPublishSecretRef", "controllerExpandSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"];
     driver(text(source, "/driver"), &path.child("driver"), errors);
     required(source, &["volumeHandle"], path, errors);
+
     for field in SECRETS {
         let Some(secret) = source.get(*field).filter(|secret| secret.is_object()) else { continue };
         let path = path.child(field);

@@ -72,6 +72,7 @@ pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn requirements(resources: &Value, check_name: NameCheck, path: &Path<'_>, errors: &mut Errors) {
     let limits_path = path.child("limits");
     let requests_path = path.child("requests");
+
     amounts(entries(resources, "/limits"), check_name, &limits_path, errors);
     for (name, amount) in entries(resources, "/requests") {
         let path = requests_path.key(name);
@@ -79,6 +80,7 @@ fn requirements(resources: &Value, check_name: NameCheck, path: &Path<'_>, error
         let limit = resources.get("limits").and_then(|limits| limits.get(name));
         within(name, amount, limit, (&requests_path, &limits_path), errors);
     }
+
     let named = |part: &'static str| entries(resources, part).map(|(name, _)| name);
     let all: Vec<&str> = named("/limits").chain(named("/requests")).collect();
     if all.iter().any(|name| name.starts_with(HUGE_PAGES)) && !all.iter().any(|name| COMPUTE.contains(name)) {
@@ -94,21 +96,22 @@ fn within(
     (requests, limits): (&Path<'_>, &Path<'_>),
     errors: &mut Errors,
 ) {
-    let shared = is_native(name) && !name.starts_with(HUGE_PAGES);
+    let can_overcommit = is_native(name) && !name.starts_with(HUGE_PAGES);
     let Some(limit) = limit else {
-        if !shared {
+        if !can_overcommit {
             errors.required(limits, "Limit must be set for non overcommitable resources");
         }
         return;
     };
-    let (Ok(requested), Ok(most)) = (Quantity::from_json(amount), Quantity::from_json(limit)) else { return };
-    if requested != most && !shared {
-        errors.invalid(requests, requested.to_string(), format!("must be equal to {name} limit of {most}"));
-    } else if requested > most {
+
+    let (Ok(requested), Ok(limit_amount)) = (Quantity::from_json(amount), Quantity::from_json(limit)) else { return };
+    if requested != limit_amount && !can_overcommit {
+        errors.invalid(requests, requested.to_string(), format!("must be equal to {name} limit of {limit_amount}"));
+    } else if requested > limit_amount {
         errors.invalid(
             requests,
             requested.to_string(),
-            format!("must be less than or equal to {name} limit of {most}"),
+            format!("must be less than or equal to {name} limit of {limit_amount}"),
         );
     }
 }
@@ -120,11 +123,14 @@ pub(in crate::kinds) fn amounts<'a>(
     path: &Path<'_>,
     errors: &mut Errors,
 ) {
-    list.for_each(|(name, amount)| amount_of(name, amount, check_name, &path.key(name), errors));
+    for (name, amount) in list {
+        amount_of(name, amount, check_name, &path.key(name), errors);
+    }
 }
 
 fn amount_of(name: &str, amount: &Value, check_name: NameCheck, path: &Path<'_>, errors: &mut Errors) {
     check_name(name, path, errors);
+
     let Ok(quantity) = Quantity::from_json(amount) else { return };
     if quantity.nanos() < 0 {
         errors.invalid(path, quantity.to_string(), "must be greater than or equal to 0");
@@ -132,6 +138,7 @@ fn amount_of(name: &str, amount: &Value, check_name: NameCheck, path: &Path<'_>,
     if !is_native(name) && quantity.milli_value() % 1000 != 0 {
         errors.invalid(path, quantity.to_string(), "must be an integer");
     }
+
     if let Some(size) = name.strip_prefix(HUGE_PAGES).and_then(|size| size.parse::<Quantity>().ok()) {
         let divides = size.value() > 0 && quantity.nanos() >= 0 && quantity.value() % size.value() == 0;
         if !divides {
@@ -150,6 +157,7 @@ pub(in crate::kinds) fn amount_value(name: &str, amount: &Value, path: &Path<'_>
     if quantity.nanos() < 0 {
         errors.invalid(path, quantity.to_string(), "must be greater than or equal to 0");
     }
+
     let extended = !is_native(name) && !name.starts_with("requests.");
     if (COUNTED.contains(&name) || extended) && quantity.milli_value() % 1000 != 0 {
         errors.invalid(path, quantity.to_string(), "must be an integer");
@@ -176,14 +184,15 @@ pub(in crate::kinds) fn resource_name(name: &str, path: &Path<'_>, errors: &mut 
     {
         errors.invalid(path, name, "must be a standard resource type or fully qualified");
     }
+
     errors.0.len() == before
 }
 
 /// Validates the name of a quota resource.
 pub(in crate::kinds) fn quota_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     resource_name(name, path, errors);
-    let huge = name.trim_start_matches("requests.").starts_with(HUGE_PAGES);
-    if !name.contains('/') && !huge && (name == "storage" || !is_standard(name)) {
+    let is_huge_pages = name.trim_start_matches("requests.").starts_with(HUGE_PAGES);
+    if !name.contains('/') && !is_huge_pages && (name == "storage" || !is_standard(name)) {
         errors.invalid(path, name, "must be a standard resource for quota");
     }
 }
@@ -214,18 +223,22 @@ fn consistent(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Err
     let huge_pages = amounts::limits(spec).into_iter().filter(|(name, _)| name.starts_with(HUGE_PAGES));
     let requests = amounts::requests(spec).into_iter().map(|sum| ("requests", sum));
     for (part, (name, sum)) in requests.chain(huge_pages.map(|sum| ("limits", sum))) {
-        if let Some(own) = Quantity::from_json(&resources[part][name]).ok().filter(|own| sum > *own) {
+        if let Some(pod_amount) =
+            Quantity::from_json(&resources[part][name]).ok().filter(|pod_amount| sum > *pod_amount)
+        {
             let why = format!("must be greater than or equal to aggregate container {part} of {sum}");
-            errors.invalid(&path.child(part).key(name), own.to_string(), why);
+            errors.invalid(&path.child(part).key(name), pod_amount.to_string(), why);
         }
     }
+
     let list = path.child("containers");
     for (index, container) in items(spec, "/containers").iter().enumerate() {
         for (name, limit) in entries(container, "/resources/limits") {
-            let own = resources.get("limits").and_then(|limits| limits.get(name));
-            let (Some(own), Ok(limit)) = (own, Quantity::from_json(limit)) else { continue };
-            if Quantity::from_json(own).is_ok_and(|own| limit > own) {
-                let why = format!("must be less than or equal to pod limits of {}", own.as_str().unwrap_or_default());
+            let pod_amount = resources.get("limits").and_then(|limits| limits.get(name));
+            let (Some(pod_amount), Ok(limit)) = (pod_amount, Quantity::from_json(limit)) else { continue };
+            if Quantity::from_json(pod_amount).is_ok_and(|pod_amount| limit > pod_amount) {
+                let why =
+                    format!("must be less than or equal to pod limits of {}", pod_amount.as_str().unwrap_or_default());
                 errors.invalid(&list.index(index).key(name).child("limits"), limit.to_string(), why);
             }
         }
@@ -246,6 +259,7 @@ pub(super) fn pod_claims<'a>(spec: &'a Value, path: &Path<'_>, errors: &mut Erro
             }
             _ => label(name, &path.child("name"), errors),
         }
+
         let sources = ["resourceClaimName", "resourceClaimTemplateName"];
         let given = sources.into_iter().filter_map(|source| Some((source, claim.get(source)?.as_str()?)));
         match given.clone().count() {
@@ -259,8 +273,11 @@ pub(super) fn pod_claims<'a>(spec: &'a Value, path: &Path<'_>, errors: &mut Erro
                 errors.invalid(&path, claim.clone(), why);
             }
         }
-        given.for_each(|(source, name)| primitives::subdomain(name, &path.child(source), errors));
+        for (source, name) in given {
+            primitives::subdomain(name, &path.child(source), errors);
+        }
     }
+
     seen
 }
 
@@ -276,6 +293,7 @@ fn claims(known: &BTreeSet<&str>, resources: &Value, path: &Path<'_>, errors: &m
             errors.required(&path, "");
             continue;
         }
+
         if !request.is_empty() {
             label(request, &path.child("request"), errors);
         }
@@ -285,6 +303,7 @@ fn claims(known: &BTreeSet<&str>, resources: &Value, path: &Path<'_>, errors: &m
         if !earlier.insert(request) || overlaps {
             errors.duplicate(&path, if request.is_empty() { name.to_owned() } else { format!("{name}/{request}") });
         }
+
         if !known.contains(name) && !errors.is_full() {
             let known: Vec<&str> = known.iter().copied().collect();
             let list = if known.is_empty() { " which is empty".to_owned() } else { format!(": {}", known.join(", ")) };
@@ -304,6 +323,8 @@ pub(super) fn resize_policy(spec: &Value, container: &Value, path: &Path<'_>, er
         if !seen.insert(name) {
             errors.duplicate(&path.index(index), name);
         }
+
+        // As upstream, these errors are reported at the list, without the index.
         primitives::choice(name, COMPUTE, path, errors);
         primitives::choice(restart, &["NotRequired", "RestartContainer"], path, errors);
         if text(spec, "/restartPolicy") == "Never" && restart != "NotRequired" {

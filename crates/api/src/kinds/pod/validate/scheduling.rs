@@ -27,19 +27,23 @@ pub(in crate::kinds) fn tolerations(list: &[Value], path: &Path<'_>, errors: &mu
         let operator = field("operator");
         let value = field("value");
         let effect = field("effect");
+
         if !key.is_empty() {
             qualified(key, &path.child("key"), errors);
         } else if operator != "Exists" {
             let why = r#"operator must be Exists when `key` is empty, which means "match all values and all keys""#;
             errors.invalid(&path.child("operator"), operator, why);
         }
+
         if toleration.get("tolerationSeconds").is_some() && effect != "NoExecute" {
             let why = "effect must be 'NoExecute' when `tolerationSeconds` is set";
             errors.invalid(&path.child("effect"), effect, why);
         }
+
         let messages = names::label_value(value);
         match operator {
             "Equal" | "" if !messages.is_empty() => {
+                // Upstream reports an invalid value at `operator`.
                 errors.invalid(&path.child("operator"), value, messages.join(";"));
             }
             "Equal" | "" => {}
@@ -50,6 +54,7 @@ pub(in crate::kinds) fn tolerations(list: &[Value], path: &Path<'_>, errors: &mu
             "Exists" => {}
             other => errors.not_supported(&path.child("operator"), other, &["Equal", "Exists"]),
         }
+
         if !effect.is_empty() && !EFFECTS.contains(&effect) {
             errors.not_supported(&path.child("effect"), effect, EFFECTS);
         }
@@ -73,6 +78,7 @@ fn node_affinity(affinity: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(required) = affinity.get(REQUIRED) {
         node_selector(required, &path.child(REQUIRED), errors);
     }
+
     let list = path.child(PREFERRED);
     for (index, preferred) in items(affinity, &format!("/{PREFERRED}")).iter().enumerate() {
         let path = list.index(index);
@@ -90,7 +96,9 @@ pub(in crate::kinds) fn node_selector(selector: &Value, path: &Path<'_>, errors:
     if terms.is_empty() {
         errors.required(&list, "must have at least one node selector term");
     }
-    terms.iter().enumerate().for_each(|(index, term)| node_term(term, true, &list.index(index), errors));
+    for (index, term) in terms.iter().enumerate() {
+        node_term(term, true, &list.index(index), errors);
+    }
 }
 
 fn weight(term: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -102,18 +110,19 @@ fn weight(term: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn node_term(term: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
     let list = path.child("matchExpressions");
-    for (index, one) in items(term, "/matchExpressions").iter().enumerate() {
-        expression(one, strict, &list.index(index), errors);
+    for (index, requirement) in items(term, "/matchExpressions").iter().enumerate() {
+        expression(requirement, strict, &list.index(index), errors);
     }
+
     let list = path.child("matchFields");
-    for (index, one) in items(term, "/matchFields").iter().enumerate() {
-        field(one, &list.index(index), errors);
+    for (index, requirement) in items(term, "/matchFields").iter().enumerate() {
+        field(requirement, &list.index(index), errors);
     }
 }
 
-fn expression(one: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
-    let operator = text(one, "/operator");
-    let values = items(one, "/values");
+fn expression(requirement: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
+    let operator = text(requirement, "/operator");
+    let values = items(requirement, "/values");
     match (operator, values.len()) {
         ("In" | "NotIn", 0) => {
             errors.required(&path.child("values"), "must be specified when `operator` is 'In' or 'NotIn'");
@@ -128,7 +137,8 @@ fn expression(one: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
         ("In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt", _) => {}
         _ => errors.invalid(&path.child("operator"), operator, "not a valid selector operator"),
     }
-    qualified(text(one, "/key"), &path.child("key"), errors);
+
+    qualified(text(requirement, "/key"), &path.child("key"), errors);
     let list = path.child("values");
     for (index, value) in values.iter().enumerate().filter(|_| strict) {
         let value = value.as_str().unwrap_or_default();
@@ -136,10 +146,10 @@ fn expression(one: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn field(one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let key = text(one, "/key");
-    let operator = text(one, "/operator");
-    let values = items(one, "/values");
+fn field(requirement: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let key = text(requirement, "/key");
+    let operator = text(requirement, "/operator");
+    let values = items(requirement, "/values");
     match operator {
         "In" | "NotIn" if values.len() != 1 => {
             let why = "must be only one value when `operator` is 'In' or 'NotIn' for node field selector";
@@ -148,9 +158,11 @@ fn field(one: &Value, path: &Path<'_>, errors: &mut Errors) {
         "In" | "NotIn" => {}
         other => errors.invalid(&path.child("operator"), other, "not a valid selector operator"),
     }
+
     if key != "metadata.name" {
         return errors.invalid(&path.child("key"), key, "not a valid field selector key");
     }
+
     let list = path.child("values");
     for (index, value) in values.iter().enumerate() {
         primitives::subdomain(value.as_str().unwrap_or_default(), &list.index(index), errors);
@@ -162,6 +174,7 @@ fn pod_affinity(affinity: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, term) in items(affinity, &format!("/{REQUIRED}")).iter().enumerate() {
         pod_term(term, &list.index(index), errors);
     }
+
     let list = path.child(PREFERRED);
     for (index, weighted) in items(affinity, &format!("/{PREFERRED}")).iter().enumerate() {
         let path = list.index(index);
@@ -177,9 +190,11 @@ fn pod_term(term: &Value, path: &Path<'_>, errors: &mut Errors) {
             selector::validate(selector, &path.child(name), errors);
         }
     }
+
     for namespace in items(term, "/namespaces").iter().filter_map(Value::as_str) {
         primitives::label(namespace, &path.child("namespace"), errors);
     }
+
     keys(term, path, errors);
     let key = text(term, "/topologyKey");
     if key.is_empty() {
@@ -201,6 +216,7 @@ fn keys(term: &Value, path: &Path<'_>, errors: &mut Errors) {
             qualified(key.as_str().unwrap_or_default(), &path.index(index), errors);
         }
     }
+
     let selected = selected(term);
     for (index, key) in items(term, "/matchLabelKeys").iter().enumerate() {
         // One occurrence is expected, because the key is merged into the selector on create.
@@ -208,6 +224,7 @@ fn keys(term: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid(&path.index(index), key.clone(), "exists in both matchLabelKeys and labelSelector");
         }
     }
+
     let mismatched: HashSet<&Value> = items(term, "/mismatchLabelKeys").iter().collect();
     let path = path.child("matchLabelKeys");
     for (index, key) in items(term, "/matchLabelKeys").iter().enumerate().filter(|(_, key)| mismatched.contains(key)) {
@@ -222,6 +239,7 @@ fn selected(rule: &Value) -> BTreeMap<&str, usize> {
     for expression in items(rule, "/labelSelector/matchExpressions") {
         *times.entry(text(expression, "/key")).or_default() += 1;
     }
+
     times
 }
 
@@ -230,10 +248,12 @@ pub(super) fn spread(spec: &Value, of_pod: bool, path: &Path<'_>, errors: &mut E
     let constraints = items(spec, "/topologySpreadConstraints");
     let id = |constraint| (text(constraint, "/topologyKey"), text(constraint, "/whenUnsatisfiable"));
     let last: BTreeMap<_, usize> = constraints.iter().map(id).zip(0..).collect();
+
     for (index, constraint) in constraints.iter().enumerate() {
         let path = path.index(index);
         let number = |field: &str| constraint.get(field).and_then(Value::as_i64);
         let (key, action) = id(constraint);
+
         if let Some(skew) = Some(number("maxSkew").unwrap_or_default()).filter(|skew| *skew <= 0) {
             errors.invalid(&path.child("maxSkew"), skew, "must be greater than zero");
         }
@@ -243,13 +263,16 @@ pub(super) fn spread(spec: &Value, of_pod: bool, path: &Path<'_>, errors: &mut E
         if !matches!(action, "DoNotSchedule" | "ScheduleAnyway") {
             errors.not_supported(&path.child("whenUnsatisfiable"), action, &["DoNotSchedule", "ScheduleAnyway"]);
         }
+        // As upstream, a duplicate is reported at every occurrence except the last.
         if last[&(key, action)] > index {
             errors.duplicate(&path.child("{topologyKey, whenUnsatisfiable}"), format!("{{{key}, {action}}}"));
         }
+
         min_domains(number("minDomains"), action, &path.child("minDomains"), errors);
         for policy in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
             optional(constraint.get(policy), &["Honor", "Ignore"], &path.child(policy), errors);
         }
+
         spread_keys(constraint, usize::from(of_pod), &path.child("matchLabelKeys"), errors);
         if let Some(labels) = constraint.get("labelSelector") {
             selector::validate(labels, &path.child("labelSelector"), errors);
@@ -268,16 +291,17 @@ fn min_domains(number: Option<i64>, action: &str, path: &Path<'_>, errors: &mut 
     }
 }
 
-fn spread_keys(constraint: &Value, given: usize, path: &Path<'_>, errors: &mut Errors) {
+fn spread_keys(constraint: &Value, merged_count: usize, path: &Path<'_>, errors: &mut Errors) {
     let keys = items(constraint, "/matchLabelKeys");
     if !keys.is_empty() && constraint.get("labelSelector").is_none() {
         errors.forbidden(path, "must not be specified when labelSelector is not set");
     }
+
     let selected = selected(constraint);
     for (index, key) in keys.iter().enumerate() {
         let key = key.as_str().unwrap_or_default();
         qualified(key, &path.index(index), errors);
-        if selected.get(key).is_some_and(|times| *times > given) {
+        if selected.get(key).is_some_and(|times| *times > merged_count) {
             errors.invalid(&path.index(index), key, "exists in both matchLabelKeys and labelSelector");
         }
     }

@@ -28,15 +28,19 @@ pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for field in ["fsGroup", "runAsUser", "runAsGroup"] {
         id(context.get(field), &path.child(field), errors);
     }
+
     let groups = path.child("supplementalGroups");
     for (index, group) in items(context, "/supplementalGroups").iter().enumerate() {
         id(Some(group), &groups.index(index), errors);
     }
+
     if is_true(spec, "/shareProcessNamespace") && is_true(spec, "/hostPID") {
         let why = "ShareProcessNamespace and HostPID cannot both be enabled";
         errors.invalid(&path.child("shareProcessNamespace"), true, why);
     }
+
     sysctls(spec, context, &path.child("sysctls"), errors);
+
     let choices: [(&str, &[&str]); 3] = [
         ("fsGroupChangePolicy", &["Always", "OnRootMismatch"]),
         ("supplementalGroupsPolicy", &["Merge", "Strict"]),
@@ -45,6 +49,7 @@ pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (field, allowed) in choices {
         optional(context.get(field), allowed, &path.child(field), errors);
     }
+
     seccomp(context, &path.child("seccompProfile"), errors);
     app_armor(context, &path.child("appArmorProfile"), errors);
 }
@@ -55,12 +60,15 @@ pub(super) fn of_container(spec: &Value, container: &Value, path: &Path<'_>, err
     for field in ["runAsUser", "runAsGroup"] {
         id(context.get(field), &path.child(field), errors);
     }
+
     optional(context.get("procMount"), &["Default", "Unmasked"], &path.child("procMount"), errors);
-    let own_users = spec.get("hostUsers") == Some(&Value::Bool(false));
-    if text(context, "/procMount") == "Unmasked" && !own_users {
+    let has_user_namespace = spec.get("hostUsers") == Some(&Value::Bool(false));
+    if text(context, "/procMount") == "Unmasked" && !has_user_namespace {
         errors.invalid(&path.child("procMount"), "Unmasked", "`hostUsers` must be false to use `Unmasked`");
     }
+
     seccomp(context, &path.child("seccompProfile"), errors);
+
     if context.get("allowPrivilegeEscalation") == Some(&Value::Bool(false)) {
         if is_true(context, "/privileged") {
             let why = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
@@ -71,6 +79,7 @@ pub(super) fn of_container(spec: &Value, container: &Value, path: &Path<'_>, err
             errors.invalid(path, context.clone(), why);
         }
     }
+
     app_armor(context, &path.child("appArmorProfile"), errors);
 }
 
@@ -94,12 +103,13 @@ fn seccomp(context: &Value, path: &Path<'_>, errors: &mut Errors) {
         known if PROFILES.contains(&known) => {}
         other => errors.not_supported(&path.child("type"), other, PROFILES),
     }
+
     let file = profile.get("localhostProfile").and_then(Value::as_str);
-    let local = path.child("localhostProfile");
+    let file_path = path.child("localhostProfile");
     match (text(profile, "/type"), file) {
-        ("Localhost", None) => errors.required(&local, "must be set when seccomp type is Localhost"),
-        ("Localhost", Some(file)) => descending(file, &local, errors),
-        (_, Some(_)) => errors.invalid(&local, profile.clone(), "can only be set when seccomp type is Localhost"),
+        ("Localhost", None) => errors.required(&file_path, "must be set when seccomp type is Localhost"),
+        ("Localhost", Some(file)) => descending(file, &file_path, errors),
+        (_, Some(_)) => errors.invalid(&file_path, profile.clone(), "can only be set when seccomp type is Localhost"),
         (_, None) => {}
     }
 }
@@ -107,19 +117,19 @@ fn seccomp(context: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn app_armor(context: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(profile) = context.get("appArmorProfile") else { return };
     let file = profile.get("localhostProfile").and_then(Value::as_str);
-    let local = path.child("localhostProfile");
+    let file_path = path.child("localhostProfile");
     match (text(profile, "/type"), file) {
-        ("Localhost", None | Some("")) => errors.required(&local, "must be set when AppArmor type is Localhost"),
+        ("Localhost", None | Some("")) => errors.required(&file_path, "must be set when AppArmor type is Localhost"),
         ("Localhost", Some(file)) => {
             if file.trim() != file {
-                errors.invalid(&local, file, "must not be padded with whitespace");
+                errors.invalid(&file_path, file, "must not be padded with whitespace");
             }
             if file.len() > PROFILE_MAX {
-                errors.too_long(&local, PROFILE_MAX);
+                errors.too_long(&file_path, PROFILE_MAX);
             }
         }
         ("RuntimeDefault" | "Unconfined", Some(file)) => {
-            errors.invalid(&local, file, "can only be set when AppArmor type is Localhost");
+            errors.invalid(&file_path, file, "can only be set when AppArmor type is Localhost");
         }
         ("RuntimeDefault" | "Unconfined", None) => {}
         ("", _) => errors.required(&path.child("type"), "type is required when appArmorProfile is set"),
@@ -142,6 +152,7 @@ fn sysctls(spec: &Value, context: &Value, path: &Path<'_>, errors: &mut Errors) 
         } else if !seen.insert(name) {
             errors.duplicate(&path, name);
         }
+
         let dotted = name.replace('/', ".");
         let within = |prefixes: &[&str]| prefixes.iter().any(|prefix| dotted.starts_with(prefix));
         if is_true(spec, "/hostNetwork") && within(NETWORK) {

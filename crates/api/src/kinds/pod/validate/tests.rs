@@ -16,6 +16,7 @@ fn check(change: Value, expect: &[&str]) {
     crate::patch::merge(&mut pod, change.to_string().as_bytes()).expect("a patch");
     let kind: &Kind = &POD;
     let pod = defaulted(pod);
+
     let mut errors = Errors::new();
     (kind.hooks.validate)(&pod, &mut errors);
     let got: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
@@ -48,6 +49,7 @@ fn requires_container_with_name_and_image() {
         json!({ "image": " i" }),
         &[r#"spec.containers[0].image: Invalid value: " i": must not have leading or trailing whitespace"#],
     );
+
     let twice = json!([{ "name": "a", "image": "i" }, { "name": "a", "image": "i" }]);
     spec(json!({ "containers": twice }), &[r#"spec.containers[1].name: Duplicate value: "a""#]);
     spec(
@@ -114,6 +116,7 @@ fn validates_port_names_and_numbers() {
             r#"spec.containers[0].ports[0].name: Invalid value: "-a--": must not begin or end with a hyphen"#,
         ],
     );
+
     container(
         json!({ "ports": [{ "containerPort": 1, "name": "a" }, { "containerPort": 2, "name": "a" }] }),
         &[r#"spec.containers[0].ports[1].name: Duplicate value: "a""#],
@@ -162,6 +165,7 @@ fn validates_probe_handlers_and_numbers() {
             "spec.containers[0].livenessProbe.successThreshold: Invalid value: 2: must be 1",
         ],
     );
+
     container(
         json!({ "readinessProbe": { "tcpSocket": { "port": 1 }, "terminationGracePeriodSeconds": 1 } }),
         &[
@@ -265,6 +269,7 @@ fn validates_scheduling_rules() {
             r#"spec.tolerations[0].effect: Unsupported value: "x": supported values: "NoSchedule", "PreferNoSchedule", "NoExecute""#,
         ],
     );
+
     let required = "requiredDuringSchedulingIgnoredDuringExecution";
     spec(
         json!({ "affinity": { "nodeAffinity": { required: { "nodeSelectorTerms": [{ "matchExpressions": [{ "key": "a", "operator": "In" }] }] } } } }),
@@ -376,6 +381,7 @@ fn template_errors_use_template_path() {
     let owner = Path::new("spec");
     let mut template = json!({ "metadata": { "labels": { "a": "-" } }, "spec": { "containers": [{ "name": "a" }] } });
     super::super::template::default(&mut template);
+
     let mut errors = Errors::new();
     super::super::template::validate(&template, &owner.child("template"), &mut errors);
     let fields: Vec<&str> = errors.0.iter().map(|error| error.field.as_str()).collect();

@@ -71,10 +71,12 @@ pub(super) fn all<'a>(
     let volumes = items(spec, "/volumes");
     let ephemeral = volumes.iter().filter(|volume| volume.get("ephemeral").is_some());
     let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| text(volume, "/name")).collect();
+
     for (index, volume) in volumes.iter().enumerate() {
         let path = path.index(index);
         let before = errors.0.len();
         let name = text(volume, "/name");
+
         source(volume, pod, &path, errors);
         match name {
             "" => errors.required(&path.child("name"), ""),
@@ -83,11 +85,14 @@ pub(super) fn all<'a>(
         if valid.contains_key(name) {
             errors.duplicate(&path.child("name"), name);
         }
+
         if errors.0.len() == before {
             valid.insert(name, volume);
         }
+
         ephemeral_claim_reuse(volume, &ephemeral, pod, &path, errors);
     }
+
     valid
 }
 
@@ -99,7 +104,8 @@ fn ephemeral_claim_reuse(
     path: &Path<'_>,
     errors: &mut Errors,
 ) {
-    let (Some(pod), claim) = (pod.map(meta::name), text(volume, "/persistentVolumeClaim/claimName")) else { return };
+    let Some(pod) = pod.map(meta::name) else { return };
+    let claim = text(volume, "/persistentVolumeClaim/claimName");
     // The claim of an ephemeral volume is called `<pod>-<volume>`.
     let made_for = claim.strip_prefix(pod).and_then(|rest| rest.strip_prefix('-'));
     if !pod.is_empty() && made_for.is_some_and(|name| ephemeral.contains(name)) {
@@ -114,11 +120,15 @@ fn source(volume: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &mut Err
         Some((name, check, source)) => check(source, &path.child(name), errors),
         None => errors.required(path, "must specify a volume type"),
     }
-    given.for_each(|(name, ..)| errors.forbidden(&path.child(name), "may not specify more than 1 volume type"));
+    for (name, ..) in given {
+        errors.forbidden(&path.child(name), "may not specify more than 1 volume type");
+    }
+
     // A template may leave the reference for a controller to fill in.
     if let Some(image) = volume.get("image").filter(|_| pod.is_some()) {
         required(image, &["reference"], &path.child("image"), errors);
     }
+
     let pod = pod.map_or("", meta::name);
     let name = text(volume, "/name");
     if let Some(why) = volume.get("iscsi").and_then(|source| remote::portal_too_long(source, name)) {
@@ -144,6 +154,7 @@ pub(in crate::kinds) fn host_path(source: &Value, path: &Path<'_>, errors: &mut 
     if location.is_empty() {
         return errors.required(&path.child("path"), "");
     }
+
     no_backsteps(location, &path.child("path"), errors);
     primitives::optional(source.get("type"), HOST_PATHS, &path.child("type"), errors);
 }
@@ -174,7 +185,9 @@ fn keyed(source: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     required(source, &[name], path, errors);
     mode(source.get("defaultMode"), &path.child("defaultMode"), errors);
     let list = path.child("items");
-    items(source, "/items").iter().enumerate().for_each(|(index, one)| key_to_path(one, &list.index(index), errors));
+    for (index, item) in items(source, "/items").iter().enumerate() {
+        key_to_path(item, &list.index(index), errors);
+    }
 }
 
 fn key_to_path(item: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -186,7 +199,9 @@ fn key_to_path(item: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn downward(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     mode(source.get("defaultMode"), &path.child("defaultMode"), errors);
     // Upstream omits `items` and the index from these error paths.
-    items(source, "/items").iter().for_each(|file| downward_file(file, path, errors));
+    for file in items(source, "/items") {
+        downward_file(file, path, errors);
+    }
 }
 
 fn downward_file(file: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -214,35 +229,40 @@ fn projected(volume: &Value, path: &Path<'_>, errors: &mut Errors) {
     mode(volume.get("defaultMode"), &path.child("defaultMode"), errors);
     let list = path.child("sources");
     let mut taken = BTreeSet::new();
+
     for (index, source) in items(volume, "/sources").iter().enumerate() {
-        let own = list.index(index);
+        let source_path = list.index(index);
         for kind in ["secret", "configMap"] {
-            if let Some(found) = source.get(kind) {
-                let location = own.child(kind);
-                required(found, &["name"], &location, errors);
+            if let Some(projection) = source.get(kind) {
+                let location = source_path.child(kind);
+                required(projection, &["name"], &location, errors);
                 let list = location.child("items");
-                for (index, item) in items(found, "/items").iter().enumerate() {
+                for (index, item) in items(projection, "/items").iter().enumerate() {
                     key_to_path(item, &list.index(index), errors);
-                    unique(text(item, "/path"), text(found, "/name"), &mut taken, path, errors);
+                    unique(text(item, "/path"), text(projection, "/name"), &mut taken, path, errors);
                 }
             }
         }
-        if let Some(found) = source.get("downwardAPI") {
-            for file in items(found, "/items") {
-                downward_file(file, &own.child("downwardAPI"), errors);
+
+        if let Some(projection) = source.get("downwardAPI") {
+            for file in items(projection, "/items") {
+                downward_file(file, &source_path.child("downwardAPI"), errors);
                 unique(text(file, "/path"), text(file, "/path"), &mut taken, path, errors);
             }
         }
+
         if let Some(token) = source.get("serviceAccountToken") {
             // Upstream reports errors in the token's `path` at the volume level.
-            service_account_token(token, &own.child("serviceAccountToken"), &path.child("path"), errors);
+            service_account_token(token, &source_path.child("serviceAccountToken"), &path.child("path"), errors);
         }
+
         if let Some(bundle) = source.get("clusterTrustBundle") {
-            trust_bundle(bundle, &own.child("clusterTrustBundle"), errors);
+            trust_bundle(bundle, &source_path.child("clusterTrustBundle"), errors);
             unique(text(bundle, "/path"), text(bundle, "/path"), &mut taken, path, errors);
         }
+
         if PROJECTIONS.iter().filter(|kind| source.get(**kind).is_some()).count() > 1 {
-            errors.forbidden(&own, "may not specify more than 1 volume type per source");
+            errors.forbidden(&source_path, "may not specify more than 1 volume type per source");
         }
     }
 }
@@ -253,15 +273,16 @@ fn unique<'a>(location: &'a str, reported: &str, taken: &mut BTreeSet<&'a str>, 
     }
 }
 
-fn service_account_token(token: &Value, own: &Path<'_>, location: &Path<'_>, errors: &mut Errors) {
+fn service_account_token(token: &Value, source_path: &Path<'_>, location: &Path<'_>, errors: &mut Errors) {
     let seconds = token.get("expirationSeconds").and_then(Value::as_i64).unwrap_or_default();
-    let path = own.child("expirationSeconds");
+    let path = source_path.child("expirationSeconds");
     if seconds < TOKEN_SECONDS_MIN {
         errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");
     }
     if seconds > TOKEN_SECONDS_MAX {
         errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
     }
+
     match text(token, "/path") {
         "" => errors.required(location, ""),
         file => unreserved(file, location, errors),

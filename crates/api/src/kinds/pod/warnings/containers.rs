@@ -16,10 +16,11 @@ const SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 pub(super) fn add_warnings(paths: &PodPaths, pod: &Value, spec: &Value, messages: &mut Vec<String>) {
     let lists = ["initContainers", "containers", "ephemeralContainers"];
     let all = lists.iter().flat_map(|list| {
-        let one = move |(index, one)| (format!("{}.{list}[{index}]", paths.spec), one);
-        items(spec, &format!("/{list}")).iter().enumerate().map(one)
+        let with_path = move |(index, with_path)| (format!("{}.{list}[{index}]", paths.spec), with_path);
+        items(spec, &format!("/{list}")).iter().enumerate().map(with_path)
     });
     let all: Vec<(String, &Value)> = all.collect();
+
     let mut names = BTreeSet::new();
     for (path, container) in &all {
         if names.insert(text(container, "/name")) {
@@ -31,12 +32,14 @@ pub(super) fn add_warnings(paths: &PodPaths, pod: &Value, spec: &Value, messages
         }
         variables(container, path, messages);
     }
+
     let ports = all.iter().flat_map(|(path, container)| {
-        let one = move |(index, port)| Port { at: format!("{path}.ports[{index}]"), port };
-        items(container, "/ports").iter().enumerate().map(one)
+        let with_path = move |(index, port)| Port { at: format!("{path}.ports[{index}]"), port };
+        items(container, "/ports").iter().enumerate().map(with_path)
     });
     let ports: Vec<Port<'_>> = ports.collect();
     port_conflicts(&ports, messages);
+
     let mut named = BTreeMap::new();
     for port in ports.iter().filter(|port| !port.text("name").is_empty()) {
         let name = port.text("name");
@@ -56,6 +59,7 @@ fn port_conflicts(ports: &[Port<'_>], messages: &mut Vec<String>) {
         if messages.len() >= WARNINGS_MAX {
             return;
         }
+
         let id = (port.number("containerPort"), port.protocol());
         let host = port.number("hostPort");
         let ip = port.text("hostIP");
@@ -64,9 +68,11 @@ fn port_conflicts(ports: &[Port<'_>], messages: &mut Vec<String>) {
             (_, "") => vec![(id, Some(0), None), (id, Some(host), None)],
             _ => vec![(id, Some(0), None), (id, Some(host), Some(ip)), (id, Some(host), Some(""))],
         };
+
         let others: BTreeSet<usize> =
             conflicting.iter().filter_map(|key| earlier.get(key)).flatten().copied().collect();
         port.add_warnings(others.into_iter().take(WARNINGS_MAX).map(|other| &ports[other]), messages);
+
         for key in [(id, None, None), (id, Some(host), None), (id, Some(host), Some(ip))] {
             earlier.entry(key).or_default().push(index);
         }
@@ -79,11 +85,13 @@ fn annotations(paths: &PodPaths, pod: &Value, spec: &Value, container: &Value, m
         let name = format!("{prefix}{}", text(container, "/name"));
         meta::annotation(pod, &name).map(|value| (name.clone(), value.to_owned()))
     };
+
     if container.pointer("/securityContext/seccompProfile").is_none()
         && let Some((name, _)) = of(SECCOMP)
     {
         messages.push(paths.of_annotation(&name, SECCOMP_WARNING));
     }
+
     // On a pod, as opposed to a template, these annotations are converted to fields.
     if paths.template
         && container.pointer("/securityContext/appArmorProfile").is_none()
@@ -99,12 +107,12 @@ fn annotations(paths: &PodPaths, pod: &Value, spec: &Value, container: &Value, m
 fn variables(container: &Value, path: &str, messages: &mut Vec<String>) {
     let all = items(container, "/env");
     let mut seen = BTreeSet::new();
-    for (index, one) in all.iter().enumerate() {
-        let name = text(one, "/name");
-        let value = text(one, "/value");
+    for (index, variable) in all.iter().enumerate() {
+        let name = text(variable, "/name");
+        let value = text(variable, "/value");
         let itself = format!("$({name})");
-        let builds = one.get("valueFrom").is_none() && value != itself && value.contains(&itself);
-        if !seen.insert(name) && !builds {
+        let extends_earlier = variable.get("valueFrom").is_none() && value != itself && value.contains(&itself);
+        if !seen.insert(name) && !extends_earlier {
             let why = "which may be dropped when using apply";
             messages.push(format!("{path}.env[{index}]: hides previous definition of {name:?}, {why}"));
         }
@@ -134,6 +142,7 @@ impl Port<'_> {
         let at = &self.at;
         let host = self.number("hostPort");
         let ip = self.text("hostIP");
+
         if !ip.is_empty() && host == 0 {
             let name = self.text("name");
             let port = self.number("containerPort");
@@ -142,6 +151,7 @@ impl Port<'_> {
                 "{at}: hostIP set without hostPort: {{Name:{name} HostPort:{host} ContainerPort:{port} Protocol:{protocol} HostIP:{ip}}}"
             ));
         }
+
         for other in conflicting {
             let other_host = other.number("hostPort");
             let other_ip = other.text("hostIP");

@@ -37,6 +37,7 @@ fn warns_about_likely_mistakes() {
             r#"spec.containers[0].resources.limits[memory]: fractional byte value "100m" is invalid, must be an integer"#,
         ],
     );
+
     let claim = json!({ "spec": { "resources": { "requests": { "storage": "1500m" } } } });
     check(
         "p",
@@ -129,6 +130,7 @@ fn warns_about_deprecated_labels_and_invalid_selectors() {
         "topologySpreadConstraints": [{ "topologyKey": "failure-domain.beta.kubernetes.io/zone", "labelSelector": {} }],
         "hostAliases": [{ "ip": "FD00::1" }, { "ip": "FD00::1" }],
     });
+
     let messages = messages(&json!({ "spec": spec }));
     let value = "template.spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0]";
     let zone = "failure-domain.beta.kubernetes.io/zone";
@@ -154,9 +156,11 @@ fn warns_about_annotations_replaced_by_fields() {
     let sysctls = r#"annotations[security.alpha.kubernetes.io/sysctls]: non-functional in v1.11+; use the "sysctls" field instead"#;
     let seccomp = r#"annotations[container.seccomp.security.alpha.kubernetes.io/c]: non-functional in v1.27+; use the "seccompProfile" field instead"#;
     let apparmor = r#"template.metadata.annotations[container.apparmor.security.beta.kubernetes.io/c]: deprecated since v1.30; use the "appArmorProfile" field instead"#;
+
     let containers = json!([{ "name": "c" }]);
     let expect = [format!("template.metadata.{sysctls}"), format!("template.metadata.{seccomp}"), apparmor.to_owned()];
     assert_eq!(messages(&pod(json!({ "containers": containers }))), expect);
+
     let same = json!({ "containers": containers, "securityContext": { "appArmorProfile": { "type": "Unconfined" } } });
     assert_eq!(messages(&pod(same)), expect[..2]);
     assert_eq!(

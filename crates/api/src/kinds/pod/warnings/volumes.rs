@@ -32,6 +32,7 @@ pub(super) fn add_warnings(volumes: &[Value], path: &str, messages: &mut Vec<Str
             persistent_volume_claim::spec_warnings(spec, &Path::new(&path), messages);
         }
     }
+
     volumes.iter().for_each(|volume| overlaps(volume, messages));
 }
 
@@ -43,14 +44,15 @@ struct File<'v> {
 
 fn overlaps(volume: &Value, messages: &mut Vec<String>) {
     let name = &*abbreviate(text(volume, "/name"));
-    for (field, named, called) in
+    for (field, name_field, label) in
         [("configMap", "name", "ConfigMap"), ("secret", "secretName", "Secret"), ("downwardAPI", "", "DownwardAPI")]
     {
         if let Some(source) = volume.get(field) {
             let files = files(source, None);
-            collisions(name, &of(source, named, called), &files, messages);
+            collisions(name, &of(source, name_field, label), &files, messages);
         }
     }
+
     let mut all = Vec::new();
     for source in items(volume, "/projected/sources") {
         if source.as_object().is_some_and(api_json::Map::is_empty) {
@@ -58,14 +60,15 @@ fn overlaps(volume: &Value, messages: &mut Vec<String>) {
         }
         all.extend(projected(source));
     }
+
     collisions(name, "Projected", &all, messages);
 }
 
 /// Describes a source, such as `ConfigMap "a"`.
-fn of(source: &Value, named: &str, called: &str) -> String {
-    match source.get(named).and_then(Value::as_str) {
-        _ if named.is_empty() => called.to_owned(),
-        name => format!("{called} {:?}", abbreviate(name.unwrap_or_default())),
+fn of(source: &Value, name_field: &str, label: &str) -> String {
+    match source.get(name_field).and_then(Value::as_str) {
+        _ if name_field.is_empty() => label.to_owned(),
+        name => format!("{label} {:?}", abbreviate(name.unwrap_or_default())),
     }
 }
 
@@ -82,24 +85,27 @@ fn files<'v>(source: &'v Value, from: Option<&str>) -> Vec<File<'v>> {
 
 fn projected(source: &Value) -> Vec<File<'_>> {
     let listed = [("configMap", "name", "ConfigMap"), ("secret", "name", "Secret"), ("downwardAPI", "", "DownwardAPI")];
-    let listed = listed.iter().filter_map(|(field, named, called)| {
+    let listed = listed.iter().filter_map(|(field, name_field, label)| {
         let source = source.get(*field)?;
-        Some(files(source, Some(&of(source, named, called))))
+        Some(files(source, Some(&of(source, name_field, label))))
     });
     let mut all: Vec<File<'_>> = listed.flatten().collect();
+
     if let Some(token) = source.get("serviceAccountToken") {
         all.push(file(text(token, "/path"), Some("ServiceAccountToken")));
     }
     if let Some(bundle) = source.get("clusterTrustBundle") {
-        let named = if bundle.get("name").is_some() { "name" } else { "signerName" };
-        all.push(file(text(bundle, "/path"), Some(&of(bundle, named, "ClusterTrustBundle"))));
+        let name_field = if bundle.get("name").is_some() { "name" } else { "signerName" };
+        all.push(file(text(bundle, "/path"), Some(&of(bundle, name_field, "ClusterTrustBundle"))));
     }
+
     let certificate =
         [("certificateChainPath", "chain"), ("keyPath", "key"), ("credentialBundlePath", "credential bundle")];
     for (field, what) in certificate {
         let path = source.get("podCertificate").and_then(|one| one.get(field)?.as_str());
         all.extend(path.map(|path| file(path, Some(&format!("PodCertificate {what}")))));
     }
+
     all
 }
 
@@ -108,9 +114,11 @@ fn collisions(volume: &str, source: &str, files: &[File<'_>], messages: &mut Vec
     let below = |file: usize, other: usize| {
         files[file].path.strip_prefix(files[other].path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
+
     // Sorted by components, each path is directly followed by the paths below it.
     let mut sorted: Vec<usize> = (0..files.len()).filter(|index| !files[*index].path.is_empty()).collect();
     sorted.sort_by(|a, b| files[*a].path.split('/').cmp(files[*b].path.split('/')));
+
     let mut above = Vec::new();
     let mut pairs = Vec::new();
     for file in sorted {
@@ -121,6 +129,7 @@ fn collisions(volume: &str, source: &str, files: &[File<'_>], messages: &mut Vec
         pairs.extend(above.iter().map(|other: &usize| (file.max(*other), file.min(*other))));
         above.push(file);
     }
+
     pairs.sort_unstable();
     for (later, earlier) in pairs {
         let pair = format!("{} with {}", files[later].shown, files[earlier].shown);

@@ -34,11 +34,14 @@ fn portal(source: &Value, prefix_hint: &str, path: &Path<'_>, errors: &mut Error
     if !text(source, "/iqn").is_empty() {
         qualified(text(source, "/iqn"), prefix_hint, &path.child("iqn"), errors);
     }
+
     within(number(source, "lun"), UNITS, &path.child("lun"), errors);
+
     let uses_chap = ["/chapAuthDiscovery", "/chapAuthSession"].iter().any(|field| is_true(source, field));
     if uses_chap && source.get("secretRef").is_none() {
         errors.required(&path.child("secretRef"), "");
     }
+
     if let Some(name) = source.get("initiatorName").and_then(Value::as_str) {
         qualified(name, prefix_hint, &path.child("initiatorname"), errors);
     }
@@ -53,6 +56,7 @@ fn qualified(name: &str, prefix_hint: &str, path: &Path<'_>, errors: &mut Errors
         Some(_) => is_hardware(name, 32),
         None => return errors.invalid(path, name, format!("must be valid format{prefix_hint}")),
     };
+
     if !is_valid {
         errors.invalid(path, name, "must be valid format");
     }
@@ -60,13 +64,20 @@ fn qualified(name: &str, prefix_hint: &str, path: &Path<'_>, errors: &mut Errors
 
 /// Returns whether a name has the form `iqn.2001-04.com.example:storage`.
 fn is_iqn(name: &str) -> bool {
-    let Some((authority, own)) = name.strip_prefix("iqn.").and_then(|rest| rest.split_once(':')) else { return false };
+    let Some((authority, unique_name)) = name.strip_prefix("iqn.").and_then(|rest| rest.split_once(':')) else {
+        return false;
+    };
     let Some((date, domain)) = authority.split_once('.') else { return false };
+
     let digits = |text: &str, count: usize| text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit());
     let dated = date.split_once('-').is_some_and(|(year, month)| digits(year, 4) && digits(month, 2));
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
-    let odd = |c: char| ",;*&$|".contains(c) || c.is_ascii_whitespace();
-    dated && !domain.is_empty() && domain.chars().all(plain) && !own.is_empty() && !own.contains(odd)
+    let is_forbidden = |c: char| ",;*&$|".contains(c) || c.is_ascii_whitespace();
+    dated
+        && !domain.is_empty()
+        && domain.chars().all(plain)
+        && !unique_name.is_empty()
+        && !unique_name.contains(is_forbidden)
 }
 
 /// Returns whether an `eui.` or `naa.` name has `count` alphanumeric characters after its prefix.

@@ -21,6 +21,7 @@ fn env_var_has_one_source() {
             "spec.containers[0].env[0].valueFrom: Invalid value: \"\": must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`",
         ],
     );
+
     let key = json!({ "name": "c", "key": "k" });
     env(
         json!({ "name": "A", "value": "x", "valueFrom": { "configMapKeyRef": key } }),
@@ -44,12 +45,14 @@ fn env_files_require_empty_dir_volumes() {
         container(json!({ "env": [{ "name": "A", "valueFrom": { "fileKeyRef": from } }] }), expect);
     };
     let at = |what: &str| format!("spec.containers[0].env[0].valueFrom.fileKeyRef.{what}");
+
     check(json!({ "volumeName": "v", "path": "a/b.env", "key": "K", "optional": true }), &[]);
     check(json!({ "volumeName": "v", "path": "a", "key": "" }), &[&at("key: Required value")]);
     check(json!({ "volumeName": "v", "path": "", "key": "K" }), &[&at("path: Required value")]);
     let why = r#"path: Invalid value: "../a": must not contain '..'"#;
     check(json!({ "volumeName": "v", "path": "../a", "key": "K" }), &[&at(why)]);
     check(json!({ "volumeName": "w", "path": "a", "key": "K" }), &[&at(r#"volumeName: Not found: "w""#)]);
+
     let from = json!({ "fileKeyRef": { "volumeName": "v", "path": "a", "key": "K" } });
     let one = json!([{ "name": "a", "image": "i", "env": [{ "name": "A", "valueFrom": from }] }]);
     let why = at(r#"volumeName: Invalid value: "v": referenced volume must be of type emptyDir"#);
@@ -62,6 +65,7 @@ fn validates_field_references() {
     let field = |path: &str, expect: &[&str]| {
         env(json!({ "name": "A", "valueFrom": { "fieldRef": { "fieldPath": path } } }), expect);
     };
+
     field("metadata.name", &[]);
     field("metadata.labels['a']", &[]);
     field("status.podIPs", &[]);
@@ -83,6 +87,7 @@ fn validates_field_references() {
             r#"spec.containers[0].env[0].valueFrom.fieldRef.fieldPath: Invalid value: "metadata.name['x']": error converting fieldPath: field label does not support subscript: metadata.name['x']"#,
         ],
     );
+
     let resource = |source: Value, expect: &[&str]| {
         env(json!({ "name": "A", "valueFrom": { "resourceFieldRef": source } }), expect);
     };
@@ -99,6 +104,7 @@ fn validates_field_references() {
             r#"spec.containers[0].env[0].valueFrom.resourceFieldRef.resource: Unsupported value: "x": supported values: "limits.cpu", "limits.ephemeral-storage", "limits.memory", "requests.cpu", "requests.ephemeral-storage", "requests.memory""#,
         ],
     );
+
     container(
         json!({ "envFrom": [{}] }),
         &["spec.containers[0].envFrom: Invalid value: \"\": must specify one of: `configMapRef` or `secretRef`"],
@@ -129,6 +135,7 @@ fn mounts_require_existing_volume() {
             "spec.containers[0].volumeMounts.mountPropagation: Forbidden: Bidirectional mount propagation is available only to privileged containers",
         ],
     );
+
     let twice = json!([{ "name": "v", "mountPath": "/x" }, { "name": "v", "mountPath": "/x" }]);
     container(
         json!({ "volumeMounts": twice }),
@@ -181,6 +188,7 @@ fn volumes_have_one_valid_source() {
         json!({ "name": "v", "projected": { "sources": [{ "secret": { "name": "s" }, "configMap": { "name": "c" } }] } }),
         &["spec.volumes[0].projected.sources[0]: Forbidden: may not specify more than 1 volume type per source"],
     );
+
     let token = json!({ "name": "v", "projected": { "sources": [{ "serviceAccountToken": { "path": "t", "expirationSeconds": 5 } }] } });
     spec(
         json!({ "serviceAccountName": "s", "volumes": [token] }),
