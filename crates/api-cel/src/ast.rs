@@ -204,14 +204,18 @@ impl CompileError {
         let start = before.rfind('\n').map_or(0, |end| end + 1);
         let number = before.matches('\n').count() + 1;
         let column = before[start..].chars().count();
+
         let head = format!("ERROR: <input>:{number}:{}: {}", column + 1, self.message);
         let line = source[start..].split('\n').next().unwrap_or_default();
         if line.len() > RENDERED_MAX {
             return head;
         }
+
         // Characters outside ASCII are taken to be twice as wide.
-        let dots: String = before[start..].chars().map(|one| if one.is_ascii() { '.' } else { '\u{ff0e}' }).collect();
-        let caret = if source[before.len()..].starts_with(|one: char| !one.is_ascii()) { '\u{ff3e}' } else { '^' };
+        let dots: String =
+            before[start..].chars().map(|character| if character.is_ascii() { '.' } else { '\u{ff0e}' }).collect();
+        let caret =
+            if source[before.len()..].starts_with(|character: char| !character.is_ascii()) { '\u{ff3e}' } else { '^' };
         format!("{head}\n | {}\n | {dots}{caret}", line.replace('\t', " "))
     }
 
@@ -224,6 +228,7 @@ impl CompileError {
                 text.extend([if text.is_empty() { "" } else { "\n" }, &error.render(source)]);
             }
         }
+
         text
     }
 }

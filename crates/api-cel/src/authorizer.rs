@@ -82,6 +82,7 @@ pub(crate) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
         (_, [Value::Authorizer(authorizer), rest @ ..]) => (authorizer, rest),
         _ => return Err(Error::NoOverload),
     };
+
     meter.charge(if name == "check" { cost::AUTHORIZATION } else { COPY_COST })?;
     let mut access = authorizer.access.clone();
     match (name, rest) {
@@ -91,10 +92,12 @@ pub(crate) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
         (_, [Value::String(text)]) => *attribute(&mut access, name).ok_or(Error::NoOverload)? = text.to_string(),
         _ => return Err(Error::NoOverload),
     }
+
     if name == "check" {
         let (allowed, reason) = (authorizer.authorize)(&access);
         return Ok(Value::Decision(Arc::new(Decision { allowed, reason: reason.into() })));
     }
+
     Ok(Value::Authorizer(Arc::new(Authorizer {
         access,
         authorize: authorizer.authorize.clone(),

@@ -78,11 +78,14 @@ impl Rule {
         let mut checker =
             Checker { scope: variables.to_vec(), extension, annotations: Annotations::default(), errors: Vec::new() };
         checker.check(tree);
+
         let Checker { annotations, errors, .. } = checker;
+        // The checks of literals rely on the types, so they run only if those are sound.
         let errors = if errors.is_empty() { literals::validate(tree, &annotations) } else { errors };
         if !errors.is_empty() {
             return Err(CompileError::render_all(errors, text));
         }
+
         Ok(Checked { ty: annotations.type_of(tree), tree, annotations })
     }
 }
@@ -126,6 +129,7 @@ impl<'r, 'a> Checker<'r, 'a> {
             Kind::Comprehension(parts) => self.comprehension(expr, parts),
             Kind::Bind { name, value, body, mode } => self.bind(expr, name, [value, body], *mode),
         };
+
         self.record(expr, &ty)
     }
 
@@ -159,6 +163,7 @@ impl<'r, 'a> Checker<'r, 'a> {
             _ => Some(self.report(at, format!("type '{operand}' does not support field selection"))),
         };
         let found = found.unwrap_or_else(|| self.report(at, format!("undefined field '{field:.200}'")));
+
         match mode {
             Selection::Presence => Type::Bool,
             Selection::Plain if !was_optional => found,
@@ -197,10 +202,14 @@ impl<'r, 'a> Checker<'r, 'a> {
         let Some(all) = OVERLOADS.get(name).filter(|_| is_available) else {
             return self.report(expr.at, undeclared(name));
         };
+
         let bindings = &mut self.annotations.bindings;
         let mut matching = Vec::new();
         let mut result = None;
-        for overload in all.iter().filter(|one| one.is_method == is_method && one.parameters.len() == arguments.len()) {
+        for overload in all
+            .iter()
+            .filter(|overload| overload.is_method == is_method && overload.parameters.len() == arguments.len())
+        {
             let mut variables = [None, None];
             let mut instantiate = |ty| instantiate(ty, &mut variables, bindings);
             let parameters: Vec<_> = overload.parameters.iter().map(&mut instantiate).collect();
@@ -211,6 +220,7 @@ impl<'r, 'a> Checker<'r, 'a> {
                 matching.push(overload);
             }
         }
+
         self.annotations.overloads.insert(expr, matching);
         result.unwrap_or_else(|| {
             let names = arguments.iter().take(16).map(|ty| self.annotations.bindings.finish(ty).to_string());
@@ -280,6 +290,7 @@ impl<'r, 'a> Checker<'r, 'a> {
         if self.extension != Extension::Mutation {
             return self.report(at, undeclared(name));
         }
+
         let message = Type::Named(name.clone());
         for (key, value) in entries {
             let field = key.as_text().unwrap_or_default();
@@ -290,6 +301,7 @@ impl<'r, 'a> Checker<'r, 'a> {
                 self.report(key.at, why);
             }
         }
+
         message
     }
 
@@ -300,9 +312,11 @@ impl<'r, 'a> Checker<'r, 'a> {
         } else if self.extension != Extension::Bind {
             self.report(expr.at, undeclared("cel.bind"));
         }
+
         self.scope.push((name, value));
         let body = self.check(body);
         self.scope.pop();
+
         match mode {
             Binding::Plain => body,
             Binding::OptMap => Type::optional(body),
@@ -315,11 +329,13 @@ impl<'r, 'a> Checker<'r, 'a> {
 
     fn comprehension(&mut self, expr: &Expr, parts: &'r Comprehension) -> Type<'a> {
         let range = self.check(&parts.range);
+
         let outer = self.scope.len();
         let first = self.declare_loop_variables(parts, &range);
         let filter = parts.filter.as_ref().map(|filter| self.check(filter));
         let body = self.check(&parts.body);
         self.scope.truncate(outer);
+
         self.fold(expr, parts, [range, first, body], filter)
     }
 
@@ -336,9 +352,11 @@ impl<'r, 'a> Checker<'r, 'a> {
                 (self.report(parts.range.at, why), Type::Error)
             }
         };
+
         if parts.second.as_ref() == Some(&parts.first) {
             self.report(parts.body.at, format!("duplicate variable name: {:.200}", parts.first));
         }
+
         self.scope.push((&parts.first, first.clone()));
         self.scope.extend(parts.second.as_deref().map(|name| (name, second)));
         first
@@ -371,9 +389,11 @@ impl<'r, 'a> Checker<'r, 'a> {
             }
             Fold::SortBy => self.apply(expr, "@sortByAssociatedKeys", true, &[range, Type::list(body)]),
         };
+
         if let Some(filter) = filter {
             self.apply(expr, "_?_:_", false, &[filter, result.clone(), result.clone()]);
         }
+
         result
     }
 }

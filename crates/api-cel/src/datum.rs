@@ -175,6 +175,7 @@ impl Datum {
         if self.0.weight() > JSON_WEIGHT_MAX {
             return Err(format!("the result is larger than {JSON_WEIGHT_MAX} bytes"));
         }
+
         json(&self.0)
     }
 

@@ -149,6 +149,7 @@ impl<'r> Estimator<'r, '_> {
                 matches!(self.annotations.type_of(operand), Type::Map(..) | Type::Object(_) | Type::Named(_))
             }
         };
+
         selected.cost = sum([base.cost, is_charged.into()]);
         selected
     }
@@ -157,9 +158,12 @@ impl<'r> Estimator<'r, '_> {
         let base = self.estimate(operand);
         let index = self.estimate(index);
         let mut item = node(sum([base.cost, index.cost, 1]), None, None);
+
         if !optional && !matches!(self.annotations.type_of(operand), Type::Optional(_)) {
-            (item.size, item.path) = (base.entries.map(|entries| entries.value), base.path.child("@items"));
+            item.size = base.entries.map(|entries| entries.value);
+            item.path = base.path.child("@items");
         }
+
         self.measure(expr, &mut item);
         item
     }
@@ -176,6 +180,7 @@ impl<'r> Estimator<'r, '_> {
         let condition = self.estimate(condition);
         let then = self.measured(then);
         let otherwise = self.measured(otherwise);
+
         let size = then.size.unwrap_or(Size::UNKNOWN).union(otherwise.size.unwrap_or(Size::UNKNOWN));
         let cost = sum([condition.cost, then.cost.max(otherwise.cost)]);
         node(cost, Some(size), Entries::union(then.entries, otherwise.entries))
@@ -188,6 +193,7 @@ impl<'r> Estimator<'r, '_> {
         for argument in others.iter().chain(receiver) {
             nodes.push(*self.measured(argument));
         }
+
         nodes.rotate_right(receiver.len());
         self.apply(expr, name, arguments, &nodes)
     }
@@ -197,13 +203,15 @@ impl<'r> Estimator<'r, '_> {
         let is_method = matches!(*expr.kind, Kind::Call { is_method: true, .. });
         let call = calls::Call { name, is_method, arguments, nodes, annotations: self.annotations, sizes: self.sizes };
         let each = || self.annotations.overloads_of(expr).iter().map(|overload| call.estimate(&overload.parameters));
-        let own = each().map(|(cost, _)| cost).max().unwrap_or(1);
+
+        let call_cost = each().map(|(cost, _)| cost).max().unwrap_or(1);
         let entries = match nodes {
             [only] if name == "dyn" => only.entries,
             [left, right] if name == Operator::Add.name() => Entries::union(left.entries, right.entries),
             _ => None,
         };
-        let cost = nodes.iter().fold(own, |cost, argument| sum([cost, argument.cost]));
+
+        let cost = nodes.iter().fold(call_cost, |cost, argument| sum([cost, argument.cost]));
         node(cost, each().filter_map(|(_, size)| size).reduce(Size::union), entries)
     }
 
@@ -211,7 +219,8 @@ impl<'r> Estimator<'r, '_> {
     fn element(&mut self, element: &'r Expr, cost: &mut u64, sizes: &mut Option<Size>) {
         let element = self.measured(element);
         let size = element.size.unwrap_or(Size::UNKNOWN);
-        (*cost, *sizes) = (sum([*cost, element.cost]), Some(sizes.unwrap_or(size).union(size)));
+        *cost = sum([*cost, element.cost]);
+        *sizes = Some(sizes.unwrap_or(size).union(size));
     }
 
     fn list(&mut self, items: &'r [Element]) -> Node<'r> {
@@ -220,6 +229,7 @@ impl<'r> Estimator<'r, '_> {
         for item in items {
             self.element(&item.value, &mut cost, &mut values);
         }
+
         let entries = Entries { is_list: true, key: Size::exactly(1), value: values.unwrap_or(Size::exactly(0)) };
         node(cost, Some(Size::exactly(items.len() as u64)), Some(entries))
     }
@@ -231,6 +241,7 @@ impl<'r> Estimator<'r, '_> {
             self.element(key, &mut cost, &mut keys);
             self.element(&element.value, &mut cost, &mut values);
         }
+
         let [key, value] = [keys, values].map(|size| size.unwrap_or(Size::exactly(0)));
         node(cost, Some(Size::exactly(all.len() as u64)), Some(Entries { is_list: false, key, value }))
     }
@@ -238,9 +249,11 @@ impl<'r> Estimator<'r, '_> {
     fn bind(&mut self, name: &'r Name, [value, body]: [&'r Expr; 2], mode: Binding) -> Node<'r> {
         let value = self.measured(value);
         let value_cost = value.cost;
+
         self.locals.push((name, if mode == Binding::Plain { value } else { node(0, None, None) }));
         let body = self.measured(body);
         self.locals.pop();
+
         let cost = sum([LIST, value_cost, body.cost]);
         match mode {
             Binding::Plain => node(cost, body.size, body.entries),
@@ -252,12 +265,14 @@ impl<'r> Estimator<'r, '_> {
 
     fn comprehension(&mut self, expr: &Expr, parts: &'r Comprehension) -> Node<'r> {
         let range = self.estimate(&parts.range);
+
         let outer = self.locals.len();
         self.declare_loop_variables(parts, &range);
         let filter = parts.filter.as_ref().map_or(0, |filter| self.estimate(filter).cost);
         let mut body = self.measured(&parts.body);
         body.cost = sum([body.cost, filter]);
         self.locals.truncate(outer);
+
         self.fold(expr, parts, range, &body)
     }
 
@@ -268,13 +283,14 @@ impl<'r> Estimator<'r, '_> {
         let local = |step, size| Box::new(Estimate { path: range.path.child(step), size, ..Estimate::default() });
         let key = || local(if is_list { "@indices" } else { "@keys" }, range.entries.map(|entries| entries.key));
         let value = || local("@items", range.entries.map(|entries| entries.value));
+
         self.locals.push((&parts.first, if is_list && parts.second.is_none() { value() } else { key() }));
         self.locals.extend(parts.second.as_ref().map(|name| (name, value())));
     }
 
     fn fold(&self, expr: &Expr, parts: &Comprehension, mut range: Node<'r>, body: &Estimate<'r>) -> Node<'r> {
         let count = self.measure(&parts.range, &mut range);
-        let (once, each) = match parts.fold {
+        let (fixed_cost, cost_per_item) = match parts.fold {
             Fold::All => (1, 3),
             Fold::Exists => (1, 4),
             Fold::ExistsOne => (2, 2),
@@ -283,7 +299,8 @@ impl<'r> Estimator<'r, '_> {
             Fold::Map => (MAP + 1, 3),
             Fold::MapEntries => (MAP + 1, 2),
         };
-        let cost = sum([range.cost, once, count.max.saturating_mul(sum([body.cost, each]))]);
+
+        let cost = sum([range.cost, fixed_cost, count.max.saturating_mul(sum([body.cost, cost_per_item]))]);
         match parts.fold {
             Fold::All | Fold::Exists | Fold::ExistsOne => node(cost, None, None),
             Fold::Map | Fold::MapEntries => node(cost, Some(count), None),

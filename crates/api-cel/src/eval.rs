@@ -70,6 +70,7 @@ impl<'a> Evaluator<'a> {
         let local = self.locals.iter().rev().find(|(known, _)| Arc::ptr_eq(known, name)).map(|(_, value)| value);
         let given = || self.variables.iter().rev().find(|(known, _)| *known == &**name).map(|(_, datum)| &datum.0);
         let of_type = || TYPE_NAMES.iter().find(|known| **known == &**name).map(|name| Value::Type(name));
+
         match local.or_else(given).cloned().or_else(of_type) {
             Some(Value::Error(message)) => Err(Error::Failed(message)),
             found => found.ok_or_else(|| format!("no such attribute(s): {name:.100}").into()),
@@ -81,7 +82,8 @@ impl<'a> Evaluator<'a> {
             // A chain of constants must not be free.
             self.meter.charge(1)?;
         }
-        if let Value::Bool(is) = self.eval(expr)? { Ok(is) } else { Err(Error::NoOverload) }
+
+        if let Value::Bool(value) = self.eval(expr)? { Ok(value) } else { Err(Error::NoOverload) }
     }
 
     fn select(&mut self, operand: &'a Expr, field: &str, mode: Selection, base_cost: u64) -> Outcome {
@@ -133,6 +135,7 @@ impl<'a> Evaluator<'a> {
                 };
             }
         }
+
         let [left, right] = &values;
         self.meter.add_cost(match (operator, &*operands[1].kind) {
             // Upstream turns a constant list into a set.
@@ -140,6 +143,7 @@ impl<'a> Evaluator<'a> {
             (Operator::In, _) if self.has_dyn_variables => 1,
             _ => cost::of_operator(operator, left, right),
         })?;
+
         operators::binary(self.meter, operator, left, right)
     }
 
@@ -148,14 +152,16 @@ impl<'a> Evaluator<'a> {
     fn logic(&mut self, decisive: bool, operands: &'a [Expr]) -> Outcome {
         let mut first_error = None;
         self.meter.charge(1)?;
+
         for operand in operands {
             match self.boolean(operand) {
-                Ok(is) if is == decisive => return Ok(Value::Bool(decisive)),
+                Ok(value) if value == decisive => return Ok(Value::Bool(decisive)),
                 Ok(_) => {}
                 Err(Error::Cost) => return Err(Error::Cost),
                 Err(error) => _ = first_error.get_or_insert(error),
             }
         }
+
         first_error.map_or(Ok(Value::Bool(!decisive)), Err)
     }
 
@@ -167,6 +173,7 @@ impl<'a> Evaluator<'a> {
 
     fn call(&mut self, name: &str, function: Option<&Function>, arguments: &'a [Expr], is_constant: bool) -> Outcome {
         self.meter.charge(1 + arguments.len() as u64 / 4)?;
+
         let mut values = Vec::with_capacity(arguments.len());
         for argument in arguments {
             // The alternative of `or` and `orValue` is evaluated only if it is needed.
@@ -177,8 +184,10 @@ impl<'a> Evaluator<'a> {
                 ("or" | "orValue", [receiver]) => return Ok(Value::clone(receiver)),
                 _ => {}
             }
+
             values.push(self.eval(argument)?);
         }
+
         self.invoke(name, function, &values, is_constant)
     }
 
@@ -189,6 +198,7 @@ impl<'a> Evaluator<'a> {
         } else if !is_constant && !matches!(result, Err(Error::Cost)) {
             self.meter.add_cost(cost::of_call(self.meter, name, arguments, result.as_ref().ok())?)?;
         }
+
         result
     }
 
@@ -203,10 +213,12 @@ impl<'a> Evaluator<'a> {
     fn list(&mut self, elements: &'a [Element], expr: &Expr) -> Outcome {
         self.meter.add_cost(if expr.is_constant { 0 } else { cost::LIST })?;
         self.meter.charge(2 + elements.len() as u64)?;
+
         let mut items = Vec::with_capacity(elements.len());
         for element in elements {
             items.extend(self.element(element)?);
         }
+
         within_depth(Value::list(items))
     }
 
@@ -214,16 +226,19 @@ impl<'a> Evaluator<'a> {
         let cost = if matches!(*expr.kind, Kind::Map { message: None, .. }) { cost::MAP } else { cost::MESSAGE };
         self.meter.add_cost(if expr.is_constant { 0 } else { cost })?;
         self.meter.charge(2 + elements.len() as u64)?;
+
         let mut entries = Vec::with_capacity(elements.len());
         for (key, element) in elements {
             let key = self.eval(key)?;
             entries.extend(self.element(element)?.map(|value| (key, value)));
         }
+
         build_map(self.meter, entries, true)
     }
 
     fn bind(&mut self, name: &'a Name, value: &'a Expr, body: &'a Expr, mode: Binding) -> Outcome {
         self.meter.charge(2)?;
+
         let before = self.meter.cost_left();
         let value = match (self.eval(value), mode) {
             // The error counts only if the body reads the variable.
@@ -239,9 +254,11 @@ impl<'a> Evaluator<'a> {
             }
             (other, _) => return other.and(Err(Error::NoOverload)),
         };
+
         self.locals.push((name, value));
         let result = self.eval(body);
         self.locals.pop();
+
         if mode == Binding::OptMap { within_depth(Value::optional(Some(result?))) } else { result }
     }
 
@@ -252,6 +269,7 @@ impl<'a> Evaluator<'a> {
             Fold::SortBy => 3,
             _ => 1,
         })?;
+
         let range = self.eval(&parts.range)?;
         self.iterate(parts, &range)
     }
@@ -262,11 +280,13 @@ impl<'a> Evaluator<'a> {
         let mut at = 0;
         while let Some((first, second)) = bindings(range, at, parts.second.is_some())? {
             self.meter.charge(1)?;
+
             self.locals.push((&parts.first, first.clone()));
             self.locals.extend(parts.second.as_ref().zip(second));
             let result = self.iteration(parts);
             self.locals.truncate(outer);
             at += 1;
+
             if accumulator.add(self.meter, parts, first, result)? {
                 // Upstream tests the loop condition once more if an item is left.
                 let has_more = bindings(range, at, false)?.is_some();
@@ -274,11 +294,13 @@ impl<'a> Evaluator<'a> {
                 return Ok(Value::Bool(parts.fold == Fold::Exists));
             }
         }
+
         if parts.fold == Fold::SortBy {
             let count = accumulator.entries.len();
             let first = accumulator.entries.first().map(|(key, _)| key);
             self.meter.add_cost(if self.has_dyn_variables { 1 } else { cost::of_sort(count, first) })?;
         }
+
         accumulator.finish(self.meter, parts.fold)
     }
 
@@ -313,6 +335,7 @@ impl Accumulator {
         result: Outcome<Option<Value>>,
     ) -> Outcome<bool> {
         let Some(result) = result.transpose() else { return Ok(false) };
+
         let fold = parts.fold;
         meter.charge((!matches!(fold, Fold::All | Fold::Exists | Fold::ExistsOne)).into())?;
         meter.add_cost(match (fold, &result) {
@@ -322,6 +345,7 @@ impl Accumulator {
             (Fold::List | Fold::SortBy, _) if !parts.body.is_constant => cost::LIST + 2,
             _ => 2,
         })?;
+
         match (fold, result) {
             (_, Err(Error::Cost)) => return Err(Error::Cost),
             (Fold::All | Fold::Exists, Ok(Value::Bool(is))) => return Ok(is == (fold == Fold::Exists)),
@@ -337,6 +361,7 @@ impl Accumulator {
             }
             _ => return Err(Error::NoOverload),
         }
+
         Ok(false)
     }
 
@@ -357,15 +382,19 @@ fn build_map(meter: &Meter<'_>, mut entries: Vec<(Value, Value)>, is_literal: bo
     if let Some((key, _)) = entries.iter().find(|(key, _)| !is_key(key)) {
         return Err(format!("unsupported key type: {}", key.type_name()).into());
     }
+
     meter.charge_sort(entries.len(), entries.iter().map(|(key, _)| key.weight()).sum())?;
+    // The sort is stable and `dedup_by` keeps the first of a run, so reversing makes the last entry win.
     if is_literal {
         entries.reverse();
         entries.sort_by(|(left, _), (right, _)| compare::keys(left, right));
         entries.dedup_by(|(left, _), (right, _)| compare::keys(left, right).is_eq());
     }
+
     let map = Map::new(entries, Lookup::Exact);
     if let Some(pair) = map.entries.windows(2).find(|pair| compare::keys(&pair[0].0, &pair[1].0).is_eq()) {
         return Err(format!("insert failed: key {} already exists", operators::describe_key(&pair[0].0)).into());
     }
+
     within_depth(Value::Map(map))
 }

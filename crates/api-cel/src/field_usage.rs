@@ -35,6 +35,7 @@ impl FieldUsage {
             path.push(key(field).into_owned());
             base = operand;
         }
+
         match &*base.kind {
             Kind::Ident(name) if variables.contains(&&**name) => {
                 path.into_iter().rev().fold(self, |usage, field| usage.fields.entry(field).or_default()).whole = true;
@@ -59,14 +60,17 @@ mod tests {
             let rules: Vec<Rule> = rules.iter().map(|text| Rule::read(text).unwrap()).collect();
             FieldUsage::of(&rules, &["self", "oldSelf"])
         };
+
         let some = usage(&["self.a.b > 1 || has(self.c)", "oldSelf.d.all(one, one.e == self.f['g'])"]);
         for (field, expect) in [("a", true), ("b", false), ("c", true), ("d", true), ("e", false), ("f", true)] {
             assert_eq!(some.below(field).is_some(), expect, "{field}");
         }
+
         let a = some.below("a").unwrap();
         assert!(a.below("b").is_some() && a.below("c").is_none());
         assert!(some.below("f").unwrap().below("any").is_some());
         assert!(usage(&["self.?namespace.hasValue()"]).below("__namespace__").is_some());
+
         for whole in ["self == oldSelf", "self['a'] == 1", "size(self) > 1", "{'a': self}.a.b"] {
             assert!(usage(&[whole]).below("any").is_some(), "{whole}");
         }

@@ -47,6 +47,7 @@ impl<'a> Index<'a> {
                 _ => {}
             }
         }
+
         Ok(hasher.finish())
     }
 
@@ -68,6 +69,7 @@ impl<'a> Index<'a> {
             }
             return Ok(Some(*at));
         }
+
         Ok(None)
     }
 }
@@ -82,6 +84,7 @@ pub(crate) fn contains_all(meter: &Meter<'_>, equal: Equality, left: &List, righ
             _ => return Ok(false),
         }
     }
+
     Ok(true)
 }
 
@@ -89,6 +92,7 @@ pub(crate) fn contains_all(meter: &Meter<'_>, equal: Equality, left: &List, righ
 pub(crate) fn add(meter: &Meter<'_>, equal: Equality, left: &List, right: &List) -> Outcome {
     meter.charge(1 + (left.items.len() + right.items.len()) as u64)?;
     let Some(identity) = &left.identity else { return Ok(Value::list([&*left.items, &*right.items].concat())) };
+
     let mut index = Index::new(meter, identity, equal, &left.items)?;
     for item in &right.items {
         match index.find(item)? {
@@ -97,5 +101,6 @@ pub(crate) fn add(meter: &Meter<'_>, equal: Equality, left: &List, right: &List)
             _ => index.push(item)?,
         }
     }
+
     Ok(Value::List(List::new(index.items, Some(identity.clone()))))
 }

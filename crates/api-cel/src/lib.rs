@@ -64,6 +64,7 @@ impl Rule {
         if text.len() > TEXT_MAX {
             return Err(format!("expression is longer than {TEXT_MAX} bytes"));
         }
+
         let (tree, names) = parser::parse(text).map_err(|error| error.render(text))?;
         Ok(Self { tree: Ok(tree), names, has_dyn_variables: false })
     }

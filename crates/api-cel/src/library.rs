@@ -84,12 +84,14 @@ pub(crate) fn call(meter: &Meter<'_>, name: &str, function: Option<&Function>, a
     if !function.is_cheap {
         meter.charge_text(arguments.iter().map(Value::text_len).sum())?;
     }
+
     for implementation in &function.implementations {
         match implementation(meter, name, arguments) {
             Err(Error::NoOverload) => {}
             outcome => return within_depth(outcome?),
         }
     }
+
     Err(format!("no such overload: {name}").into())
 }
 

@@ -68,9 +68,9 @@ pub struct Steps {
 impl Steps {
     /// A budget of this many cost units.
     #[must_use]
-    pub fn new(most: i64) -> Self {
-        let most = most.try_into().unwrap_or(0);
-        Self { left: Cell::new(most), cost_left: Cell::new(most), regexes: RefCell::default() }
+    pub fn new(units: i64) -> Self {
+        let units = units.try_into().unwrap_or(0);
+        Self { left: Cell::new(units), cost_left: Cell::new(units), regexes: RefCell::default() }
     }
 
     /// Units of work that are left.
@@ -114,9 +114,12 @@ impl Steps {
         let work = self.left().min(limit);
         let cost = self.cost_left().min(limit);
         let meter = Meter { left: Cell::new(work), cost_left: Cell::new(cost), regexes: &self.regexes };
+
         let outcome = run(&meter);
+
         self.spend(work - meter.left.get());
         self.cost_left.set(self.cost_left() - (cost - meter.cost_left.get()));
+
         outcome.map_err(|error| error.message())
     }
 }

@@ -43,6 +43,8 @@ pub fn escaped(name: &str) -> String {
     if !name.contains(['.', '-', '/', '_']) {
         return name.to_owned();
     }
+
+    // NUL stands in for `__`, so that the underscores of the other escapes are not escaped again.
     let name = name.replace("__", "\u{0}").replace('.', "__dot__").replace('-', "__dash__").replace('/', "__slash__");
     name.replace('\u{0}', "__underscores__")
 }

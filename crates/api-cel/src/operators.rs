@@ -46,9 +46,11 @@ pub(crate) fn select(meter: &Meter<'_>, operand: &Value, field: &str, mode: Sele
         Value::List(_) => return Err("unsupported index type 'string' in list".into()),
         _ => None,
     };
+
     if mode == Selection::Presence {
         return Ok(Value::Bool(value.is_some()));
     }
+
     let optional = was_optional || mode == Selection::Optional;
     meter.charge(optional.into())?;
     found(value, optional, || format!("no such key: {field:.100}"))
@@ -58,6 +60,7 @@ pub(crate) fn index(meter: &Meter<'_>, operand: &Value, index: &Value, optional:
     let (operand, was_optional) = unwrap_optional(operand);
     let optional = optional || was_optional;
     meter.charge(optional.into())?;
+
     match operand {
         Value::List(list) => {
             let unsupported = || format!("unsupported index type '{}' in list", index.type_name());
@@ -109,6 +112,7 @@ fn arithmetic(meter: &Meter<'_>, operator: Operator, left: &Value, right: &Value
     use Operator::{Add, Divide, Multiply, Subtract};
     meter.charge(1)?;
     meter.charge_text(left.text_len() + right.text_len())?;
+
     let exact = |left: i128, right: i128| -> Outcome<i128> {
         match operator {
             Add => Ok(left + right),
@@ -120,6 +124,7 @@ fn arithmetic(meter: &Meter<'_>, operator: Operator, left: &Value, right: &Value
         }
     };
     let int = |left: i64, right: i64| Ok(i64::try_from(exact(left.into(), right.into())?).map_err(|_| OVERFLOW)?);
+
     match (operator, left, right) {
         (_, Value::Int(left), Value::Int(right)) => int(*left, *right).map(Value::Int),
         (_, Value::Uint(left), Value::Uint(right)) => {

@@ -66,12 +66,14 @@ fn node(at: usize, kind: Kind) -> Parsed {
         Kind::Call { name, arguments, .. } => arguments.len() == 1 && CONVERSIONS.contains(&&**name),
         _ => false,
     };
+
     if !matches!(kind, Kind::List { value: Some(_), .. }) {
         kind.for_each_child(&mut |child| {
             height = height.max(child.height + 1);
             is_constant &= child.is_constant;
         });
     }
+
     if height > HEIGHT_MAX {
         return Err(CompileError::new(at, format!("expression is more than {HEIGHT_MAX} operations deep")));
     }
@@ -126,10 +128,12 @@ impl<'a> Parser<'a> {
         if self.nesting > NESTING_MAX {
             return Err(CompileError::new(self.at(), format!("expression is nested more than {NESTING_MAX} deep")));
         }
+
         let mut expr = self.logic(true)?;
         if self.sees("?") {
             expr = self.conditional(expr)?;
         }
+
         self.nesting -= 1;
         Ok(expr)
     }
@@ -148,11 +152,13 @@ impl<'a> Parser<'a> {
         let mut at = None;
         loop {
             let operand = if decisive { self.logic(false) } else { self.binary(1) }?;
+
             let here = self.at();
             let continues = self.eat(if decisive { "||" } else { "&&" });
             if !continues && operands.is_empty() {
                 return Ok(operand);
             }
+
             operands.push(operand);
             let at = *at.get_or_insert(here);
             if !continues {
@@ -174,17 +180,21 @@ impl<'a> Parser<'a> {
     fn unary(&mut self) -> Parsed {
         let at = self.at();
         let symbol = if self.sees("!") { "!" } else { "-" };
+        // As upstream, a pair of equal unary operators cancels out.
         let mut is_odd = false;
         while self.eat(symbol) {
             is_odd = !is_odd;
         }
+
         // A minus sign before a number is part of the literal.
         let is_number = matches!(self.peek(), Token::Int(_) | Token::Literal(Value::Double(_)));
         let is_negative = is_odd && symbol == "-" && is_number;
         let mut operand = if is_negative { self.literal(at, true) } else { self.primary() }?;
+
         while [".", "[", "{"].iter().any(|symbol| self.sees(symbol)) {
             operand = self.postfix(operand)?;
         }
+
         match symbol {
             _ if !is_odd || is_negative => Ok(operand),
             "!" => node(at, Kind::Not(operand)),
@@ -220,6 +230,7 @@ impl<'a> Parser<'a> {
             }
             _ => return Err(self.unexpected("an expression")),
         };
+
         self.next += 1;
         node(at, Kind::Literal(value))
     }
@@ -228,12 +239,15 @@ impl<'a> Parser<'a> {
     fn name(&mut self) -> Parsed {
         let at = self.at();
         let name = self.identifier()?;
+
         if names::is_reserved(name) {
             return Err(CompileError::new(at, format!("reserved identifier: {name}")));
         }
         if self.sees("(") {
             return self.call(name, None);
         }
+
+        // Interned, because the evaluator compares the names of local variables by address.
         let name = self.variables.get(name).cloned().unwrap_or_else(|| name.into());
         self.variables.insert(name.clone());
         node(at, Kind::Ident(name))
@@ -247,9 +261,11 @@ impl<'a> Parser<'a> {
             self.expect("]")?;
             return node(at, Kind::Index { operand, index, optional });
         }
+
         if self.sees("{") {
             return self.message(&operand);
         }
+
         self.expect(".")?;
         let optional = self.eat("?");
         let field = self.identifier()?;
@@ -279,6 +295,7 @@ impl<'a> Parser<'a> {
             }
             arguments.push(self.expression()?);
         }
+
         call(at, name, receiver, arguments)
     }
 
@@ -290,6 +307,7 @@ impl<'a> Parser<'a> {
         if !is_first && !self.sees(bracket) {
             self.expect(",")?;
         }
+
         Ok(self.eat(bracket))
     }
 
@@ -298,6 +316,7 @@ impl<'a> Parser<'a> {
         while !self.closes("]", items.is_empty())? {
             items.push(Element { optional: self.eat("?"), value: self.expression()? });
         }
+
         list(at, items)
     }
 
@@ -309,6 +328,7 @@ impl<'a> Parser<'a> {
             self.expect(":")?;
             entries.push((key, Element { optional, value: self.expression()? }));
         }
+
         node(at, Kind::Map { entries, message })
     }
 
@@ -332,9 +352,11 @@ fn select(at: usize, operand: Expr, field: &str, optional: bool) -> Parsed {
         let parts = name.rsplit_once('.').filter(|(_, last)| *last == field && operand.height <= 2);
         parts.is_some_and(|(package, _)| dotted(&operand).is_some_and(|written| written == package))
     };
+
     if let Some(name) = value::TYPE_NAMES.iter().find(is_qualified_type) {
         return node(at, Kind::Literal(Value::Type(name)));
     }
+
     let mode = if optional { Selection::Optional } else { Selection::Plain };
     node(at, Kind::Select { operand, field: field.into(), mode })
 }
@@ -344,9 +366,11 @@ fn call(at: usize, name: &str, receiver: Option<Expr>, mut arguments: Vec<Expr>)
         Some(Kind::Ident(prefix)) => Some(format!("{prefix}.{name}")),
         _ => None,
     };
+
     let qualified = qualified.filter(|name| name == "cel.bind" || library::find(name).is_some());
     let is_method = receiver.is_some() && qualified.is_none();
     arguments.splice(..0, receiver.filter(|_| is_method));
+
     let name = qualified.as_deref().unwrap_or(name);
     let kind = match macros::find(name, is_method, arguments.len()) {
         Some(found) => found.expand(at, arguments)?,

@@ -46,6 +46,7 @@ impl SchemaType {
         if schema["x-kubernetes-int-or-string"] == true {
             return Some(scalar(Type::Any, max_bytes.unwrap_or(CONTENT_BYTES), 1));
         }
+
         Some(match (schema["type"].as_str()?, schema["format"].as_str().unwrap_or_default()) {
             ("boolean", _) => scalar(Type::Bool, 0, 4),
             ("integer", _) => scalar(Type::Int, 0, 1),
@@ -79,7 +80,9 @@ impl SchemaType {
         let required: BTreeSet<&str> =
             schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let declared = schema["properties"].as_object().into_iter().flatten();
-        let mut properties: BTreeMap<&str, &Value> = declared.map(|(name, one)| (name.as_str(), one)).collect();
+        let mut properties: BTreeMap<&str, &Value> =
+            declared.map(|(name, property)| (name.as_str(), property)).collect();
+
         // Limits on these fields count only if the schema declares all of them.
         let is_declared = |path: &&str| schema.pointer(&format!("/properties/{path}/type")).is_some();
         let standard = ["apiVersion", "kind", "metadata/properties/name", "metadata/properties/generateName"];
@@ -88,16 +91,19 @@ impl SchemaType {
             let metadata = json!({ "type": "object", "properties": { "name": text, "generateName": text } });
             [("apiVersion", text.clone()), ("kind", text), ("metadata", metadata)]
         });
-        properties.extend(implied.iter().flatten().map(|(name, one)| (*name, one)));
+        properties.extend(implied.iter().flatten().map(|(name, property)| (*name, property)));
+
         let mut fields = BTreeMap::new();
         let mut min_bytes = 2;
         for (name, property) in properties {
             let Some(field) = Self::of(property, false) else { continue };
             if required.contains(name) && property["default"].is_null() {
+                // Two quotes, a colon and a comma.
                 min_bytes += name.len() as u64 + field.min_bytes + 4;
             }
             fields.insert(names::escaped(name), field);
         }
+
         Self { shape: Shape::Object(fields), max_size: 0, min_bytes }
     }
 
@@ -131,6 +137,7 @@ impl SchemaType {
                 _ => return None,
             };
         }
+
         Some(current.max_size)
     }
 }

@@ -258,6 +258,7 @@ fn special_maps_and_lists() {
         ("changed", &Datum::list([port("c", 4), port("a", 3)])),
         ("variables", &Datum::map(entry("broken", Datum::error("it broke")))),
     ];
+
     let evaluate = |text: &str| Rule::read(text).unwrap().evaluate(&variables, &Steps::new(1000));
     for text in [
         "object.namespace == object.__namespace__ && has(object.namespace)",
@@ -277,15 +278,18 @@ fn expressions_query_the_authorizer() {
     let decide = |checks: &AccessCheck| {
         (checks.verb == "get" && checks.resource == "pods" && checks.namespace == "a", format!("{:?}", checks.account))
     };
+
     let request = AccessCheck { resource: "pods".into(), namespace: "a".into(), ..AccessCheck::default() };
     let authorizer = Datum::authorizer(Arc::new(decide), request);
     let evaluate =
         |text: &str| Rule::read(text).unwrap().evaluate(&[("authorizer", &authorizer)], &Steps::new(10_000_000));
+
     let pods = "authorizer.group('').resource('pods').namespace('a')";
     assert_eq!(evaluate(&format!("{pods}.check('get').allowed()")), Ok(Datum::bool(true)));
     assert_eq!(evaluate(&format!("{pods}.check('list').allowed()")), Ok(Datum::bool(false)));
     assert_eq!(evaluate("authorizer.requestResource.check('get').allowed()"), Ok(Datum::bool(true)));
     assert_eq!(evaluate("authorizer.path('/healthz').check('get').allowed()"), Ok(Datum::bool(false)));
+
     let account = "authorizer.serviceAccount('a', 'b').resource('pods').check('get').reason()";
     assert_eq!(evaluate(account).unwrap().as_text(), Some(r#"Some(("a", "b"))"#));
     assert!(evaluate("authorizer.allowed()").is_err());

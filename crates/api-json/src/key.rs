@@ -74,6 +74,7 @@ fn intern(text: &str) -> Option<&'static String> {
     if text.len() > NAME_MAX {
         return None;
     }
+
     // FNV-1a. A collision costs at most `PROBES` comparisons, so the hash need not resist chosen input.
     let mut hash = 0x811c_9dc5_u32;
     for byte in text.bytes() {
@@ -82,6 +83,7 @@ fn intern(text: &str) -> Option<&'static String> {
         }
         hash = (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     }
+
     let slots = (0..PROBES).map(|probe| &NAMES[(hash as usize).wrapping_add(probe) % SLOTS]);
     slots.map(|slot| slot.get_or_init(|| text.to_owned())).find(|name| *name == text)
 }

@@ -77,11 +77,14 @@ impl Map {
         if fields.is_empty() {
             return Self::new();
         }
+
         if !fields.is_sorted_by(|a, b| a.0 < b.0) {
+            // The sort is stable and `dedup_by` keeps the first of a run, so reversing makes the last one win.
             fields.reverse();
             fields.sort_by(|a, b| a.0.cmp(&b.0));
             fields.dedup_by(|later, first| later.0 == first.0);
         }
+
         let is_short = fields.len() <= VECTOR_MAX;
         let fields = if is_short { Fields::Vector(fields) } else { Fields::Tree(fields.into_iter().collect()) };
         Self(Some(Arc::new(Shared::new(fields))))

@@ -120,6 +120,7 @@ impl<'de> Visitor<'de> for &mut Builder {
             let value = fields.next_value_seed(&mut *self)?;
             self.fields.push((key, value));
         }
+
         let count = self.fields.len() - start;
         let map = Map::from_fields(self.fields.drain(start..).collect());
         self.has_duplicates |= map.len() < count;

@@ -113,11 +113,14 @@ fn interning_shares_equal_objects_until_they_change() {
         map.intern();
         map
     };
+
     let first = interned(0);
     let mut second = interned(0);
     assert!(first.is_same(&second));
+
     second["interned"] = Value::Null;
     assert_eq!(first["interned"], json!({"a": [0]}));
+
     // More objects than slots, so some collide.
     let all: Vec<Map> = (0..3000).map(interned).collect();
     assert!(all.iter().zip(0..).all(|(map, number): (_, u32)| map["interned"]["a"][0] == number));
@@ -133,6 +136,7 @@ fn copies_only_the_path_to_a_change() {
     let mut new = old.clone();
     assert!(new.pointer_mut("/spec/hostname").is_none() && new.as_object_mut().unwrap().remove("absent").is_none());
     assert!(is_same(&old, &new));
+
     new["status"]["phase"] = "Running".into();
     assert_eq!(old["status"]["phase"], "Pending");
     assert!(is_same(&old["spec"], &new["spec"]));
@@ -154,9 +158,11 @@ fn converts_typed_data() {
     let key = String::from("Line");
     let expected =
         json!(["Point", {"Circle": 1}, {key: [-1, 1 + 1]}, {"Named": {"name": null, "ports": {"80": true},}}]);
+
     assert_eq!(to_value(&shapes).unwrap(), expected);
     assert_eq!(json!(shapes), expected);
     assert_eq!(from_value::<Vec<Shape>>(expected).unwrap(), shapes);
+
     for wrong in [json!(1), json!({"Circle": 256}), json!({"Circle": 1, "Point": null}), json!({"Line": [1, 2, 3]})] {
         assert!(from_value::<Shape>(wrong).is_err());
     }

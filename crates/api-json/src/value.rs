@@ -184,9 +184,8 @@ impl Value {
 fn tokens(pointer: &str) -> Option<impl Iterator<Item = Cow<'_, str>>> {
     let mut tokens = pointer.split('/');
     tokens.next().filter(|first| first.is_empty())?;
-    Some(tokens.map(|token| match token.contains('~') {
-        true => token.replace("~1", "/").replace("~0", "~").into(),
-        false => token.into(),
+    Some(tokens.map(|token| {
+        if token.contains('~') { token.replace("~1", "/").replace("~0", "~").into() } else { token.into() }
     }))
 }
 
@@ -225,6 +224,7 @@ impl Index for str {
         if value.is_null() {
             *value = Value::Object(Map::new());
         }
+
         let Value::Object(map) = value else {
             panic!("cannot set the field {self:?} of a value that is not an object")
         };

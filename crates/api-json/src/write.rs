@@ -44,6 +44,7 @@ pub fn write_string(out: &mut Vec<u8>, text: &str) {
         serde_json::to_writer(out, text).expect("a string is always JSON");
         return;
     }
+
     out.push(b'"');
     out.extend_from_slice(text.as_bytes());
     out.push(b'"');

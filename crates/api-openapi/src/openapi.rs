@@ -152,6 +152,7 @@ impl From<&'static api::kinds::Kind> for Resource {
             let group = if sub.version.is_empty() { kind.group } else { sub.group };
             Subresource { name: sub.name, body: (group, or_own(sub.version, kind.version), sub.kind), verbs: sub.verbs }
         };
+
         Self {
             group: kind.group,
             version: kind.version,
@@ -170,15 +171,17 @@ fn paths(resources: &[Resource], dialect: Dialect) -> Map {
 }
 
 fn definitions(resources: &[Resource], dialect: Dialect) -> Map {
-    let own = resources.iter().map(|one| (one.group, one.version, one.kind));
-    let bodies = resources.iter().flat_map(|one| one.subresources.iter().map(|sub| sub.body));
+    let own = resources.iter().map(|resource| (resource.group, resource.version, resource.kind));
+    let bodies = resources.iter().flat_map(|resource| resource.subresources.iter().map(|sub| sub.body));
     let types = own.chain(bodies).filter_map(|(group, version, kind)| schemas::find(group, version, kind));
     let mut definitions = schemas::definitions(types, dialect.ref_prefix());
+
     for (name, schema) in &mut definitions {
         enrich::definition(name, schema, dialect);
     }
+
     definitions.extend(resources.iter().filter_map(|resource| custom::definition(resource, dialect)));
-    let lists = resources.iter().filter(|one| one.verbs.contains(&"list"));
+    let lists = resources.iter().filter(|resource| resource.verbs.contains(&"list"));
     definitions.extend(lists.filter_map(|resource| lists::definition(resource, dialect)));
     definitions
 }

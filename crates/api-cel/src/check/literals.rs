@@ -34,6 +34,7 @@ impl<'a> Validator<'_, 'a> {
         if self.errors.len() >= CompileError::COUNT_MAX {
             return;
         }
+
         let is_in_format = is_in_format || matches!(&*expr.kind, Kind::Call { name, .. } if &**name == "format");
         match &*expr.kind {
             Kind::Call { name, is_method, arguments, .. } => self.call(expr.at, name, *is_method, arguments),
@@ -44,6 +45,7 @@ impl<'a> Validator<'_, 'a> {
             }
             _ => {}
         }
+
         expr.kind.for_each_child(&mut |child| self.visit(child, is_in_format));
     }
 
@@ -80,6 +82,7 @@ impl<'a> Validator<'_, 'a> {
             }
             _ => return,
         };
+
         if !is_valid {
             self.errors.push(CompileError::new(argument.at, format!("invalid {name} argument")));
         }
@@ -95,10 +98,12 @@ impl<'a> Validator<'_, 'a> {
                 count += 1;
             }
         }
+
         if count < values.len() {
             let why = format!("too many arguments supplied to string.format (expected {count}, got {})", values.len());
             return Err(CompileError::new(at, why));
         }
+
         Ok(())
     }
 
@@ -109,6 +114,7 @@ impl<'a> Validator<'_, 'a> {
             let kind = name.split('(').next().unwrap_or_default();
             format::check_type(verb, kind).map_err(|why| CompileError::new(value.at, why))?;
         }
+
         let mut outcome = Ok(());
         if let Kind::List { .. } | Kind::Map { .. } = &*value.kind {
             value.kind.for_each_child(&mut |child| {

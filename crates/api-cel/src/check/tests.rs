@@ -150,6 +150,7 @@ fn paths_share_their_last_step_as_upstream() {
     let schema =
         json!({ "type": "object", "properties": { "a": list(1, json!({ "type": "object", "properties": fields })) } });
     let cost = |text| check_with(&schema, text, Extension::None).unwrap().1;
+
     assert_eq!(cost("self.a.all(x, x.b.all(y, y > 0))"), 5009);
     assert_eq!(cost("self.a.all(x, x.b.all(y, y > x.c))"), 9);
 }
@@ -163,6 +164,7 @@ fn estimates_match_upstream() {
     let numbers = list(&json!({ "type": "number" }));
     let labels = json!({ "type": "object", "maxProperties": 4096, "additionalProperties": short });
     let hundred = json!({ "type": "array", "maxItems": 100, "items": string });
+
     for (schema, text, cost) in [
         (&numbers, "self.all(x, true)", 4_718_591),
         (&list(&string), "self.all(x, true)", 3_145_727),

@@ -42,10 +42,12 @@ impl<'a> Bindings<'a> {
         if !visit(parts_left) {
             return Some(Type::Any);
         }
+
         if let Type::Variable(index) = ty {
             let Some(known) = &self.types[*index] else { return is_final.then_some(Type::Any) };
             return self.substitute(known, is_final, parts_left).or_else(|| Some(known.clone()));
         }
+
         let mut is_changed = false;
         let replaced = ty.map_parameters(|part| {
             self.substitute(part, is_final, parts_left).inspect(|_| is_changed = true).unwrap_or_else(|| part.clone())
@@ -56,11 +58,13 @@ impl<'a> Bindings<'a> {
     /// Whether each of the `given` types fits its `expected` one. Binds variables only if all do.
     pub(super) fn unify(&mut self, given: &[Type<'a>], expected: &[Type<'a>]) -> bool {
         let fits = given.iter().zip(expected).all(|(given, expected)| self.fits(given, expected, &mut { PARTS_MAX }));
+
         while let Some((index, previous)) = self.undo.pop() {
             if !fits {
                 self.types[index] = previous;
             }
         }
+
         fits
     }
 
@@ -87,6 +91,7 @@ impl<'a> Bindings<'a> {
             Some(known) if self.fits(ty, &known, parts_left) => more_general(ty, &known).clone(),
             Some(_) => return false,
         };
+
         if !is_recursive(self, &new) {
             self.undo.push((index, self.types[index].replace(new)));
         }

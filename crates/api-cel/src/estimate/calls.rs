@@ -51,6 +51,7 @@ impl<'a> Call<'_, '_, 'a> {
         let second = self.size(1);
         let list = |size: u64, factor| (list_operation(size, factor), Size::up_to(size));
         let pairs = first.max.saturating_mul(first.max);
+
         Some(match (self.name, parameters) {
             ("dyn", _) => (1, self.nodes[0].size?),
             ("_+_", [Type::Text | Type::Bytes | Type::List(_), _]) => {
@@ -90,6 +91,7 @@ impl<'a> Call<'_, '_, 'a> {
         let first = self.size(0).max;
         let second = self.size(1).max;
         let parsing = || if parameters.last() == Some(&Type::Text) { traversal(second) } else { 0 };
+
         match (self.name, parameters) {
             ("_==_", _) => self.library_equality().unwrap_or_else(|| traversal(first.min(second))),
             ("_!=_", _) | ("_<_" | "_<=_" | "_>_" | "_>=_", [Type::Text | Type::Bytes, _]) => {
@@ -120,7 +122,11 @@ impl<'a> Call<'_, '_, 'a> {
 
     /// The cost of `==` if both operands have the same type of a library.
     fn library_equality(&self) -> Option<u64> {
-        let (Type::Named(name), true) = (self.type_of(0), self.type_of(0) == self.type_of(1)) else { return None };
+        let Type::Named(name) = self.type_of(0) else { return None };
+        if self.type_of(0) != self.type_of(1) {
+            return None;
+        }
+
         Some(match &*name {
             "kubernetes.NamedFormat" => 7,
             "kubernetes.URL" => traversal(self.nodes[1].size.map_or(1, |size| size.max)),

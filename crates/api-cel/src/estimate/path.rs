@@ -22,6 +22,7 @@ impl<'r> Path<'r> {
         if self.len > STEPS_MAX {
             return self.clone();
         }
+
         // A slice that has grown from nothing is full when its length is a power of two.
         let is_full = self.len == 0 || self.len.is_power_of_two();
         let steps = if is_full { Rc::new(self.steps.borrow()[..self.len].to_vec().into()) } else { self.steps.clone() };
@@ -29,6 +30,7 @@ impl<'r> Path<'r> {
             steps if steps.len() > self.len => steps[self.len] = step,
             steps => steps.push(step),
         }
+
         Self { steps, len: self.len + 1 }
     }
 

@@ -25,6 +25,7 @@ pub(crate) struct Clause {
 /// Consumes the text before the next clause, and that clause if there is one.
 pub(crate) fn next_clause<'a>(rest: &mut &'a str) -> Result<(&'a str, Option<Clause>), String> {
     let Some((literal, mut clause)) = rest.split_once('%') else { return Ok((std::mem::take(rest), None)) };
+
     let invalid = "could not parse formatting clause";
     let mut precision = None;
     if let Some(digits) = clause.strip_prefix('.') {
@@ -33,10 +34,12 @@ pub(crate) fn next_clause<'a>(rest: &mut &'a str) -> Result<(&'a str, Option<Cla
         let why = || format!("{invalid}: error while parsing precision: it must be between 0 and {PRECISION_MAX}");
         precision = Some(number.ok_or_else(why)?);
     }
+
     let verb = clause.chars().next().ok_or("unexpected end of string")?;
     if !"sdfebxXo".contains(verb) && (verb, precision) != ('%', None) {
         return Err(format!("{invalid}: unrecognized formatting clause \"{verb}\""));
     }
+
     *rest = &clause[1..];
     Ok((literal, Some(Clause { verb, precision: precision.unwrap_or(6) })))
 }
@@ -55,17 +58,21 @@ pub(crate) fn check_type(verb: char, name: &str) -> Result<(), String> {
             "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, durations, and timestamps",
         ),
     };
-    match allowed.split(' ').any(|one| one == name) {
-        true => Ok(()),
-        false => Err(format!("error during formatting: {rule}, was given {name}")),
+
+    if allowed.split(' ').any(|type_name| type_name == name) {
+        Ok(())
+    } else {
+        Err(format!("error during formatting: {rule}, was given {name}"))
     }
 }
 
 pub(super) fn call(meter: &Meter<'_>, _: &str, arguments: &[Value]) -> Outcome {
     let [Value::String(template), Value::List(values)] = arguments else { return Err(Error::NoOverload) };
+
     let mut rest = &**template;
     let mut count = 0;
     let mut out = String::new();
+
     loop {
         let (literal, clause) = next_clause(&mut rest)?;
         out.push_str(literal);
@@ -88,10 +95,12 @@ impl Clause {
             let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
             digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
         };
+
         // Upstream rejects an integer in place of a double. Stored expressions may rely on it here.
         if !matches!((self.verb, integer(value)), ('f' | 'e', Some(_))) {
             check_type(self.verb, value.type_name())?;
         }
+
         let text: String = match (self.verb, value) {
             ('s', Value::String(_) | Value::Bytes(_) | Value::Double(_) | Value::Duration(_) | Value::Timestamp(_)) => {
                 to_text(value)?
@@ -113,6 +122,7 @@ impl Clause {
                 }
             }
         };
+
         Ok(if self.verb == 'X' { text.to_ascii_uppercase() } else { text })
     }
 
@@ -122,6 +132,7 @@ impl Clause {
             other => double(other),
         };
         let number: f64 = number.ok_or("error during formatting: this clause can only be used on doubles")?;
+
         let sign = if number < 0.0 { "-" } else { "" };
         let magnitude = number.abs();
         let precision = self.precision;
@@ -131,6 +142,7 @@ impl Clause {
             'f' => with_thousands_separators(&format!("{magnitude:.precision$}")),
             _ => with_superscript(&format!("{magnitude:.6e}")),
         };
+
         // Upstream uses the precision of `%e` as a width.
         let width = if self.verb == 'e' { precision } else { 0 };
         Ok(format!("{:>width$}", format!("{sign}{digits}")))
@@ -171,6 +183,7 @@ fn print_element(meter: &Meter<'_>, value: &Value) -> Outcome<String> {
         }
         other => print_scalar(other)?,
     };
+
     // Each level copies the text of its elements.
     meter.charge(1 + text.len() as u64 / 16).map(|()| text)
 }
@@ -201,5 +214,6 @@ fn quote(text: &str) -> String {
             None => _ = write!(quoted, "\\u{:04x}", u32::from(letter)),
         }
     }
+
     quoted + "\""
 }

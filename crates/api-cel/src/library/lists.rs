@@ -130,11 +130,13 @@ fn any(meter: &Meter<'_>, items: &[Value], set: &[Value], is_member: bool) -> Ou
 pub(super) fn extreme(meter: &Meter<'_>, items: &[Value], is_max: bool) -> Outcome {
     let (mut best, others) =
         items.split_first().ok_or(if is_max { "max called on empty list" } else { "min called on empty list" })?;
+
     for item in others {
         if compare::order(meter, item, best)? == if is_max { Ordering::Greater } else { Ordering::Less } {
             best = item;
         }
     }
+
     Ok(best.clone())
 }
 
@@ -154,11 +156,13 @@ fn flatten(meter: &Meter<'_>, items: &[Value], levels: i64, flat: &mut Vec<Value
 /// Sorts pairs of a key and an item by key, and returns the list of the items.
 pub(crate) fn sort_by_key(meter: &Meter<'_>, mut pairs: Vec<(Value, Value)>) -> Outcome {
     meter.charge_sort(pairs.len(), pairs.iter().fold(0, |sum, (key, _)| key.weight().saturating_add(sum)))?;
+
     // Sorting needs a total order: one type, and no NaN.
     let is_comparable = |key: &Value| key.type_name() == pairs[0].0.type_name() && compare::scalars(key, key).is_some();
     if !pairs.iter().all(|(key, _)| is_comparable(key)) {
         return Err("list elements must have the same type and be comparable".into());
     }
+
     pairs.sort_by(|(left, _), (right, _)| compare::keys(left, right));
     Ok(Value::list(pairs.into_iter().map(|(_, item)| item).collect()))
 }

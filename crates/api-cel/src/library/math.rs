@@ -40,6 +40,7 @@ fn bitwise(name: &str, bits: u64, rest: &[Value]) -> Outcome<u64> {
         [other] => compare::integer(other).ok_or(Error::NoOverload)?,
         _ => return Err(Error::NoOverload),
     };
+
     let offset = || u32::try_from(other.min(64)).map_err(|_| "negative offset");
     Ok(match name {
         "bitAnd" => bits & other as u64,

@@ -109,6 +109,7 @@ fn qualified_name(text: &str) -> Vec<String> {
         Some(("", name)) => (vec!["must be non-empty".to_owned()], name),
         Some((prefix, name)) => (subdomain(prefix), name),
     };
+
     let too_long = "must be no more than 63 bytes";
     let name = failed([(!name.is_empty(), "must be non-empty"), (name.len() <= 63, too_long), (is_name(name), NAME)]);
     let prefix = prefix.iter().map(|why| format!("prefix part {why}"));

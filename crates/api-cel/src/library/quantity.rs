@@ -28,10 +28,14 @@ pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     Ok(match (name, arguments) {
         ("quantity", [Value::String(text)]) => Value::Quantity(Quantity::parse(text).ok_or(INVALID)?.into()),
         ("isQuantity", [Value::String(text)]) => Bool(Quantity::parse(text).is_some()),
-        ("sign", [Value::Quantity(one)]) => Int(one.nanos.signum() as i64),
-        ("isInteger", [Value::Quantity(one)]) => Bool(one.scale >= Some(0) && integer(one.nanos).is_some()),
-        ("asInteger", [Value::Quantity(one)]) => Int(integer(one.nanos).ok_or("cannot convert value to integer")?),
-        ("asApproximateFloat", [Value::Quantity(one)]) => Value::Double(one.nanos as f64 / ONE as f64),
+        ("sign", [Value::Quantity(quantity)]) => Int(quantity.nanos.signum() as i64),
+        ("isInteger", [Value::Quantity(quantity)]) => {
+            Bool(quantity.scale >= Some(0) && integer(quantity.nanos).is_some())
+        }
+        ("asInteger", [Value::Quantity(quantity)]) => {
+            Int(integer(quantity.nanos).ok_or("cannot convert value to integer")?)
+        }
+        ("asApproximateFloat", [Value::Quantity(quantity)]) => Value::Double(quantity.nanos as f64 / ONE as f64),
         ("add" | "sub", [Value::Quantity(left), right]) => {
             let (nanos, scale) = match right {
                 Value::Quantity(right) => (right.nanos, right.scale),
@@ -56,6 +60,7 @@ impl Quantity {
         if text.is_empty() || fraction.contains('.') {
             return None;
         }
+
         let binary = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"].iter().position(|known| *known == suffix);
         let decimal = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"].iter().position(|known| *known == suffix);
         let (factor, power) = match (binary, decimal) {
@@ -63,21 +68,26 @@ impl Quantity {
             (_, Some(at)) => (1, 3 * at as i64 - 9),
             _ => (1, suffix.strip_prefix(['e', 'E'])?.parse::<i32>().ok()?.into()),
         };
+
         let whole_digits = whole.trim_start_matches('0').len().max(1);
-        let own_scale = match binary {
+        let integer_scale = match binary {
             Some(at) => (fraction.is_empty() && whole_digits + 3 * (at + 1) <= 14).then_some(0),
             None => (whole_digits + fraction.len() <= 18).then_some(power - fraction.len() as i64),
         };
+
         let digits = [whole, fraction].concat();
         let digits = digits.trim_start_matches('0');
         // With a binary suffix, fewer digits leave room for its factor.
         let significant = &digits[..digits.len().min(if binary.is_some() { DIGITS_MAX - 17 } else { DIGITS_MAX })];
         let power = power + 9 + (digits.len() - significant.len()) as i64 - fraction.len() as i64;
+
         let mantissa = significant.parse::<i128>().unwrap_or(0) * factor;
         let scale = 10_i128.saturating_pow(power.unsigned_abs().min(40) as u32);
         let nanos =
             if power >= 0 { mantissa.saturating_mul(scale) } else { mantissa / scale + (mantissa % scale).signum() };
+        // As upstream, a binary quantity is capped at `i64::MAX`.
         let nanos = if binary.is_some() { nanos.min(i128::from(i64::MAX) * ONE) } else { nanos };
-        Some(Self { nanos: if text.starts_with('-') { -nanos } else { nanos }, scale: own_scale })
+
+        Some(Self { nanos: if text.starts_with('-') { -nanos } else { nanos }, scale: integer_scale })
     }
 }

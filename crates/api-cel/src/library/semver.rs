@@ -46,10 +46,12 @@ impl Semver {
         let text = text.strip_prefix('v').filter(|_| normalize).unwrap_or(text);
         let (text, build) = text.split_once('+').map_or((text, None), |(text, build)| (text, Some(build)));
         let (core, prerelease) = text.split_once('-').map_or((text, None), |(core, rest)| (core, Some(rest)));
+
         let is_identifier =
             |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         let is_valid = build.iter().chain(&prerelease).all(|parts| parts.split('.').all(is_identifier))
             && !prerelease.is_some_and(|parts| parts.split('.').any(has_leading_zero));
+
         let may_be_short = normalize && build.or(prerelease).is_none();
         let mut parts = core.split('.');
         let mut numbers = [0; 3];
@@ -57,6 +59,7 @@ impl Semver {
             let part = parts.next().or(may_be_short.then_some("0"))?;
             *number = part.parse().ok().filter(|_| normalize || !has_leading_zero(part))?;
         }
+
         (is_valid && parts.next().is_none())
             .then(|| Self { numbers, prerelease: prerelease.unwrap_or_default().into() })
     }

@@ -99,6 +99,7 @@ fn find_all<'a>(meter: &Meter<'_>, text: &'a str, pattern: &str, limit: usize) -
     let mut matches = compiled.regex.find_iter(text);
     let mut found = Vec::new();
     let mut end = 0;
+
     while found.len() < limit {
         // Each search may read all the remaining text, even if its match is short.
         meter.charge(compiled.search_cost(text.len() - end))?;
@@ -106,6 +107,7 @@ fn find_all<'a>(meter: &Meter<'_>, text: &'a str, pattern: &str, limit: usize) -
         found.push(next.as_str());
         end = next.end();
     }
+
     Ok(found)
 }
 
@@ -113,6 +115,7 @@ fn split(meter: &Meter<'_>, text: &str, separator: &str, limit: usize) -> Outcom
     if !separator.is_empty() {
         return texts(meter, text.splitn(limit, separator));
     }
+
     let part = |(count, (at, letter)): (usize, (usize, char))| {
         if count + 1 == limit { &text[at..] } else { &text[at..at + letter.len_utf8()] }
     };
@@ -127,6 +130,7 @@ fn join(meter: &Meter<'_>, items: &[Value], separator: &str) -> Outcome {
         joined.push_str(if index == 0 { "" } else { separator });
         joined.push_str(text);
     }
+
     Ok(Value::text(&joined))
 }
 
@@ -139,5 +143,6 @@ fn quote(text: &str) -> String {
             None => quoted.push(letter),
         }
     }
+
     quoted + "\""
 }

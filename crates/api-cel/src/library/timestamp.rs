@@ -32,9 +32,11 @@ impl Timestamp {
             let fits = |(byte, expected): (u8, u8)| byte == expected || (expected == b'0' && byte.is_ascii_digit());
             text.len() == layout.len() && text.bytes().zip(layout.bytes()).all(fits)
         };
+
         let (clock, rest) = text.split_at_checked(19).filter(|(clock, _)| fits(clock, "0000-00-00T00:00:00"))?;
         let zone = rest.strip_prefix(['.', ',']).map_or(rest, |rest| rest.trim_start_matches(char::is_numeric));
         let fraction = &rest[..rest.len() - zone.len()];
+
         let offset = match zone.strip_prefix(['+', '-']) {
             None if zone == "Z" => 0,
             Some(digits) if fits(digits, "00:00") => {
@@ -45,6 +47,8 @@ impl Timestamp {
             }
             _ => return None,
         };
+
+        // jiff accepts a leap second, which Go rejects.
         let local: DateTime = format!("{clock}{fraction:.10}").parse().ok().filter(|_| !clock.ends_with("60"))?;
         let nanos = local.duration_since(EPOCH).as_nanos() - i128::from(offset) * SECOND;
         Self { offset, ..Self::default() }.with_nanos(nanos)
@@ -67,6 +71,8 @@ impl Timestamp {
 
     /// The year, and the rest of the local time. The year of the latter can be 400 too low.
     pub(super) fn local(self, zone: Option<&TimeZone>) -> (i64, DateTime) {
+        // Near the end of the range, compute 400 years earlier, where the calendar is the same and jiff can represent
+        // it.
         let cycles = i64::from(self.seconds > LAST - CYCLE);
         let seconds = self.seconds - cycles * CYCLE;
         let instant = jiff::Timestamp::from_second(seconds).unwrap_or_default();
@@ -81,6 +87,7 @@ impl fmt::Display for Timestamp {
         let (year, local) = self.local(None);
         let minutes = self.offset.abs() / 60;
         write!(f, "{year:04}-{:02}-{:02}T{}", local.month(), local.day(), local.time())?;
+
         match self.offset {
             0 => f.write_str("Z"),
             offset => write!(f, "{}{:02}:{:02}", if offset < 0 { '-' } else { '+' }, minutes / 60, minutes % 60),

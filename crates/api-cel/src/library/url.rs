@@ -36,6 +36,7 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
         (_, [Value::Url(url)]) => &url.text,
         _ => return Err(Error::NoOverload),
     };
+
     let parts = parse(text).ok_or("URL parse error during conversion from string")?;
     let (hostname, port) = split_port(parts.host);
     Ok(match name {
@@ -67,6 +68,7 @@ fn parse_request_uri(text: &str) -> Option<Parts<'_>> {
     if text == "*" {
         return Some(Parts { path: text, ..Parts::default() });
     }
+
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let is_scheme = |scheme: &str| {
         scheme.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -77,15 +79,18 @@ fn parse_request_uri(text: &str) -> Option<Parts<'_>> {
         // `mailto:a@b` has neither a host nor a path.
         return (!scheme.is_empty()).then_some(Parts { scheme, query, ..Parts::default() });
     }
+
     let (authority, path) =
         rest.strip_prefix("//").map_or(("", rest), |rest| rest.split_at(rest.find('/').unwrap_or(rest.len())));
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (name, port) = split_port(host);
+
     let is_valid_name = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
         Some(address) => address.split("%25").next()?.parse::<Ipv6Addr>().is_ok(),
         // Only bytes outside ASCII may be escaped.
         None => !name.contains(['[', ':']) && name.split('%').skip(1).all(|code| code >= "8" || code.starts_with("25")),
     };
+
     let is_valid = !authority.contains([' ', '#', '\\', '^', '`', '{', '|', '}'])
         && user.is_ascii()
         && is_valid_name
@@ -123,6 +128,7 @@ fn query(meter: &Meter<'_>, query: &str) -> Outcome {
             values.entry(key).or_default().push(Value::text(&value));
         }
     }
+
     let entries = values.into_iter().map(|(key, values)| (Value::text(&key), Value::list(values)));
     Ok(Value::Map(Map::new(entries.collect(), Lookup::Exact)))
 }

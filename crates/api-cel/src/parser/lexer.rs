@@ -26,6 +26,7 @@ pub(super) fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, CompileErr
     loop {
         rest = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
         let at = source.len() - rest.len();
+
         if rest.is_empty() {
             all.push((at, Token::End));
             return Ok(all);
@@ -34,6 +35,7 @@ pub(super) fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, CompileErr
             rest = &rest[rest.find('\n').unwrap_or(rest.len())..];
             continue;
         }
+
         let (token, length) = token(rest).map_err(|why| CompileError::new(at, format!("Syntax error: {why}")))?;
         all.push((at, token));
         rest = &rest[length..];
@@ -47,10 +49,12 @@ fn token(text: &str) -> Result<(Token<'_>, usize), String> {
     }
     let length = text.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count();
     let (word, rest) = text.split_at(length);
+
     if rest.starts_with(['"', '\'']) && ["", "r", "b", "br", "rb"].iter().any(|one| word.eq_ignore_ascii_case(one)) {
         let (value, quoted) = string(rest, word.contains(['r', 'R']), word.contains(['b', 'B']))?;
         return Ok((Token::Literal(value), length + quoted));
     }
+
     let token = match word {
         "" => {
             let symbol = SYMBOLS.iter().find(|symbol| text.starts_with(**symbol));
@@ -69,8 +73,10 @@ fn number(text: &str) -> Option<(Token<'_>, usize)> {
     let bytes = text.as_bytes();
     let digits =
         |from: usize, radix: u32| bytes.iter().skip(from).take_while(|byte| char::from(**byte).is_digit(radix)).count();
+
     let (start, radix) = if text.starts_with("0x") || text.starts_with("0X") { (2, 16) } else { (0, 10) };
     let whole = start + digits(start, radix);
+
     let mut end = whole;
     if radix == 10 && bytes.get(end) == Some(&b'.') && digits(end + 1, 10) > 0 {
         end += 1 + digits(end + 1, 10);
@@ -79,10 +85,12 @@ fn number(text: &str) -> Option<(Token<'_>, usize)> {
         let exponent = end + 1 + usize::from(matches!(bytes.get(end + 1), Some(b'+' | b'-')));
         end = exponent + digits(exponent, 10);
     }
+
     if end > whole {
         let number = text[..end].parse().ok().filter(|number: &f64| number.is_finite())?;
         return Some((Token::Literal(Value::Double(number)), end));
     }
+
     let number = u64::from_str_radix(&text[start..end], radix).ok()?;
     Some(match bytes.get(end) {
         Some(b'u' | b'U') => (Token::Literal(Value::Uint(number)), end + 1),
@@ -95,6 +103,7 @@ fn string(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Value, usize), St
     let quote = &text[..if text.starts_with("'''") || text.starts_with(r#"""""#) { 3 } else { 1 }];
     let mut rest = &text[quote.len()..];
     let mut content = Vec::new();
+
     while !rest.starts_with(quote) {
         let next = rest.chars().next().filter(|next| quote.len() == 3 || !matches!(next, '\n' | '\r'));
         let next = next.ok_or("unterminated string")?;
@@ -112,6 +121,7 @@ fn string(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Value, usize), St
             }
         };
     }
+
     let value = if is_bytes { Value::Bytes(content.into()) } else { Value::text(&String::from_utf8_lossy(&content)) };
     Ok((value, text.len() - rest.len() + quote.len()))
 }
@@ -129,10 +139,12 @@ fn escape<'a>(text: &'a str, is_bytes: bool, content: &mut Vec<u8>) -> Option<&'
             return Some(&text[1..]);
         }
     };
+
     let code = u32::from_str_radix(text.get(start..end).filter(|digits| !digits.starts_with('+'))?, radix).ok()?;
-    match is_bytes {
-        true => content.push(u8::try_from(code).ok()?),
-        false => content.extend(char::from_u32(code)?.encode_utf8(&mut [0; 4]).bytes()),
+    if is_bytes {
+        content.push(u8::try_from(code).ok()?)
+    } else {
+        content.extend(char::from_u32(code)?.encode_utf8(&mut [0; 4]).bytes())
     }
     Some(&text[end..])
 }

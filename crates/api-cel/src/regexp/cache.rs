@@ -48,7 +48,9 @@ impl Cache {
         if let Some(compiled) = self.patterns.get(pattern) {
             return Ok(compiled.clone());
         }
+
         meter.charge(10 + 4 * pattern.len() as u64)?;
+        // The lock is released here, so that compiling does not block other requests.
         let cached = shared().patterns.get(pattern).cloned();
         let compiled = match cached {
             Some(compiled) => meter.charge(compiled.compile_cost).map(|()| compiled)?,
@@ -61,6 +63,7 @@ impl Cache {
                 compiled
             }
         };
+
         self.insert(pattern, &compiled);
         Ok(compiled)
     }
@@ -69,6 +72,7 @@ impl Cache {
         if self.patterns.len() >= COUNT_MAX || self.bytes + compiled.size > BYTES_MAX {
             *self = Self::default();
         }
+
         self.bytes += compiled.size;
         self.patterns.insert(pattern.into(), compiled.clone());
     }

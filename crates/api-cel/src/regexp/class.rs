@@ -70,6 +70,7 @@ impl Class {
             if class.add_posix(rest)? || class.add_named(rest)? {
                 continue;
             }
+
             let start = *rest;
             let member =
                 |rest: &mut &str| character(rest)?.ok_or_else(|| error("missing closing ]", &format!("[{whole:.100}")));
@@ -80,6 +81,7 @@ impl Class {
             }
             class.add_range(low, high);
         }
+
         Err(error("expression too large", whole))
     }
 
@@ -112,10 +114,12 @@ impl Class {
         let length = inner.bytes().take(16).take_while(|byte| byte.is_ascii_alphabetic() || *byte == b'^').count();
         let (name, after) = inner.split_at(length);
         let Some(after) = after.strip_prefix(":]") else { return Ok(false) };
+
         let syntax = format!("[:{name}:]");
         if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
             return Err(error("invalid character class range", &syntax));
         }
+
         self.add_set(&syntax, name.starts_with('^'));
         *rest = after;
         Ok(true)
@@ -132,6 +136,7 @@ impl Class {
             b'p' => return self.add_unicode(rest, is_negated).map(|()| true),
             _ => return Ok(false),
         };
+
         self.add_set(&format!("[{}{members}]", if is_negated { "^" } else { "" }), is_negated);
         *rest = &rest[2..];
         Ok(true)
@@ -142,9 +147,11 @@ impl Class {
         let after = &rest[2..];
         let parts = after.strip_prefix('{').map_or_else(|| after.split_at_checked(1), |inner| inner.split_once('}'));
         let (name, after) = parts.ok_or_else(|| error("invalid character class range", whole))?;
+
         let is_negated = is_negated != name.starts_with('^');
         let name = name.strip_prefix('^').unwrap_or(name);
         let is_large = LARGE_CLASSES.contains(&name);
+
         let is_known = |property: &str| {
             name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_')
                 && regex_syntax::parse(&format!(r"\p{{{property}={name}}}")).is_ok()
@@ -154,6 +161,7 @@ impl Class {
         if !is_large && !is_script && !is_known("gc") {
             return Err(error("invalid character class range", &whole[..whole.len() - after.len()]));
         }
+
         let is_large = is_large || (!is_script && name.len() > 2);
         _ = write!(self.members, r"\{}{{{name}}}", if is_negated { 'P' } else { 'p' });
         self.unicode_size += if is_large { LETTERS_SIZE } else { CATEGORY_SIZE };
@@ -174,12 +182,14 @@ pub(super) fn character(rest: &mut &str) -> Result<Option<u32>, String> {
     let mut characters = whole.chars();
     let Some(first) = characters.next() else { return Ok(None) };
     *rest = characters.as_str();
+
     if first != '\\' {
         return Ok(Some(first.into()));
     }
     if rest.is_empty() {
         return Err(error("trailing backslash at end of expression", ""));
     }
+
     let (code, length) = escape(rest).ok_or_else(|| error("invalid escape sequence", &format!("{whole:.2}")))?;
     *rest = &rest[length..];
     Ok(Some(code))

@@ -63,6 +63,7 @@ pub(crate) fn translate(pattern: &str, keeps_captures: bool, size_max: u64) -> R
     if pattern.len() > PATTERN_MAX {
         return Err(too_large());
     }
+
     let mut translator = Translator { rest: pattern, keeps_captures, ..Translator::default() };
     while !translator.rest.is_empty() {
         translator.step(pattern)?;
@@ -70,9 +71,11 @@ pub(crate) fn translate(pattern: &str, keeps_captures: bool, size_max: u64) -> R
             return Err(too_large());
         }
     }
+
     if !translator.open.is_empty() {
         return Err(error("missing closing )", pattern));
     }
+
     translator.start_item(None);
     let Measure { size, states, .. } = translator.current;
     // A search keeps two offsets of each capture group for each state.
@@ -80,6 +83,7 @@ pub(crate) fn translate(pattern: &str, keeps_captures: bool, size_max: u64) -> R
     if size > size_max {
         return Err(too_large());
     }
+
     let compile_cost = COMPILE_COST_MIN + size / (BYTES_PER_UNIT / 4) + translator.class_cost;
     Ok(Translation { syntax: translator.out, size, states, compile_cost })
 }
@@ -121,11 +125,12 @@ impl<'a> Translator<'a> {
             (r"\b", r"(?-u:\b)", ASCII_SIZE),
             (r"\B", r"(?-u:\B)", ASCII_SIZE),
         ];
+
         let mut named = Class::default();
         if let Some((_, syntax, size)) = SIMPLE.iter().find(|(written, ..)| eat(&mut self.rest, written)) {
             self.emit(syntax, *size);
-        } else if let Some((least, most, length)) = repetition(self.rest) {
-            self.repeat(least, most, length)?;
+        } else if let Some((min, max, length)) = repetition(self.rest) {
+            self.repeat(min, max, length)?;
         } else if self.rest.starts_with('(') {
             self.open_group()?;
         } else if eat(&mut self.rest, ")") {
@@ -150,33 +155,40 @@ impl<'a> Translator<'a> {
         } else if let Some(code) = character(&mut self.rest)? {
             self.emit_literal(code);
         }
+
         Ok(())
     }
 
-    fn repeat(&mut self, least: u64, most: Option<u64>, length: usize) -> Result<(), String> {
+    fn repeat(&mut self, min: u64, max: Option<u64>, length: usize) -> Result<(), String> {
         let is_lazy = self.rest[length..].starts_with('?');
         let (operator, rest) = self.rest.split_at(length + usize::from(is_lazy));
+
         if let Some(previous) = self.last_repetition {
             return Err(error("invalid nested repetition operator", &format!("{previous}{operator}")));
         }
-        let copies = most.unwrap_or(least).max(1);
+
+        let copies = max.unwrap_or(min).max(1);
         let repeats = self.last.map_or(1, |item| item.repeats).saturating_mul(copies);
-        if most.is_some_and(|most| most < least) || repeats > REPEAT_MAX {
+        if max.is_some_and(|max| max < min) || repeats > REPEAT_MAX {
             return Err(error("invalid repeat count", operator));
         }
+
         let item = self.last.as_mut().ok_or_else(|| error("missing argument to repetition operator", operator))?;
         // Each copy also has a branch.
         item.size = item.size.saturating_add(ASCII_SIZE / 2).saturating_mul(copies);
         item.states = item.states.saturating_mul(copies).saturating_add(1);
         item.repeats = repeats;
+
         self.out.push_str(operator);
-        (self.rest, self.last_repetition) = (rest, Some(operator));
+        self.rest = rest;
+        self.last_repetition = Some(operator);
         Ok(())
     }
 
     fn open_group(&mut self) -> Result<(), String> {
         let whole = self.rest;
         self.start_item(None);
+
         let is_lookbehind = whole.starts_with("(?<=") || whole.starts_with("(?<!");
         if !is_lookbehind && (eat(&mut self.rest, "(?P<") || eat(&mut self.rest, "(?<")) {
             let is_name =
@@ -195,6 +207,7 @@ impl<'a> Translator<'a> {
             self.rest = &whole[1..];
             self.open_capture(None);
         }
+
         self.open.push(std::mem::take(&mut self.current));
         if self.open.len() > NESTING_MAX { Err(error("expression nests too deeply", whole)) } else { Ok(()) }
     }
@@ -216,10 +229,12 @@ impl<'a> Translator<'a> {
         if written.ends_with('-') || !set.chars().chain(cleared.chars()).all(|flag| FLAGS.contains(flag)) {
             return None;
         }
+
         // Go accepts repeated flags.
         let set: String = FLAGS.chars().filter(|flag| set.contains(*flag) && !cleared.contains(*flag)).collect();
         let cleared: String = FLAGS.chars().filter(|flag| cleared.contains(*flag)).collect();
         self.may_fold |= set.contains('i');
+
         let (end, rest) = rest.split_at(1);
         if end == ":" || !written.is_empty() {
             _ = write!(self.out, "(?{set}{}{cleared}{end}", if cleared.is_empty() { "" } else { "-" });
@@ -238,12 +253,14 @@ fn repetition(text: &str) -> Option<(u64, Option<u64>, usize)> {
         b'{' => &text[1..],
         _ => return None,
     };
+
     let (bounds, after) = inner.split_at(inner.bytes().take_while(|byte| matches!(byte, b'0'..=b'9' | b',')).count());
     let count = |digits: &str| {
         let is_plain = !digits.is_empty() && !digits.contains(',') && (digits == "0" || !digits.starts_with('0'));
         is_plain.then(|| digits.parse().unwrap_or(u64::MAX))
     };
-    let (least, most) = bounds.split_once(',').unwrap_or((bounds, bounds));
-    let most = if most.is_empty() { None } else { Some(count(most)?) };
-    after.starts_with('}').then_some((count(least)?, most, bounds.len() + 2))
+
+    let (min, max) = bounds.split_once(',').unwrap_or((bounds, bounds));
+    let max = if max.is_empty() { None } else { Some(count(max)?) };
+    after.starts_with('}').then_some((count(min)?, max, bounds.len() + 2))
 }

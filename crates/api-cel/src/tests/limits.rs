@@ -63,6 +63,7 @@ fn short_expressions_that_need_huge_resources_are_cancelled() {
     let grow = |start: &str, step: &str, times| format!("[{start}]{}", format!(".map(a, {step})").repeat(times));
     let shared = grow("1", "[a, a, a, a]", 30);
     let inputs = Inputs::new();
+
     for text in [
         grow("['x']", "a+a+a+a+a+a+a+a+a+a", 12),
         grow("'x'", "a+a+a+a+a+a+a+a+a+a", 12),
@@ -89,6 +90,7 @@ fn short_expressions_that_need_huge_resources_are_cancelled() {
         assert_eq!(result.map(drop), Err(COST_EXCEEDED.to_owned()), "{text:.80}");
         assert!(cost <= EXPRESSION_COST_MAX, "{text:.80}");
     }
+
     assert!(inputs.run(&shared).0.unwrap().to_json().is_err());
 }
 
@@ -121,6 +123,7 @@ fn the_deepest_expressions_fit_in_half_the_stack_of_a_worker() {
     let height = HEIGHT_MAX as usize;
     let deep_value = format!("[1]{}", ".map(a, [a])".repeat(DEPTH_MAX as usize - 2));
     let deep_regex = format!("'a'.matches('{}a{}')", "(b|c".repeat(32), ")*".repeat(32));
+
     // The text before and after the innermost expression, that expression, and how many levels are legal.
     let shapes = [
         ("(", "1", ")", nesting - 1),
@@ -137,6 +140,7 @@ fn the_deepest_expressions_fit_in_half_the_stack_of_a_worker() {
         ("", &format!("[{deep_regex}]"), ".map(a, a)", height - 3),
         ("", &format!("['%s'.format({deep_value}), {deep_value} == {deep_value}]"), ".map(a, a)", 80),
     ];
+
     let run = || {
         let inputs = Inputs::new();
         for (before, core, after, levels) in shapes {
@@ -150,6 +154,7 @@ fn the_deepest_expressions_fit_in_half_the_stack_of_a_worker() {
         assert!(inputs.run(&["true"; TEXT_MAX / 6].join("&&")).0.is_ok());
         assert!(Rule::read(&" ".repeat(TEXT_MAX + 1)).unwrap_err().contains("longer"));
     };
+
     std::thread::scope(|scope| {
         std::thread::Builder::new().stack_size(1 << 20).spawn_scoped(scope, run).unwrap().join().unwrap()
     });
@@ -216,10 +221,12 @@ fn memory_is_bounded_by_the_counted_cost() {
         "[a]",
         "1e308",
     ];
+
     let inputs = Inputs::new();
     let functions = library::FUNCTIONS.keys().copied().collect::<Vec<_>>();
     let mut given = HashSet::new();
     inputs.0.iter().for_each(|(_, value)| _ = allocated(&value.0, &mut given));
+
     let mut cancelled = 0;
     let mut largest = 0;
     for seed in 1..=24_u64 {
@@ -241,5 +248,6 @@ fn memory_is_bounded_by_the_counted_cost() {
             }
         }
     }
+
     assert!(cancelled > 10 && largest > 1 << 20, "the generator is too tame: {cancelled} cancelled, {largest} bytes");
 }

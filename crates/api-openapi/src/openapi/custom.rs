@@ -38,6 +38,7 @@ pub(super) fn definition(resource: &Resource, dialect: Dialect) -> Option<(Strin
         if dialect == Dialect::V2 {
             simplify(&mut schema);
         }
+
         for (field, about) in &*COMMON {
             let mut property = about.clone();
             if *field == "metadata" {
@@ -47,6 +48,7 @@ pub(super) fn definition(resource: &Resource, dialect: Dialect) -> Option<(Strin
             schema["properties"][field] = property;
         }
     }
+
     let own = group_version_kind(resource.group, resource.version, resource.kind);
     schema["x-kubernetes-group-version-kind"] = json!([own]);
     Some((name.to_owned(), schema))
@@ -55,14 +57,17 @@ pub(super) fn definition(resource: &Resource, dialect: Dialect) -> Option<(Strin
 /// Simplifies a schema for OpenAPI v2. Int-or-string, nullable and free-form values become untyped.
 fn simplify(schema: &mut Value) {
     let Some(fields) = schema.as_object_mut() else { return };
-    let is_free = |name: &str| fields.get(name) == Some(&Value::Bool(true));
-    let either = is_free("x-kubernetes-int-or-string");
-    let free = is_free(PRESERVE);
-    let null = is_free("nullable");
-    if either || free || null {
+
+    let is_set = |name: &str| fields.get(name) == Some(&Value::Bool(true));
+    let is_int_or_string = is_set("x-kubernetes-int-or-string");
+    let preserves_unknown = is_set(PRESERVE);
+    let is_nullable = is_set("nullable");
+    if is_int_or_string || preserves_unknown || is_nullable {
         fields.retain(|name, _| name.starts_with("x-") || name == "description");
     }
+
     fields.retain(|name, _| !NOT_IN_V2.contains(&name.as_str()));
+
     let below = |fields: &mut Map, name: &str| fields.get_mut(name).map(simplify);
     below(fields, "items");
     below(fields, "additionalProperties");

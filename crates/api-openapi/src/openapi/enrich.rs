@@ -42,6 +42,7 @@ pub(super) fn definition(name: &str, schema: &mut Value, dialect: Dialect) {
         form["description"] = schema["description"].take();
         *schema = form;
     }
+
     let Some(schema) = schema.as_object_mut() else { return };
     if let Some(ty) = type_info::ty(name) {
         fields(ty, schema, dialect);
@@ -53,16 +54,19 @@ pub(super) fn definition(name: &str, schema: &mut Value, dialect: Dialect) {
 
 fn fields(ty: &Type, schema: &mut Map, dialect: Dialect) {
     let required: Vec<&str> = ty.fields.iter().filter(|field| field.required).map(|field| field.name).collect();
-    match required.is_empty() {
-        true => drop(schema.remove("required")),
-        false => drop(schema.insert("required", json!(required))),
+    if required.is_empty() {
+        schema.remove("required");
+    } else {
+        schema.insert("required", json!(required));
     }
+
     if let Some((group, version, kind)) = ty.kind {
         schema.insert("x-kubernetes-group-version-kind", json!([group_version_kind(group, version, kind)]));
     }
     if ty.atomic {
         schema.insert("x-kubernetes-map-type", json!("atomic"));
     }
+
     let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) else { return };
     for field in &ty.fields {
         if let Some(property) = properties.get_mut(field.name) {
@@ -80,6 +84,7 @@ fn add_extensions(field: &Field, property: &mut Value) {
         ListKind::Set => (Some("set"), &[]),
         ListKind::Map(keys) => (Some("map"), keys),
     };
+
     let rows = [
         ("default", field.default_value()),
         ("x-kubernetes-list-map-keys", (!keys.is_empty()).then(|| json!(keys))),
@@ -105,6 +110,7 @@ pub(super) fn references(schema: &mut Value, dialect: Dialect) {
     {
         object.insert("allOf", json!([{ "$ref": reference }]));
     }
+
     for inner in ["items", "additionalProperties"] {
         if let Some(inner) = object.get_mut(inner) {
             references(inner, dialect);

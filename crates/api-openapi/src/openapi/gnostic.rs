@@ -62,18 +62,20 @@ fn message(table: &Message, object: &Map) -> Vec<u8> {
             field(&mut out, *number, form, value);
         }
     }
+
     if let Some(number) = table.extensions {
         for (name, value) in object.iter().filter(|(name, _)| name.starts_with("x-")) {
             bytes(&mut out, number, &pair(name, &any(value)));
         }
     }
+
     out
 }
 
 fn field(out: &mut Vec<u8>, number: u32, form: &Form, value: &Value) {
     match form {
         Text => bytes(out, number, text(value)),
-        Texts => value.as_array().into_iter().flatten().for_each(|one| bytes(out, number, text(one))),
+        Texts => value.as_array().into_iter().flatten().for_each(|item| bytes(out, number, text(item))),
         Bool => {
             varint(out, u64::from(number) << 3);
             out.push(u8::from(value.as_bool() == Some(true)));
@@ -90,14 +92,14 @@ fn field(out: &mut Vec<u8>, number: u32, form: &Form, value: &Value) {
         }
         List(within, table) => {
             let all = value.as_array().into_iter().flatten();
-            all.for_each(|one| bytes(out, number, &wrapped(within, object(table, one))));
+            all.for_each(|item| bytes(out, number, &wrapped(within, object(table, item))));
         }
         Scalar => _ = scalar(value).map(|value| bytes(out, number, &value)),
         Parameters => {
-            for one in value.as_array().into_iter().flatten() {
-                let known = v2::PARAMETERS.iter().find(|(location, ..)| one["in"] == *location);
+            for item in value.as_array().into_iter().flatten() {
+                let known = v2::PARAMETERS.iter().find(|(location, ..)| item["in"] == *location);
                 if let Some((_, within, table)) = known {
-                    bytes(out, number, &wrapped(within, object(table, one)));
+                    bytes(out, number, &wrapped(within, object(table, item)));
                 }
             }
         }
@@ -181,12 +183,14 @@ mod tests {
     #[test]
     fn documents_become_gnostic_messages() {
         check(json!({ "swagger": "2.0", "unknown": 1 }), &[b"\x0a\x032.0"]);
+
         let a = |schema: Value| json!({ "definitions": { "A": schema } });
         check(a(json!({ "type": "string" })), &[b"\x4a\x12\x0a\x10\x0a\x01A\x12\x0b\xb2\x01\x08\x0a\x06string"]);
         check(
             a(json!({ "x-b": true })),
             &[b"\x4a\x17\x0a\x15\x0a\x01A\x12\x10\xfa\x01\x0d\x0a\x03x-b\x12\x06\x12\x04true"],
         );
+
         let parameters = json!([{ "in": "query", "name": "q", "uniqueItems": true }]);
         check(
             json!({ "paths": { "/a": { "parameters": parameters } } }),
@@ -202,6 +206,7 @@ mod tests {
             let whole = wrapped(&[5, 1, 1], named);
             assert_eq!(v3(&document), whole, "{document}");
         };
+
         check(json!({ "$ref": "#/b" }), b"\x12\x05\x0a\x03#/b");
         check(json!({ "type": "string" }), b"\x0a\x09\xca\x01\x06string");
         check(json!({ "items": { "$ref": "b" } }), b"\x0a\x0a\xf2\x01\x07\x0a\x05\x12\x03\x0a\x01b");

@@ -73,6 +73,7 @@ pub(super) fn paths(resource: &Resource, dialect: Dialect) -> Vec<(String, Value
         named,
         suffix: suffix.to_owned(),
     };
+
     let mut paths = vec![
         (collection.clone(), endpoint(false, "").operations(ON_COLLECTION, resource.verbs)),
         (format!("{collection}/{{name}}"), endpoint(true, "").operations(ON_OBJECT, resource.verbs)),
@@ -81,10 +82,12 @@ pub(super) fn paths(resource: &Resource, dialect: Dialect) -> Vec<(String, Value
         let everywhere = Endpoint { namespaced: false, ..endpoint(false, "ForAllNamespaces") };
         paths.push((format!("{base}/{}", resource.plural), everywhere.operations(&ON_COLLECTION[..1], resource.verbs)));
     }
+
     for sub in &resource.subresources {
         let part = Endpoint { body: sub.body, ..endpoint(true, &capitalised(sub.name)) };
         paths.push((format!("{collection}/{{name}}/{}", sub.name), part.operations(ON_SUBRESOURCE, sub.verbs)));
     }
+
     paths.retain(|(_, item)| item.as_object().is_some_and(|item| item.keys().any(|key| key != "parameters")));
     paths
 }
@@ -93,6 +96,7 @@ impl Endpoint<'_> {
     fn operations(&self, known: &[Verb], served: &[&str]) -> Value {
         let served = known.iter().filter(|verb| served.contains(&verb.verb));
         let mut item: Map = served.map(|verb| (verb.method.to_owned(), self.operation(verb))).collect();
+
         let parameters = parameters::path(self.namespaced, self.named, self.dialect);
         if !parameters.is_empty() {
             item.insert("parameters", parameters.into());
@@ -109,6 +113,7 @@ impl Endpoint<'_> {
             "x-kubernetes-action": verb.action,
             "x-kubernetes-group-version-kind": group_version_kind(group, version, kind),
         });
+
         let mut parameters = parameters::query(verb.action, self.dialect);
         let body = self.request_body(verb.action);
         match self.dialect {
@@ -124,9 +129,11 @@ impl Endpoint<'_> {
                 }
             }
         }
+
         if !parameters.is_empty() {
             operation["parameters"] = parameters.into();
         }
+
         operation["responses"] = self.responses(verb.action);
         operation
     }
@@ -157,10 +164,12 @@ impl Endpoint<'_> {
             _ => type_name(self.resource, self.body).map(str::to_owned),
         };
         let schema = name.map_or_else(|| json!({ "type": "object" }), |name| self.dialect.reference(&name));
+
         let response = |description: &str| match self.dialect {
             Dialect::V2 => json!({ "description": description, "schema": schema }),
             Dialect::V3 => json!({ "description": description, "content": content(MEDIA, &schema) }),
         };
+
         let mut responses = json!({ "200": response("OK"), "401": { "description": "Unauthorized" } });
         if matches!(action, "post" | "put" | "patch") {
             responses["201"] = response("Created");
@@ -184,6 +193,7 @@ impl Endpoint<'_> {
             "deleteCollection" => ("delete", "Collection"),
             word => (word, ""),
         };
+
         format!("{word}{group}{version}{collection}{scope}{}{}", self.resource.kind, self.suffix)
     }
 }

@@ -78,6 +78,7 @@ fn parameter(name: &str, location: &str, kind: &str, description: &str, dialect:
         Dialect::V2 => parameter["type"] = json!(kind),
         Dialect::V3 => parameter["schema"] = json!({ "type": kind, "uniqueItems": true }),
     }
+
     match location {
         "path" => parameter["required"] = json!(true),
         _ if dialect == Dialect::V2 => parameter["uniqueItems"] = json!(true),

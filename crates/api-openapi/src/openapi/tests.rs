@@ -136,6 +136,7 @@ fn every_reference_resolves() {
 fn type_table_and_schemas_agree_on_fields() {
     let document = v3(&everything(), "v1.36.0");
     let schemas = document["components"]["schemas"].as_object().expect("an object");
+
     let mut compared = 0;
     for (name, schema) in schemas.iter().filter(|(name, _)| !name.ends_with("List")) {
         let Some(ty) = api::type_info::ty(name) else { continue };
@@ -152,6 +153,7 @@ fn type_table_and_schemas_agree_on_fields() {
 fn documents_are_reproducible_and_the_index_names_them() {
     let render = || serde_json::to_string(&v3(&group("", "v1"), "v1.36.0")).expect("JSON");
     assert_eq!(render(), render());
+
     let index = index([(path("", "v1"), "ABC".to_owned()), (path("apps", "v1"), "DEF".to_owned())]);
     assert_eq!(index["paths"]["api/v1"]["serverRelativeURL"], "/openapi/v3/api/v1?hash=ABC");
     assert_eq!(index["paths"]["apis/apps/v1"]["serverRelativeURL"], "/openapi/v3/apis/apps/v1?hash=DEF");
@@ -171,12 +173,14 @@ fn custom_kinds_have_common_fields() {
         let three = v3(&resources, "v1.36.0");
         [&two["definitions"], &three["components"]["schemas"]].map(|all| all["com.example.v1.Note"].clone())
     };
+
     for schema in definitions(json!({ "type": "object", "properties": { "text": { "type": "string" } } })) {
         let about = |field: &str| schema["properties"][field]["description"].as_str().unwrap_or_default();
         assert!(about("apiVersion").starts_with("APIVersion defines"), "{schema}");
         assert!(about("metadata").starts_with("Standard object's metadata"), "{schema}");
         assert_eq!(schema["properties"]["text"], json!({ "type": "string" }));
     }
+
     let [mut two, three] = definitions(json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true }));
     two.as_object_mut().unwrap().remove("x-kubernetes-group-version-kind");
     assert_eq!(two, json!({ "type": "object" }));
