@@ -129,3 +129,12 @@ fn snapshot_on_a_full_disk_lets_the_purge_free_the_newest_segment() {
         assert_eq!(disk.content(&first_segment).is_none(), is_full);
     }
 }
+
+#[test]
+fn empty_batch_is_durable_after_a_sync() {
+    let (log, _) = open(&MemoryDisk::new(1)).expect("new");
+    append_synced(&log, 0..1);
+
+    let position = log.append(Vec::new()).expect("room");
+    assert_eq!(log.sync(), Ok(position));
+}

@@ -132,9 +132,12 @@ impl Log {
     /// # Errors
     /// See [`AppendError`]. Nothing was appended.
     pub fn append(&self, records: Vec<Record>) -> Result<Position, AppendError> {
+        let is_empty = records.is_empty();
         let mut inner = self.inner.lock();
         inner.append(records, self.config)?;
-        Ok(inner.advance())
+
+        // An empty batch writes no frame, so no sync would reach a position of its own.
+        Ok(if is_empty { inner.position } else { inner.advance() })
     }
 
     /// Drops all records after `last`, or all records if it is `None`. The truncation is ordered and synced like a
