@@ -92,3 +92,16 @@ fn truncates_columns() {
         json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "192.0.2.10" }, { "ip": "192.0.2.11" }] } } });
     assert_eq!(address(&points), "192.0.2.10,19...");
 }
+
+#[test]
+fn class_annotation_may_repeat_the_class_field() {
+    for (annotation, error_count) in [("nginx", 0), ("traefik", 1)] {
+        let mut spec = path("Prefix", "/");
+        spec["ingressClassName"] = "nginx".into();
+        let metadata = json!({ "name": "a", "annotations": { CLASS_ANNOTATION: annotation } });
+
+        let mut errors = Errors::default();
+        validate::ingress(&json!({ "metadata": metadata, "spec": spec }), &mut errors);
+        assert_eq!(errors.causes().len(), error_count, "{annotation}");
+    }
+}

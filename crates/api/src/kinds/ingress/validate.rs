@@ -25,11 +25,16 @@ pub(super) fn ingress(ingress: &Value, errors: &mut Errors) {
     // As upstream, this applies only on create, so that existing objects can still be updated.
     let is_new = text(ingress, "/metadata/resourceVersion").is_empty();
     if is_new
-        && class.is_some()
+        && let Some(class) = class
         && let Some(annotation) = meta::annotation(ingress, CLASS_ANNOTATION)
+        && annotation != class
     {
         let path = Path::new("annotations");
-        errors.invalid(&path.child(CLASS_ANNOTATION), annotation, "can not be set when the class field is also set");
+        errors.invalid(
+            &path.child(CLASS_ANNOTATION),
+            annotation,
+            "must match `ingressClassName` when both are specified",
+        );
     }
 
     let backend = ingress.pointer("/spec/defaultBackend").filter(|backend| backend.is_object());
