@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 use self::api::Api;
 use self::event_lag::EventLag;
-use self::host::Host;
+use self::host::{Host, PodMounts};
 use self::journal::Journal;
 use self::registry::Registry;
 use crate::files::read_text;
@@ -78,6 +78,9 @@ pub(crate) fn run() -> Result<()> {
         std::process::exit(2);
     });
 
+    // The node's mount namespace began as a copy of the host's, which may have the mounts of other clusters' pods.
+    let inherited_mounts = PodMounts::current()?;
+
     let node = Node::start(&assignment)?;
     let queue = Mutex::new(Queue { waiting: assignment.cases.iter().collect(), used_ports: BTreeSet::new() });
     thread::scope(|scope| {
@@ -87,7 +90,7 @@ pub(crate) fn run() -> Result<()> {
     })?;
 
     let mut leftovers = Observation::default();
-    leftovers.push("empty", host::node_leftovers());
+    leftovers.push("empty", host::node_leftovers(&inherited_mounts));
     assignment.results.add_observation(assignment.side, WHOLE_NODE, leftovers)
 }
 

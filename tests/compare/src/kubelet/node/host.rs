@@ -1,5 +1,6 @@
 //! The node outside of its containers: host paths, pod directories, cgroups and containerd.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -131,15 +132,39 @@ fn remove_through_cri(id: &str) -> Result<()> {
     run("curl", &[&transport[..], &request].concat()).map(drop)
 }
 
+/// The mounts of pods and containers, each as its ID and its mount point. The kernel reuses IDs.
+pub(super) struct PodMounts(BTreeSet<(String, String)>);
+
+impl PodMounts {
+    pub(super) fn current() -> Result<Self> {
+        Ok(Self::parse(&fs::read_to_string("/proc/self/mountinfo")?))
+    }
+
+    /// See proc_pid_mountinfo(5).
+    fn parse(table: &str) -> Self {
+        let lines = table.lines().filter(|line| line.contains("/pods/") || line.contains("/rootfs "));
+        let mounts = lines.filter_map(|line| {
+            let mut fields = line.split(' ');
+            let id = fields.next()?;
+            let mount_point = fields.nth(3)?;
+            Some((id.to_owned(), mount_point.to_owned()))
+        });
+
+        Self(mounts.collect())
+    }
+
+    fn count_added_since(&self, earlier: &Self) -> usize {
+        self.0.difference(&earlier.0).count()
+    }
+}
+
 /// Waits for the node to clean up after its pods, and describes what is left.
-pub(super) fn node_leftovers() -> Facts {
+pub(super) fn node_leftovers(inherited: &PodMounts) -> Facts {
     let cleanup = eventually("the cleanup", CLEANUP_TIMEOUT, || {
         let names = fs::read_dir("/proc")?.flatten().filter_map(|entry| fs::read(entry.path().join("comm")).ok());
         let shims = names.filter(|name| name.starts_with(b"containerd-shim")).count();
         let directories = fs::read_dir(PODS).map_or(0, Iterator::count);
-
-        let table = fs::read_to_string("/proc/self/mountinfo")?;
-        let mounts = table.lines().filter(|line| line.contains("/pods/") || line.contains("/rootfs ")).count();
+        let mounts = PodMounts::current()?.count_added_since(inherited);
 
         ensure!(shims + directories + mounts == 0, "{shims} shims, {directories} pod directories, {mounts} mounts");
         Ok(())
@@ -152,4 +177,24 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program).args(arguments).output().with_context(|| format!("cannot run {program}"))?;
     ensure!(output.status.success(), "{program} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inherited_mounts_are_not_leftovers() {
+        let host = "20 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
+                    31 20 0:40 / /run/other/task/a/rootfs rw - overlay overlay rw\n\
+                    32 20 0:41 / /srv/other/pods/b/token rw - tmpfs tmpfs rw\n";
+        let inherited = PodMounts::parse(host);
+        let leftovers = |table: &str| PodMounts::parse(table).count_added_since(&inherited);
+
+        assert_eq!(leftovers(host), 0);
+        assert_eq!(leftovers(&format!("{host}33 20 0:42 / {PODS}/c/token rw - tmpfs tmpfs rw\n")), 1);
+
+        // The inherited mounts have disappeared, and a pod's mount has the ID of one of them.
+        assert_eq!(leftovers(&format!("32 20 0:41 / {PODS}/c/token rw - tmpfs tmpfs rw\n")), 1);
+    }
 }
