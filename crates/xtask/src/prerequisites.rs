@@ -43,6 +43,12 @@ const PREREQUISITES: &[Prerequisite] = &[
         is_met: || Path::new("/dev/net/tun").exists(),
     },
     Prerequisite {
+        name: "ping",
+        advice: "install `iputils-ping`",
+        tests: "test(/::load_balancer_address_serves_only_its_ports_and_ping$/)",
+        is_met: || system::find("ping").is_some(),
+    },
+    Prerequisite {
         name: "docker-registry",
         advice: "put CNCF Distribution's `registry` on the PATH under that name",
         tests: "(binary(nodes) & test(/^images::/)) | (binary(contract) & test(/^pulls::/))",

@@ -30,6 +30,7 @@ const TEST_PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "docker-registry", package: "docker-registry", reason: "serves images to pull" },
     RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
     RequiredTool { program: "jq", package: "jq", reason: "is used by the manual's commands" },
+    RequiredTool { program: "ping", package: "iputils-ping", reason: "checks a load balancer's address" },
     RequiredTool { program: "python3", package: "python3", reason: "runs test clients and servers" },
     RequiredTool { program: "restic", package: "restic", reason: "restores backups without Mesh" },
     RequiredTool { program: "xz", package: "xz-utils", reason: "unpacks the data of earlier releases" },

@@ -211,9 +211,8 @@ fn load_balancer_address_serves_only_its_ports_and_ping() {
     assert_eq!(other.kind(), ErrorKind::ConnectionRefused, "the node's own ports are not exposed");
 
     let ping = || Command::new("ping").args(["-c1", "-W2", ADDRESS]).output();
-    if let Ok(pinged) = lab.neighbour.run(ping) {
-        assert!(pinged.status.success(), "{}", String::from_utf8_lossy(&pinged.stdout));
-    }
+    let pinged = lab.neighbour.run(ping).expect("ping is installed");
+    assert!(pinged.status.success(), "{}", String::from_utf8_lossy(&pinged.stdout));
 
     // When the load balancer uses the node's address, existing listeners keep their ports.
     lab.change(|table| table.set_service(key("web"), balanced(NODE, 81)));
