@@ -152,12 +152,31 @@ fn supported_commands_are_tested() {
 
 #[test]
 fn every_kubectl_command_is_documented() {
-    let (documented, root) = (documented(), tempfile::tempdir().unwrap());
+    let documented = documented();
     let documented: BTreeSet<&str> = documented.iter().filter_map(|(command, _)| command.split(' ').next()).collect();
-    let help = Kubectl::new(&clients()[clients().len() - 1], root.path(), root.path().join("none"));
-    let help = help.prints("help", "", &["Basic Commands"]).unwrap();
-    let named = help.lines().filter(|line| line.starts_with("  ") && !line.starts_with("   "));
-    let named: BTreeSet<&str> = named.filter_map(|line| line.split_whitespace().next()).collect();
-    let missing: Vec<_> = named.difference(&documented).filter(|name| **name != "kubectl").collect();
-    assert!(named.len() > 30 && missing.is_empty(), "the API coverage page does not list {missing:?}");
+
+    let root = tempfile::tempdir().unwrap();
+    let kubectl = Kubectl::new(&clients()[clients().len() - 1], root.path(), root.path().join("none"));
+    let help = kubectl.prints("help", "", &["Basic Commands"]).unwrap();
+    let commands = built_in_commands(&help);
+
+    let missing: Vec<_> = commands.difference(&documented).filter(|name| **name != "kubectl").collect();
+    assert!(commands.len() > 30 && missing.is_empty(), "the API coverage page does not list {missing:?}");
+}
+
+#[test]
+fn plugins_are_not_built_in_commands() {
+    let help = "Settings Commands:\n  first   One command\n\n\
+                Subcommands provided by plugins:\n  convert   The command convert is a plugin\n\n\
+                Other Commands:\n  second   Another command\n";
+
+    assert_eq!(built_in_commands(help), BTreeSet::from(["first", "second"]));
+}
+
+/// Returns the commands in the output of `kubectl help`, except for the plugins that kubectl found on the `PATH`.
+fn built_in_commands(help: &str) -> BTreeSet<&str> {
+    let sections = help.split("\n\n").filter(|section| !section.starts_with("Subcommands provided by plugins:"));
+    let entries = sections.flat_map(str::lines).filter(|line| line.starts_with("  ") && !line.starts_with("   "));
+
+    entries.filter_map(|line| line.split_whitespace().next()).collect()
 }
