@@ -10,9 +10,9 @@ use std::process::Command;
 use std::thread::ScopedJoinHandle;
 
 use anyhow::{Context, Result, bail, ensure};
+use testkit::build::build;
+use testkit::host::packages::{self, PACKAGES};
 
-use crate::build::build;
-use crate::host::packages::{self, PACKAGES};
 use crate::workspace;
 
 mod churn;

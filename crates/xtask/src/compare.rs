@@ -7,12 +7,13 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use testkit::build::build;
+use testkit::host::packages::{self, PACKAGES};
+use testkit::host::traefik;
+use testkit::system;
 
-use crate::build::build;
-use crate::host::packages::{self, PACKAGES};
-use crate::host::traefik;
 use crate::test::{NGINX, TARGETS};
-use crate::{system, workspace};
+use crate::workspace;
 
 /// Builds the comparison tool and replaces this process with it, so that its exit code is kept.
 ///

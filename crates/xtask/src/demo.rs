@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use testkit::host::packages::{self, PACKAGES};
+use testkit::{build, system};
 
-use crate::host::packages::{self, PACKAGES};
-use crate::{build, system, workspace};
+use crate::workspace;
 
 /// The targets to build. Selecting the whole workspace and an example gives the dependencies the features that they
 /// have in `cargo xtask test`, so the two commands share one build.

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use testkit::build::cargo;
+use testkit::host::packages::{self, RequiredTool};
+use testkit::system;
 
-use crate::build::cargo;
-use crate::host::packages::{self, RequiredTool};
-use crate::system;
 use crate::workspace::{Features, Workspace};
 
 /// The packages needed to build libFuzzer.

@@ -3,18 +3,15 @@
 //! Each command has its own module, and reports any missing tool with instructions to install it.
 
 mod bench;
-mod build;
 mod codegen;
 mod compare;
 mod demo;
 mod fuzz;
-mod host;
 mod package;
 mod prerequisites;
 mod previous_release;
 mod release;
 mod soak;
-mod system;
 mod test;
 mod tidy;
 mod verify;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use testkit::build::{build, build_for, cargo, processor};
+use testkit::system;
 
-use crate::build::{build, build_for, cargo, processor};
-use crate::system;
 use crate::workspace::{Features, Workspace};
 
 /// Flags of `cargo xtask package`.

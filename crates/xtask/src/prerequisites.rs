@@ -6,8 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-
-use crate::system;
+use testkit::system;
 
 /// How to run cargo as root if Rust is installed in the user's home directory.
 pub(crate) const ROOT_ADVICE: &str = r#"put `sudo env "PATH=$PATH" "HOME=$HOME"` before the command"#;

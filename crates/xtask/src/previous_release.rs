@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::build::{self, cargo};
-use crate::system;
+use testkit::build::{self, cargo};
+use testkit::system;
 
 /// The latest release. Update both when the workspace's version changes.
 const VERSION: &str = "0.3.0";

@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use testkit::build::cargo;
+use testkit::system;
 use text::Stage;
 
-use crate::build::cargo;
 use crate::package::unpack_binary;
-use crate::{package, prerequisites, system, workspace};
+use crate::{package, prerequisites, workspace};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

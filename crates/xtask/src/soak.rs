@@ -6,10 +6,10 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use testkit::build::build;
+use testkit::host::packages::{self, PACKAGES};
+use testkit::system;
 
-use crate::build::build;
-use crate::host::packages::{self, PACKAGES};
-use crate::system;
 use crate::workspace::{Features, Workspace};
 
 /// Options of `cargo xtask soak`.

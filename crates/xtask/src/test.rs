@@ -11,10 +11,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
+use testkit::host::packages::{self, PACKAGES, RequiredTool};
+use testkit::host::{kubectl, nextest, python_client, traefik};
+use testkit::{build, system};
 
-use crate::host::packages::{self, PACKAGES, RequiredTool};
-use crate::host::{kubectl, nextest, python_client, traefik};
-use crate::{build, prerequisites, previous_release, system, workspace};
+use crate::{prerequisites, previous_release, workspace};
 
 /// What to build. Any smaller selection has other features, so its dependencies would be compiled a second time.
 pub(crate) const TARGETS: [&str; 3] = ["--workspace", "--bins", "--tests"];

@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
+use testkit::build::cargo;
+use testkit::system::{find, run};
 
-use crate::build::cargo;
-use crate::system::{find, run};
 use crate::workspace::{Features, Workspace};
 use crate::{codegen, prerequisites, tidy};
 

@@ -24,11 +24,12 @@ use std::time::Instant;
 use anyhow::{Context, Result, anyhow, ensure};
 use guest::Guest;
 use node::Node;
+use testkit::host::kubectl;
+use testkit::host::packages::{self, RequiredTool};
+use testkit::{build, system};
 
-use crate::host::kubectl;
-use crate::host::packages::{self, RequiredTool};
+use crate::package;
 use crate::workspace::{Features, Workspace};
-use crate::{build, package, system};
 
 /// Flags of `cargo xtask vm-test`.
 #[derive(Debug, clap::Args)]

@@ -6,9 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
-
-use crate::build::cargo;
-use crate::system;
+use testkit::build::cargo;
+use testkit::system;
 
 /// The workspace, its packages and how they depend on each other, as resolved in `Cargo.lock`.
 #[derive(Debug)]

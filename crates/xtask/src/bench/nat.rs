@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
+use testkit::host::packages;
 
 use super::lab::Lab;
 use super::node::{QUORUM_LIMIT, eventually};
@@ -16,7 +17,6 @@ use super::row::Measurement;
 use super::sandbox::Sandbox;
 use super::times::repeat;
 use super::traffic::{self, PathEnds, Server, inside};
-use crate::host::packages;
 
 /// The kinds of networks whose pairs must all work.
 const KINDS: [&str; 7] = ["public", "forwarded", "home", "nofirewall", "strict", "double", "blocked"];

@@ -4,6 +4,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use testkit::host::packages;
 
 use super::lab::Lab;
 use super::node::{QUORUM_LIMIT, eventually};
@@ -12,7 +13,6 @@ use super::row::Measurement;
 use super::sandbox::{Sandbox, TemporarySandbox};
 use super::traffic::{self, PathEnds, ROUNDS, inside};
 use super::{nat, output_of};
-use crate::host::packages;
 
 /// The network between the two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

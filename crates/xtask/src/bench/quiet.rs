@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
+use testkit::host::packages;
 
 use self::disk::{DiskMeter, DiskUsage};
 use self::traffic::TrafficMeter;
 use super::lab::Lab;
 use super::row::Measurement;
 use super::sandbox::Sandbox;
-use crate::host::packages;
 
 /// The cluster of "Home and cloud" in the manual. The first node's only peers are across the home line.
 const HOME_AND_CLOUD: &str = "public:1,home:3";

@@ -6,14 +6,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use testkit::host::kubectl;
+use testkit::host::packages::{self, PACKAGES};
 use testkit::image::Image;
+use testkit::system;
 
 use super::lab::Programs;
 use super::node::{QUORUM_LIMIT, eventually};
 use super::output_of;
-use crate::host::kubectl;
-use crate::host::packages::{self, PACKAGES};
-use crate::system;
 
 /// The image that pods run.
 pub(crate) const IMAGE: &str = "mesh.test/busybox:1";

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use testkit::host::packages::{self, RequiredTool};
 
 use super::lab::Lab;
 use super::output_of;
@@ -18,7 +19,6 @@ use super::row::Measurement;
 use super::sample::{Sample, cpu_microseconds};
 use super::sandbox::Sandbox;
 use super::wireguard::WireGuard;
-use crate::host::packages::{self, RequiredTool};
 
 pub(super) const NEEDED: &[RequiredTool] = &[
     RequiredTool { program: "iperf3", package: "iperf3", reason: "measures traffic" },

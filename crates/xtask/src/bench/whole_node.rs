@@ -10,13 +10,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use testkit::system;
 
 use self::machine::{Agent, Machine};
 use self::usage::Usage;
 use super::lab::Lab;
 use super::row::Measurement;
 use super::sandbox::IMAGE;
-use crate::system;
 
 /// A shim first returns its unused memory after 30 s.
 const SETTLE: Duration = Duration::from_secs(30);

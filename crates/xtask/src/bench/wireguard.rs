@@ -7,10 +7,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use testkit::host::packages::{self, RequiredTool};
 
 use super::output_of;
 use super::traffic::inside;
-use crate::host::packages::{self, RequiredTool};
 
 const NEEDED: &[RequiredTool] = &[
     RequiredTool {

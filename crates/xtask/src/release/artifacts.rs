@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::system;
+use testkit::system;
 
 const CHECKSUMS: &str = "SHA256SUMS";
 

@@ -7,10 +7,10 @@ use std::path::{Path, absolute};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use testkit::host::packages::{self, RequiredTool};
+use testkit::system;
 
 use super::image;
-use crate::host::packages::{self, RequiredTool};
-use crate::system;
 
 pub(super) const NAME: &str = "arm64";
 

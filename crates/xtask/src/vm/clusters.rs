@@ -8,10 +8,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use testkit::image::Image;
+use testkit::system;
 
 use super::guest::{Guest, eventually};
 use super::node::BUSYBOX;
-use crate::system;
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 

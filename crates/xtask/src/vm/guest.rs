@@ -10,8 +10,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-
-use crate::system;
+use testkit::system;
 
 /// The machine's address.
 pub(super) const ADDRESS: &str = "10.0.2.15";

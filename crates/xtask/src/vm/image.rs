@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
-
-use crate::system;
+use testkit::system;
 
 /// The build stages: a name and a shell script that runs in the VM directory. The first takes several minutes.
 const STAGES: [(&str, &str); 4] = [

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use testkit::image::Image;
+use testkit::system;
 
 use super::guest::Guest;
-use crate::system;
 
 pub(super) const NAME: &str = "installer";
 

@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use testkit::system;
 
 use super::clients::Counts;
 use crate::bench::process::{Daemon, with_workers};
 use crate::bench::row::Measurement;
 use crate::bench::sample::cpu_microseconds;
 use crate::bench::traffic::{ROUNDS, median};
-use crate::system;
 
 pub(super) struct Server {
     pub(super) name: &'static str,

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use testkit::host::packages::{self, RequiredTool};
+use testkit::system;
 
 use super::clients::{self, HOST};
 use crate::bench::lab::Lab;
@@ -14,8 +16,6 @@ use crate::bench::output_of;
 use crate::bench::process::Daemon;
 use crate::bench::sandbox::TemporarySandbox;
 use crate::bench::traffic::{self, inside};
-use crate::host::packages::{self, RequiredTool};
-use crate::system;
 use crate::test::NGINX;
 
 const NEEDED: &[RequiredTool] = &[

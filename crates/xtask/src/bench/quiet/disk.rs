@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
+use testkit::host::packages::RequiredTool;
 
 use crate::bench::output_of;
-use crate::host::packages::RequiredTool;
 
 pub(super) const NEEDED: &[RequiredTool] =
     &[RequiredTool { program: "perf", package: "linux-perf", reason: "counts disk syncs" }];

@@ -8,12 +8,13 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use testkit::image::Image;
+use testkit::system;
 
 use crate::bench::lab::Programs;
 use crate::bench::node::{QUORUM_LIMIT, eventually};
 use crate::bench::output_of;
 use crate::bench::sandbox::{IMAGE, kubectl_program};
-use crate::{system, workspace};
+use crate::workspace;
 
 /// The directory with the script and its configuration files.
 const DATA: &str = "tests/compare/data";

@@ -14,7 +14,7 @@ const REQUIREMENT: &str = "kubernetes==35.0.0";
 ///
 /// # Errors
 /// Fails if it cannot be downloaded.
-pub(crate) fn install(tools: &Path) -> Result<()> {
+pub fn install(tools: &Path) -> Result<()> {
     let dir = tools.join("python");
     if dir.join("kubernetes").is_dir() {
         return Ok(());

@@ -8,13 +8,13 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 /// Returns the directories of the `PATH`, and those that only root's `PATH` has on Debian.
-pub(crate) fn search_path() -> Vec<PathBuf> {
+pub fn search_path() -> Vec<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).collect()
 }
 
 /// Finds a binary in the [`search_path`].
-pub(crate) fn find(program: &str) -> Option<PathBuf> {
+pub fn find(program: &str) -> Option<PathBuf> {
     search_path().into_iter().map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
 ///
 /// # Errors
 /// Fails with the command line if it cannot start or exits with an error.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
+pub fn run(command: &mut Command) -> Result<()> {
     let parts = std::iter::once(command.get_program()).chain(command.get_args());
     let line = parts.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
     let status = command.status().with_context(|| format!("cannot run `{line}`"))?;
@@ -34,7 +34,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 ///
 /// # Errors
 /// Fails with its error output if it cannot start or exits with an error.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
+pub fn output(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot run {name}"))?;
     ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
@@ -43,7 +43,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Returns a command that runs as root, through sudo if necessary.
-pub(crate) fn as_root(program: impl AsRef<OsStr>) -> Command {
+pub fn as_root(program: impl AsRef<OsStr>) -> Command {
     if !is_root() {
         let mut sudo = Command::new("sudo");
         sudo.arg(program);
@@ -57,12 +57,12 @@ pub(crate) fn as_root(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Returns whether [`as_root`] can work.
-pub(crate) fn can_become_root() -> bool {
+pub fn can_become_root() -> bool {
     is_root() || find("sudo").is_some()
 }
 
 /// Returns whether this process runs as root.
-pub(crate) fn is_root() -> bool {
+pub fn is_root() -> bool {
     // `/proc/self` is owned by the process's user.
     use std::os::unix::fs::MetadataExt;
     std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)

@@ -8,17 +8,17 @@ use crate::system;
 
 /// A required program and the package that provides it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RequiredTool {
+pub struct RequiredTool {
     /// The binary to find on the `PATH`.
-    pub(crate) program: &'static str,
+    pub program: &'static str,
     /// The package's name in Debian and Ubuntu.
-    pub(crate) package: &'static str,
+    pub package: &'static str,
     /// What the program is used for.
-    pub(crate) reason: &'static str,
+    pub reason: &'static str,
 }
 
 /// The programs needed to build Mesh and to run nodes.
-pub(crate) const PACKAGES: &[RequiredTool] = &[
+pub const PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "protoc", package: "protobuf-compiler", reason: "builds containerd's client" },
     RequiredTool { program: "containerd", package: "containerd", reason: "runs containers" },
     RequiredTool { program: "runc", package: "runc", reason: "runs containers" },
@@ -111,7 +111,7 @@ fn plan(missing: &[&RequiredTool], manager: Option<Manager>, can_become_root: bo
 ///
 /// # Errors
 /// Fails with instructions if they cannot be installed automatically.
-pub(crate) fn install(tools: &[RequiredTool]) -> Result<()> {
+pub fn install(tools: &[RequiredTool]) -> Result<()> {
     let manager = Manager::of(&std::fs::read_to_string("/etc/os-release").unwrap_or_default());
     let available = tools.iter().filter(|tool| is_packaged(tool.package, manager));
     let missing: Vec<&RequiredTool> = available.filter(|tool| system::find(tool.program).is_none()).collect();

@@ -30,7 +30,7 @@ struct Target {
 ///
 /// # Errors
 /// Fails if the build fails. The compiler's messages go to standard error.
-pub(crate) fn build(root: &Path, profile: &str, what: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
+pub fn build(root: &Path, profile: &str, what: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
     run(cargo(&["build", "--profile", profile]).args(what).current_dir(root))
 }
 
@@ -39,12 +39,7 @@ pub(crate) fn build(root: &Path, profile: &str, what: &[&str]) -> Result<BTreeMa
 ///
 /// # Errors
 /// See [`build`].
-pub(crate) fn build_for(
-    root: &Path,
-    profile: &str,
-    target: Option<&str>,
-    what: &[&str],
-) -> Result<BTreeMap<String, PathBuf>> {
+pub fn build_for(root: &Path, profile: &str, target: Option<&str>, what: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
     let Some(target) = target else { return build(root, profile, what) };
     let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
     let mut command = cargo(&["build", "--profile", profile, "--target", target]);
@@ -55,12 +50,12 @@ pub(crate) fn build_for(
 }
 
 /// Returns a target's architecture, as `uname -m` prints it.
-pub(crate) fn processor(target: &str) -> &str {
+pub fn processor(target: &str) -> &str {
     target.split_once('-').map_or(target, |(processor, _)| processor)
 }
 
 /// Builds a command for the cargo that runs this binary.
-pub(crate) fn cargo(arguments: &[&str]) -> Command {
+pub fn cargo(arguments: &[&str]) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = without_package_variables(Command::new(program));
     command.args(arguments);
@@ -69,7 +64,7 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
 
 /// Removes the variables that `cargo run` sets for this binary. Otherwise ring and its dependents are rebuilt whenever
 /// the caller changes.
-pub(crate) fn without_package_variables(mut command: Command) -> Command {
+pub fn without_package_variables(mut command: Command) -> Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -84,7 +79,7 @@ pub(crate) fn without_package_variables(mut command: Command) -> Command {
 ///
 /// # Errors
 /// See [`build`].
-pub(crate) fn run(command: &mut Command) -> Result<BTreeMap<String, PathBuf>> {
+pub fn run(command: &mut Command) -> Result<BTreeMap<String, PathBuf>> {
     command.args(["--locked", "--message-format", "json-render-diagnostics"]);
     let mut child = command.stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
     let output = child.stdout.take().context("cargo has no output")?;

@@ -19,7 +19,7 @@ const RELEASES: &str = "https://github.com/traefik/traefik/releases/download";
 ///
 /// # Errors
 /// Fails with instructions if Traefik cannot be obtained.
-pub(crate) fn dir(tools: &Path) -> Result<Option<PathBuf>> {
+pub fn dir(tools: &Path) -> Result<Option<PathBuf>> {
     if has_version(Path::new("traefik")) {
         return Ok(None);
     }

@@ -42,7 +42,7 @@ enum Source {
 ///
 /// # Errors
 /// Fails with instructions if no suitable kubectl can be obtained.
-pub(crate) fn dir(tools: &Path) -> Result<Option<PathBuf>> {
+pub fn dir(tools: &Path) -> Result<Option<PathBuf>> {
     if is_recent(Path::new("kubectl")) {
         return Ok(None);
     }

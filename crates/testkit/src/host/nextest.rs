@@ -18,7 +18,7 @@ const OLDEST: [u32; 3] = [0, 9, 100];
 ///
 /// # Errors
 /// Fails if it cannot be built.
-pub(crate) fn program(tools: &Path) -> Result<PathBuf> {
+pub fn program(tools: &Path) -> Result<PathBuf> {
     let own = tools.join("bin/cargo-nextest");
     for program in system::find("cargo-nextest").into_iter().chain([own.clone()]) {
         if system::output(Command::new(&program).arg("--version")).is_ok_and(|version| is_recent(&version)) {
