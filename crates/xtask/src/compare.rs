@@ -8,11 +8,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use testkit::build::build;
-use testkit::host::packages::{self, PACKAGES};
+use testkit::host::packages::{self, NGINX, PACKAGES};
 use testkit::host::traefik;
 use testkit::system;
 
-use crate::test::{NGINX, TARGETS};
+use crate::test::TARGETS;
 use crate::workspace;
 
 /// Builds the comparison tool and replaces this process with it, so that its exit code is kept.

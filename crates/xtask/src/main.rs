@@ -18,6 +18,7 @@ mod verify;
 mod vm;
 mod workspace;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -52,7 +53,12 @@ enum Xtask {
     /// Run the release checks, and write the packages, installer, checksums and notes to target/dist
     Release(release::Options),
     /// Benchmark requests, scheduling, memory, startup, pods, failover and network traffic against reference values
-    Bench(bench::Options),
+    #[command(disable_help_flag = true)]
+    Bench {
+        /// Options of the benchmarks. See `cargo xtask bench --help`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Inject faults into five local nodes for hours while clients write, read and watch, then check what the clients
     /// observed
     Soak(soak::Options),
@@ -66,7 +72,7 @@ enum Xtask {
     Compare {
         /// Options of the comparison. See `cargo xtask compare --help`, also with `--kubelet` or `--ingress`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<std::ffi::OsString>,
+        arguments: Vec<OsString>,
     },
     /// Check the repository's rules: layering, file headers and no sleeps in tests (takes under two seconds)
     Tidy,
@@ -99,7 +105,7 @@ fn run(command: Xtask) -> Result<()> {
         Xtask::Demo { down } => demo::run(down),
         Xtask::Package(options) => package::run(options),
         Xtask::Release(options) => release::run(&options),
-        Xtask::Bench(options) => bench::run(&options),
+        Xtask::Bench { arguments } => bench::run(&arguments),
         Xtask::Soak(options) => soak::run(&options),
         Xtask::VmTest(options) => vm::run(&options),
         Xtask::Fuzz(options) => fuzz::run(&options),

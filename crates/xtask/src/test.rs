@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-use testkit::host::packages::{self, PACKAGES, RequiredTool};
+use testkit::host::packages::{self, NGINX, PACKAGES, RequiredTool};
 use testkit::host::{kubectl, nextest, python_client, traefik};
 use testkit::{build, system};
 
@@ -19,9 +19,6 @@ use crate::{prerequisites, previous_release, workspace};
 
 /// What to build. Any smaller selection has other features, so its dependencies would be compiled a second time.
 pub(crate) const TARGETS: [&str; 3] = ["--workspace", "--bins", "--tests"];
-
-pub(crate) const NGINX: RequiredTool =
-    RequiredTool { program: "nginx", package: "nginx", reason: "is a reference for the ingress" };
 
 /// The programs that the default tests need.
 const TEST_PACKAGES: &[RequiredTool] = &[

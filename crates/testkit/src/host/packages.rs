@@ -27,6 +27,10 @@ pub const PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "busybox", package: "busybox-static", reason: "is the content of a test image" },
 ];
 
+/// The proxy that the ingress is compared with.
+pub const NGINX: RequiredTool =
+    RequiredTool { program: "nginx", package: "nginx", reason: "is a reference for the ingress" };
+
 /// Packages that other distributions lack under these names. There, the tests that need them are reported as skipped.
 const APT_ONLY: [&str; 4] = ["bindfs", "docker-registry", "patroni", "pebble"];
 

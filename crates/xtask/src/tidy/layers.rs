@@ -398,6 +398,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("sim", &["*"]),
     ("cluster", &["*"]),
     ("kube-rs", &["*"]),
+    ("bench", &["cluster", "testkit"]),
     ("compare", &["cluster", "testkit", "tls-compat"]),
     ("fuzz", &["*"]),
     ("conformance", &["*"]),

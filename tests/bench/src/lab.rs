@@ -1,0 +1,214 @@
+//! The environment that benchmarks run in. Nodes start on first use and stop when the run ends.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use bench::Sample;
+
+use crate::fleet::Fleet;
+use crate::lifecycle::Results;
+use crate::node::{self, Node};
+use crate::quiet::HomeResults;
+use crate::row::Measurement;
+use crate::sandbox::Sandbox;
+use crate::traffic::ROUNDS;
+use crate::volumes::failover;
+use crate::{Options, output_of};
+
+/// Number of the first node, which determines its ports. Chosen so that a demo can keep running.
+const FIRST: u16 = 4;
+
+/// The binaries to run, and the nodes' working directory.
+#[derive(Debug)]
+pub(crate) struct Programs {
+    /// The binary under test.
+    pub(crate) mesh: PathBuf,
+    /// The load generator. Built only if a benchmark needs it.
+    pub(crate) load: Option<PathBuf>,
+    /// The scheduler benchmark. Built together with `load`.
+    pub(crate) scheduler: Option<PathBuf>,
+    /// Runs many workers in one process. Built only if a benchmark needs it.
+    pub(crate) swarm: Option<PathBuf>,
+    /// The directory with upstream's control plane, if it should run too.
+    pub(crate) upstream: Option<PathBuf>,
+    /// Upstream's kubelet, if one was named.
+    pub(crate) kubelet: Option<PathBuf>,
+    /// The directory for all node data.
+    pub(crate) dir: PathBuf,
+}
+
+/// The nodes and the benchmark parameters.
+#[derive(Debug)]
+pub(crate) struct Lab {
+    pub(crate) programs: Programs,
+    /// Duration of a throughput measurement, in seconds.
+    pub(crate) seconds: u32,
+    /// Number of repetitions of slow benchmarks.
+    pub(crate) repeats: u16,
+    /// How long elections are counted.
+    pub(crate) election_minutes: u32,
+    /// How long an idle cluster is measured.
+    pub(crate) quiet_time: Duration,
+    /// The cached results of the idle four-node cluster.
+    pub(crate) quiet_home: Option<HomeResults>,
+    /// Number of pods in the lifecycle benchmarks.
+    pub(crate) pods: u32,
+    /// Their cached results.
+    pub(crate) lifecycle: Option<Results>,
+    /// Parameters of the large cluster.
+    pub(crate) workers: u32,
+    pub(crate) deployments: u32,
+    pub(crate) rolled: u32,
+    /// The large cluster, once it has been started.
+    pub(crate) fleet: Option<Fleet>,
+    /// The sizes of the `ingress-routes-`, `ingress-ws-` and `node-` benchmarks.
+    pub(crate) routes: u32,
+    pub(crate) websockets: u32,
+    pub(crate) node_pods: u32,
+    /// The parameters of the `volume-failover-` benchmarks, and their database once it has been loaded.
+    pub(crate) failover: failover::Options,
+    pub(crate) database: Option<failover::Database>,
+    /// The outcomes of [`Lab::shared_run`], by name.
+    shared_runs: BTreeMap<&'static str, Result<Vec<Measurement>>>,
+    node: Option<Node>,
+    sandbox: Option<Sandbox>,
+    /// The cached network results, in the order of `traffic::NetworkPath`.
+    pub(crate) traffic: Option<[Measurement; 4]>,
+}
+
+impl Lab {
+    /// Removes the leftovers of a previous run. Starts no node.
+    ///
+    /// # Errors
+    /// Fails if they cannot be removed.
+    pub(crate) fn open(programs: Programs, options: &Options) -> Result<Self> {
+        let Options { seconds, repeats, election_minutes, workers, deployments, rolled, .. } = *options;
+        let dir = &programs.dir;
+        node::remove(dir)?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        Ok(Self {
+            programs,
+            seconds,
+            repeats,
+            election_minutes,
+            quiet_time: Duration::from_secs(60) * options.quiet_minutes,
+            quiet_home: None,
+            pods: options.pods / 5 * 5,
+            lifecycle: None,
+            workers,
+            deployments,
+            rolled: rolled.map_or(deployments, |rolled| rolled.min(deployments)),
+            fleet: None,
+            routes: options.routes,
+            websockets: options.websockets,
+            node_pods: options.node_pods,
+            failover: options.failover,
+            database: None,
+            shared_runs: BTreeMap::new(),
+            node: None,
+            sandbox: None,
+            traffic: None,
+        })
+    }
+
+    /// Stops all nodes and removes their data.
+    ///
+    /// # Errors
+    /// Fails if a node or its data cannot be removed.
+    pub(crate) fn close(self) -> Result<()> {
+        drop(self.fleet);
+        drop(self.database);
+        if let Some(sandbox) = self.sandbox {
+            sandbox.down()?;
+        }
+        node::remove(&self.programs.dir)
+    }
+
+    /// Returns the duration of one round, if a measurement is divided into rounds.
+    pub(crate) fn round_seconds(&self) -> u32 {
+        self.seconds.div_ceil(ROUNDS as u32)
+    }
+
+    /// Returns one result of a run that several benchmarks share. A run happens once, even if it fails.
+    pub(crate) fn shared_run(
+        &mut self,
+        name: &'static str,
+        index: usize,
+        run: fn(&Self) -> Result<Vec<Measurement>>,
+    ) -> Result<Measurement> {
+        if !self.shared_runs.contains_key(name) {
+            self.shared_runs.insert(name, run(self));
+        }
+
+        let results = self.shared_runs[name].as_ref().map_err(|error| anyhow!("{error:#}"))?;
+        Ok(results[index].clone())
+    }
+
+    /// Returns a node that is not started yet. Number 0 is the node for the request benchmarks.
+    pub(crate) fn spare(&self, number: u16) -> Node {
+        Node::new(&self.programs.mesh, &self.programs.dir, FIRST + number)
+    }
+
+    /// Returns the node for the request benchmarks, starting it if necessary.
+    ///
+    /// # Errors
+    /// Fails if it does not start.
+    pub(crate) fn node(&mut self) -> Result<&mut Node> {
+        if self.node.is_none() {
+            let mut node = self.spare(0);
+            node.start(None)?;
+            node.ready()?;
+            self.node = Some(node);
+        }
+        self.node.as_mut().context("the node was not started")
+    }
+
+    /// Returns two nodes that can run pods, starting them if necessary.
+    ///
+    /// # Errors
+    /// Fails if they do not start. They require root and containerd.
+    pub(crate) fn sandbox(&mut self) -> Result<&Sandbox> {
+        if self.sandbox.is_none() {
+            self.sandbox = Some(Sandbox::up(&self.programs.mesh, &self.programs.dir, "bench", 2)?);
+        }
+        self.sandbox.as_ref().context("the sandbox was not started")
+    }
+
+    /// Runs a load against the node for the request benchmarks.
+    ///
+    /// # Errors
+    /// Fails if a request fails.
+    pub(crate) fn load(&mut self, what: &str, count: u32) -> Result<Sample> {
+        let node = self.node()?;
+        let (server, kubeconfig, pid) = (node.server.clone(), node.cli(&["kubeconfig"])?, node.pid()?);
+        self.load_at(what, count, &server, &kubeconfig, &[pid])
+    }
+
+    /// Runs a load against `server` and measures the CPU time of `pids`.
+    ///
+    /// # Errors
+    /// Fails if a request fails.
+    pub(crate) fn load_at(
+        &self,
+        what: &str,
+        count: u32,
+        server: &str,
+        kubeconfig: &str,
+        pids: &[u32],
+    ) -> Result<Sample> {
+        let path = self.kubeconfig(kubeconfig)?;
+        let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        let mut command = Command::new(self.programs.load.as_ref().context("cargo did not build the load generator")?);
+        command.args([what, &count.to_string(), server]).arg(path).args([pids, self.seconds.to_string()]);
+        Ok(serde_json::from_str(&output_of(&mut command)?)?)
+    }
+
+    fn kubeconfig(&self, text: &str) -> Result<PathBuf> {
+        let path: &Path = &self.programs.dir.join("kubeconfig");
+        std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(path.into())
+    }
+}

@@ -1,0 +1,135 @@
+//! Measures what a whole control plane spends on the life of a pod, for Mesh and optionally for upstream.
+//!
+//! The phases build on each other, so the first benchmark runs them all and the others report its results.
+
+use anyhow::{Context, Result, anyhow};
+use bench::Sample;
+
+use crate::costs::memory;
+use crate::lab::Lab;
+use crate::row::Measurement;
+use crate::upstream::{self, Upstream};
+
+/// Number of the Mesh node. It is separate because fake Nodes would affect other benchmarks.
+const SPARE: u16 = 1;
+
+/// The loads in order, and whether upstream is charged only for etcd and the API server.
+const PHASES: [(&str, bool); 6] = [
+    ("life-deploy", false),
+    ("life-roll", false),
+    ("life-jobs", false),
+    ("life-delete", false),
+    ("life-create", true),
+    ("life-status", true),
+];
+
+/// The numbers of pods between which `life-scale` compares.
+const SCALE: [u32; 2] = [100, 10_000];
+
+/// The results of one control plane.
+#[derive(Debug)]
+pub(crate) struct Costs {
+    /// In the order of [`PHASES`].
+    phases: Vec<Sample>,
+    /// The sum of the processes' peak resident memory.
+    peak_mib: f64,
+}
+
+/// A running control plane.
+struct Plane {
+    server: String,
+    kubeconfig: String,
+    /// The first two serve the API.
+    pids: Vec<u32>,
+}
+
+impl Plane {
+    fn load(&self, lab: &Lab, (what, is_api_only): (&str, bool), pods: u32) -> Result<Sample> {
+        let pids: Vec<u32> = self.pids.iter().copied().take(if is_api_only { 2 } else { usize::MAX }).collect();
+        lab.load_at(what, pods, &self.server, &self.kubeconfig, &pids).context(what.to_owned())
+    }
+
+    fn run(&self, lab: &Lab, phases: &[(&str, bool)], pods: u32) -> Result<Costs> {
+        self.load(lab, ("life-prepare", false), pods)?;
+        let phases = phases.iter().map(|phase| self.load(lab, *phase, pods)).collect::<Result<_>>()?;
+        Ok(Costs { phases, peak_mib: self.pids.iter().map(|pid| memory(*pid, "VmHWM")).sum::<Result<_>>()? })
+    }
+}
+
+fn of_mesh(lab: &Lab, phases: &[(&str, bool)], pods: u32) -> Result<Costs> {
+    let mut node = lab.spare(SPARE);
+    node.start(None)?;
+    node.ready()?;
+    let plane = Plane { server: node.server.clone(), kubeconfig: node.cli(&["kubeconfig"])?, pids: vec![node.pid()?] };
+    let costs = plane.run(lab, phases, pods);
+    node.wipe()?;
+    costs
+}
+
+fn of_upstream(lab: &Lab) -> Result<Option<Costs>> {
+    let Some(programs) = &lab.programs.upstream else { return Ok(None) };
+    let running = Upstream::start(programs, &lab.programs.dir.join("upstream"))?;
+    let plane = Plane { server: upstream::SERVER.into(), kubeconfig: running.kubeconfig()?, pids: running.pids() };
+    plane.run(lab, &PHASES, lab.pods).context("upstream").map(Some)
+}
+
+/// The results for Mesh and for upstream, or why there are none.
+pub(crate) type Results = Result<(Costs, Option<Costs>)>;
+
+fn costs(lab: &mut Lab) -> Result<&(Costs, Option<Costs>)> {
+    let results = lab.lifecycle.take().unwrap_or_else(|| Ok((of_mesh(lab, &PHASES, lab.pods)?, of_upstream(lab)?)));
+    lab.lifecycle.insert(results).as_ref().map_err(|error| anyhow!("{error:#}"))
+}
+
+fn compared(ours: f64, theirs: Option<f64>, unit: &str) -> String {
+    theirs
+        .map_or_else(String::new, |theirs| format!("upstream: {theirs:.1} {unit}, {:.1} times as much", theirs / ours))
+}
+
+/// Reports a phase's duration and its CPU time per pod.
+pub(crate) fn phase(lab: &mut Lab, name: &str) -> Result<Measurement> {
+    let index = PHASES.iter().position(|(phase, _)| *phase == name).context("no such phase")?;
+    let (ours, theirs) = costs(lab)?;
+    let cpu_of = |costs: &Costs| costs.phases[index].cpu / 1e3;
+    let (value, cpu) = (ours.phases[index].seconds, cpu_of(ours));
+    Ok(Measurement { value, cpu, latency: None, note: compared(cpu, theirs.as_ref().map(cpu_of), "ms/pod") })
+}
+
+/// Reports the peak memory of all phases, and their total CPU time per pod.
+pub(crate) fn peak_memory(lab: &mut Lab) -> Result<Measurement> {
+    let (ours, theirs) = costs(lab)?;
+    let note = compared(ours.peak_mib, theirs.as_ref().map(|costs| costs.peak_mib), "MiB");
+    let cpu = ours.phases.iter().map(|phase| phase.cpu / 1e3).sum();
+    Ok(Measurement { value: ours.peak_mib, cpu, latency: None, note })
+}
+
+/// Reports how much more it costs to deploy a pod in a large namespace than in a small one.
+pub(crate) fn scale(lab: &mut Lab) -> Result<Measurement> {
+    let [small, large] = SCALE.map(|pods| of_mesh(lab, &PHASES[..1], pods).map(|costs| costs.phases[0].cpu / 1e3));
+    let (small, large) = (small?, large?);
+    let note = format!("{small:.2} ms/pod with {} pods", SCALE[0]);
+    Ok(Measurement { value: large / small, cpu: large, latency: None, note })
+}
+
+/// Reports how long the slowest new Deployment waits for its first pod while a large namespace is being rescheduled.
+pub(crate) fn backlog(lab: &mut Lab) -> Result<Measurement> {
+    let costs = of_mesh(lab, &[PHASES[0], ("life-backlog", false)], SCALE[1])?;
+    let (deploy, sample) = (&costs.phases[0], &costs.phases[1]);
+    let note = format!("deployed in {:.0} s, replaced in {:.0} s", deploy.seconds, sample.seconds);
+    Ok(Measurement { value: sample.p99, cpu: sample.cpu / 1e3, latency: Some([sample.p50, sample.p99]), note })
+}
+
+/// Reports by how many percent auditing raises the CPU time of some loads. Nodes with and without a policy take turns,
+/// so that a change in the machine's speed affects both.
+pub(crate) fn audit_cost(lab: &Lab, loads: &[&str], count: u32) -> Result<Measurement> {
+    let audited: Vec<(&str, bool)> = ["audit-on"].iter().chain(loads).map(|load| (*load, false)).collect();
+    let cpu = |phases: &[(&str, bool)]| -> Result<f64> {
+        Ok(of_mesh(lab, phases, count)?.phases.iter().rev().take(loads.len()).map(|sample| sample.cpu).sum())
+    };
+    let round = |_| cpu(&audited[1..]).and_then(|without| Ok((100.0 * (cpu(&audited)? / without - 1.0), without)));
+    let mut rounds = (0..lab.repeats).map(round).collect::<Result<Vec<(f64, f64)>>>()?;
+    rounds.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let note = format!("median of {}; from {:.1} to {:.1}", rounds.len(), rounds[0].0, rounds[rounds.len() - 1].0);
+    let (value, cpu) = rounds[rounds.len() / 2];
+    Ok(Measurement { value, cpu, latency: None, note })
+}
