@@ -1,6 +1,6 @@
 //! `cargo xtask soak`: injects faults into five nodes under load for hours, then checks the results.
 //!
-//! This builds and runs `examples/soak` of `tests/cluster` with the binary under test. Its checks are listed in
+//! This builds and runs `examples/soak` of `tests/bench` with the binary under test. Its checks are listed in
 //! `docs/internals/testing.md`.
 
 use std::process::Command;
@@ -43,7 +43,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<()> {
     packages::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
-    let built = build(&workspace.root, "fast", &["-p", "mesh", "-p", "cluster", "--bin", "mesh", "--example", "soak"])?;
+    let built = build(&workspace.root, "fast", &["-p", "mesh", "-p", "bench", "--bin", "mesh", "--example", "soak"])?;
     let program = |name: &str| built.get(name).with_context(|| format!("cargo did not build {name}"));
     let mut command = Command::new(program("soak")?);
     command.args(["--hours", &options.hours.to_string(), "--seed", &options.seed.to_string()]);
