@@ -41,6 +41,11 @@ impl Access {
         Ok(Self { config, server, server_name })
     }
 
+    /// Returns the TLS configuration, for a client other than [`crate::Connection`].
+    pub fn tls_config(&self) -> &ClientConfig {
+        &self.config
+    }
+
     /// Creates a TLS session for the server at this address.
     ///
     /// # Errors

@@ -11,13 +11,24 @@ use anyhow::{Context, Result, ensure};
 /// The number of hex digits in the data plane's build ID.
 const BUILD_DIGITS: usize = 16;
 
+static BINARY: OnceLock<PathBuf> = OnceLock::new();
+
 /// Returns the `mesh` binary, running cargo at most once per test process.
 ///
 /// # Panics
 /// Panics if it cannot be built.
 pub fn mesh() -> &'static Path {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| find().expect("the mesh binary exists or can be built"))
+}
+
+/// Makes [`mesh`] return this binary, whatever `MESH_BIN` names.
+///
+/// # Errors
+/// Fails if another binary is already in use.
+pub fn use_binary(path: &Path) -> Result<()> {
+    let used = BINARY.get_or_init(|| path.to_owned());
+    ensure!(used == path, "{} is already in use", used.display());
+    Ok(())
 }
 
 /// Returns the example app, building it unless it is next to `mesh`.

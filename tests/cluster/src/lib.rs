@@ -1,4 +1,5 @@
-//! The harness for end-to-end tests, which run real `mesh` processes and drive them with kubectl.
+//! The harness for end-to-end tests, comparisons, benchmarks and the demo. They run real `mesh` processes and drive
+//! them with kubectl.
 //!
 //! [`Cluster`] runs on loopback without pods. [`Sandbox`] runs pods and needs root and containerd. A test file has few
 //! tests with many [`step`]s, because starting a cluster takes seconds and each test may run in its own process.
@@ -36,7 +37,7 @@ mod workload;
 
 pub use access::Access;
 pub use anonymous::anonymous;
-pub use binary::{copy_with_other_build_id, device_driver, hello, mesh, packager, volume_driver};
+pub use binary::{copy_with_other_build_id, device_driver, hello, mesh, packager, use_binary, volume_driver};
 pub use callers::{Call, Callers, pod_on, uptime};
 pub use clients::{Client, clients};
 pub use cluster::{Cluster, named};
@@ -58,7 +59,7 @@ pub use row::{KubectlCase, becomes, fails, row, since, with};
 pub use sandbox::{BUSYBOX, Sandbox};
 pub use session::Session;
 pub use steps::step;
-pub use wait::eventually;
+pub use wait::{eventually, poll_every};
 pub use workload::{
     Action, Api, Event, History, Load, Operation, Outcome, Record, Report, SeededRng, Token, WatchLog, Workload,
     find_violations, percentile,

@@ -172,6 +172,15 @@ impl Node {
         self.process.is_some()
     }
 
+    /// Returns the process ID.
+    ///
+    /// # Errors
+    /// Fails if it is not running.
+    pub fn pid(&self) -> Result<u32> {
+        let process = self.process.as_ref().with_context(|| format!("{} is not running", self.name))?;
+        Ok(process.child.id())
+    }
+
     /// Kills the node with SIGKILL and waits for it to exit.
     ///
     /// # Errors

@@ -27,9 +27,35 @@ pub struct Sandbox {
     pub name: String,
     nodes: usize,
     root: TempDir,
+    /// The timeout of each `mesh dev` command.
+    limit: Duration,
+    is_kept: bool,
 }
 
 impl Sandbox {
+    /// Returns a handle for the cluster with exactly this name. It neither starts nor removes any node.
+    ///
+    /// # Errors
+    /// Fails if no temporary directory can be created.
+    pub fn named(name: &str) -> Result<Self> {
+        let root = tempfile::Builder::new().prefix("mesh-").tempdir()?;
+        Ok(Self { name: name.to_owned(), nodes: 0, root, limit: SANDBOX_LIMIT, is_kept: false })
+    }
+
+    /// Sets the timeout of each `mesh dev` command, for a cluster that is larger than a test's.
+    #[must_use]
+    pub fn limit(mut self, limit: Duration) -> Self {
+        self.limit = limit;
+        self
+    }
+
+    /// Leaves the nodes running when this handle is dropped.
+    #[must_use]
+    pub fn keep(mut self) -> Self {
+        self.is_kept = true;
+        self
+    }
+
     /// Starts the nodes and imports [`BUSYBOX`] on each. The name must be unique to the test; leftovers of a killed run
     /// are removed first.
     ///
@@ -76,19 +102,28 @@ impl Sandbox {
     /// # Errors
     /// See [`Sandbox::start`].
     pub fn start_as(binary: &Path, name: &str, flags: &str) -> Result<Self> {
-        let root = tempfile::Builder::new().prefix("mesh-").tempdir()?;
-        let mut sandbox = Self { name: format!("t-{name}"), nodes: 0, root };
+        let mut sandbox = Self::named(&format!("t-{name}"))?;
         sandbox.dev("down")?;
-        let up = Program::new(binary, &format!("dev up {flags} --name {}", sandbox.name));
-        up.limit(SANDBOX_LIMIT).run()?.prints(&[])?;
-        let status: Value = serde_json::from_str(&sandbox.dev("status -o json")?)?;
-        sandbox.nodes = status["nodes"].as_array().context("no list of nodes")?.len();
-        sandbox.import("busybox", Image::busybox(BUSYBOX)?)?;
-        for node in sandbox.names() {
-            sandbox.write_kubeconfig(&node)?;
-        }
+
+        sandbox.up(binary, flags)?;
         sandbox.wait_until_schedulable()?;
         Ok(sandbox)
+    }
+
+    /// Runs `mesh dev up` with these flags, imports [`BUSYBOX`] on each node, and writes their kubeconfigs.
+    ///
+    /// # Errors
+    /// See [`Sandbox::start`].
+    pub fn up(&mut self, binary: &Path, flags: &str) -> Result<()> {
+        self.dev_with(binary, &format!("up {flags}"))?;
+        self.nodes = self.count_nodes()?;
+
+        self.import("busybox", Image::busybox(BUSYBOX)?)?;
+        for node in self.names() {
+            self.write_kubeconfig(&node)?;
+        }
+
+        Ok(())
     }
 
     /// Waits until every Node exists and has lost its initial taint. Until then a DaemonSet skips the node and still
@@ -121,12 +156,12 @@ impl Sandbox {
     /// Fails if the command fails.
     pub fn dev_with(&self, binary: &Path, arguments: &str) -> Result<String> {
         let program = Program::new(binary, &format!("dev {arguments} --name {}", self.name));
-        program.limit(SANDBOX_LIMIT).run()?.prints(&[])
+        program.limit(self.limit).run()?.prints(&[])
     }
 
     /// Returns a `mesh` command for a node.
     pub fn on(&self, node: &str, arguments: &str) -> Program {
-        Program::new(mesh(), arguments).arg("--data-dir").arg(self.node_dir(node).join("data"))
+        Program::new(mesh(), arguments).arg("--data-dir").arg(self.data_dir(node))
     }
 
     /// Imports an image on every node.
@@ -155,9 +190,29 @@ impl Sandbox {
         format!("mesh-{}-{node}", self.name)
     }
 
+    /// Returns the path of a node's network namespace.
+    pub fn namespace_path(&self, node: &str) -> PathBuf {
+        Path::new("/run/netns").join(self.namespace(node))
+    }
+
     /// Returns the directory with a node's logs and its data directory, `data`.
     pub fn node_dir(&self, node: &str) -> PathBuf {
         Path::new("/var/lib/mesh-dev").join(&self.name).join(node)
+    }
+
+    /// Returns a node's data directory.
+    pub fn data_dir(&self, node: &str) -> PathBuf {
+        self.node_dir(node).join("data")
+    }
+
+    /// Returns the directory with a node's `containerd.sock` and its state directory.
+    pub fn run_dir(&self, node: &str) -> PathBuf {
+        Path::new("/run/mesh-dev").join(&self.name).join(node)
+    }
+
+    /// Returns a node's state directory.
+    pub fn state_dir(&self, node: &str) -> PathBuf {
+        self.run_dir(node).join("mesh")
     }
 
     /// Returns a directory for the test's files.
@@ -170,10 +225,33 @@ impl Sandbox {
     /// # Errors
     /// Fails if the node does not exist.
     pub fn address(&self, node: &str) -> Result<String> {
+        Ok(self.node_status(node)?["address"].as_str().context("the node has an address")?.to_owned())
+    }
+
+    /// Returns the process ID of a node's `mesh`, `dataplane` or `containerd`.
+    ///
+    /// # Errors
+    /// Fails if it is not running.
+    pub fn pid(&self, node: &str, part: &str) -> Result<u32> {
+        let pid = self.node_status(node)?["pids"][part].as_u64();
+        Ok(pid.with_context(|| format!("{part} of {node} is not running"))?.try_into()?)
+    }
+
+    /// Returns the number of nodes. Unlike [`Sandbox::names`], this includes those that were added after the start.
+    ///
+    /// # Errors
+    /// Fails if `mesh dev status` fails.
+    pub fn count_nodes(&self) -> Result<usize> {
+        Ok(self.node_statuses()?.len())
+    }
+
+    fn node_status(&self, node: &str) -> Result<Value> {
+        self.node_statuses()?.into_iter().find(|status| status["name"] == node).with_context(|| format!("no {node}"))
+    }
+
+    fn node_statuses(&self) -> Result<Vec<Value>> {
         let status: Value = serde_json::from_str(&self.dev("status -o json")?)?;
-        let nodes = status["nodes"].as_array().context("no list of nodes")?;
-        let found = nodes.iter().find(|one| one["name"] == node).with_context(|| format!("no {node}"))?;
-        Ok(found["address"].as_str().context("the node has an address")?.to_owned())
+        status["nodes"].as_array().cloned().context("no list of nodes")
     }
 
     /// Returns this kubectl version, connected to a node as the administrator.
@@ -215,6 +293,11 @@ impl Drop for Sandbox {
         if std::thread::panicking() {
             self.show_logs();
         }
+
+        if self.is_kept {
+            return;
+        }
+
         if let Err(error) = self.dev("down") {
             eprintln!("{}: not removed: {error:#}", self.name);
         }

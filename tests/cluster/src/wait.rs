@@ -13,7 +13,24 @@ const INTERVAL_MAX: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// On timeout, returns the last error with `what` as context.
-pub fn eventually<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Result<T>) -> Result<T> {
+pub fn eventually<T>(what: &str, limit: Duration, check: impl FnMut() -> Result<T>) -> Result<T> {
+    poll(what, limit, interval, check)
+}
+
+/// Like [`eventually`], with a fixed time between checks. Use it if the duration of the wait is measured.
+///
+/// # Errors
+/// See [`eventually`].
+pub fn poll_every<T>(period: Duration, what: &str, limit: Duration, check: impl FnMut() -> Result<T>) -> Result<T> {
+    poll(what, limit, |_| period, check)
+}
+
+fn poll<T>(
+    what: &str,
+    limit: Duration,
+    interval: impl Fn(Instant) -> Duration,
+    mut check: impl FnMut() -> Result<T>,
+) -> Result<T> {
     let start = Instant::now();
     loop {
         match check() {
