@@ -5,16 +5,20 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use cluster::{Access, Connection};
+use cluster::{Access, Connection, Sandbox};
 use serde_json::Value;
 
 /// The timeout of a request or a rollout, for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The administrator's access to a node.
-pub(crate) struct Api(pub(crate) Access);
+pub(crate) struct Api(Access);
 
 impl Api {
+    pub(crate) fn of(sandbox: &Sandbox, node: &str) -> Result<Self> {
+        Access::new(&sandbox.dev(&format!("kubeconfig {node}"))?).map(Self)
+    }
+
     pub(crate) fn address(&self) -> IpAddr {
         self.0.server.ip()
     }

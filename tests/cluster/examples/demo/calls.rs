@@ -6,12 +6,12 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{eventually, pod_on};
+use cluster::{Sandbox, eventually, pod_on};
 use serde_json::{Value, json};
 
 use crate::api::Api;
 use crate::images;
-use crate::sandbox::{NODES, Sandbox};
+use crate::nodes::NODES;
 
 /// Requests per batch, enough to reach all three pods with high probability.
 const CALLS: usize = 20;
@@ -55,7 +55,7 @@ pub(crate) fn start_caller(api: &Api, node: &str) -> Result<String> {
 }
 
 /// Calls the Service by cluster IP and by name from the client pod, and by NodePort from this machine.
-pub(crate) fn every_way(sandbox: &Sandbox<'_>, api: &Api) -> Result<String> {
+pub(crate) fn every_way(sandbox: &Sandbox, api: &Api) -> Result<String> {
     let service: Value = serde_json::from_str(&api.get("/api/v1/namespaces/hello/services/hello")?)?;
     let address = service["spec"]["clusterIP"].as_str().context("the Service has no cluster IP")?;
 
@@ -67,7 +67,7 @@ pub(crate) fn every_way(sandbox: &Sandbox<'_>, api: &Api) -> Result<String> {
     }
 
     for node in NODES {
-        let response = from_outside(sandbox.api(node)?.address()).with_context(|| format!("{node}'s NodePort"))?;
+        let response = from_outside(Api::of(sandbox, node)?.address()).with_context(|| format!("{node}'s NodePort"))?;
         ensure!(response.contains("hello from"), "port {NODE_PORT} of {node} responded with {response:?}");
     }
 

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use anyhow::Result;
+use cluster::Sandbox;
 use testkit::image::Image;
 
-use crate::sandbox::{NODES, Sandbox};
+use crate::nodes::NODES;
 use crate::{calls, notes};
 
 /// The image of the example app.
@@ -15,7 +16,7 @@ const HELLO: &str = "example.local/hello:1";
 pub(crate) const BUSYBOX: &str = "example.local/busybox:1";
 
 /// Builds the images and imports them on every node.
-pub(crate) fn import(program: &Path, sandbox: &Sandbox<'_>) -> Result<String> {
+pub(crate) fn import(program: &Path, sandbox: &Sandbox) -> Result<String> {
     let dir = tempfile::tempdir()?;
     let hello = dir.path().join("hello.tar");
     let busybox = dir.path().join("busybox.tar");

@@ -6,9 +6,9 @@
 mod api;
 mod calls;
 mod images;
+mod nodes;
 mod notes;
 mod progress;
-mod sandbox;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,8 +16,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use api::Api;
+use cluster::{Sandbox, use_binary};
+use nodes::NODES;
 use progress::Progress;
-use sandbox::{NODES, Sandbox};
 
 const MANIFEST: &str = include_str!("../../../../examples/hello/hello.yaml");
 
@@ -34,17 +35,19 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     let arguments: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
     let [mesh, hello] = arguments.as_slice() else { bail!("run this with `cargo xtask demo`") };
-    let sandbox = Sandbox::new(mesh);
+    use_binary(mesh)?;
+
+    let sandbox = Sandbox::named(nodes::NAME)?.keep();
     let progress = Progress::start();
 
-    progress.step("Remove any previous demo", || sandbox.down())?;
-    progress.verbose_step("Start three nodes", || sandbox.up())?;
+    progress.step("Remove any previous demo", || nodes::down(&sandbox))?;
+    progress.verbose_step("Start three nodes", nodes::up)?;
     progress.step("Build the example image and import it on every node", || images::import(hello, &sandbox))?;
-    progress.step("Wait until all three nodes vote", || sandbox.wait_for_voters())?;
+    progress.step("Wait until all three nodes vote", || nodes::wait_for_voters(&sandbox))?;
 
-    let leader = sandbox.leader()?;
+    let leader = sandbox.leader(NODES[0])?;
     let survivor = NODES.into_iter().find(|node| *node != leader).context("there is no other node")?;
-    let api = sandbox.api(survivor)?;
+    let api = Api::of(&sandbox, survivor)?;
 
     progress.step("Deploy examples/hello", || deploy(&api))?;
     progress.step(&format!("Start a client pod on {survivor}"), || calls::start_caller(&api, survivor))?;
@@ -54,12 +57,12 @@ fn run() -> Result<()> {
     progress.step("Save a note, and wait until it is replicated", || notes::save(&sandbox, &api))?;
 
     let killed = Instant::now();
-    progress.step(&format!("Power off the leader, {leader}"), || sandbox.kill(&leader))?;
+    progress.step(&format!("Power off the leader, {leader}"), || nodes::kill(&sandbox, &leader))?;
     progress.step("Check that the API still accepts writes", || write(&api, killed))?;
     progress.step("Check that the Service still responds", || calls::settle(&api, killed, 2))?;
     progress.step("Wait for the volume to fail over, which is set to 30 s", || notes::read(&api, killed))?;
 
-    progress.step(&format!("Restart {leader}"), || sandbox.start(&leader))?;
+    progress.step(&format!("Restart {leader}"), || nodes::start(&sandbox, &leader))?;
     progress.step("Wait until three pods respond again", || calls::settle(&api, Instant::now(), 3))?;
     progress
         .step("Call the Service again by cluster IP, DNS name and NodePort", || calls::every_way(&sandbox, &api))?;
@@ -84,7 +87,7 @@ fn write(api: &Api, killed: Instant) -> Result<String> {
 fn print_next_steps(mesh: &Path, api: &Api) {
     let sudo = if std::env::var_os("SUDO_USER").is_some() { "sudo " } else { "" };
     let mesh = format!("{sudo}{}", mesh.display());
-    let name = sandbox::NAME;
+    let name = nodes::NAME;
 
     println!("The nodes are still running, and the app is at http://{}:{}/. Try:\n", api.address(), calls::NODE_PORT);
     println!("  {mesh} dev status --name {name}");

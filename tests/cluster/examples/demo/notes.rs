@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{eventually, request, wait_for_replica};
+use cluster::{Sandbox, eventually, request, wait_for_replica};
 use serde_json::Value;
 
 use crate::api::Api;
 use crate::calls::CALL_TIMEOUT;
-use crate::sandbox::{NODES, Sandbox};
+use crate::nodes::NODES;
 
 const MANIFEST: &str = include_str!("notes.yaml");
 
@@ -37,7 +37,7 @@ pub(crate) fn deploy(api: &Api, node: &str) -> Result<String> {
 }
 
 /// Saves the note, and waits until the replica has it.
-pub(crate) fn save(sandbox: &Sandbox<'_>, api: &Api) -> Result<String> {
+pub(crate) fn save(sandbox: &Sandbox, api: &Api) -> Result<String> {
     let response = call(api, "POST", NOTE)?;
 
     let holder = wait_for_replica(SystemTime::now(), || {
