@@ -7,10 +7,11 @@ use std::ops::Range;
 
 use anyhow::{Context, Result};
 use bench::cpu_microseconds;
+use cluster::{BUSYBOX, Sandbox};
 
 use crate::lab::Lab;
 use crate::row::Measurement;
-use crate::sandbox::{IMAGE, Sandbox};
+use crate::sandbox::{self, SandboxExt};
 
 const CYCLES: usize = 3000;
 
@@ -46,17 +47,13 @@ spec:
 ";
 
 /// Reports by how much the anonymous memory of both processes grew between the second stage and the last.
-pub(crate) fn run(lab: &mut Lab) -> Result<Measurement> {
-    let sandbox = Sandbox::up(&lab.programs.mesh, &lab.programs.dir, "bench-churn", 1)?;
-    let measurement = measure(&sandbox);
-
-    sandbox.down()?;
-    measurement
+pub(crate) fn run(_: &mut Lab) -> Result<Measurement> {
+    measure(&sandbox::start("bench-churn", "--nodes 1")?)
 }
 
 fn measure(sandbox: &Sandbox) -> Result<Measurement> {
-    let control = sandbox.pid(1, "mesh")?;
-    let dataplane = sandbox.pid(1, "dataplane")?;
+    let control = sandbox.pid("node-1", "mesh")?;
+    let dataplane = sandbox.pid("node-1", "dataplane")?;
     let cpu_before = cpu_microseconds(&[control, dataplane])?;
 
     let mut samples = Vec::new();
@@ -78,11 +75,11 @@ fn measure(sandbox: &Sandbox) -> Result<Measurement> {
 }
 
 fn run_cycles(sandbox: &Sandbox, numbers: Range<usize>) -> Result<()> {
-    let template = OBJECTS.replace("IMAGE", IMAGE);
+    let template = OBJECTS.replace("IMAGE", BUSYBOX);
     let objects: String = numbers.map(|number| template.replace("NAME", &format!("churn-{number}"))).collect();
     sandbox.deploy(&objects)?;
 
-    sandbox.kubectl(&["delete", "namespaces", "--selector=bench=churn", "--timeout=300s"])?;
+    sandbox.run_kubectl(&["delete", "namespaces", "--selector=bench=churn", "--timeout=300s"])?;
     Ok(())
 }
 

@@ -6,7 +6,8 @@ use bench::Sample;
 
 use crate::costs::memory;
 use crate::lab::Lab;
-use crate::node::Node;
+use crate::node;
+use crate::process;
 use crate::row::Measurement;
 
 /// The number of that node.
@@ -45,16 +46,14 @@ pub(crate) fn state(lab: &mut Lab) -> Result<Measurement> {
 /// Runs a load on a node with `objects` objects. Also returns by how many MiB the memory `field` exceeds the earlier
 /// resident size.
 fn on_filled(lab: &Lab, objects: u32, load: &str, count: u32, field: &str) -> Result<(Sample, f64)> {
-    let mut node: Node = lab.spare(SPARE);
-    node.start(None)?;
-    node.ready()?;
-    let (kubeconfig, pid) = (node.cli(&["kubeconfig"])?, node.pid()?);
-    lab.load_at("crowd-fill", objects, &node.server, &kubeconfig, &[pid])?;
-    // Reset the peak. See proc_pid_clear_refs(5).
-    std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
+    let node = lab.start_spare(SPARE)?;
+    let kubeconfig = node::kubeconfig(&node)?;
+    let pid = node.pid()?;
+    lab.load_at("crowd-fill", objects, &kubeconfig, &[pid])?;
+
+    process::reset_peak_memory(pid)?;
     let before = memory(pid, "VmRSS")?;
-    let sample = lab.load_at(load, count, &node.server, &kubeconfig, &[pid]);
-    let added = memory(pid, field)? - before;
-    node.wipe()?;
-    Ok((sample?, added))
+    let sample = lab.load_at(load, count, &kubeconfig, &[pid])?;
+
+    Ok((sample, memory(pid, field)? - before))
 }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use bench::cpu_microseconds;
 
 use crate::lab::Lab;
+use crate::node;
 use crate::output_of;
 use crate::row::Measurement;
 
@@ -26,7 +27,7 @@ const SPARE: u16 = 1;
 
 /// Measures one process of an idle node, in a two-node cluster that can run pods.
 pub(crate) fn idle(lab: &mut Lab, part: &str) -> Result<Measurement> {
-    let pid = lab.sandbox()?.pid(1, part)?;
+    let pid = lab.sandbox()?.pid("node-1", part)?;
     // awaited: the end of the startup work, which nothing signals
     sleep(SETTLE);
     let before = cpu_microseconds(&[pid])?;
@@ -56,11 +57,9 @@ pub(crate) fn scheduler_alone(lab: &mut Lab) -> Result<Measurement> {
 
 /// Measures creating and binding pods through the API, on a dedicated node.
 pub(crate) fn scheduler(lab: &mut Lab) -> Result<Measurement> {
-    let mut node = lab.spare(SPARE);
-    node.start(None)?;
-    node.ready()?;
-    let sample = lab.load_at("schedule", PODS, &node.server, &node.cli(&["kubeconfig"])?, &[node.pid()?])?;
-    node.wipe()?;
+    let node = lab.start_spare(SPARE)?;
+    let sample = lab.load_at("schedule", PODS, &node::kubeconfig(&node)?, &[node.pid()?])?;
+
     Ok(Measurement { note: "create included, 100 nodes".into(), ..Measurement::rate(&sample) })
 }
 

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bench::cpu_microseconds;
+use cluster::Node;
 
 use crate::costs::resident;
 use crate::lab::Lab;
-use crate::node::Node;
+use crate::node;
 use crate::row::Measurement;
 use crate::swarm::Swarm;
 use crate::times;
@@ -61,9 +62,11 @@ pub(crate) fn stage(lab: &mut Lab, stage: Stage) -> Result<Measurement> {
 
 impl Fleet {
     fn bootstrap(lab: &Lab) -> Result<Self> {
-        let voters = times::voters(lab)?;
-        voters[0].cli(&["pod-range", "add", POD_RANGE])?;
-        let (line, third) = (voters[0].cli(&["token", "create"])?, lab.workers / 3);
+        let voters = times::voters(lab, "")?;
+        voters[0].command("pod-range add").arg(POD_RANGE).run()?.prints(&[])?;
+
+        let line = node::join_command(&voters[0])?;
+        let third = lab.workers / 3;
         let swarm = |(first, count)| Ok((Swarm::start(&lab.programs, &line, first)?, count));
         let swarms = [(0, third), (third, lab.workers - third)].into_iter().map(swarm).collect::<Result<_>>()?;
         Ok(Self { voters, swarms, done: Vec::new() })
@@ -85,7 +88,7 @@ impl Fleet {
                 fleet.load(lab, "fleet-lose", lost)
             }),
             Stage::Failover => {
-                let (gap, _) = times::gap(lab, &mut self.voters)?;
+                let (gap, _) = times::gap(lab, &mut self.voters, "")?;
                 Ok(Measurement { value: gap.as_secs_f64(), ..Measurement::default() })
             }
         }
@@ -102,7 +105,7 @@ impl Fleet {
 
     fn load(&self, lab: &Lab, what: &str, count: u32) -> Result<()> {
         let voter = &self.voters[0];
-        lab.load_at(what, count, &voter.server, &voter.cli(&["kubeconfig"])?, &[voter.pid()?]).map(drop)
+        lab.load_at(what, count, &node::kubeconfig(voter)?, &[voter.pid()?]).map(drop)
     }
 
     /// Measures the cost of `work` for each surviving worker and each voter.

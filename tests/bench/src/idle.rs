@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bench::{cpu_microseconds, ticks};
+use cluster::Sandbox;
 
-use crate::lab::Lab;
 use crate::pods::CHILDREN;
 use crate::process::Memory;
 use crate::row::Measurement;
-use crate::sandbox::Sandbox;
+use crate::sandbox::{self, SandboxExt};
 
 /// The workload, which runs on the first node.
 const OBJECTS: &str = include_str!("rest.yaml");
@@ -26,18 +26,14 @@ const SETTLE: Duration = Duration::from_secs(60);
 const MEASURED: Duration = Duration::from_secs(60);
 
 /// Measures memory and CPU time with this many pods, including child processes. The note has the breakdown by process.
-pub(crate) fn run(lab: &mut Lab, pods: u32) -> Result<Measurement> {
-    let dir = &lab.programs.dir;
-    let sandbox = Sandbox::up(&lab.programs.mesh, dir, "bench-rest", 3)?;
-    let measured = measure(&sandbox, pods);
-    sandbox.down()?;
-    measured
+pub(crate) fn run(pods: u32) -> Result<Measurement> {
+    measure(&sandbox::start("bench-rest", "--nodes 3")?, pods)
 }
 
 fn measure(sandbox: &Sandbox, pods: u32) -> Result<Measurement> {
     let first = OBJECTS.replacen(REPLICAS, &format!("replicas:  {}", pods / 5 + pods % 5), 1);
     sandbox.deploy(&first.replace(REPLICAS, &format!("replicas: {}", pods / 5)))?;
-    let pids = [sandbox.pid(1, "mesh")?, sandbox.pid(1, "dataplane")?];
+    let pids = [sandbox.pid("node-1", "mesh")?, sandbox.pid("node-1", "dataplane")?];
     // awaited: the end of the startup work, which nothing signals
     sleep(SETTLE);
     let of = |pid: u32| anyhow::Ok(cpu_microseconds(&[pid])? + ticks(&pid.to_string(), CHILDREN)?);

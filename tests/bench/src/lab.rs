@@ -7,19 +7,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bench::Sample;
+use cluster::{Launch, Node, Sandbox};
 
 use crate::fleet::Fleet;
 use crate::lifecycle::Results;
-use crate::node::{self, Node};
+use crate::node;
 use crate::quiet::HomeResults;
 use crate::row::Measurement;
-use crate::sandbox::Sandbox;
+use crate::sandbox;
 use crate::traffic::ROUNDS;
 use crate::volumes::failover;
 use crate::{Options, output_of};
-
-/// Number of the first node, which determines its ports. Chosen so that a demo can keep running.
-const FIRST: u16 = 4;
 
 /// The binaries to run, and the nodes' working directory.
 #[derive(Debug)]
@@ -87,7 +85,7 @@ impl Lab {
     pub(crate) fn open(programs: Programs, options: &Options) -> Result<Self> {
         let Options { seconds, repeats, election_minutes, workers, deployments, rolled, .. } = *options;
         let dir = &programs.dir;
-        node::remove(dir)?;
+        node::remove_dir(dir)?;
         std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self {
             programs,
@@ -117,14 +115,14 @@ impl Lab {
     /// Stops all nodes and removes their data.
     ///
     /// # Errors
-    /// Fails if a node or its data cannot be removed.
+    /// Fails if their data cannot be removed.
     pub(crate) fn close(self) -> Result<()> {
         drop(self.fleet);
         drop(self.database);
-        if let Some(sandbox) = self.sandbox {
-            sandbox.down()?;
-        }
-        node::remove(&self.programs.dir)
+        drop(self.sandbox);
+        drop(self.node);
+
+        node::remove_dir(&self.programs.dir)
     }
 
     /// Returns the duration of one round, if a measurement is divided into rounds.
@@ -147,23 +145,27 @@ impl Lab {
         Ok(results[index].clone())
     }
 
-    /// Returns a node that is not started yet. Number 0 is the node for the request benchmarks.
-    pub(crate) fn spare(&self, number: u16) -> Node {
-        Node::new(&self.programs.mesh, &self.programs.dir, FIRST + number)
+    /// Returns a node without data that is not started yet. Number 0 is the node for the request benchmarks.
+    pub(crate) fn spare(&self, number: u16) -> Result<Node> {
+        node::fresh(&self.programs.dir, number)
+    }
+
+    /// Starts a new cluster of one [`Lab::spare`] node.
+    pub(crate) fn start_spare(&self, number: u16) -> Result<Node> {
+        let mut node = self.spare(number)?;
+        node::start(&mut node, Launch::Up, "")?;
+        Ok(node)
     }
 
     /// Returns the node for the request benchmarks, starting it if necessary.
     ///
     /// # Errors
     /// Fails if it does not start.
-    pub(crate) fn node(&mut self) -> Result<&mut Node> {
+    pub(crate) fn node(&mut self) -> Result<&Node> {
         if self.node.is_none() {
-            let mut node = self.spare(0);
-            node.start(None)?;
-            node.ready()?;
-            self.node = Some(node);
+            self.node = Some(self.start_spare(0)?);
         }
-        self.node.as_mut().context("the node was not started")
+        self.node.as_ref().context("the node was not started")
     }
 
     /// Returns two nodes that can run pods, starting them if necessary.
@@ -172,7 +174,7 @@ impl Lab {
     /// Fails if they do not start. They require root and containerd.
     pub(crate) fn sandbox(&mut self) -> Result<&Sandbox> {
         if self.sandbox.is_none() {
-            self.sandbox = Some(Sandbox::up(&self.programs.mesh, &self.programs.dir, "bench", 2)?);
+            self.sandbox = Some(sandbox::start("bench", "--nodes 2")?);
         }
         self.sandbox.as_ref().context("the sandbox was not started")
     }
@@ -183,26 +185,21 @@ impl Lab {
     /// Fails if a request fails.
     pub(crate) fn load(&mut self, what: &str, count: u32) -> Result<Sample> {
         let node = self.node()?;
-        let (server, kubeconfig, pid) = (node.server.clone(), node.cli(&["kubeconfig"])?, node.pid()?);
-        self.load_at(what, count, &server, &kubeconfig, &[pid])
+        let kubeconfig = node::kubeconfig(node)?;
+        let pid = node.pid()?;
+
+        self.load_at(what, count, &kubeconfig, &[pid])
     }
 
-    /// Runs a load against `server` and measures the CPU time of `pids`.
+    /// Runs a load against the kubeconfig's server and measures the CPU time of `pids`.
     ///
     /// # Errors
     /// Fails if a request fails.
-    pub(crate) fn load_at(
-        &self,
-        what: &str,
-        count: u32,
-        server: &str,
-        kubeconfig: &str,
-        pids: &[u32],
-    ) -> Result<Sample> {
+    pub(crate) fn load_at(&self, what: &str, count: u32, kubeconfig: &str, pids: &[u32]) -> Result<Sample> {
         let path = self.kubeconfig(kubeconfig)?;
         let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         let mut command = Command::new(self.programs.load.as_ref().context("cargo did not build the load generator")?);
-        command.args([what, &count.to_string(), server]).arg(path).args([pids, self.seconds.to_string()]);
+        command.args([what, &count.to_string()]).arg(path).args([pids, self.seconds.to_string()]);
         Ok(serde_json::from_str(&output_of(&mut command)?)?)
     }
 

@@ -7,8 +7,9 @@ use bench::Sample;
 
 use crate::costs::memory;
 use crate::lab::Lab;
+use crate::node;
 use crate::row::Measurement;
-use crate::upstream::{self, Upstream};
+use crate::upstream::Upstream;
 
 /// Number of the Mesh node. It is separate because fake Nodes would affect other benchmarks.
 const SPARE: u16 = 1;
@@ -37,7 +38,6 @@ pub(crate) struct Costs {
 
 /// A running control plane.
 struct Plane {
-    server: String,
     kubeconfig: String,
     /// The first two serve the API.
     pids: Vec<u32>,
@@ -46,7 +46,7 @@ struct Plane {
 impl Plane {
     fn load(&self, lab: &Lab, (what, is_api_only): (&str, bool), pods: u32) -> Result<Sample> {
         let pids: Vec<u32> = self.pids.iter().copied().take(if is_api_only { 2 } else { usize::MAX }).collect();
-        lab.load_at(what, pods, &self.server, &self.kubeconfig, &pids).context(what.to_owned())
+        lab.load_at(what, pods, &self.kubeconfig, &pids).context(what.to_owned())
     }
 
     fn run(&self, lab: &Lab, phases: &[(&str, bool)], pods: u32) -> Result<Costs> {
@@ -57,19 +57,15 @@ impl Plane {
 }
 
 fn of_mesh(lab: &Lab, phases: &[(&str, bool)], pods: u32) -> Result<Costs> {
-    let mut node = lab.spare(SPARE);
-    node.start(None)?;
-    node.ready()?;
-    let plane = Plane { server: node.server.clone(), kubeconfig: node.cli(&["kubeconfig"])?, pids: vec![node.pid()?] };
-    let costs = plane.run(lab, phases, pods);
-    node.wipe()?;
-    costs
+    let node = lab.start_spare(SPARE)?;
+    let plane = Plane { kubeconfig: node::kubeconfig(&node)?, pids: vec![node.pid()?] };
+    plane.run(lab, phases, pods)
 }
 
 fn of_upstream(lab: &Lab) -> Result<Option<Costs>> {
     let Some(programs) = &lab.programs.upstream else { return Ok(None) };
     let running = Upstream::start(programs, &lab.programs.dir.join("upstream"))?;
-    let plane = Plane { server: upstream::SERVER.into(), kubeconfig: running.kubeconfig()?, pids: running.pids() };
+    let plane = Plane { kubeconfig: running.kubeconfig()?, pids: running.pids() };
     plane.run(lab, &PHASES, lab.pods).context("upstream").map(Some)
 }
 

@@ -163,6 +163,8 @@ fn run(options: &Options) -> Result<()> {
         kubelet: options.kubelet.clone(),
         dir: root.join("target/bench"),
     };
+    cluster::use_binary(&programs.mesh)?;
+
     let mut lab = Lab::open(programs, options)?;
     if options.output == Output::Table {
         println!("profile {profile}; TLS, RBAC and fsync on; client on the same machine; ConfigMaps of 1 KiB\n");

@@ -7,14 +7,15 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
+use cluster::{Sandbox, eventually};
 use serde_json::Value;
 use testkit::host::packages;
 
 use crate::lab::Lab;
-use crate::node::{QUORUM_LIMIT, eventually};
+use crate::node::QUORUM_LIMIT;
 use crate::output_of;
 use crate::row::Measurement;
-use crate::sandbox::Sandbox;
+use crate::sandbox::{self, SandboxExt, node_name};
 use crate::times::repeat;
 use crate::traffic::{self, PathEnds, Server, inside};
 
@@ -38,34 +39,31 @@ const STABLE_SECONDS: f64 = 2.0;
 /// The interval between writes while elections are counted.
 const WRITE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs a benchmark on a new cluster, and removes the cluster.
-fn on_sites(lab: &Lab, flags: &[&str], run: impl FnOnce(&Sandbox) -> Result<Measurement>) -> Result<Measurement> {
+/// Runs a benchmark on a new cluster, and removes the cluster. Further flags of `mesh dev up` may follow the sites.
+fn on_sites(sites: &str, run: impl FnOnce(&Sandbox) -> Result<Measurement>) -> Result<Measurement> {
     packages::install(traffic::NEEDED)?;
-    let sandbox =
-        Sandbox::up_with(&lab.programs.mesh, &lab.programs.dir, "bench-nat", &[&["--sites"], flags].concat())?;
-    let measured = run(&sandbox);
-    sandbox.down()?;
-    measured
+    run(&sandbox::start("bench-nat", &format!("--sites {sites}"))?)
 }
 
 /// Starts a pod on each node.
 pub(crate) fn deploy(sandbox: &Sandbox) -> Result<()> {
     sandbox.apply(include_str!("nat.yaml"))?;
-    eventually(QUORUM_LIMIT * 3, || {
-        let ready = sandbox.kubectl(&["get", "daemonset", "peer", "-o=jsonpath={.status.numberReady}"])?;
-        ensure!(ready == sandbox.nodes()?.to_string(), "{ready} pods are ready");
+    eventually("a pod on each node", QUORUM_LIMIT * 3, || {
+        let ready = sandbox.run_kubectl(&["get", "daemonset", "peer", "-o=jsonpath={.status.numberReady}"])?;
+        ensure!(ready == sandbox.count_nodes()?.to_string(), "{ready} pods are ready");
         Ok(())
     })
 }
 
 /// Returns whether pod traffic between two nodes goes through a relay.
 fn is_relayed(sandbox: &Sandbox, [from, to]: [usize; 2]) -> Result<bool> {
-    let ping: Value = serde_json::from_str(&sandbox.on(from, &["ping", &format!("node-{to}"), "-c1", "-ojson"])?)?;
+    let ping: Value =
+        serde_json::from_str(&sandbox.run_mesh(&node_name(from), &format!("ping node-{to} -c1 -ojson"))?)?;
     Ok(!ping["podsPath"]["via"]["relay"].is_null())
 }
 
 pub(crate) fn wait_for_path(sandbox: &Sandbox, pair: [usize; 2], relayed: bool) -> Result<()> {
-    eventually(QUORUM_LIMIT * 2, || {
+    eventually("the expected path", QUORUM_LIMIT * 2, || {
         let expected = if relayed { "relayed" } else { "direct" };
         ensure!(is_relayed(sandbox, pair)? == relayed, "the path between the nodes {pair:?} is not {expected}");
         Ok(())
@@ -74,13 +72,13 @@ pub(crate) fn wait_for_path(sandbox: &Sandbox, pair: [usize; 2], relayed: bool) 
 
 /// Counts the ordered pairs of network kinds that carry pod traffic, logs and exec. Each kind has two sites, so that it
 /// is also paired with itself.
-pub(crate) fn pairs(lab: &mut Lab) -> Result<Measurement> {
-    on_sites(lab, &[&[KINDS, KINDS].concat().join(",")], |sandbox| {
+pub(crate) fn pairs(_: &mut Lab) -> Result<Measurement> {
+    on_sites(&[KINDS, KINDS].concat().join(","), |sandbox| {
         deploy(sandbox)?;
         let (mut working, mut relayed, mut failed) = (0, 0, Vec::new());
         for (from, from_kind) in (1..).zip(KINDS) {
             for (to, to_kind) in (KINDS.len() + 1..).zip(KINDS) {
-                match eventually(PAIR_LIMIT, || check_pair(sandbox, [from, to])) {
+                match eventually("the pair works", PAIR_LIMIT, || check_pair(sandbox, [from, to])) {
                     Ok(is_relayed) => (working, relayed) = (working + 1, relayed + u32::from(is_relayed)),
                     Err(error) => failed.push(format!("{from_kind} to {to_kind}: {error:#}")),
                 }
@@ -94,15 +92,19 @@ pub(crate) fn pairs(lab: &mut Lab) -> Result<Measurement> {
 /// Calls a pod on the second node from the first node's pod, and through the first node's API. Returns whether the path
 /// is relayed.
 fn check_pair(sandbox: &Sandbox, [from, to]: [usize; 2]) -> Result<bool> {
-    let url = format!("http://{}:8080/", traffic::address(&sandbox.pod_namespace(to)?)?);
+    let url = format!("http://{}:8080/", traffic::address(&sandbox.pod_namespace(&node_name(to))?)?);
     let selector = format!("--field-selector=spec.nodeName=node-{to}");
-    let pod = sandbox.kubectl(&["get", "pods", &selector, "-o=jsonpath={.items[0].metadata.name}"])?;
+    let pod = sandbox.run_kubectl(&["get", "pods", &selector, "-o=jsonpath={.items[0].metadata.name}"])?;
     let responses = [
         output_of(
-            inside(&sandbox.pod_namespace(from)?).args(["timeout", "5", "busybox", "wget", "-Yoff", "-qO-", &url]),
+            inside(&sandbox.pod_namespace(&node_name(from))?)
+                .args(["timeout", "5", "busybox", "wget", "-Yoff", "-qO-", &url]),
         )?,
-        sandbox.kubectl_on(from, &["logs", "--request-timeout=10s", &pod])?,
-        sandbox.kubectl_on(from, &["exec", "--request-timeout=10s", &pod, "--", "cat", "/www/index.html"])?,
+        sandbox.run_kubectl_on(&node_name(from), &["logs", "--request-timeout=10s", &pod])?,
+        sandbox.run_kubectl_on(
+            &node_name(from),
+            &["exec", "--request-timeout=10s", &pod, "--", "cat", "/www/index.html"],
+        )?,
     ];
     ensure!(responses.iter().all(|response| response.trim() == "started"), "unexpected responses: {responses:?}");
     is_relayed(sandbox, [from, to])
@@ -112,14 +114,14 @@ fn check_pair(sandbox: &Sandbox, [from, to]: [usize; 2]) -> Result<bool> {
 fn add_site(sandbox: &Sandbox, sites: &mut String, kind: &str) -> Result<Duration> {
     *sites += &format!(",{kind}");
     let started = Instant::now();
-    sandbox.dev(&["up", "--sites", sites])?;
+    sandbox.dev(&format!("up --sites {sites}"))?;
     Ok(started.elapsed())
 }
 
 /// Measures the time from starting a node behind each kind of NAT until it is ready.
-pub(crate) fn join(lab: &mut Lab) -> Result<Measurement> {
+pub(crate) fn join(_: &mut Lab) -> Result<Measurement> {
     let mut sites = "public".to_owned();
-    on_sites(lab, &[&sites.clone()], |sandbox| {
+    on_sites(&sites.clone(), |sandbox| {
         let times = KINDS[1..].iter().map(|kind| add_site(sandbox, &mut sites, kind)).collect::<Result<Vec<_>>>()?;
         let each: Vec<_> = KINDS[1..].iter().zip(&times).map(|(kind, time)| format!("{kind} {time:.1?}")).collect();
         let measured = repeat(1, || Ok(times.iter().map(|time| (*time, 0)).collect()))?;
@@ -131,21 +133,23 @@ pub(crate) fn join(lab: &mut Lab) -> Result<Measurement> {
 /// direct. A TCP connection is open meanwhile, and must survive.
 pub(crate) fn direct(lab: &mut Lab) -> Result<Measurement> {
     let mut sites = "public,home".to_owned();
-    on_sites(lab, &[&sites.clone(), "--site-delay=75ms"], |sandbox| {
-        let address = eventually(QUORUM_LIMIT, || {
+    on_sites(&format!("{sites} --site-delay=75ms"), |sandbox| {
+        let address = eventually("an overlay address", QUORUM_LIMIT, || {
             let path = r#"-o=jsonpath={.status.addresses[?(@.type=="InternalIP")].address}"#;
-            let address = sandbox.kubectl(&["get", "node", "node-2", path])?;
+            let address = sandbox.run_kubectl(&["get", "node", "node-2", path])?;
             ensure!(address.starts_with("10.42."), "node-2 has the address {address:?}, not its overlay address");
             Ok(address)
         })?;
         let measured = repeat(lab.repeats, || {
-            let _server = Server::start(&sandbox.namespace(2))?;
+            let _server = Server::start(&sandbox.namespace_path("node-2"))?;
             add_site(sandbox, &mut sites, "home")?;
-            let node = sandbox.nodes()?;
+            let node = sandbox.count_nodes()?;
             let transfer = ["timeout", "60", "iperf3", "-c", &address, "-t5", "-b5M"];
-            output_of(inside(&sandbox.namespace(node)).args(transfer)).context("the connection broke")?;
+            output_of(inside(&sandbox.namespace_path(&node_name(node))).args(transfer))
+                .context("the connection broke")?;
             wait_for_path(sandbox, [node, 2], false)?;
-            let times = relayed_times(&std::fs::read_to_string(sandbox.data_dir(node).join("dataplane.log"))?);
+            let times =
+                relayed_times(&std::fs::read_to_string(sandbox.data_dir(&node_name(node)).join("dataplane.log"))?);
             ensure!(!times.is_empty(), "no path of node-{node} began on a relay");
             Ok(times.into_iter().map(|time| (time, 0)).collect())
         })?;
@@ -175,12 +179,12 @@ fn relayed_times(log: &str) -> Vec<Duration> {
 
 /// Measures how long relayed pod traffic stops when its relay loses power.
 pub(crate) fn relay_death(lab: &mut Lab) -> Result<Measurement> {
-    on_sites(lab, &[TWO_PAIRS], |sandbox| {
+    on_sites(TWO_PAIRS, |sandbox| {
         deploy(sandbox)?;
         repeat(lab.repeats, || {
-            let took = outage(sandbox, RELAYED, &["kill-relay", "--to", &RELAYED[0].to_string()])?;
-            sandbox.chaos(&["heal"])?;
-            sandbox.dev(&["up"])?;
+            let took = outage(sandbox, RELAYED, &format!("kill-relay --to {}", RELAYED[0]))?;
+            sandbox.chaos("heal")?;
+            sandbox.dev("up")?;
             Ok(vec![(took, 0)])
         })
     })
@@ -188,12 +192,12 @@ pub(crate) fn relay_death(lab: &mut Lab) -> Result<Measurement> {
 
 /// Measures how long pod traffic stops when a NAT forgets its mappings, on a direct and on a relayed path.
 pub(crate) fn reset(lab: &mut Lab) -> Result<Measurement> {
-    on_sites(lab, &[TWO_PAIRS], |sandbox| {
+    on_sites(TWO_PAIRS, |sandbox| {
         deploy(sandbox)?;
         wait_for_path(sandbox, PUNCHED, false)?;
         let mut longest = [Duration::ZERO; 2];
         let measured = repeat(lab.repeats, || {
-            let times = [outage(sandbox, PUNCHED, &["reset-nat"])?, outage(sandbox, RELAYED, &["reset-nat"])?];
+            let times = [outage(sandbox, PUNCHED, "reset-nat")?, outage(sandbox, RELAYED, "reset-nat")?];
             longest = [longest[0].max(times[0]), longest[1].max(times[1])];
             Ok(times.map(|time| (time, 0)).into())
         })?;
@@ -207,16 +211,16 @@ pub(crate) fn reset(lab: &mut Lab) -> Result<Measurement> {
 
 /// Injects a fault at the second node of a pair while the first one's pod pings its pod. Returns the longest pause.
 /// The pinged node is the harder case, because it sends nothing that would create a new mapping.
-fn outage(sandbox: &Sandbox, [from, to]: [usize; 2], fault: &[&str]) -> Result<Duration> {
-    let address = traffic::address(&sandbox.pod_namespace(to)?)?;
-    let mut ping = inside(&sandbox.pod_namespace(from)?);
+fn outage(sandbox: &Sandbox, [from, to]: [usize; 2], fault: &str) -> Result<Duration> {
+    let address = traffic::address(&sandbox.pod_namespace(&node_name(to))?)?;
+    let mut ping = inside(&sandbox.pod_namespace(&node_name(from))?);
     let mut ping = ping.args(["ping", "-D", "-i0.02", "-w90", &address]).stdout(Stdio::piped()).spawn()?;
     let lines = BufReader::new(ping.stdout.take().context("stdout is piped")?).lines();
     let mut replies = lines.map_while(Result::ok).filter_map(|line| reply_time(&line));
     let mut measure = || {
         let first = replies.next().context("the pods do not reach each other before the fault")?;
         let (last, _) = longest_pause(&mut replies, first, first)?;
-        sandbox.chaos(&[fault, &[&format!("node-{to}")]].concat())?;
+        sandbox.chaos(&format!("{fault} node-{to}"))?;
         let injected = SystemTime::UNIX_EPOCH.elapsed()?.as_secs_f64();
         longest_pause(&mut replies, last, injected).map(|(_, pause)| Duration::from_secs_f64(pause))
     };
@@ -259,14 +263,15 @@ pub(crate) fn unlimited_relay(lab: &Lab) -> Result<String> {
 
 /// Measures one TCP connection through a relay, alternating with one on a direct path between two NATs.
 pub(crate) fn throughput(lab: &mut Lab) -> Result<Measurement> {
-    on_sites(lab, &[TWO_PAIRS, "--config", &unlimited_relay(lab)?], |sandbox| {
+    on_sites(&format!("{TWO_PAIRS} --config '{}'", unlimited_relay(lab)?), |sandbox| {
         deploy(sandbox)?;
         let mut rounds = [Vec::new(), Vec::new()];
         for _ in 0..traffic::ROUNDS {
             for (pair, rounds) in [PUNCHED, RELAYED].into_iter().zip(&mut rounds) {
                 wait_for_path(sandbox, pair, pair == RELAYED)?;
-                let namespaces = [sandbox.pod_namespace(pair[0])?, sandbox.pod_namespace(pair[1])?];
-                let between = [1, 2, 3].iter().chain(&pair).map(|node| sandbox.pid(*node, "dataplane"));
+                let namespaces =
+                    [sandbox.pod_namespace(&node_name(pair[0]))?, sandbox.pod_namespace(&node_name(pair[1]))?];
+                let between = [1, 2, 3].iter().chain(&pair).map(|node| sandbox.pid(&node_name(*node), "dataplane"));
                 let (between, address) = (between.collect::<Result<_>>()?, traffic::address(&namespaces[1])?);
                 rounds.push(traffic::measure(&PathEnds { namespaces, address, between }, lab.seconds, &[])?);
             }
@@ -279,9 +284,10 @@ pub(crate) fn throughput(lab: &mut Lab) -> Result<Measurement> {
 
 /// Counts Raft terms that begin while three voters at distant sites take writes. No fault calls for an election.
 pub(crate) fn elections(lab: &mut Lab) -> Result<Measurement> {
-    on_sites(lab, &["public,public,home", "--site-delay=75ms", "--site-loss=1"], |sandbox| {
-        let status = |node| anyhow::Ok(serde_json::from_str::<Value>(&sandbox.on(node, &["status", "-ojson"])?)?);
-        eventually(QUORUM_LIMIT * 2, || {
+    on_sites("public,public,home --site-delay=75ms --site-loss=1", |sandbox| {
+        let status =
+            |node| anyhow::Ok(serde_json::from_str::<Value>(&sandbox.run_mesh(&node_name(node), "status -ojson")?)?);
+        eventually("three voters", QUORUM_LIMIT * 2, || {
             let status = status(1)?;
             let voters = status["members"].as_array().into_iter().flatten().filter(|member| member["role"] == "voter");
             ensure!(voters.count() == 3, "not every node is a voter: {}", status["members"]);
@@ -293,7 +299,7 @@ pub(crate) fn elections(lab: &mut Lab) -> Result<Measurement> {
         while started.elapsed().as_secs() < u64::from(lab.election_minutes) * 60 {
             writes += 1;
             let write = ["annotate", "--overwrite", "namespace", "default", &format!("write={writes}")];
-            failed += u32::from(sandbox.kubectl(&write).is_err());
+            failed += u32::from(sandbox.run_kubectl(&write).is_err());
             // awaited: nothing; the pace of the writes is part of this benchmark
             sleep(WRITE_INTERVAL);
         }

@@ -4,13 +4,14 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use cluster::{Sandbox, eventually};
 use testkit::host::packages;
 
 use crate::lab::Lab;
-use crate::node::{QUORUM_LIMIT, eventually};
+use crate::node::QUORUM_LIMIT;
 use crate::process::Daemon;
 use crate::row::Measurement;
-use crate::sandbox::{Sandbox, TemporarySandbox};
+use crate::sandbox::{self, SandboxExt, node_name};
 use crate::traffic::{self, PathEnds, ROUNDS, inside};
 use crate::{nat, output_of};
 
@@ -29,11 +30,11 @@ pub(crate) enum Link {
 
 impl Link {
     /// Returns the `mesh chaos` commands that create this link.
-    fn faults(self) -> &'static [[&'static str; 3]] {
+    fn faults(self) -> &'static [&'static str] {
         match self {
             Self::Lan | Self::Relayed => &[],
-            Self::Lossy => &[["delay", "node-2", "--by=50ms"], ["loss", "node-2", "--percent=1"]],
-            Self::Thin => &[["delay", "node-2", "--by=10ms"], ["bandwidth", "node-2", "--rate=50mbit"]],
+            Self::Lossy => &["delay node-2 --by=50ms", "loss node-2 --percent=1"],
+            Self::Thin => &["delay node-2 --by=10ms", "bandwidth node-2 --rate=50mbit"],
         }
     }
 }
@@ -100,7 +101,7 @@ impl<'a> Series<'a> {
 /// A cluster whose data planes use one mode.
 struct Cluster {
     _dataplanes: Vec<Daemon>,
-    sandbox: TemporarySandbox,
+    sandbox: Sandbox,
     pods: PathEnds,
 }
 
@@ -108,27 +109,33 @@ impl Cluster {
     fn up(lab: &Lab, name: &'static str, mode: &str, link: Link) -> Result<Self> {
         let config = nat::unlimited_relay(lab)?;
         let (flags, pair) = match link {
-            Link::Relayed => (vec!["--sites=public,strict,strict", "--config", &config], [2, 3]),
-            _ => (vec!["--nodes=2"], [1, 2]),
+            Link::Relayed => (format!("--sites=public,strict,strict --config '{config}'"), [2, 3]),
+            _ => ("--nodes=2".to_owned(), [1, 2]),
         };
-        let sandbox = TemporarySandbox::up(&lab.programs, name, &flags)?;
+        let sandbox = sandbox::start(name, &flags)?;
 
-        let dataplanes = (1..=sandbox.nodes()?).map(|node| replace_dataplane(lab, &sandbox, node, mode));
+        let dataplanes =
+            (1..=sandbox.count_nodes()?).map(|node| replace_dataplane(lab, &sandbox, &node_name(node), mode));
         let dataplanes = dataplanes.collect::<Result<Vec<_>>>()?;
         nat::deploy(&sandbox)?;
         for fault in link.faults() {
             sandbox.chaos(fault)?;
         }
 
-        let namespaces = [sandbox.pod_namespace(pair[0])?, sandbox.pod_namespace(pair[1])?];
+        let namespaces = [sandbox.pod_namespace(&node_name(pair[0]))?, sandbox.pod_namespace(&node_name(pair[1]))?];
         let address = traffic::address(&namespaces[1])?;
-        eventually(QUORUM_LIMIT, || output_of(inside(&namespaces[0]).args(["ping", "-c1", "-W1", &address])))?;
+        eventually("the pods reach each other", QUORUM_LIMIT, || {
+            output_of(inside(&namespaces[0]).args(["ping", "-c1", "-W1", &address]))
+        })?;
         nat::wait_for_path(&sandbox, pair, link == Link::Relayed)?;
 
         // A data plane that the control process started would use the default mode.
         let between: Vec<u32> = dataplanes.iter().map(Daemon::pid).collect();
         for (node, pid) in (1..).zip(&between) {
-            ensure!(sandbox.pid(node, "dataplane")? == *pid, "the {mode} data plane of node-{node} was replaced");
+            ensure!(
+                sandbox.pid(&node_name(node), "dataplane")? == *pid,
+                "the {mode} data plane of node-{node} was replaced"
+            );
         }
 
         Ok(Self { _dataplanes: dataplanes, sandbox, pods: PathEnds { namespaces, address, between } })
@@ -136,18 +143,18 @@ impl Cluster {
 
     /// Returns the path between the first two nodes without the overlay.
     fn nodes(&self) -> Result<PathEnds> {
-        let namespaces = [self.sandbox.namespace(1), self.sandbox.namespace(2)];
-        Ok(PathEnds { namespaces, address: self.sandbox.address(2)?, between: Vec::new() })
+        let namespaces = [self.sandbox.namespace_path("node-1"), self.sandbox.namespace_path("node-2")];
+        Ok(PathEnds { namespaces, address: self.sandbox.address("node-2")?, between: Vec::new() })
     }
 }
 
 /// Runs a node's data plane as its systemd unit would, because `mesh dev` of 0.2.0 drops `MESH_OVERLAY_MODE`.
-fn replace_dataplane(lab: &Lab, sandbox: &Sandbox, node: usize, mode: &str) -> Result<Daemon> {
+fn replace_dataplane(lab: &Lab, sandbox: &Sandbox, node: &str, mode: &str) -> Result<Daemon> {
     // With this marker, the control process waits for a data plane instead of starting one.
     fs::write(sandbox.state_dir(node).join("dataplane.supervised"), "")?;
-    sandbox.dev(&["kill", &format!("node-{node}"), "--only=dataplane"])?;
+    sandbox.dev(&format!("kill {node} --only=dataplane"))?;
 
-    let mut command = inside(&sandbox.namespace(node));
+    let mut command = inside(&sandbox.namespace_path(node));
     command.arg(&lab.programs.mesh).arg("dataplane").env("MESH_OVERLAY_MODE", mode);
     command.arg("--data-dir").arg(sandbox.data_dir(node)).arg("--state-dir").arg(sandbox.state_dir(node));
     Daemon::start(&mut command, sandbox.data_dir(node).join("dataplane.log"))

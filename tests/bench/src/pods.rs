@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use anyhow::Result;
 use bench::{Sample, cpu_microseconds, ticks};
+use cluster::BUSYBOX;
+use testkit::image::Image;
 
 use crate::lab::Lab;
 use crate::output_of;
@@ -25,25 +27,30 @@ pub(crate) fn run(lab: &mut Lab, load: &str) -> Result<Measurement> {
     let count = PODS * u32::from(lab.repeats);
     let sandbox = lab.sandbox()?;
     let parts = ["mesh", "dataplane", "containerd"];
-    let pids = parts.iter().map(|part| sandbox.pid(1, part)).collect::<Result<Vec<_>>>()?;
-    let (server, kubeconfig) = (sandbox.server()?, sandbox.kubeconfig()?);
-    Ok(Measurement::time(&lab.load_at(load, count, &server, &kubeconfig, &pids)?))
+    let pids = parts.iter().map(|part| sandbox.pid("node-1", part)).collect::<Result<Vec<_>>>()?;
+    let kubeconfig = sandbox.dev("kubeconfig node-1")?;
+
+    Ok(Measurement::time(&lab.load_at(load, count, &kubeconfig, &pids)?))
 }
 
 /// Runs `ctr run`. CPU time covers `ctr` and containerd.
 pub(crate) fn ctr(lab: &mut Lab) -> Result<Measurement> {
     let count = PODS * u32::from(lab.repeats);
+    let archive = lab.programs.dir.join("busybox.tar");
     let sandbox = lab.sandbox()?;
-    let (socket, containerd) = (sandbox.socket(), sandbox.pid(1, "containerd")?);
-    let archive = sandbox.archive.display().to_string();
-    run_ctr(&socket, &["images", "import", &archive])?;
+    let socket = sandbox.run_dir("node-1").join("containerd.sock");
+    let containerd = sandbox.pid("node-1", "containerd")?;
+
+    Image::busybox(BUSYBOX)?.write(&archive)?;
+    run_ctr(&socket, &["images", "import", &archive.to_string_lossy()])?;
+
     let (began, mut cpu, mut latencies) = (Instant::now(), 0, Vec::new());
     // The first run is a warm-up and is not counted.
     for number in 0..=count {
         let name = format!("bench-{number}");
         let taken = || Ok::<_, anyhow::Error>(cpu_microseconds(&[containerd])? + ticks("self", CHILDREN)?);
         let (start, before) = (Instant::now(), taken()?);
-        run_ctr(&socket, &["run", "-d", crate::sandbox::IMAGE, &name, "sleep", "300"])?;
+        run_ctr(&socket, &["run", "-d", BUSYBOX, &name, "sleep", "300"])?;
         if number > 0 {
             latencies.push(start.elapsed());
             cpu += taken()? - before;

@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use cluster::eventually;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
-use crate::node::{QUORUM_LIMIT, eventually, signal};
+use crate::node::QUORUM_LIMIT;
 
 /// A server that runs until dropped.
 #[derive(Debug)]
@@ -28,7 +31,7 @@ impl Daemon {
 
     /// Polls `check` until it succeeds. Fails with the server's output if the server exits first.
     pub(crate) fn ready_when(mut self, mut check: impl FnMut() -> Result<()>) -> Result<Self> {
-        let exit = eventually(QUORUM_LIMIT, || match self.child.try_wait()? {
+        let exit = eventually("the server is ready", QUORUM_LIMIT, || match self.child.try_wait()? {
             Some(status) => Ok(Some(status)),
             None => check().map(|()| None),
         });
@@ -49,8 +52,8 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         // SIGKILL would leave nginx's workers running.
         if matches!(self.child.try_wait(), Ok(None)) {
-            let _ = signal("TERM", self.pid());
-            let _ = eventually(QUORUM_LIMIT, || self.child.try_wait()?.context("still running"));
+            let _ = kill(Pid::from_raw(self.pid().cast_signed()), Signal::SIGTERM);
+            let _ = eventually("the server exits", QUORUM_LIMIT, || self.child.try_wait()?.context("still running"));
         }
 
         let _ = self.child.kill();

@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use cluster::Sandbox;
 use serde_json::Value;
 use testkit::host::packages;
 
@@ -14,7 +15,7 @@ use self::disk::{DiskMeter, DiskUsage};
 use self::traffic::TrafficMeter;
 use crate::lab::Lab;
 use crate::row::Measurement;
-use crate::sandbox::Sandbox;
+use crate::sandbox::{self, SandboxExt, node_name};
 
 /// The cluster of "Home and cloud" in the manual. The first node's only peers are across the home line.
 const HOME_AND_CLOUD: &str = "public:1,home:3";
@@ -51,33 +52,29 @@ pub(crate) fn home(lab: &mut Lab) -> Result<HomeResults> {
     }
 
     packages::install(disk::NEEDED)?;
-    let results = with_cluster(lab, HOME_AND_CLOUD, HOME_AND_CLOUD_NODES, |sandbox| measure_home(lab, sandbox))?;
+    let results = with_cluster(HOME_AND_CLOUD, HOME_AND_CLOUD_NODES, |sandbox| measure_home(lab, sandbox))?;
     Ok(lab.quiet_home.insert(results).clone())
 }
 
 /// Measures the line between the only voter and a standby at home.
 pub(crate) fn pair(lab: &mut Lab) -> Result<Measurement> {
-    with_cluster(lab, "public,home", 0, |sandbox| measure_node(lab, sandbox, 2, "standby"))
+    with_cluster("public,home", 0, |sandbox| measure_node(lab, sandbox, 2, "standby"))
 }
 
 /// Measures the line of a worker in a cluster of eight sites.
 pub(crate) fn worker(lab: &Lab, line: Line) -> Result<Measurement> {
-    with_cluster(lab, SEVEN_SITES, 0, |sandbox| {
+    with_cluster(SEVEN_SITES, 0, |sandbox| {
         // The other nodes are already running, so only the new one reads this file.
         let config = lab.programs.dir.join("worker.yaml");
         std::fs::write(&config, if line == Line::Metered { "metered: true" } else { "{}" })?;
-        sandbox.dev(&["up", "--sites", &format!("{SEVEN_SITES},home"), "--config", &config.to_string_lossy()])?;
+        sandbox.dev(&format!("up --sites {SEVEN_SITES},home --config '{}'", config.display()))?;
 
         measure_node(lab, sandbox, WORKER, "worker")
     })
 }
 
-fn with_cluster<T>(lab: &Lab, sites: &str, disks: usize, measure: impl FnOnce(&Sandbox) -> Result<T>) -> Result<T> {
-    let sandbox =
-        Sandbox::up_on_disks(&lab.programs.mesh, &lab.programs.dir, "bench-quiet", &["--sites", sites], disks)?;
-    let measured = measure(&sandbox);
-    sandbox.down()?;
-    measured
+fn with_cluster<T>(sites: &str, disks: usize, measure: impl FnOnce(&Sandbox) -> Result<T>) -> Result<T> {
+    measure(&sandbox::start_on_disks("bench-quiet", &format!("--sites {sites}"), disks)?)
 }
 
 fn measure_node(lab: &Lab, sandbox: &Sandbox, node: usize, role: &str) -> Result<Measurement> {
@@ -99,8 +96,8 @@ fn measure_home(lab: &Lab, sandbox: &Sandbox) -> Result<HomeResults> {
     idle(SETTLE);
 
     let mut disks = Vec::new();
-    for node in 1..=sandbox.nodes()? {
-        disks.push(DiskMeter::start(&sandbox.data_dir(node))?);
+    for node in 1..=sandbox.count_nodes()? {
+        disks.push(DiskMeter::start(&sandbox.data_dir(&node_name(node)))?);
     }
     let traffic = TrafficMeter::start(sandbox, 1)?;
     let started = Instant::now();
@@ -129,9 +126,9 @@ fn idle(time: Duration) {
 
 /// Returns the first node's status. Fails if a member is unreachable, because a broken cluster is quiet too.
 fn connected_status(sandbox: &Sandbox) -> Result<Value> {
-    let status: Value = serde_json::from_str(&sandbox.on(1, &["status", "-o", "json"])?)?;
+    let status: Value = serde_json::from_str(&sandbox.run_mesh("node-1", "status -o json")?)?;
     let reachable = members(&status).filter(|member| member["heard"] == true).count();
-    ensure!(reachable == sandbox.nodes()?, "only {reachable} members are reachable");
+    ensure!(reachable == sandbox.count_nodes()?, "only {reachable} members are reachable");
 
     Ok(status)
 }

@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bench::{Sample, cpu_microseconds};
+use cluster::{Launch, Node};
 
 use crate::lab::Lab;
-use crate::node::{self, Node};
+use crate::node;
 use crate::row::Measurement;
 
 /// Number of the first node for these benchmarks.
@@ -29,100 +30,88 @@ const WRITES: u32 = 20;
 
 /// Measures bootstrapping single-node clusters.
 pub(crate) fn bootstrapped(lab: &mut Lab) -> Result<Measurement> {
-    repeat(lab.repeats, || {
-        let mut node = lab.spare(FIRST);
-        let started = start(&mut node, None)?;
-        node.wipe()?;
-        Ok(vec![started])
-    })
+    repeat(lab.repeats, || Ok(vec![start(&mut lab.spare(FIRST)?, Launch::Up)?]))
 }
 
 /// Measures repeated restarts of one node after `kill -9`.
 pub(crate) fn restarted(lab: &mut Lab) -> Result<Measurement> {
-    let mut node = lab.spare(FIRST);
-    start(&mut node, None)?;
-    let measured = repeat(lab.repeats, || {
-        node.kill()?;
-        Ok(vec![start(&mut node, None)?])
-    })?;
-    node.wipe()?;
-    Ok(measured)
+    let mut node = lab.start_spare(FIRST)?;
+
+    repeat(lab.repeats, || {
+        node.kill9()?;
+        Ok(vec![start(&mut node, Launch::Up)?])
+    })
 }
 
 /// Measures nodes joining a new cluster.
 pub(crate) fn joined(lab: &mut Lab) -> Result<Measurement> {
     repeat(lab.repeats.div_ceil(JOINERS), || {
-        let mut nodes = vec![lab.spare(FIRST)];
-        start(&mut nodes[0], None)?;
-        let line = nodes[0].cli(&["token", "create"])?;
-        let mut samples = Vec::new();
-        for number in 1..=JOINERS {
-            let mut node = lab.spare(FIRST + number);
-            samples.push(start(&mut node, Some(&line))?);
-            nodes.push(node);
-        }
-        nodes.into_iter().try_for_each(Node::wipe)?;
-        Ok(samples)
+        let first = lab.start_spare(FIRST)?;
+        let line = node::join_command(&first)?;
+
+        let mut joiners = (1..=JOINERS).map(|number| lab.spare(FIRST + number)).collect::<Result<Vec<_>>>()?;
+        joiners.iter_mut().map(|node| start(node, Launch::Join(&line))).collect()
     })
 }
 
 /// Kills the leader of three voters and writes through another node.
 pub(crate) fn failover(lab: &mut Lab) -> Result<Measurement> {
-    kill_leaders(lab, voters(lab)?)
+    kill_leaders(lab, "")
 }
 
 /// Like [`failover`], with every sync as slow as the p99 of a virtual machine's disk.
 pub(crate) fn failover_slowly(lab: &mut Lab) -> Result<Measurement> {
-    let nodes = spares(lab).map(|node| node.slowed(SLOW_SYNC)).collect::<Result<_>>()?;
-    kill_leaders(lab, cluster(nodes)?)
+    // The flags are split at whitespace, which the workspace's path may contain.
+    let hooks = tempfile::NamedTempFile::new()?;
+    std::fs::write(&hooks, serde_json::json!({ "diskDelayMillis": SLOW_SYNC.as_millis() }).to_string())?;
+
+    kill_leaders(lab, &format!("--chaos-hooks {}", hooks.path().display()))
 }
 
-fn kill_leaders(lab: &Lab, mut nodes: Vec<Node>) -> Result<Measurement> {
-    let measured = repeat(lab.repeats * KILLS, || Ok(vec![gap(lab, &mut nodes)?]))?;
-    nodes.into_iter().try_for_each(Node::wipe)?;
-    Ok(measured)
+fn kill_leaders(lab: &Lab, flags: &str) -> Result<Measurement> {
+    let mut nodes = voters(lab, flags)?;
+    repeat(lab.repeats * KILLS, || Ok(vec![gap(lab, &mut nodes, flags)?]))
 }
 
-/// Starts a new cluster of three voters.
-pub(crate) fn voters(lab: &Lab) -> Result<Vec<Node>> {
-    cluster(spares(lab).collect())
-}
+/// Starts a new cluster of three voters, each with these extra flags.
+pub(crate) fn voters(lab: &Lab, flags: &str) -> Result<Vec<Node>> {
+    let mut nodes = (FIRST..FIRST + VOTERS).map(|number| lab.spare(number)).collect::<Result<Vec<_>>>()?;
+    node::start(&mut nodes[0], Launch::Up, flags)?;
 
-fn spares(lab: &Lab) -> impl Iterator<Item = Node> {
-    (FIRST..FIRST + VOTERS).map(|number| lab.spare(number))
-}
-
-fn cluster(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
-    start(&mut nodes[0], None)?;
-    let line = nodes[0].cli(&["token", "create"])?;
-    for node in &mut nodes[1..] {
-        start(node, Some(&line))?;
+    let line = node::join_command(&nodes[0])?;
+    for joiner in &mut nodes[1..] {
+        node::start(joiner, Launch::Join(&line), flags)?;
     }
-    node::settled(&mut nodes)?;
+
+    node::wait_for_voters(&nodes)?;
     Ok(nodes)
 }
 
-/// Kills the leader and restarts it. Returns the time until the next successful write, and the CPU time used.
-pub(crate) fn gap(lab: &Lab, nodes: &mut [Node]) -> Result<(Duration, u64)> {
-    node::settled(nodes)?;
+/// Kills the leader and restarts it with these extra flags. Returns the time until the next successful write, and the
+/// CPU time used.
+pub(crate) fn gap(lab: &Lab, nodes: &mut [Node], flags: &str) -> Result<(Duration, u64)> {
+    node::wait_for_voters(nodes)?;
     let status = nodes[0].ready()?;
     let leader = nodes.iter().position(|node| status["leader"] == *node.name).context("there is no leader")?;
+
+    // The load generator kills the first of the processes, and writes to the next node.
     let all = nodes.len();
     let pids = (0..all).map(|turn| nodes[(leader + turn) % all].pid()).collect::<Result<Vec<_>>>()?;
-    // The PIDs start with the leader. Writes go to the next node.
     let other = &nodes[(leader + 1) % all];
-    let sample = lab.load_at("failover", WRITES, &other.server, &other.cli(&["kubeconfig"])?, &pids)?;
-    let leader = &mut nodes[leader];
-    leader.kill()?;
-    start(leader, None)?;
+    let sample = lab.load_at("failover", WRITES, &node::kubeconfig(other)?, &pids)?;
+
+    // The leader is already dead, so this only reaps it.
+    nodes[leader].kill9()?;
+    node::start(&mut nodes[leader], Launch::Up, flags)?;
+
     Ok((Duration::from_secs_f64(sample.seconds), sample.cpu as u64))
 }
 
 /// Starts a node. Returns the time until it is ready, and the CPU time used.
-fn start(node: &mut Node, join: Option<&str>) -> Result<(Duration, u64)> {
+fn start(node: &mut Node, launch: Launch<'_>) -> Result<(Duration, u64)> {
     let began = Instant::now();
-    node.start(join)?;
-    node.ready()?;
+    node::start(node, launch, "")?;
+
     Ok((began.elapsed(), cpu_microseconds(&[node.pid()?])?))
 }
 

@@ -6,18 +6,18 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bench::{Sample, cpu_microseconds};
+use cluster::{Sandbox, eventually};
 use serde_json::Value;
 use testkit::host::packages::{self, RequiredTool};
 
 use crate::lab::Lab;
 use crate::output_of;
 use crate::row::Measurement;
-use crate::sandbox::Sandbox;
+use crate::sandbox::SandboxExt;
 use crate::wireguard::WireGuard;
 
 pub(crate) const NEEDED: &[RequiredTool] = &[
@@ -31,9 +31,8 @@ pub(crate) const ROUNDS: usize = 3;
 /// Ping interval in seconds. Short enough to sample bursts without adding load.
 const PING_PERIOD: &str = "0.01";
 
-/// Polling limits for the iperf3 server, which does not signal when it listens.
-const LISTEN_TRIES: usize = 100;
-const LISTEN_PERIOD: Duration = Duration::from_millis(50);
+/// How long the iperf3 server may take to listen.
+const LISTEN_LIMIT: Duration = Duration::from_secs(10);
 
 /// A network path between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,8 +75,8 @@ fn in_turns(lab: &mut Lab) -> Result<[Measurement; 4]> {
     packages::install(NEEDED)?;
     let (pods, seconds) = (pods(lab)?, lab.seconds);
     let sandbox = lab.sandbox()?;
-    let namespaces = [sandbox.namespace(1), sandbox.namespace(2)];
-    let addresses = [sandbox.address(1)?, sandbox.address(2)?];
+    let namespaces = [sandbox.namespace_path("node-1"), sandbox.namespace_path("node-2")];
+    let addresses = [sandbox.address("node-1")?, sandbox.address("node-2")?];
     let wireguard = WireGuard::start(&namespaces, &addresses)?;
     let through = PathEnds { namespaces: namespaces.clone(), address: wireguard.address(), between: wireguard.pids() };
     let [_, address] = addresses;
@@ -105,10 +104,10 @@ pub(crate) fn idle_round_trip(path: &PathEnds, count: u32) -> Result<f64> {
 /// Measures pod-to-pod traffic with 1% loss between the nodes, and again with the common default congestion control
 /// (cubic).
 fn lossy(sandbox: &Sandbox, pods: &PathEnds, seconds: u32) -> Result<Measurement> {
-    sandbox.chaos(&["loss", "node-2", "--percent", "1"])?;
+    sandbox.chaos("loss node-2 --percent 1")?;
     let turn = |_| Ok((measure(pods, seconds, &[])?, measure(pods, seconds, &["-C", "cubic"])?));
     let turns: Result<(Vec<_>, Vec<_>)> = (0..ROUNDS).map(turn).collect();
-    sandbox.chaos(&["heal"])?;
+    sandbox.chaos("heal")?;
     let (ours, cubic) = turns?;
     Ok(Measurement { note: format!("with cubic {:.2}", aggregate(cubic).value), ..aggregate(ours) })
 }
@@ -137,11 +136,13 @@ fn relative_to(plain: &Measurement, measured: Measurement) -> Measurement {
 /// Starts a pod on each node.
 fn pods(lab: &mut Lab) -> Result<PathEnds> {
     let sandbox = lab.sandbox()?;
-    let (server, kubeconfig, mesh) = (sandbox.server()?, sandbox.kubeconfig()?, sandbox.pid(1, "mesh")?);
-    lab.load_at("place", 2, &server, &kubeconfig, &[mesh])?;
+    let kubeconfig = sandbox.dev("kubeconfig node-1")?;
+    let mesh = sandbox.pid("node-1", "mesh")?;
+    lab.load_at("place", 2, &kubeconfig, &[mesh])?;
+
     let sandbox = lab.sandbox()?;
-    let namespaces = [sandbox.pod_namespace(1)?, sandbox.pod_namespace(2)?];
-    let between = vec![sandbox.pid(1, "dataplane")?, sandbox.pid(2, "dataplane")?];
+    let namespaces = [sandbox.pod_namespace("node-1")?, sandbox.pod_namespace("node-2")?];
+    let between = vec![sandbox.pid("node-1", "dataplane")?, sandbox.pid("node-2", "dataplane")?];
     let address = address(&namespaces[1])?;
     Ok(PathEnds { namespaces, address, between })
 }
@@ -183,14 +184,13 @@ impl Server {
         let mut command = inside(namespace);
         command.args(["iperf3", "-s"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let server = Self(command.spawn().context("cannot run iperf3")?);
-        for _ in 0..LISTEN_TRIES {
-            if output_of(inside(namespace).args(["ss", "-Hltn", "sport = :5201"]))?.contains("5201") {
-                return Ok(server);
-            }
-            // awaited: iperf3
-            sleep(LISTEN_PERIOD);
-        }
-        anyhow::bail!("iperf3 is not listening")
+
+        eventually("iperf3 starts", LISTEN_LIMIT, || {
+            let listeners = output_of(inside(namespace).args(["ss", "-Hltn", "sport = :5201"]))?;
+            ensure!(listeners.contains("5201"), "iperf3 is not listening");
+            Ok(())
+        })?;
+        Ok(server)
     }
 }
 

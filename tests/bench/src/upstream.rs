@@ -9,12 +9,13 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cluster::eventually;
 
-use crate::node::{self, eventually};
+use crate::node;
 use crate::output_of;
 
-/// The API server's address, beside those of the Mesh nodes.
-pub(crate) const SERVER: &str = "https://127.0.0.1:26430";
+/// The API server's address.
+const SERVER: &str = "https://127.0.0.1:26430";
 
 const ETCD_CLIENTS: &str = "http://127.0.0.1:26431";
 const ETCD_PEERS: &str = "http://127.0.0.1:26432";
@@ -35,7 +36,7 @@ impl Upstream {
     /// # Errors
     /// Fails if a program is missing or the API server does not become ready.
     pub(crate) fn start(programs: &Path, dir: &Path) -> Result<Self> {
-        node::remove(dir)?;
+        node::remove_dir(dir)?;
         fs::create_dir_all(dir)?;
         let programs = fs::canonicalize(programs).with_context(|| format!("--upstream {}", programs.display()))?;
         let mut this = Self { programs, dir: dir.into(), children: Vec::new() };
@@ -94,7 +95,7 @@ impl Upstream {
         let mut curl = Command::new("curl");
         curl.args("-fsS --noproxy * --cacert ca.crt --cert admin.crt --key admin.key".split(' '));
         curl.arg(format!("{SERVER}/readyz")).current_dir(&self.dir);
-        let has_exited = eventually(START_LIMIT, || {
+        let has_exited = eventually("kube-apiserver is ready", START_LIMIT, || {
             match self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None))) {
                 true => Ok(true),
                 false => output_of(&mut curl).map(|_| false),

@@ -10,14 +10,15 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use cluster::{Sandbox, eventually};
 use serde_json::Value;
 use testkit::s3::{ACCESS_KEY_ID, S3Server, SECRET_ACCESS_KEY};
 
 pub(crate) use self::databases::run as databases;
 use crate::lab::Lab;
-use crate::node::{QUORUM_LIMIT, eventually, remove};
+use crate::node::{self, QUORUM_LIMIT};
 use crate::row::Measurement;
-use crate::sandbox::Sandbox;
+use crate::sandbox::{self, SandboxExt, node_name};
 use crate::{output_of, process};
 
 /// A Deployment that runs `SCRIPT` with a volume.
@@ -42,18 +43,20 @@ impl Setup {
         rate_limit: &str,
         run: impl FnOnce(&Self) -> Result<Measurement>,
     ) -> Result<Measurement> {
-        let (sandbox, dir) =
-            (Sandbox::up(&lab.programs.mesh, &lab.programs.dir, "bench-volume", 3)?, lab.programs.dir.join("volumes"));
-        remove(&dir)?;
+        let sandbox = sandbox::start("bench-volume", "--nodes 3")?;
+        let dir = lab.programs.dir.join("volumes");
+        node::remove_dir(&dir)?;
+
         // The nodes have their own network namespaces, so the server listens on the host's end of their bridge.
-        let host = format!("{}.1", sandbox.address(1)?.rsplit_once('.').context("no IPv4 address")?.0).parse()?;
-        let server = S3Server::start(&dir.join("s3"), host)
-            .or_else(|error| sandbox.down().and(Err(error).context("cannot run `weed`")))?;
-        let setup = Self { sandbox, server, dir };
+        let host =
+            format!("{}.1", sandbox.address("node-1")?.rsplit_once('.').context("no IPv4 address")?.0).parse()?;
+        let server = S3Server::start(&dir.join("s3"), host).context("cannot run `weed`")?;
+
+        let setup = Self { sandbox, server, dir: dir.clone() };
         let result = setup.deploy(script, rate_limit).and_then(|()| run(&setup));
-        setup.sandbox.down()?;
-        drop(setup.server);
-        remove(&setup.dir).and(result)
+
+        drop(setup);
+        node::remove_dir(&dir).and(result)
     }
 
     fn deploy(&self, script: &str, rate_limit: &str) -> Result<()> {
@@ -66,9 +69,9 @@ impl Setup {
         ]
         .map(|(key, value)| format!("--from-literal={key}={value}"));
         let create = ["-n", "kube-system", "create", "secret", "generic", "mesh-backup"];
-        self.sandbox.kubectl(&create.into_iter().chain(settings.iter().map(String::as_str)).collect::<Vec<_>>())?;
+        self.sandbox.run_kubectl(&create.into_iter().chain(settings.iter().map(String::as_str)).collect::<Vec<_>>())?;
         self.sandbox.deploy(&OBJECTS.replace("SCRIPT", script))?;
-        eventually(QUORUM_LIMIT, || {
+        eventually("the volume is in use", QUORUM_LIMIT, || {
             ensure!(volume(&self.sandbox)?["usage"]["isMissing"] == false, "the volume is not in use");
             Ok(())
         })
@@ -76,20 +79,20 @@ impl Setup {
 
     /// Takes a backup, and returns its duration in seconds.
     fn back_up(&self) -> Result<f64> {
-        self.sandbox.kubectl(&["annotate", "--overwrite", "pvc", "data", "local.mesh.dev/backup=s3"])?;
-        seconds(|| self.sandbox.on(1, &["volume", "backup", "data"]))
+        self.sandbox.run_kubectl(&["annotate", "--overwrite", "pvc", "data", "local.mesh.dev/backup=s3"])?;
+        seconds(|| self.sandbox.run_mesh("node-1", "volume backup data"))
     }
 
     /// Waits for the verification that follows a first backup.
     fn wait_until_idle(&self) -> Result<()> {
-        eventually(QUORUM_LIMIT * 10, || {
+        eventually("the verification", QUORUM_LIMIT * 10, || {
             ensure!(volume(&self.sandbox)?["targets"][0]["verifiedAt"].is_i64(), "not verified");
             Ok(())
         })
     }
 
     fn term(&self) -> Result<u64> {
-        serde_json::from_str::<Value>(&self.sandbox.on(1, &["status", "-o", "json"])?)?["term"]
+        serde_json::from_str::<Value>(&self.sandbox.run_mesh("node-1", "status -o json")?)?["term"]
             .as_u64()
             .context("no term")
     }
@@ -109,14 +112,12 @@ impl Setup {
 }
 
 fn import_databases(sandbox: &Sandbox) -> Result<()> {
-    let archive = sandbox.archive.with_file_name("databases.tar");
-    testkit::databases::image(IMAGE)?.write(&archive)?;
-    (1..=3).try_for_each(|node| sandbox.on(node, &["image", "import", &archive.to_string_lossy()]).map(drop))
+    sandbox.import("databases", testkit::databases::image(IMAGE)?)
 }
 
 /// Returns the status of the only claimed volume.
 fn volume(sandbox: &Sandbox) -> Result<Value> {
-    let volumes: Vec<Value> = serde_json::from_str(&sandbox.on(1, &["volume", "list", "-o", "json"])?)?;
+    let volumes: Vec<Value> = serde_json::from_str(&sandbox.run_mesh("node-1", "volume list -o json")?)?;
     volumes.into_iter().find(|volume| volume["unclaimed"].is_null()).context("there is no volume")
 }
 
@@ -124,7 +125,7 @@ fn volume(sandbox: &Sandbox) -> Result<Value> {
 fn locate(sandbox: &Sandbox) -> Result<(usize, PathBuf)> {
     let volume = volume(sandbox)?;
     let node = volume["node"].as_str().and_then(|name| name.strip_prefix("node-")).context("no node")?.parse()?;
-    Ok((node, sandbox.data_dir(node).join("volumes").join(volume["handle"].as_str().context("no handle")?)))
+    Ok((node, sandbox.data_dir(&node_name(node)).join("volumes").join(volume["handle"].as_str().context("no handle")?)))
 }
 
 fn seconds<T>(run: impl FnOnce() -> Result<T>) -> Result<f64> {
@@ -176,11 +177,11 @@ pub(crate) fn downtime(lab: &mut Lab) -> Result<Measurement> {
         fill(&locate(&setup.sandbox)?.1, "f", 40, 128 * MIB)?;
         let (term, before) =
             (setup.term()?, fs::read_to_string(locate(&setup.sandbox)?.1.join("times"))?.lines().count());
-        let total = seconds(|| setup.sandbox.on(1, &["volume", "move", "data"]))?;
-        setup.sandbox.kubectl(&["rollout", "status", "deployment/writer"])?;
+        let total = seconds(|| setup.sandbox.run_mesh("node-1", "volume move data"))?;
+        setup.sandbox.run_kubectl(&["rollout", "status", "deployment/writer"])?;
         let read = |path: &Path| Ok::<_, anyhow::Error>(fs::read_to_string(path.join("times"))?);
         let (dir, moved) = locate(&setup.sandbox).and_then(|(_, dir)| Ok((dir.clone(), read(&dir)?.len())))?;
-        let text = eventually(QUORUM_LIMIT, || {
+        let text = eventually("a write after the move", QUORUM_LIMIT, || {
             read(&dir).and_then(|text| Some(text).filter(|text| text.len() > moved).context("no new write"))
         })?;
         let times: Vec<f64> =
@@ -207,7 +208,7 @@ pub(crate) fn memory(lab: &mut Lab) -> Result<Measurement> {
         // A busy volume this large needs a longer `max-pause`.
         // awaited: a quiet volume, which it is two seconds after its last write
         std::thread::sleep(std::time::Duration::from_secs(3));
-        let pid = setup.sandbox.pid(node, "mesh")?;
+        let pid = setup.sandbox.pid(&node_name(node), "mesh")?;
         let mib = |field: &str| process::counter(pid, "status", field).map(|kib| kib / 1024.0);
         let (idle, mut peaks) = (mib("VmRSS:")?, Vec::new());
         for _ in 0..2 {

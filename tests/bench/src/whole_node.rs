@@ -10,13 +10,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use cluster::BUSYBOX;
 use testkit::system;
 
 use self::machine::{Agent, Machine};
 use self::usage::Usage;
 use crate::lab::Lab;
 use crate::row::Measurement;
-use crate::sandbox::IMAGE;
 
 /// A shim first returns its unused memory after 30 s.
 const SETTLE: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ fn start_pods(machine: &Machine, pods: u32) -> Result<Measurement> {
     let empty = Usage::of(machine)?;
 
     let started = Instant::now();
-    machine.kubectl(&format!("create deployment idle --image={IMAGE} --replicas={pods} -- sleep 86400"))?;
+    machine.kubectl(&format!("create deployment idle --image={BUSYBOX} --replicas={pods} -- sleep 86400"))?;
     machine.kubectl("rollout status deployment/idle --timeout=300s")?;
     let value = started.elapsed().as_secs_f64();
 

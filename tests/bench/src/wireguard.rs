@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use cluster::eventually;
 use testkit::host::packages::{self, RequiredTool};
 
 use crate::output_of;
@@ -24,9 +24,8 @@ const NEEDED: &[RequiredTool] = &[
 /// The UDP port on both nodes.
 const PORT: u16 = 7999;
 
-/// Polling limits for the device, whose creation is not signalled.
-const DEVICE_TRIES: usize = 100;
-const DEVICE_PERIOD: Duration = Duration::from_millis(50);
+/// How long wireguard-go may take to create its device.
+const DEVICE_LIMIT: Duration = Duration::from_secs(10);
 
 /// A tunnel that runs until dropped.
 pub(crate) struct WireGuard([Child; 2]);
@@ -58,13 +57,10 @@ impl WireGuard {
         let keys = [output_of(Command::new("wg").arg("genkey"))?, output_of(Command::new("wg").arg("genkey"))?];
         for (node, peer) in [(1, 2), (2, 1)] {
             let (namespace, device) = (&namespaces[node - 1], device(node));
-            for _ in 0..DEVICE_TRIES {
-                if output_of(inside(namespace).args(["wg", "show", &device])).is_ok() {
-                    break;
-                }
-                // awaited: wireguard-go
-                sleep(DEVICE_PERIOD);
-            }
+            eventually("the device exists", DEVICE_LIMIT, || {
+                output_of(inside(namespace).args(["wg", "show", &device]))
+            })?;
+
             let public = output_with_input(Command::new("wg").arg("pubkey"), &keys[peer - 1])?;
             let (port, endpoint) = (PORT.to_string(), format!("{}:{PORT}", addresses[peer - 1]));
             let range = format!("{}/32", inner(peer));

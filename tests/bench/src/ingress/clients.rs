@@ -1,6 +1,6 @@
 //! HTTP clients: wrk and h2load for load, and single requests for checks.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::ops::AddAssign;
 use std::process::Command;
@@ -73,12 +73,8 @@ pub(super) fn connect(server: SocketAddr) -> Result<TcpStream> {
 
 /// Fails unless the proxy serves the application under this host name.
 pub(super) fn check_route(server: SocketAddr, host: &str) -> Result<()> {
-    exchange(connect(server)?, &format!("GET /small HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"))
-}
-
-/// Sends a request that closes its connection, and fails unless the status is 2xx.
-pub(super) fn exchange(mut stream: impl Read + Write, request: &str) -> Result<()> {
-    stream.write_all(request.as_bytes())?;
+    let mut stream = connect(server)?;
+    stream.write_all(format!("GET /small HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes())?;
 
     let response = std::io::read_to_string(stream)?;
     ensure!(response.starts_with("HTTP/1.1 2"), "unexpected response: {response}");

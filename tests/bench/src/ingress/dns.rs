@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bench::Sample;
+use cluster::eventually;
 
 use super::clients::{Counts, h2load, numbers, wrk};
 use super::rounds::Comparison;
 use super::testbed::Testbed;
 use crate::lab::Lab;
-use crate::node::{QUORUM_LIMIT, eventually};
+use crate::node::QUORUM_LIMIT;
 use crate::row::Measurement;
+use crate::sandbox::{SandboxExt, node_name};
 use crate::traffic::inside;
 use crate::{join, output_of};
 
@@ -36,9 +38,9 @@ pub(crate) fn query(lab: &mut Lab) -> Result<Measurement> {
 pub(crate) fn flood(lab: &mut Lab) -> Result<Measurement> {
     let testbed = Testbed::up(lab, "bench-web", 3)?;
     let comparison = start_servers(&testbed)?;
-    eventually(QUORUM_LIMIT, || {
+    eventually("three voters", QUORUM_LIMIT, || {
         // Any other member would forward the request for its metrics.
-        let metrics = testbed.sandbox.kubectl(&["get", "--raw=/metrics"])?;
+        let metrics = testbed.sandbox.run_kubectl(&["get", "--raw=/metrics"])?;
         let members = metrics.lines().filter(|line| line.starts_with("mesh_member_reachable"));
         ensure!(members.filter(|line| line.contains("\"voter\"")).count() == 3, "not every node is a voter");
         Ok(())
@@ -101,7 +103,7 @@ fn probe_all(testbed: &Testbed, comparison: &Comparison, seconds: u32) -> Result
 fn liveness_failures(testbed: &Testbed) -> Result<u64> {
     let mut total = 0;
     for node in 1..=3 {
-        let metrics = testbed.sandbox.kubectl_on(node, &["get", "--raw=/metrics"])?;
+        let metrics = testbed.sandbox.run_kubectl_on(&node_name(node), &["get", "--raw=/metrics"])?;
         for name in FAILURE_METRICS {
             let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
             total += value.with_context(|| format!("node-{node} does not report {name}"))?;
@@ -114,7 +116,7 @@ fn start_servers(testbed: &Testbed) -> Result<Comparison> {
     let Testbed { node, pod, .. } = testbed;
     std::fs::write(testbed.dir.join("queries"), format!("{NAME} A\n{NAME} AAAA\n"))?;
 
-    let resolver = testbed.sandbox.kubectl(&["exec", "deployment/app", "--", "cat", "/etc/resolv.conf"])?;
+    let resolver = testbed.sandbox.run_kubectl(&["exec", "deployment/app", "--", "cat", "/etc/resolv.conf"])?;
     let cluster_dns = resolver.lines().find_map(|line| line.strip_prefix("nameserver ")).context("no name server")?;
     let mut comparison = Comparison::default();
     comparison.add("mesh", SocketAddr::new(cluster_dns.parse()?, 53), testbed.dataplane()?);
@@ -146,7 +148,7 @@ fn start_servers(testbed: &Testbed) -> Result<Comparison> {
 
 fn dnsperf(testbed: &Testbed, server: SocketAddr, options: &str) -> Result<String> {
     let command = format!("dnsperf -s {} -p {} -d queries -t1 {options}", server.ip(), server.port());
-    output_of(inside(&testbed.sandbox.namespace(1)).args(command.split(' ')).current_dir(&testbed.dir))
+    output_of(inside(&testbed.sandbox.namespace_path("node-1")).args(command.split(' ')).current_dir(&testbed.dir))
 }
 
 fn parse_counts(output: &str) -> Result<Counts> {

@@ -47,7 +47,7 @@ fn nginx(testbed: &Testbed) -> Result<Daemon> {
              }}
          }}"
     );
-    testbed.nginx(&testbed.sandbox.namespace(1), "nginx", "auto", &http)
+    testbed.nginx(&testbed.sandbox.namespace_path("node-1"), "nginx", "auto", &http)
 }
 
 fn haproxy(testbed: &Testbed) -> Result<Daemon> {

@@ -1,21 +1,19 @@
 //! Measures the ingress with many routes: a request's cost, a new route's delay, and changes under load.
 
-use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bench::cpu_microseconds;
+use cluster::{Access, Connection, poll_every};
 use serde_json::{Value, json};
 
-use super::clients::{HOST, TIMEOUT, check_route, exchange, h2load, wrk};
+use super::clients::{HOST, TIMEOUT, check_route, h2load, wrk};
 use super::rounds::Comparison;
 use super::testbed::Testbed;
 use crate::join;
 use crate::lab::Lab;
 use crate::node::QUORUM_LIMIT;
-use crate::process::Daemon;
 use crate::row::Measurement;
 use crate::times::repeat;
 
@@ -70,28 +68,25 @@ fn measure(lab: &Lab) -> Result<Vec<Measurement>> {
     Ok(results)
 }
 
-/// A cluster whose Ingresses are written through `kubectl proxy`, so that no result includes kubectl's startup.
+/// A cluster whose Ingresses are written through the API directly, so that no result includes kubectl's startup.
 struct Routes {
-    _proxy: Daemon,
-    socket: PathBuf,
+    access: Access,
     testbed: Testbed,
 }
 
 impl Routes {
     fn up(lab: &Lab, name: &'static str) -> Result<Self> {
         let testbed = Testbed::up(lab, name, 1)?;
-        let socket = testbed.sandbox.socket().with_file_name("kubectl.sock");
-
-        let mut command = testbed.sandbox.kubectl_command(1)?;
-        let proxy =
-            Daemon::start(command.args(["proxy", "--unix-socket"]).arg(&socket), testbed.dir.join("proxy.log"))?;
-        let proxy = proxy.ready_when(|| Ok(UnixStream::connect(&socket).map(drop)?))?;
-        Ok(Self { _proxy: proxy, socket, testbed })
+        Ok(Self { access: testbed.sandbox.access("node-1")?, testbed })
     }
 
     /// Adds Ingresses until there are `count`, and waits until all are served.
     fn fill(&self, count: u32) -> Result<()> {
-        let write = |first| (first..count).step_by(WRITERS as usize).try_for_each(|n| self.create(&format!("r{n}")));
+        let write = |first: u32| {
+            let mut ingresses = Ingresses::connect(&self.access)?;
+            (first..count).step_by(WRITERS as usize).try_for_each(|number| ingresses.create(&format!("r{number}")))
+        };
+
         thread::scope(|scope| {
             let writers: Vec<_> = (1..=WRITERS).map(|first| scope.spawn(move || write(first))).collect();
             writers.into_iter().try_for_each(join)
@@ -121,6 +116,7 @@ impl Routes {
     /// Measures the time from sending a new Ingress to its first response. CPU time includes the polling.
     fn delay(&self, times: u16) -> Result<Measurement> {
         let pids = self.pids()?;
+        let mut ingresses = Ingresses::connect(&self.access)?;
         let mut number = 0;
 
         repeat(times, || {
@@ -131,7 +127,7 @@ impl Routes {
 
             let before = cpu_microseconds(&pids)?;
             let started = Instant::now();
-            self.create(&name)?;
+            ingresses.create(&name)?;
             self.wait_until_served(&name)?;
             Ok(vec![(started.elapsed(), cpu_microseconds(&pids)? - before)])
         })
@@ -139,6 +135,8 @@ impl Routes {
 
     /// Counts failed requests while their own Ingress is edited, and others are created and deleted.
     fn change_under_load(&self, seconds: u32) -> Result<Measurement> {
+        let mut ingresses = Ingresses::connect(&self.access)?;
+
         thread::scope(|scope| {
             let http1 = scope.spawn(|| wrk(self.testbed.at(80), 16, seconds));
             let http2 = scope.spawn(|| h2load(self.testbed.at(443), "/small", &format!("-D{seconds} -c4 -m4")));
@@ -147,10 +145,10 @@ impl Routes {
             while !http1.is_finished() {
                 cycles += 1;
                 let name = format!("changed{cycles}");
-                self.call("PATCH", "/app", &json!({ "spec": spec(HOST, &["/", &format!("/{name}")]) }))?;
-                self.create(&name)?;
+                ingresses.call("PATCH", "/app", &json!({ "spec": spec(HOST, &["/", &format!("/{name}")]) }))?;
+                ingresses.create(&name)?;
                 self.wait_until_served(&name)?;
-                self.call("DELETE", &format!("/{name}"), &json!({}))?;
+                ingresses.call("DELETE", &format!("/{name}"), &json!({}))?;
             }
 
             let mut counts = join(http1)?;
@@ -163,10 +161,30 @@ impl Routes {
     }
 
     fn pids(&self) -> Result<[u32; 2]> {
-        Ok([self.testbed.sandbox.pid(1, "mesh")?, self.testbed.dataplane()?])
+        Ok([self.testbed.sandbox.pid("node-1", "mesh")?, self.testbed.dataplane()?])
     }
 
-    fn create(&self, name: &str) -> Result<()> {
+    fn wait_until_served(&self, name: &str) -> Result<()> {
+        let host = format!("{name}.test");
+        let what = format!("the Ingress {name} is served");
+
+        poll_every(POLL_INTERVAL, &what, QUORUM_LIMIT, || check_route(self.testbed.at(80), &host))
+    }
+}
+
+/// A connection that writes Ingresses. The server closes an idle one, so it is not kept across long waits.
+struct Ingresses(Connection);
+
+impl Ingresses {
+    fn connect(access: &Access) -> Result<Self> {
+        let mut connection = Connection::open(access, access.server, TIMEOUT)?;
+
+        // The TLS handshake happens with the first request, which must not be a measured one.
+        connection.request("GET", "/version", "application/json", b"")?;
+        Ok(Self(connection))
+    }
+
+    fn create(&mut self, name: &str) -> Result<()> {
         let ingress = json!({
             "apiVersion": "networking.k8s.io/v1",
             "kind": "Ingress",
@@ -176,28 +194,14 @@ impl Routes {
         self.call("POST", "", &ingress)
     }
 
-    fn wait_until_served(&self, name: &str) -> Result<()> {
-        let started = Instant::now();
-        while let Err(error) = check_route(self.testbed.at(80), &format!("{name}.test")) {
-            ensure!(started.elapsed() < QUORUM_LIMIT, "the Ingress {name} is not served: {error:#}");
-            // awaited: the data plane, which does not announce a new route
-            sleep(POLL_INTERVAL);
-        }
+    fn call(&mut self, method: &str, path: &str, body: &Value) -> Result<()> {
+        let path = format!("{INGRESSES}{path}");
+        let media_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+
+        let response = self.0.request(method, &path, media_type, body.to_string().as_bytes());
+        let response = response.with_context(|| format!("{method} {path}"))?;
+        ensure!(response.code < 300, "{method} {path}: {}", response.json());
         Ok(())
-    }
-
-    fn call(&self, method: &str, path: &str, body: &Value) -> Result<()> {
-        let body = body.to_string();
-        let media_type = if method == "PATCH" { "merge-patch+json" } else { "json" };
-        let request = format!(
-            "{method} {INGRESSES}{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-             Content-Type: application/{media_type}\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-
-        let stream = UnixStream::connect(&self.socket)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        exchange(stream, &request).with_context(|| format!("{method} {INGRESSES}{path}"))
     }
 }
 

@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use cluster::{Sandbox, eventually};
 use testkit::host::packages::{self, NGINX, RequiredTool};
 use testkit::system;
 
 use super::clients::{self, HOST};
 use crate::lab::Lab;
-use crate::node::{QUORUM_LIMIT, eventually};
+use crate::node::QUORUM_LIMIT;
 use crate::output_of;
 use crate::process::Daemon;
-use crate::sandbox::TemporarySandbox;
+use crate::sandbox::{self, SandboxExt};
 use crate::traffic::{self, inside};
 
 const NEEDED: &[RequiredTool] = &[
@@ -31,7 +32,7 @@ pub(super) const NGINX_TLS: &str = "ssl_protocols TLSv1.3; ssl_certificate app.c
 /// The running cluster. Dropping it removes it.
 pub(super) struct Testbed {
     backend: Option<Daemon>,
-    pub(super) sandbox: TemporarySandbox,
+    pub(super) sandbox: Sandbox,
     /// The working directory of the backend and the peers.
     pub(super) dir: PathBuf,
     /// The first node's address.
@@ -47,9 +48,9 @@ impl Testbed {
         let dir = lab.programs.dir.join(name);
         write_files(&dir)?;
 
-        let sandbox = TemporarySandbox::up(&lab.programs, name, &["--nodes", &nodes.to_string()])?;
+        let sandbox = sandbox::start(name, &format!("--nodes {nodes}"))?;
         let certificate = dir.join("app.crt").display().to_string();
-        sandbox.kubectl(&[
+        sandbox.run_kubectl(&[
             "create",
             "secret",
             "tls",
@@ -61,14 +62,14 @@ impl Testbed {
         ])?;
         sandbox.deploy(include_str!("app.yaml"))?;
 
-        let pod_namespace = sandbox.pod_namespace(1)?;
+        let pod_namespace = sandbox.pod_namespace("node-1")?;
         let pod = traffic::address(&pod_namespace)?.parse()?;
-        let node = sandbox.address(1)?.parse()?;
+        let node = sandbox.address("node-1")?.parse()?;
         let mut testbed = Self { backend: None, sandbox, dir, node, pod };
 
         let backend = testbed.nginx(&pod_namespace, "backend", "1", "sendfile on; server { listen 80; root www; }")?;
         testbed.backend = Some(backend.ready_when(|| clients::check_route(testbed.at(80), HOST))?);
-        eventually(QUORUM_LIMIT, || testbed.check_listening(443))?;
+        eventually("the ingress serves TLS", QUORUM_LIMIT, || testbed.check_listening(443))?;
         Ok(testbed)
     }
 
@@ -82,12 +83,12 @@ impl Testbed {
     }
 
     pub(super) fn dataplane(&self) -> Result<u32> {
-        self.sandbox.pid(1, "dataplane")
+        self.sandbox.pid("node-1", "dataplane")
     }
 
     /// Starts a program on the first node. Its last argument names a file, which gets the content `config`.
     pub(super) fn peer(&self, program: &str, arguments: &[&str], config: &str) -> Result<Daemon> {
-        self.spawn(&self.sandbox.namespace(1), program, arguments, config)
+        self.spawn(&self.sandbox.namespace_path("node-1"), program, arguments, config)
     }
 
     /// Starts nginx with these directives in its `http` block.

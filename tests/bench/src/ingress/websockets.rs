@@ -7,14 +7,16 @@ use std::process::{self, Command};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use cluster::eventually;
 
 use super::clients::{HOST, TIMEOUT, connect};
 use super::testbed::{NGINX_TLS, Testbed};
 use crate::lab::Lab;
-use crate::node::{QUORUM_LIMIT, eventually};
+use crate::node::QUORUM_LIMIT;
 use crate::output_of;
 use crate::process::{Daemon, Memory, with_workers};
 use crate::row::Measurement;
+use crate::sandbox::SandboxExt;
 
 /// A WebSocket takes two sockets, and the ingress may use 70% of the data plane's open files.
 const FILES_PER_WEBSOCKET: u32 = 3;
@@ -51,7 +53,7 @@ fn compare(lab: &Lab, wanted: u32, port: u16) -> Result<Measurement> {
     testbed.sandbox.apply(&objects.replace("PORT", &address.port().to_string()))?;
 
     set_accept_timeout(&backend, Duration::from_secs(2))?;
-    eventually(QUORUM_LIMIT, || WebSocket::open(testbed.at(80), &backend))?;
+    eventually("the first WebSocket", QUORUM_LIMIT, || WebSocket::open(testbed.at(80), &backend))?;
     set_accept_timeout(&backend, TIMEOUT)?;
 
     let measure = |pid, offset| {
@@ -172,7 +174,7 @@ fn start_nginx(testbed: &Testbed, offset: u16, upstream: &str) -> Result<Daemon>
          }}"
     );
 
-    let nginx = testbed.nginx(&testbed.sandbox.namespace(1), &format!("nginx-{offset}"), "1", &http)?;
+    let nginx = testbed.nginx(&testbed.sandbox.namespace_path("node-1"), &format!("nginx-{offset}"), "1", &http)?;
     nginx.ready_when(|| testbed.check_listening(plain_port))
 }
 

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use cluster::Sandbox;
 use serde_json::Value;
 
 use super::SECONDS_PER_DAY;
 use crate::output_of;
 use crate::row::Measurement;
-use crate::sandbox::Sandbox;
+use crate::sandbox::node_name;
 use crate::traffic::inside;
 
 const RULES: &str = "table inet bench_meter {
@@ -28,7 +29,7 @@ pub(super) struct TrafficMeter {
 
 impl TrafficMeter {
     pub(super) fn start(sandbox: &Sandbox, node: usize) -> Result<Self> {
-        let namespace = sandbox.namespace(node);
+        let namespace = sandbox.namespace_path(&node_name(node));
         output_of(inside(&namespace).args(["nft", RULES]))?;
 
         Ok(Self { namespace, started: Instant::now() })

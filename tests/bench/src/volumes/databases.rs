@@ -6,13 +6,15 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use cluster::eventually;
 use testkit::databases::{PGBENCH_BALANCED, postgres_root};
 
 use super::{Setup, locate, volume};
 use crate::lab::Lab;
-use crate::node::{QUORUM_LIMIT, eventually};
+use crate::node::QUORUM_LIMIT;
 use crate::output_of;
 use crate::row::Measurement;
+use crate::sandbox::SandboxExt;
 
 const BACKUPS: usize = 200;
 
@@ -27,12 +29,12 @@ const LOAD: &str = "initdb --data-checksums --locale=C --wal-segsize=1 --no-sync
 pub(crate) fn run(lab: &mut Lab) -> Result<Measurement> {
     Setup::with(lab, LOAD, "64Mi", |setup| {
         let (dir, term) = (locate(&setup.sandbox)?.1, setup.term()?);
-        eventually(QUORUM_LIMIT, || {
+        eventually("the load starts", QUORUM_LIMIT, || {
             ensure!(fs::metadata(dir.join("db"))?.len() > 2 << 20, "the load has not started");
             Ok(())
         })?;
         let (key, mut pauses, mut transactions, mut failures) =
-            (setup.sandbox.on(1, &["backup", "key"])?, Vec::new(), 0, Vec::new());
+            (setup.sandbox.run_mesh("node-1", "backup key")?, Vec::new(), 0, Vec::new());
         for _ in 0..BACKUPS {
             let result = setup.back_up().and_then(|_| {
                 let (volume, into) = (

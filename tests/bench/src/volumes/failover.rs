@@ -16,6 +16,7 @@ use self::database::unix_time;
 use super::{locate, seconds};
 use crate::lab::Lab;
 use crate::row::Measurement;
+use crate::sandbox::SandboxExt;
 
 /// How far into a refresh cycle the power is cut. The loss is largest just before a refresh completes.
 const CUT_PHASE: f64 = 0.75;
@@ -48,10 +49,10 @@ pub(crate) fn drain(lab: &mut Lab) -> Result<Measurement> {
     let (owner, _) = locate(&database.sandbox)?;
     let node = format!("node-{owner}");
     let started = database.next_write()?;
-    let evicted = seconds(|| database.sandbox.kubectl(&["drain", &node, "--ignore-daemonsets", "--timeout=10m"]))?;
+    let evicted = seconds(|| database.sandbox.run_kubectl(&["drain", &node, "--ignore-daemonsets", "--timeout=10m"]))?;
     let total = database.next_write()? - started;
 
-    database.sandbox.kubectl(&["uncordon", &node])?;
+    database.sandbox.run_kubectl(&["uncordon", &node])?;
     ensure!(locate(&database.sandbox)?.0 != owner, "the volume is still on {node}");
 
     let value = longest_gap(&database.writes_since(started)?);
@@ -75,7 +76,7 @@ pub(crate) fn power_cut(lab: &mut Lab) -> Result<Measurement> {
     // The node's disk is never read again, so its unsynced writes need not be discarded.
     let cut = uptime()?;
     let cut_unix = unix_time()?;
-    database.sandbox.dev(&["kill", &format!("node-{owner}")])?;
+    database.sandbox.dev(&format!("kill node-{owner}"))?;
 
     let serves = database.next_write()? - cut;
     let value = database.query(START_TIME)?.parse::<f64>()? - cut_unix;

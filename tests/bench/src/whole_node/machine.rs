@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use cluster::{BUSYBOX, eventually};
 use serde_json::json;
 use testkit::image::Image;
 use testkit::system;
 
 use crate::lab::Programs;
-use crate::node::{QUORUM_LIMIT, eventually};
+use crate::node::QUORUM_LIMIT;
 use crate::output_of;
-use crate::sandbox::{IMAGE, kubectl_program};
+use crate::sandbox;
 use crate::workspace_root;
 
 /// The directory with the script and its configuration files.
@@ -71,7 +72,7 @@ impl Machine {
         let dir = programs.dir.join(side);
         write_files(&dir)?;
         let mesh = programs.mesh.canonicalize()?;
-        let kubectl = kubectl_program(&programs.dir)?;
+        let kubectl = sandbox::provide_kubectl()?;
 
         let mut command = Command::new("setsid");
         command.args(["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--mount-proc", "--kill-child", "sh"]);
@@ -96,7 +97,7 @@ impl Machine {
     fn prepare(&mut self, mesh: &Path, dir: &Path) -> Result<()> {
         let stdout = self.process.stdout.take().context("stdout is not piped")?;
         BufReader::new(stdout).lines().next().context("node.sh failed")??;
-        eventually(QUORUM_LIMIT, || self.kubectl("wait node/compare --for=create --timeout=60s"))?;
+        eventually("the Node exists", QUORUM_LIMIT, || self.kubectl("wait node/compare --for=create --timeout=60s"))?;
         self.kubectl("wait node/compare --for=condition=Ready --timeout=120s")?;
 
         for archive in ["busybox.tar", "pause.tar"] {
@@ -108,7 +109,7 @@ impl Machine {
             output_of(import.arg(dir.join(archive)))?;
         }
 
-        eventually(QUORUM_LIMIT, || {
+        eventually("the Node is schedulable", QUORUM_LIMIT, || {
             let taints = self.kubectl("get node/compare -o=jsonpath={.spec.taints[*].key}")?;
             ensure!(taints.is_empty(), "the node has the taints {taints}");
             Ok(())
@@ -150,7 +151,7 @@ fn write_files(dir: &Path) -> Result<()> {
     // The comparison shortens the kubelet's periods, which would inflate its idle CPU time.
     fs::write(dir.join("kubelet/kubelet.yaml"), include_str!("kubelet.yaml"))?;
 
-    Image::busybox(IMAGE)?.write(&dir.join("busybox.tar"))?;
+    Image::busybox(BUSYBOX)?.write(&dir.join("busybox.tar"))?;
     Ok(Image::busybox(PAUSE)?.set("Cmd", json!(["sleep", "86400"])).write(&dir.join("pause.tar"))?)
 }
 

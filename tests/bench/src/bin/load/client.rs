@@ -1,19 +1,18 @@
 //! An HTTP/2 connection to an API server, authenticated by an administrator's kubeconfig.
+//!
+//! The harness's [`cluster::Connection`] blocks and speaks HTTP/1.1, so it would need a thread and a connection for each
+//! of 10,000 watchers.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use base64::Engine;
 use bytes::Bytes;
+use cluster::Access;
 use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::Value;
 use tokio::net::TcpStream;
 
@@ -29,32 +28,6 @@ pub(crate) const JSON: &str = "application/json";
 /// The Accept header that client-go sends.
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf,application/json";
 
-/// The TLS configuration from a kubeconfig.
-pub(crate) struct Identity(Arc<ClientConfig>);
-
-impl Identity {
-    /// Reads a kubeconfig written by `mesh kubeconfig`.
-    ///
-    /// # Errors
-    /// Fails if the CA, certificate or key is missing.
-    pub(crate) fn read(path: &Path) -> Result<Self> {
-        let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
-        let part = |name: &str| {
-            let value = text.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'));
-            let value = value.with_context(|| format!("{} has no {name}", path.display()))?;
-            anyhow::Ok(base64::engine::general_purpose::STANDARD.decode(value.trim())?)
-        };
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(&part("certificate-authority-data")?)?)?;
-        let certificate = CertificateDer::from_pem_slice(&part("client-certificate-data")?)?;
-        let key = PrivateKeyDer::from_pem_slice(&part("client-key-data")?)?;
-        let builder = ClientConfig::builder().with_root_certificates(roots);
-        let mut config = builder.with_client_auth_cert(vec![certificate], key)?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Self(Arc::new(config)))
-    }
-}
-
 /// One connection; clones share it.
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -63,22 +36,25 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects to `https://HOST:PORT`.
+    /// Connects to the kubeconfig's server.
     ///
     /// # Errors
     /// Fails if the server is unreachable or its certificate is not trusted.
-    pub(crate) async fn connect(server: &str, identity: &Identity) -> Result<Self> {
-        let authority = server.strip_prefix("https://").context("the server is not an https:// URL")?;
-        let host = authority.rsplit_once(':').context("the server URL has no port")?.0;
-        let tcp = TcpStream::connect(authority).await.with_context(|| format!("cannot connect to {authority}"))?;
+    pub(crate) async fn connect(access: &Access) -> Result<Self> {
+        let server = access.server;
+        let tcp = TcpStream::connect(server).await.with_context(|| format!("cannot connect to {server}"))?;
         tcp.set_nodelay(true)?;
-        let name = ServerName::try_from(host.to_owned())?;
-        let tls = tokio_rustls::TlsConnector::from(identity.0.clone()).connect(name, tcp).await?;
+
+        let mut config = access.tls_config().clone();
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let tls = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(server.ip().into(), tcp).await?;
+
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.initial_stream_window_size(WINDOW).initial_connection_window_size(WINDOW);
         let (sender, connection) = builder.handshake(TokioIo::new(tls)).await?;
         tokio::spawn(connection);
-        Ok(Self { sender, authority: authority.into() })
+
+        Ok(Self { sender, authority: server.to_string().into() })
     }
 
     /// Sends a request. `media` is the body's media type, or the accepted type for a GET.

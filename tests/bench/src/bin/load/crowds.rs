@@ -80,7 +80,7 @@ async fn create(target: &Target, count: u64) -> Result<()> {
 async fn open_requests(target: &Target, query: &str) -> Result<Vec<Incoming>> {
     let (path, mut bodies) = (format!("{COLLECTION}?{query}"), Vec::new());
     for _ in 0..CONNECTIONS {
-        let client = Client::connect(&target.server, &target.identity).await?;
+        let client = Client::connect(&target.access).await?;
         for _ in 0..target.count / CONNECTIONS {
             bodies.push(client.send(Method::GET, &path, JSON, Bytes::new()).await?.into_body());
         }

@@ -1,6 +1,6 @@
 //! The load generator for `cargo xtask bench`. It uses a minimal API client, so that its own cost is small and known.
 //!
-//! `load WHAT COUNT SERVER KUBECONFIG PIDS SECONDS` prints a [`Sample`] as JSON, including the CPU time per operation
+//! `load WHAT COUNT KUBECONFIG PIDS SECONDS` prints a [`Sample`] as JSON, including the CPU time per operation
 //! of the processes in PIDS (such as `1,2`). COUNT is the number of clients or operations. Clients run in a closed loop
 //! over HTTP/2: each sends its next request when it has the response. A configurable request rate is not supported.
 
@@ -16,20 +16,19 @@ mod requests;
 mod schedule;
 mod watchers;
 
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use bench::Sample;
-use client::{Client, Identity, JSON, PROTOBUF};
+use client::{Client, JSON, PROTOBUF};
+use cluster::Access;
 
 /// Overall timeout for a load.
 const TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The server to load, and the load's parameters.
 struct Target {
-    server: String,
-    identity: Identity,
+    access: Access,
     client: Client,
     pids: Vec<u32>,
     count: u64,
@@ -38,21 +37,20 @@ struct Target {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    // This is the only crypto provider in the binary.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [what, count, server, kubeconfig, pids, seconds] = &arguments[..] else {
-        bail!("usage: load WHAT COUNT SERVER KUBECONFIG PIDS SECONDS");
+    let [what, count, kubeconfig, pids, seconds] = &arguments[..] else {
+        bail!("usage: load WHAT COUNT KUBECONFIG PIDS SECONDS");
     };
-    let identity = Identity::read(Path::new(kubeconfig))?;
+
+    let access = Access::new(&std::fs::read_to_string(kubeconfig).with_context(|| kubeconfig.clone())?)?;
     let target = Target {
-        client: Client::connect(server, &identity).await?,
-        server: server.clone(),
-        identity,
+        client: Client::connect(&access).await?,
+        access,
         pids: pids.split(',').map(str::parse).collect::<Result<_, _>>()?,
         count: count.parse()?,
         limit: Duration::from_secs(seconds.parse()?),
     };
+
     let sample = tokio::time::timeout(TIMEOUT, run(what, &target)).await??;
     println!("{}", serde_json::to_string(&sample)?);
     Ok(())

@@ -35,7 +35,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     for number in 0..NODES {
         node(client, number).await?;
     }
-    let connection = Client::connect(&target.server, &target.identity).await?;
+    let connection = Client::connect(&target.access).await?;
     let mut events = Events::of(&connection, PODS).await?;
     let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);
     let creators = create(client, target.count);

@@ -34,7 +34,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     let mut watchers = JoinSet::new();
     let collection = format!("/api/v1/namespaces/{NAMESPACE}/configmaps");
     for _ in 0..CONNECTIONS {
-        let connection = Client::connect(&target.server, &target.identity).await?;
+        let connection = Client::connect(&target.access).await?;
         for _ in 0..target.count / CONNECTIONS {
             watchers.spawn(report_events(Events::of(&connection, &collection).await?, sender.clone()));
         }

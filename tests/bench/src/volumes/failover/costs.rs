@@ -12,6 +12,7 @@ use testkit::ledger::{longest_gap, uptime};
 use super::database::{Database, LIMIT, POLL_INTERVAL, poll, unix_time};
 use crate::lab::Lab;
 use crate::row::Measurement;
+use crate::sandbox::{SandboxExt, node_name};
 use crate::volumes::{locate, seconds};
 use crate::{join, output_of, process};
 
@@ -46,8 +47,8 @@ pub(crate) fn load(lab: &mut Lab) -> Result<Measurement> {
 
     let (owner, _) = locate(&database.sandbox)?;
     let holder = if owner == 2 { 3 } else { 2 };
-    let owner_growth = watch_memory(database.sandbox.pid(owner, "mesh")?)?;
-    let holder_growth = watch_memory(database.sandbox.pid(holder, "mesh")?)?;
+    let owner_growth = watch_memory(database.sandbox.pid(&node_name(owner), "mesh")?)?;
+    let holder_growth = watch_memory(database.sandbox.pid(&node_name(holder), "mesh")?)?;
 
     let first_copy = seconds(|| database.protect())?;
     let replicated = observe(database, || oldest_replica(database))?;
@@ -68,7 +69,7 @@ pub(crate) fn idle(lab: &mut Lab) -> Result<Measurement> {
     database.protect()?;
 
     // Autovacuum would keep writing for minutes.
-    database.sandbox.kubectl(&["delete", "pod", "client"])?;
+    database.sandbox.run_kubectl(&["delete", "pod", "client"])?;
     set_autovacuum(database, "off")?;
     database.query("CHECKPOINT")?;
 
@@ -92,7 +93,7 @@ fn measure_idle(database: &Database) -> Result<Measurement> {
         Ok(changed)
     })?;
 
-    let pid = database.sandbox.pid(owner, "mesh")?;
+    let pid = database.sandbox.pid(&node_name(owner), "mesh")?;
     let read_before = process::counter(pid, "io", "rchar:")?;
     // awaited: the end of the measurement
     let ((), pauses) = with_pauses(database, || sleep(WINDOW))?;
@@ -175,7 +176,7 @@ fn observe<T: Send>(database: &Database, run: impl FnOnce() -> Result<T> + Send)
 /// Runs a function, and returns the pod's pauses during it. The volume's status would omit pauses that failed.
 fn with_pauses<T: Send>(database: &Database, run: impl FnOnce() -> T + Send) -> Result<(T, Vec<Duration>)> {
     let (owner, _) = locate(&database.sandbox)?;
-    let marker = database.sandbox.state_dir(owner).join("frozen.json");
+    let marker = database.sandbox.state_dir(&node_name(owner)).join("frozen.json");
 
     scope(|scope| {
         let running = scope.spawn(run);

@@ -1,17 +1,16 @@
 //! PostgreSQL and its clients on three nodes. The clients run on node-1, and the volume and its replica on the others.
 
 use std::process::Command;
-use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use cluster::{Sandbox, poll_every};
 use testkit::databases::PGBENCH_BALANCED;
 use testkit::ledger::{self, Ledger, SELECT_IDS, TIMEOUTS, Write, uptime};
 
 use crate::lab::Lab;
-use crate::node::eventually;
 use crate::output_of;
-use crate::sandbox::TemporarySandbox;
+use crate::sandbox::{self, SandboxExt};
 use crate::volumes::{IMAGE, import_databases, volume};
 
 const OBJECTS: &str = include_str!("postgres.yaml");
@@ -30,7 +29,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A loaded database, whose cluster is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Database {
-    pub(super) sandbox: TemporarySandbox,
+    pub(super) sandbox: Sandbox,
     ledger: Ledger,
     delay_seconds: u32,
 }
@@ -38,9 +37,9 @@ pub(crate) struct Database {
 impl Database {
     /// Loads the data and starts the clients. The volume has no replica yet.
     pub(super) fn start(lab: &Lab) -> Result<Self> {
-        let sandbox = TemporarySandbox::up(&lab.programs, "bench-failover", &["--nodes", "3"])?;
+        let sandbox = sandbox::start("bench-failover", "--nodes 3")?;
         import_databases(&sandbox)?;
-        sandbox.kubectl(&["cordon", "node-1"])?;
+        sandbox.run_kubectl(&["cordon", "node-1"])?;
         sandbox.apply(OBJECTS)?;
 
         let ledger = Ledger::create(&lab.programs.dir.join("ledger"))?;
@@ -48,7 +47,7 @@ impl Database {
         poll(|| database.query("SELECT 1"))?;
 
         let scale = format!("--scale={}", (lab.failover.volume_gib * SCALE_PER_GIB).ceil());
-        database.sandbox.kubectl(&["exec", "postgres-0", "--", "pgbench", "--initialize", "--quiet", &scale])?;
+        database.sandbox.run_kubectl(&["exec", "postgres-0", "--", "pgbench", "--initialize", "--quiet", &scale])?;
         database.query("CHECKPOINT")?;
         output_of(&mut Command::new("sync"))?;
 
@@ -57,7 +56,7 @@ impl Database {
     }
 
     pub(super) fn query(&self, sql: &str) -> Result<String> {
-        Ok(self.sandbox.kubectl(&["exec", "postgres-0", "--", "psql", "-Atc", sql])?.trim().to_owned())
+        Ok(self.sandbox.run_kubectl(&["exec", "postgres-0", "--", "psql", "-Atc", sql])?.trim().to_owned())
     }
 
     /// Starts pgbench without a rate limit, and the ledger's client. Both connect through the Service.
@@ -94,7 +93,7 @@ impl Database {
     /// Turns failover on if it is off, and waits until the volume has it.
     pub(super) fn protect(&self) -> Result<()> {
         let delay = format!("local.mesh.dev/failover-after={}s", self.delay_seconds);
-        self.sandbox.kubectl(&["annotate", "--overwrite", "storageclass", "bench", &delay])?;
+        self.sandbox.run_kubectl(&["annotate", "--overwrite", "storageclass", "bench", &delay])?;
         self.wait_for_replica(0.0)
     }
 
@@ -114,9 +113,8 @@ impl Database {
     }
 }
 
-pub(super) fn poll<T>(mut check: impl FnMut() -> Result<T>) -> Result<T> {
-    // awaited: the next check
-    eventually(LIMIT, || check().inspect_err(|_| sleep(POLL_INTERVAL)))
+pub(super) fn poll<T>(check: impl FnMut() -> Result<T>) -> Result<T> {
+    poll_every(POLL_INTERVAL, "the database", LIMIT, check)
 }
 
 pub(super) fn unix_time() -> Result<f64> {

@@ -24,7 +24,7 @@ pub(crate) async fn backlog(target: &Target) -> Result<Sample> {
         post(&target.client, "/api/v1/nodes", &objects::node(number)).await?;
     }
     // Its own connection keeps this busy watch from delaying the others.
-    let watcher = Client::connect(&target.server, &target.identity).await?;
+    let watcher = Client::connect(&target.access).await?;
     taint(&target.client, nodes, "NoSchedule").await?;
     let pods = Events::of(&watcher, PODS).await?;
     let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);

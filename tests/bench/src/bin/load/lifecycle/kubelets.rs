@@ -39,7 +39,7 @@ struct Pod {
 impl Kubelets {
     /// Lists the existing pods, which must be at rest. A watch cannot send them if upstream runs on an older etcd.
     pub(super) async fn start(target: &Target, block: u32) -> Result<Self> {
-        let client = Client::connect(&target.server, &target.identity).await?;
+        let client = Client::connect(&target.access).await?;
         let events = Events::of(&client, PODS).await?;
         let mut list = client.json(Method::GET, PODS, Bytes::new()).await?;
         let mut this = Self { client, events, addresses: (block, 0), pods: HashMap::new(), writes: JoinSet::new() };
