@@ -41,11 +41,13 @@ pub fn build(root: &Path, profile: &str, what: &[&str]) -> Result<BTreeMap<Strin
 /// See [`build`].
 pub fn build_for(root: &Path, profile: &str, target: Option<&str>, what: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
     let Some(target) = target else { return build(root, profile, what) };
+
     let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
     let mut command = cargo(&["build", "--profile", profile, "--target", target]);
     if std::env::var_os(&linker).is_none() {
         command.env(linker, format!("{}-linux-gnu-gcc", processor(target)));
     }
+
     run(command.args(what).current_dir(root))
 }
 
@@ -83,6 +85,7 @@ pub fn run(command: &mut Command) -> Result<BTreeMap<String, PathBuf>> {
     command.args(["--locked", "--message-format", "json-render-diagnostics"]);
     let mut child = command.stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
     let output = child.stdout.take().context("cargo has no output")?;
+
     let mut built = BTreeMap::new();
     for line in BufReader::new(output).lines() {
         let Ok(message) = serde_json::from_str::<Message>(&line?) else { continue };
@@ -96,6 +99,7 @@ pub fn run(command: &mut Command) -> Result<BTreeMap<String, PathBuf>> {
             built.insert(target.name, executable);
         }
     }
+
     let status = child.wait()?;
     ensure!(status.success(), "cargo build failed ({status})");
     Ok(built)

@@ -108,12 +108,15 @@ impl Image {
     pub fn busybox(reference: &str) -> io::Result<Self> {
         let path = BUSYBOX.iter().find(|path| Path::new(path).is_file());
         let path = path.ok_or_else(|| io::Error::other("no busybox: install the package busybox-static"))?;
+
         let image = Self::new(reference).file("bin/busybox", &std::fs::read(path)?, 0o755)?;
         // Most Debian machines already have a dynamically linked busybox, for their initramfs.
         let image = image.libraries_of(Path::new(path))?;
+
         let image = image.file("etc/passwd", b"root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n", 0o644)?;
         let image = image.file("etc/group", b"root:x:0:\nnogroup:x:65534:\n", 0o644)?.dir("tmp", 0o1777)?;
         let image = PROGRAMS.iter().try_fold(image, |image, name| image.link(&format!("bin/{name}"), "busybox"))?;
+
         Ok(image.set("Env", json!(["PATH=/bin"])).set("Cmd", json!(["sh"])))
     }
 
@@ -153,6 +156,7 @@ impl Image {
         header.set_entry_type(tar::EntryType::Directory);
         header.set_mode(mode);
         header.set_size(0);
+
         self.layer.append_data(&mut header, path, io::empty())?;
         Ok(self)
     }
@@ -166,6 +170,7 @@ impl Image {
         header.set_entry_type(tar::EntryType::Symlink);
         header.set_mode(0o777);
         header.set_size(0);
+
         self.layer.append_link(&mut header, path, target)?;
         Ok(self)
     }
@@ -188,6 +193,7 @@ impl Image {
             "rootfs": { "type": "layers", "diff_ids": [digest(&layer)] },
         });
         let config = config.to_string().into_bytes();
+
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": "application/vnd.oci.image.manifest.v1+json",
@@ -195,15 +201,18 @@ impl Image {
             "layers": [descriptor("application/vnd.oci.image.layer.v1.tar", &layer)],
         });
         let manifest = manifest.to_string().into_bytes();
+
         let mut entry = descriptor("application/vnd.oci.image.manifest.v1+json", &manifest);
         entry["annotations"] = json!({ "io.containerd.image.name": self.reference });
         let index = json!({ "schemaVersion": 2, "manifests": [entry] }).to_string().into_bytes();
+
         let mut archive = tar::Builder::new(File::create(path)?);
         append(&mut archive, "oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#, 0o644)?;
         append(&mut archive, "index.json", &index, 0o644)?;
         for blob in [&layer, &config, &manifest] {
             append(&mut archive, &format!("blobs/{}", digest(blob).replace(':', "/")), blob, 0o644)?;
         }
+
         archive.into_inner()?.flush()
     }
 }
@@ -234,12 +243,14 @@ mod tests {
         let path = dir.path().join("image.tar");
         let image = Image::new("example.local/a:1").file("a", b"content", 0o755).expect("a file");
         image.set("Entrypoint", json!(["/a"])).write(&path).expect("written");
+
         let mut archive = tar::Archive::new(File::open(&path).expect("opened"));
         let names: Vec<_> = archive
             .entries()
             .expect("entries")
             .map(|entry| entry.expect("an entry").path().expect("a path").display().to_string())
             .collect();
+
         assert_eq!(names.len(), 5);
         assert_eq!(names[..2], ["oci-layout", "index.json"]);
     }

@@ -42,6 +42,7 @@ impl S3Server {
         let identity =
             json!({ "name": "test", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"] });
         fs::write(dir.join("s3.json"), json!({ "identities": [identity] }).to_string())?;
+
         let mut command = Command::new("weed");
         command.args([
             "server",
@@ -58,8 +59,10 @@ impl S3Server {
             "-s3.localSocket=s3.sock",
         ]);
         command.args([format!("-ip={address}"), format!("-ip.bind={address}")]).current_dir(dir);
+
         let log = File::create(dir.join("log"))?;
         let process = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
+
         let mut server = Self { dir: dir.to_owned(), address, process };
         server.wait_until_listening()?;
         server.create_bucket()?;
@@ -76,11 +79,10 @@ impl S3Server {
         let deadline = Instant::now() + START_TIMEOUT;
         while TcpStream::connect((self.address, PORT)).is_err() {
             if Instant::now() > deadline || self.process.try_wait()?.is_some() {
-                return Err(io::Error::other(format!(
-                    "SeaweedFS did not start: {}",
-                    fs::read_to_string(self.dir.join("log"))?
-                )));
+                let log = fs::read_to_string(self.dir.join("log"))?;
+                return Err(io::Error::other(format!("SeaweedFS did not start: {log}")));
             }
+
             // awaited: the server announces its port in no other way
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -90,8 +92,13 @@ impl S3Server {
     fn create_bucket(&self) -> io::Result<()> {
         let mut command = Command::new("weed");
         command.args(["shell".to_owned(), format!("-master={}:9333", self.address)]).current_dir(&self.dir);
+
         let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        shell.stdin.take().map(|mut input| writeln!(input, "s3.bucket.create -name {BUCKET}")).transpose()?;
+        if let Some(mut input) = shell.stdin.take() {
+            writeln!(input, "s3.bucket.create -name {BUCKET}")?;
+        }
+
+        // The shell exits because its input is closed.
         shell.wait().map(drop)
     }
 }

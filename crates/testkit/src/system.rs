@@ -2,6 +2,7 @@
 
 use std::env;
 use std::ffi::OsStr;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -25,6 +26,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
 pub fn run(command: &mut Command) -> Result<()> {
     let parts = std::iter::once(command.get_program()).chain(command.get_args());
     let line = parts.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
+
     let status = command.status().with_context(|| format!("cannot run `{line}`"))?;
     ensure!(status.success(), "`{line}` failed ({status})");
     Ok(())
@@ -64,7 +66,6 @@ pub fn can_become_root() -> bool {
 /// Returns whether this process runs as root.
 pub fn is_root() -> bool {
     // `/proc/self` is owned by the process's user.
-    use std::os::unix::fs::MetadataExt;
     std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 

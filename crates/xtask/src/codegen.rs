@@ -12,7 +12,7 @@ mod proto;
 mod schema_table;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
@@ -64,6 +64,7 @@ fn write_if_changed(path: &Path, text: &str) -> Result<()> {
     if fs::read_to_string(path).is_ok_and(|existing| existing == text) {
         return Ok(());
     }
+
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -72,25 +73,28 @@ fn first_difference(existing: &str, expected: &str) -> Option<String> {
     if existing == expected {
         return None;
     }
-    let same = existing.lines().zip(expected.lines()).take_while(|(left, right)| left == right).count();
-    let shown = |text: &str| text.lines().nth(same).unwrap_or("end of file").trim().to_owned();
-    Some(format!("line {}: `{}` should be `{}`", same + 1, shown(existing), shown(expected)))
+
+    let equal_lines = existing.lines().zip(expected.lines()).take_while(|(left, right)| left == right).count();
+    let shown = |text: &str| text.lines().nth(equal_lines).unwrap_or("end of file").trim().to_owned();
+    Some(format!("line {}: `{}` should be `{}`", equal_lines + 1, shown(existing), shown(expected)))
 }
 
 /// Returns the `.rs` files under `directory`, sorted.
-fn rust_files(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
+fn rust_files(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut pending = vec![directory.to_owned()];
+
     while let Some(next) = pending.pop() {
         for entry in fs::read_dir(&next).with_context(|| format!("cannot read {}", next.display()))? {
             let path = entry?.path();
-            match path.is_dir() {
-                true => pending.push(path),
-                false if path.extension().is_some_and(|end| end == "rs") => found.push(path),
-                false => {}
+            if path.is_dir() {
+                pending.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                found.push(path);
             }
         }
     }
+
     found.sort();
     Ok(found)
 }

@@ -49,26 +49,31 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<()> {
     packages::install(packages::PACKAGES)?;
     packages::install(PACKAGES)?;
+
     let workspace = Workspace::load(Features::Default)?;
     let work_dir = workspace.root.join("target/fuzz");
     let program = build(&workspace.root, &work_dir)?;
+
     let listed = Command::new(&program).env("FUZZ_LIST", "1").output().context("cannot list the fuzz targets")?;
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
+
     let known: Vec<&str> = listed.lines().collect();
-    let named: Vec<&str> = options.targets.iter().map(String::as_str).collect();
-    if let Some(unknown) = named.iter().find(|name| !known.contains(name)) {
+    let selected: Vec<&str> = options.targets.iter().map(String::as_str).collect();
+    if let Some(unknown) = selected.iter().find(|name| !known.contains(name)) {
         bail!("unknown target {unknown:?}; the targets are: {}", known.join(", "));
     }
-    let mut broken = Vec::new();
-    for name in if named.is_empty() { &known } else { &named } {
+
+    let mut failed = Vec::new();
+    for name in if selected.is_empty() { &known } else { &selected } {
         if !fuzz_target(&program, &work_dir, name, options.seconds)? {
-            broken.push(*name);
+            failed.push(*name);
         }
     }
+
     ensure!(
-        broken.is_empty(),
+        failed.is_empty(),
         "failed targets: {}; the inputs are in {}",
-        broken.join(", "),
+        failed.join(", "),
         work_dir.join("broken").display()
     );
     Ok(())
@@ -76,26 +81,31 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 /// Builds the fuzzer. An explicit target keeps the instrumentation out of build scripts.
 fn build(root: &Path, work_dir: &Path) -> Result<PathBuf> {
-    let own = root.join("tests/fuzz/fuzz");
+    let package = root.join("tests/fuzz/fuzz");
     // Use the same dependency versions as the workspace.
-    fs::copy(root.join("Cargo.lock"), own.join("Cargo.lock")).context("cannot copy Cargo.lock")?;
+    fs::copy(root.join("Cargo.lock"), package.join("Cargo.lock")).context("cannot copy Cargo.lock")?;
+
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut command = cargo(&["build", "--release", "--target", &target, "--target-dir"]);
-    system::run(command.arg(work_dir).env("RUSTFLAGS", FLAGS).current_dir(&own))?;
+    system::run(command.arg(work_dir).env("RUSTFLAGS", FLAGS).current_dir(&package))?;
+
     Ok(work_dir.join(target).join("release/guided"))
 }
 
 /// Fuzzes one target. Returns whether no input caused a failure.
 fn fuzz_target(program: &Path, work_dir: &Path, name: &str, seconds: u32) -> Result<bool> {
     let dir = |kind: &str| work_dir.join(kind).join(name.replace(' ', "-"));
-    let (corpus, broken) = (dir("corpus"), dir("broken"));
+    let corpus = dir("corpus");
+    let broken = dir("broken");
     fs::create_dir_all(&corpus)?;
     fs::create_dir_all(&broken)?;
+
     println!("== {name}, {seconds} s");
     let mut command = Command::new(program);
     command.env("FUZZ_TARGET", name).env("FUZZ_CORPUS", &corpus).arg(&corpus);
     command.arg(format!("-artifact_prefix={}/", broken.display())).arg(format!("-max_total_time={seconds}"));
     command.arg(format!("-rss_limit_mb={MEMORY_MAX}")).arg(format!("-timeout={INPUT_TIMEOUT}"));
     command.args([format!("-max_len={INPUT_MAX}"), "-print_final_stats=1".to_owned(), "-verbosity=0".to_owned()]);
+
     Ok(command.status().context("cannot run the fuzzer")?.success())
 }

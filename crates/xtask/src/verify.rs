@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 use testkit::build::cargo;
 use testkit::system::{find, run};
 
@@ -100,11 +100,11 @@ const CHECKED: &str = "// @ts-check";
 /// Fails if any check fails.
 pub(crate) fn verify(include_slow: bool) -> Result<()> {
     if include_slow {
-        return all(&[CHECKS, SLOW_CHECKS].concat());
+        return run_steps(&[CHECKS, SLOW_CHECKS].concat());
     }
 
     println!("left out: rustdoc's checks; `cargo xtask verify --all` runs them");
-    all(CHECKS)
+    run_steps(CHECKS)
 }
 
 /// Applies the automatic fixes.
@@ -112,16 +112,17 @@ pub(crate) fn verify(include_slow: bool) -> Result<()> {
 /// # Errors
 /// Fails if a tool fails.
 pub(crate) fn fix() -> Result<()> {
-    all(FIXES)
+    run_steps(FIXES)
 }
 
-fn all(steps: &[Step]) -> Result<()> {
+fn run_steps(steps: &[Step]) -> Result<()> {
     let mut failed = Vec::new();
     for step in steps {
         println!("{} ...", step.name);
         let start = Instant::now();
         let outcome = (step.run)();
         let seconds = start.elapsed().as_secs_f32();
+
         match outcome {
             Ok(()) => println!("{} ok, {seconds:.1} s", step.name),
             Err(error) => {
@@ -130,16 +131,16 @@ fn all(steps: &[Step]) -> Result<()> {
             }
         }
     }
-    match failed.is_empty() {
-        true => Ok(()),
-        false => bail!("failed: {} (`cargo xtask fix` fixes format and codegen)", failed.join(", ")),
-    }
+
+    ensure!(failed.is_empty(), "failed: {} (`cargo xtask fix` fixes format and codegen)", failed.join(", "));
+    Ok(())
 }
 
 fn shellcheck() -> Result<()> {
     if find("shellcheck").is_none() {
         return prerequisites::skip("the shell check needs shellcheck");
     }
+
     run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load(Features::Default)?.root))
 }
 
@@ -168,6 +169,7 @@ fn javascript() -> Result<()> {
     if find("biome").is_none() || find("tsc").is_none() {
         return prerequisites::skip("the JavaScript check needs biome and tsc");
     }
+
     let mut modules = Vec::new();
     for entry in std::fs::read_dir(Workspace::load(Features::Default)?.root.join(DASHBOARD))? {
         let path = entry?.path();
@@ -175,6 +177,7 @@ fn javascript() -> Result<()> {
             modules.push(path);
         }
     }
+
     run(Command::new("biome").args(["lint", "--error-on-warnings"]).args(&modules))?;
     run(Command::new("tsc").args(["--allowJs", "--noEmit", "--target", "es2024", "--module", "es2022"]).args(&modules))
 }
@@ -183,6 +186,7 @@ fn javascript() -> Result<()> {
 /// features. Selecting an example enables the features of dev-dependencies.
 fn docs() -> Result<()> {
     let driver = std::env::var_os("CARGO").map(|cargo| PathBuf::from(cargo).with_file_name("clippy-driver"));
+
     // Separately, because a library and a binary can have the same name.
     for targets in ["--lib", "--bins"] {
         let mut doc = cargo(&["doc", "--workspace", targets, "--example", "swarm", "--no-deps", "--locked", "--quiet"]);
@@ -202,13 +206,16 @@ pub(crate) fn deny() -> Result<()> {
     if find("cargo-deny").is_none() {
         return prerequisites::skip("the licence check needs cargo-deny (`cargo install --locked cargo-deny`)");
     }
+
     // Run offline, because the advisory database is on GitHub, which not every builder can reach. A cached copy is
     // valid for 90 days.
     run(&mut cargo(&["deny", "--offline", "--workspace", "check", "bans", "licenses", "sources"]))?;
+
     if !has_advisories() {
         println!("advisories skipped: the advisory database is not cached (`cargo deny fetch db`)");
         return Ok(());
     }
+
     run(&mut cargo(&["deny", "--offline", "--workspace", "check", "advisories"]))
 }
 
@@ -216,6 +223,7 @@ pub(crate) fn deny() -> Result<()> {
 fn has_advisories() -> bool {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));
+
     let copies = home.and_then(|home| std::fs::read_dir(home.join("advisory-dbs")).ok());
     copies.into_iter().flatten().flatten().any(|entry| entry.path().is_dir())
 }

@@ -215,6 +215,7 @@ fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
         let is_known = names.iter().any(|name| name.contains(filter));
         ensure!(is_known, "no scenario matches {filter:?}; the scenarios are {}", names.join(", "));
     }
+
     let matches = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
     Ok(names.into_iter().filter(|name| matches(name) || (must_upgrade && *name == "upgrade")).collect())
 }
@@ -235,7 +236,9 @@ fn build_package(root: &Path, binary: Option<&Path>, output: &Path) -> Result<Pa
     if output.exists() {
         fs::remove_dir_all(output)?;
     }
+
     system::run(package::packager(root, binary, None)?.args(["--deb-only", "--output"]).arg(output))?;
+
     let mut files = fs::read_dir(output)?.flatten().map(|entry| entry.path());
     files.find(|path| path.extension().is_some_and(|extension| extension == "deb")).context("no package was built")
 }

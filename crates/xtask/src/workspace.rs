@@ -104,8 +104,10 @@ impl Workspace {
         if features == Features::All {
             command.arg("--all-features");
         }
+
         let output = command.stderr(std::process::Stdio::inherit()).output().context("cannot run cargo metadata")?;
         ensure!(output.status.success(), "cargo metadata failed ({})", output.status);
+
         Self::from_metadata(&output.stdout)
     }
 

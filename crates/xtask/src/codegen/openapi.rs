@@ -55,14 +55,17 @@ pub(crate) enum Shape {
 /// Fails if a file does not have the form that k8s-openapi's generator writes.
 pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Schema>> {
     let mut schemas = BTreeMap::new();
+
     for file in rust_files(root)? {
         let source = fs::read_to_string(&file)?;
         if file.ends_with("list.rs") || !source.contains("json_schema!(") {
             continue;
         }
+
         let schema = schema(&module_of(root, &file), &source).with_context(|| format!("in {}", file.display()))?;
         schemas.insert(schema.type_path.clone(), schema);
     }
+
     Ok(schemas)
 }
 
@@ -70,6 +73,7 @@ fn schema(module: &str, source: &str) -> Result<Schema> {
     let rust_name = between(source, "JsonSchema for ", " {").context("no JsonSchema implementation")?;
     let literal = between(source, "json_schema!(", "\n        })").context("no schema literal")?;
     let json: Value = serde_json::from_str(&json(&format!("{literal}\n}}"))).context("schema literal is not JSON")?;
+
     let mut schema = Schema {
         name: between(source, "Cow<'static, str> {\n        \"", "\"").context("no schema name")?.to_owned(),
         type_path: format!("{module}::{}", normalize(rust_name)),
@@ -77,20 +81,25 @@ fn schema(module: &str, source: &str) -> Result<Schema> {
         fields: BTreeMap::new(),
         definition: json.clone(),
     };
+
     let required: Vec<&str> = json["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     for (name, property) in json["properties"].as_object().into_iter().flatten() {
         // k8s-openapi makes `metadata` required in every kind, but upstream does not.
-        let forced = schema.kind.is_some() && name == "metadata";
-        let required = required.contains(&name.as_str()) && !forced;
+        let is_forced = schema.kind.is_some() && name == "metadata";
+        let required = required.contains(&name.as_str()) && !is_forced;
         let shape = shape(property).with_context(|| format!("field {name}"))?;
         schema.fields.insert(name.clone(), Field { shape, required });
     }
+
     Ok(schema)
 }
 
 fn kind(source: &str) -> Option<String> {
     let constant = |name: &str| between(source, &format!("const {name}: &'static str = \""), "\"");
-    let (group, version, kind) = (constant("GROUP")?, constant("VERSION")?, constant("KIND")?);
+    let group = constant("GROUP")?;
+    let version = constant("VERSION")?;
+    let kind = constant("KIND")?;
+
     Some(format!("{group}/{version}/{kind}"))
 }
 
@@ -104,6 +113,7 @@ fn shape(property: &Value) -> Result<Shape> {
     if let Some(path) = property["$ref"].as_str() {
         return Ok(Shape::Ref(type_path(path)?));
     }
+
     let text = |key: &str| property[key].as_str().unwrap_or_default();
     Ok(match (text("type"), text("format")) {
         ("array", _) => Shape::List(Box::new(shape(&property["items"])?)),
@@ -125,12 +135,15 @@ fn shape(property: &Value) -> Result<Shape> {
 /// Turns the text of a `json_schema!` argument into JSON.
 fn json(literal: &str) -> String {
     let mut lines: Vec<String> = literal.lines().filter_map(json_line).collect();
+
+    // JSON allows no comma before a closing bracket.
     for index in 1..lines.len() {
         if lines[index].trim_start().starts_with(['}', ']']) {
             let before = lines[index - 1].trim_end_matches(',').to_owned();
             lines[index - 1] = before;
         }
     }
+
     lines.join("\n")
 }
 
@@ -155,6 +168,7 @@ fn json_line(line: &str) -> Option<String> {
             false => format!("{key}{{\"$ref\": \"{path}\"}},"),
         });
     }
+
     Some(trimmed.replace("({", "{").replace("})", "}"))
 }
 

@@ -65,17 +65,24 @@ impl Markers {
 /// Fails if a field has no number.
 pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Message>> {
     let mut messages = BTreeMap::new();
+
     for file in rust_files(root)? {
         let module = module_of(root, &file);
         let source = fs::read_to_string(&file)?;
         read_module(&module, &source, &mut messages).with_context(|| format!("in {}", file.display()))?;
     }
+
     Ok(messages)
 }
 
 fn read_module(module: &str, source: &str, messages: &mut BTreeMap<String, Message>) -> Result<()> {
-    let (mut markers, mut attribute, mut type_path) = (Markers::default(), "", String::new());
     let joined = join_wrapped(source);
+
+    // The markers and the attribute precede the item that they describe.
+    let mut markers = Markers::default();
+    let mut attribute = "";
+    let mut type_path = String::new();
+
     for line in joined.lines() {
         let trimmed = line.trim();
         if trimmed.starts_with("///") {
@@ -95,25 +102,30 @@ fn read_module(module: &str, source: &str, messages: &mut BTreeMap<String, Messa
             markers = Markers::default();
         }
     }
+
     Ok(())
 }
 
 /// Joins the lines that rustfmt wrapped: long types, type arguments and attributes.
 fn join_wrapped(source: &str) -> String {
     let mut joined = String::with_capacity(source.len());
-    let mut open = false;
+    let mut is_wrapped = false;
+
     for line in source.lines() {
-        let comment = line.trim_start().starts_with("//");
-        let (opens, closes) =
-            (line.ends_with([':', '<', '(']), line.trim_end_matches([',', ']']).ends_with(['>', ')']));
-        joined.push_str(if open { line.trim() } else { line });
-        open = !comment && (opens || (open && !closes));
-        joined.push_str(match (open, opens && line.ends_with(':')) {
-            (true, true) => " ",
-            (true, false) => "",
-            (false, _) => "\n",
-        });
+        joined.push_str(if is_wrapped { line.trim() } else { line });
+
+        let is_comment = line.trim_start().starts_with("//");
+        let opens = line.ends_with([':', '<', '(']);
+        let closes = line.trim_end_matches([',', ']']).ends_with(['>', ')']);
+        is_wrapped = !is_comment && (opens || (is_wrapped && !closes));
+
+        if !is_wrapped {
+            joined.push('\n');
+        } else if line.ends_with(':') {
+            joined.push(' ');
+        }
     }
+
     joined
 }
 
@@ -121,6 +133,7 @@ fn field(module: &str, attribute: &str, kind: &str, markers: Markers) -> Result<
     let number = between(attribute, "tag = \"", "\"").context("no field number")?.parse()?;
     let message = attribute.contains("message").then(|| message_path(module, kind));
     let single = attribute.starts_with("#[prost(message, optional");
+
     Ok(Field { number, markers, message, single })
 }
 
@@ -129,12 +142,14 @@ fn message_path(module: &str, kind: &str) -> String {
     let inner = kind.trim_end_matches(',').trim_end_matches('>').rsplit(['<', ' ', ',']).next().unwrap_or_default();
     let mut parts: Vec<&str> = module.split("::").collect();
     let (dir, name) = inner.rsplit_once("::").unwrap_or(("", inner));
+
     for part in dir.split("::").filter(|part| !part.is_empty()) {
         match part {
             "super" => drop(parts.pop()),
             part => parts.push(part),
         }
     }
+
     format!("{}::{}", parts.join("::"), normalize(name))
 }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::normalize;
 use super::openapi::{Field as JsonField, Schema, Shape};
@@ -82,9 +82,11 @@ const EMBEDDING_DEPTH: usize = 2;
 pub(crate) fn render(schemas: &BTreeMap<String, Schema>, messages: &BTreeMap<String, Message>) -> Result<String> {
     let mut chosen: Vec<&Schema> = reachable(schemas)?;
     chosen.sort_by(|left, right| left.name.cmp(&right.name));
+
     let mut table = HEADER.to_owned();
     for schema in chosen {
         let message = message(messages, &schema.type_path);
+
         table.push_str(&schema.name);
         if let Some(kind) = &schema.kind {
             write!(table, " kind={kind}")?;
@@ -93,27 +95,32 @@ pub(crate) fn render(schemas: &BTreeMap<String, Schema>, messages: &BTreeMap<Str
             table.push_str(" atomic");
         }
         table.push('\n');
+
         for (name, field) in &schema.fields {
             let join = Join { schemas, messages, schema, message };
             join.line(&mut table, name, field).with_context(|| format!("{}.{name}", schema.name))?;
         }
     }
+
     Ok(table)
 }
 
 /// Returns the root types and all types that they refer to.
 fn reachable(schemas: &BTreeMap<String, Schema>) -> Result<Vec<&Schema>> {
     let mut pending: Vec<&str> =
-        schemas.values().filter(|schema| is_root(schema)).map(|one| one.type_path.as_str()).collect();
+        schemas.values().filter(|schema| is_root(schema)).map(|schema| schema.type_path.as_str()).collect();
     let mut found = BTreeMap::new();
+
     while let Some(type_path) = pending.pop() {
         if scalar(type_path).is_some() || found.contains_key(type_path) {
             continue;
         }
+
         let schema = schemas.get(type_path).with_context(|| format!("no type at {type_path}"))?;
         found.insert(type_path, schema);
         pending.extend(schema.fields.values().filter_map(|field| target(&field.shape)));
     }
+
     Ok(found.into_values().collect())
 }
 
@@ -127,8 +134,8 @@ fn message<'a>(messages: &'a BTreeMap<String, Message>, type_path: &str) -> Opti
 
 fn is_root(schema: &Schema) -> bool {
     let version = schema.type_path.rsplit("::").nth(1).unwrap_or_default();
-    let stable = version.strip_prefix('v').is_some_and(|rest| rest.chars().all(|letter| letter.is_ascii_digit()));
-    (stable && schema.kind.is_some()) || schema.type_path.starts_with("apimachinery::")
+    let is_stable = version.strip_prefix('v').is_some_and(|rest| rest.chars().all(|letter| letter.is_ascii_digit()));
+    (is_stable && schema.kind.is_some()) || schema.type_path.starts_with("apimachinery::")
 }
 
 fn scalar(type_path: &str) -> Option<&'static str> {
@@ -164,34 +171,37 @@ impl Join<'_> {
             None => self.newer(name)?.map_or("?".to_owned(), |number| number.to_string()),
         };
         write!(table, " {name} {number} {}", self.shape(&field.shape)?)?;
+
         // k8s-openapi also marks as required a field that has a default and decodes to it when absent.
-        let optional = found.as_ref().is_some_and(|(_, proto)| {
+        let is_optional = found.as_ref().is_some_and(|(_, proto)| {
             proto.markers.get("optional").is_some() && proto.markers.get("default").is_some()
         });
-        if field.required && !optional {
+        if field.required && !is_optional {
             table.push_str(" required");
         }
+
         if let Some((_, proto)) = found {
             table.push_str(&markers(&proto.markers)?);
             if self.wrapped(&field.shape, proto) {
                 table.push_str(" wrapped");
             }
         }
+
         table.push('\n');
         Ok(())
     }
 
     /// Returns the number of a field that k8s-pb does not have yet.
     fn newer(&self, name: &str) -> Result<Option<u32>> {
-        let ty = short(&self.schema.name)?;
-        let row = NEWER_NUMBERS.iter().find(|(owner, field, _)| (*owner, *field) == (ty, name));
+        let type_name = short(&self.schema.name)?;
+        let row = NEWER_NUMBERS.iter().find(|(owner, field, _)| (*owner, *field) == (type_name, name));
         Ok(row.map(|(_, _, number)| *number))
     }
 
     /// Returns the protobuf field for a JSON field, with its path of field numbers from the outermost message.
     fn proto(&self, name: &str) -> Option<(Vec<u32>, &ProtoField)> {
-        let known: Vec<String> = self.schema.fields.keys().map(|name| normalize(name)).collect();
-        self.proto_in(self.message?, &normalize(name), &known, EMBEDDING_DEPTH)
+        let json_fields: Vec<String> = self.schema.fields.keys().map(|name| normalize(name)).collect();
+        self.proto_in(self.message?, &normalize(name), &json_fields, EMBEDDING_DEPTH)
     }
 
     /// Searches `message` and its embedded messages, which are singular message fields that are not JSON fields.
@@ -199,16 +209,18 @@ impl Join<'_> {
         &'a self,
         message: &'a Message,
         name: &str,
-        known: &[String],
+        json_fields: &[String],
         depth: usize,
     ) -> Option<(Vec<u32>, &'a ProtoField)> {
         if let Some(field) = message.fields.get(name) {
             return Some((vec![field.number], field));
         }
-        let embedded = message.fields.iter().filter(|(name, field)| depth > 0 && field.single && !known.contains(name));
+
+        let embedded =
+            message.fields.iter().filter(|(name, field)| depth > 0 && field.single && !json_fields.contains(name));
         embedded.map(|(_, outer)| outer).find_map(|outer| {
             let inner = self.messages.get(outer.message.as_deref()?)?;
-            let (mut path, field) = self.proto_in(inner, name, known, depth - 1)?;
+            let (mut path, field) = self.proto_in(inner, name, json_fields, depth - 1)?;
             path.insert(0, outer.number);
             Some((path, field))
         })
@@ -243,6 +255,7 @@ fn markers(markers: &Markers) -> Result<String> {
         (None, true) => {}
         (kind, _) => bail!("list type {kind:?} with keys {keys:?}"),
     }
+
     if let Some(strategy) = markers.get("patchStrategy") {
         write!(text, " patch={strategy}")?;
     }
@@ -255,6 +268,7 @@ fn markers(markers: &Markers) -> Result<String> {
     if let Some(default) = markers.get("default") {
         write!(text, " default={}", default_literal(default)?)?;
     }
+
     Ok(text)
 }
 
@@ -265,10 +279,10 @@ fn default_literal(marker: &str) -> Result<&str> {
         Some(name) => NAMED_DEFAULTS.iter().find(|(known, _)| *known == name).context("unknown constant as default")?.1,
         None => marker,
     };
+
     let value: serde_json::Value = serde_json::from_str(literal).context("default is not JSON")?;
     let compact = value.to_string();
-    match compact == literal && !literal.contains(' ') {
-        true => Ok(literal),
-        false => bail!("default `{literal}` does not fit the table"),
-    }
+    ensure!(compact == literal && !literal.contains(' '), "default `{literal}` does not fit the table");
+
+    Ok(literal)
 }

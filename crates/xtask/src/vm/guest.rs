@@ -48,13 +48,12 @@ impl Guest {
     pub(super) fn create(dir: &Path, kernel_arguments: &'static str) -> Result<Self> {
         let arguments = ["create", "-q", "-f", "qcow2", "-F", "raw", "-b", "base.raw", "disk.qcow2"];
         system::run(Command::new("qemu-img").args(arguments).current_dir(dir))?;
-        let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-        let (api_port, http_port) = {
-            let (api, http) = (bind()?, bind()?);
-            (api.local_addr()?.port(), http.local_addr()?.port())
-        };
+
+        let [api_port, http_port] = free_ports()?;
+
         let qemu = spawn(dir, kernel_arguments, api_port, http_port)?;
         let mut guest = Self { dir: dir.to_owned(), qemu, kernel_arguments, jobs: Cell::new(0), api_port, http_port };
+
         guest.await_agent()?;
         Ok(guest)
     }
@@ -67,10 +66,12 @@ impl Guest {
     /// Runs a Bash script as root, with `-eu`, and returns its trimmed output.
     pub(super) fn run(&self, script: &str) -> Result<String> {
         let job = self.submit(script)?;
+
         let read = |extension: &str| fs::read_to_string(job.with_extension(extension)).unwrap_or_default();
         let status = poll(FILE_POLL, script, || {
             Some(read("status")).filter(|status| status.ends_with('\n')).context("no exit")
         })?;
+
         let output = read("out").trim().to_owned();
         ensure!(status == "0\n", "`{script}` exited with {}: {output}", status.trim());
         Ok(output)
@@ -108,7 +109,12 @@ impl Guest {
             ensure!(exit.is_some() || up.exists(), "see {}", self.dir.join("console.log").display());
             Ok(exit)
         })?;
-        exit.map_or(Ok(()), |status| bail!("QEMU ended during the boot ({status})"))
+
+        if let Some(status) = exit {
+            bail!("QEMU ended during the boot ({status})");
+        }
+
+        Ok(())
     }
 
     /// Starts a script and returns the path of its files, without an extension.
@@ -128,14 +134,25 @@ impl Drop for Guest {
     }
 }
 
+/// Returns two different ports. Both are bound at once, so that the kernel cannot choose the same one twice.
+fn free_ports() -> Result<[u16; 2]> {
+    let first = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let second = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+
+    Ok([first.local_addr()?.port(), second.local_addr()?.port()])
+}
+
 fn spawn(dir: &Path, kernel_arguments: &str, api_port: u16, http_port: u16) -> Result<Child> {
+    // Job numbers start again with each machine, so an old status file would pass for a new job's.
     let jobs = dir.join("share/jobs");
     if jobs.exists() {
         fs::remove_dir_all(&jobs)?;
     }
     fs::create_dir_all(jobs)?;
+
     let forward = |from: u16, to: u16| format!("hostfwd=tcp:127.0.0.1:{from}-{ADDRESS}:{to}");
     let nic = format!("user,model=virtio-net-pci,restrict=on,{},{}", forward(api_port, 6443), forward(http_port, 80));
+
     let mut qemu = Command::new("qemu-system-x86_64");
     qemu.args(QEMU.split_whitespace()).args(["-nic", &nic]);
     qemu.args(["-append", &format!("{KERNEL_ARGUMENTS} {kernel_arguments}")]);

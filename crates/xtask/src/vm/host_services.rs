@@ -17,10 +17,12 @@ pub(super) const REACH_API: &str = "curl -ksS -m 20 -o /dev/null https://kuberne
 pub(super) fn resolv_conf(node: &mut Node) -> Result<()> {
     node.guest.run("resolvectl domain eth0 changed.example")?;
     eventually("systemd-resolved", || node.guest.run("grep changed.example /run/systemd/resolve/resolv.conf"))?;
-    let found = node.run(pod("resolver", &[container("c", "cat /etc/resolv.conf")]));
+
+    let outputs = node.run(pod("resolver", &[container("c", "cat /etc/resolv.conf")]));
     node.guest.run("resolvectl domain eth0 ''")?;
-    let found = found?;
-    ensure!(found[0].contains("changed.example"), "{found:?}");
+
+    let outputs = outputs?;
+    ensure!(outputs[0].contains("changed.example"), "{outputs:?}");
     Ok(())
 }
 
@@ -28,6 +30,7 @@ pub(super) fn resolv_conf(node: &mut Node) -> Result<()> {
 pub(super) fn networkd(node: &mut Node) -> Result<()> {
     let guards = || node.guest.run("ip route show type unreachable | grep .");
     let before = eventually("the guard route", guards)?;
+
     let changes = node.guest.run(
         "ip monitor route > /run/changes & monitor=$!
         systemctl restart systemd-networkd
@@ -35,6 +38,7 @@ pub(super) fn networkd(node: &mut Node) -> Result<()> {
         kill $monitor; cat /run/changes",
     )?;
     ensure!(!changes.contains("Deleted unreachable") && guards()? == before, "{changes}");
+
     node.guest.run(&format!("ip route delete {before}"))?;
     eventually("the deleted route", guards).map(drop)
 }
@@ -42,6 +46,7 @@ pub(super) fn networkd(node: &mut Node) -> Result<()> {
 /// Running and new pods keep their network when NetworkManager takes over the machine and restarts.
 pub(super) fn network_manager(node: &mut Node) -> Result<()> {
     node.start(&pod("before", &[container("c", SERVE)]))?;
+
     node.guest.run(&format!(
         "systemctl stop systemd-networkd.socket systemd-networkd
         systemctl start NetworkManager
@@ -50,10 +55,12 @@ pub(super) fn network_manager(node: &mut Node) -> Result<()> {
         systemctl restart NetworkManager
         nm-online --wait-for-startup"
     ))?;
+
     let checked = node
         .run(pod("after", &[container("c", REACH_API)]))
         .and_then(|_| node.kubectl(&format!("exec before -- {REACH_API}")))
         .and_then(|_| node.guest.run("ip route show type unreachable | grep ."));
+
     node.guest.run("systemctl stop NetworkManager; systemctl start systemd-networkd")?;
     checked.map(drop)
 }
@@ -79,7 +86,9 @@ fn follow_firewall_advice(node: &Node) -> Result<()> {
         })?;
         node.guest.run(&fix)
     };
+
     apply_fix("=6443/tcp")?;
+
     let backend = json!({ "service": { "name": "none", "port": { "number": 80 } } });
     node.create(&json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": { "name": "web" },
@@ -87,15 +96,18 @@ fn follow_firewall_advice(node: &Node) -> Result<()> {
     }))?;
     apply_fix("=80/tcp")?;
     node.guest.run("mesh check 2>&1 | grep 'firewalld allows'")?;
+
     eventually("a response from port 80", || {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, node.guest.http_port))?;
         stream.set_read_timeout(Some(Duration::from_secs(20)))?;
         stream.write_all(b"GET / HTTP/1.1\r\nHost: web.example\r\n\r\n")?;
+
         let mut start = [0; 5];
         stream.read_exact(&mut start)?;
         ensure!(&start == b"HTTP/", "the response is not HTTP");
         Ok(())
     })?;
+
     node.run(pod("client", &[container("c", REACH_API)]))?;
 
     serve_node_ports(node)?;
@@ -139,8 +151,10 @@ pub(super) fn nfs(node: &mut Node) -> Result<()> {
         echo '/srv/nfs {ADDRESS}(rw,no_root_squash,no_subtree_check)' > /etc/exports
         systemctl start nfs-server"
     ))?;
+
     let volume = json!({ "nfs": { "server": ADDRESS, "path": "/srv/nfs" } });
     node.run(with_volume(pod("nfs", &[container("c", "echo written > /data/file")]), volume))?;
+
     node.delete_pods()?;
     node.guest
         .run("grep written /srv/nfs/file; test -z \"$(findmnt -t nfs,nfs4)\"; systemctl stop nfs-server")

@@ -35,13 +35,16 @@ impl Node {
         for (from, to) in [(package, "mesh.deb"), (older.unwrap_or(package), "first.deb")] {
             fs::copy(from, guest.shared(to)).with_context(|| format!("cannot read {}", from.display()))?;
         }
+
         Image::busybox(BUSYBOX)?.write(&guest.shared("busybox.tar"))?;
+
         let mut debian =
             Image::new(DEBIAN).file("etc/passwd", b"root:x:0:0::/:/bin/sh\n", 0o644)?.dir("tmp", 0o1777)?;
         for dir in ["bin", "sbin", "lib", "lib64"] {
             debian = debian.link(dir, &format!("usr/{dir}"))?;
         }
         debian.set("StopSignal", json!("SIGRTMIN+3")).write(&guest.shared("debian.tar"))?;
+
         guest.run(
             "systemctl is-system-running --wait || true
             mv /usr/bin/crun /root/crun # Most machines have only runc.
@@ -50,6 +53,7 @@ impl Node {
             mesh image import /share/busybox.tar /share/debian.tar
             mesh kubeconfig > /share/kubeconfig",
         )?;
+
         let node = Self { guest, kubectl };
         eventually("the default ServiceAccount", || node.kubectl("get serviceaccount default"))?;
         Ok(node)
@@ -70,8 +74,11 @@ impl Node {
         command.env("KUBECONFIG", self.guest.shared("kubeconfig")).env("KUBECACHEDIR", self.guest.shared("cache"));
         command.arg(format!("--server=https://127.0.0.1:{}", self.guest.api_port));
         command.args(["--tls-server-name", ADDRESS, "--request-timeout=60s"]).args(arguments.split_whitespace());
+
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        // The pipe closes at the end of this statement, so kubectl sees the end of its input.
         child.stdin.take().context("kubectl has no input")?.write_all(input.as_bytes())?;
+
         let output = child.wait_with_output()?;
         ensure!(output.status.success(), "kubectl {arguments}: {}", String::from_utf8_lossy(&output.stderr).trim());
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
@@ -105,10 +112,13 @@ impl Node {
         pod["spec"]["restartPolicy"] = json!("Never");
         self.create(&pod)?;
         let ended = self.await_pod(name(&pod), has_ended)?;
+
         let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
-        let logs =
-            |one: &Value| self.kubectl(&format!("logs {} -c {}", name(&pod), one["name"].as_str().unwrap_or_default()));
-        let logs: Result<Vec<String>> = containers.map(logs).collect();
+        let log_of = |container: &Value| {
+            self.kubectl(&format!("logs {} -c {}", name(&pod), container["name"].as_str().unwrap_or_default()))
+        };
+        let logs: Result<Vec<String>> = containers.map(log_of).collect();
+
         ensure!(ended["status"]["phase"] == "Succeeded", "the pod failed: {logs:?} {}", ended["status"]);
         logs
     }
