@@ -61,7 +61,12 @@ enum Xtask {
     },
     /// Inject faults into five local nodes for hours while clients write, read and watch, then check what the clients
     /// observed
-    Soak(soak::Options),
+    #[command(disable_help_flag = true)]
+    Soak {
+        /// Options of the soak test. See `cargo xtask soak --help`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Install the Debian package in an emulated Debian 13 machine and test it with systemd, cgroup v2, AppArmor, reboots
     /// and the host's network managers
     VmTest(vm::Options),
@@ -106,7 +111,7 @@ fn run(command: Xtask) -> Result<()> {
         Xtask::Package(options) => package::run(options),
         Xtask::Release(options) => release::run(&options),
         Xtask::Bench { arguments } => bench::run(&arguments),
-        Xtask::Soak(options) => soak::run(&options),
+        Xtask::Soak { arguments } => soak::run(&arguments),
         Xtask::VmTest(options) => vm::run(&options),
         Xtask::Fuzz(options) => fuzz::run(&options),
         Xtask::Compare { arguments } => compare::run(&arguments),

@@ -93,7 +93,7 @@ pub(crate) fn all(has_sites: bool) -> Vec<Fault> {
 pub(crate) fn named(name: &str) -> Result<Fault> {
     FAULTS.iter().copied().find(|fault| fault.name == name).with_context(|| {
         let names: Vec<_> = FAULTS.iter().map(|fault| fault.name).collect();
-        format!("--faults {name:?}: unknown fault; use {}", names.join(", "))
+        format!("unknown fault; use {}", names.join(", "))
     })
 }
 

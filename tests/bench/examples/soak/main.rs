@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use clap::Parser;
 use cluster::{Load, Sandbox, SeededRng, Workload, mesh, percentile};
 
 use self::options::Options;
@@ -28,7 +29,7 @@ use self::trial::{Trial, WRITE_LIMIT};
 const CLIENT_PAUSE: Duration = Duration::from_millis(100);
 
 fn main() -> Result<()> {
-    let options = Options::parse()?;
+    let options = Options::parse();
     // Building the binary may need the network.
     let binary = mesh();
     outside::isolate()?;

@@ -1,46 +1,38 @@
-//! Parses the command line. `cargo xtask soak --help` describes the options.
-
-use anyhow::{Context, Result, bail, ensure};
+//! The command line of `cargo xtask soak`.
 
 use crate::faults::{self, Fault};
 
+/// Inject faults into five local nodes for hours while clients write, read and watch, then check what the clients
+/// observed
+#[derive(clap::Parser)]
+#[command(bin_name = "cargo xtask soak")]
 pub(crate) struct Options {
-    nodes: usize,
+    /// Number of nodes, without --sites. Three are needed to survive a failure
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(3..))]
+    nodes: u16,
+    /// Hours of fault injection, at about one fault per minute. May be fractional
+    #[arg(long, default_value_t = 1.0)]
     pub(crate) hours: f64,
+    /// Random seed. The same seed produces the same faults
+    #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
+    /// Number of leader kills before the faults, to measure failover
+    #[arg(long, default_value_t = 32)]
     pub(crate) kills: usize,
+    /// Number of power losses before the faults, to measure endpoint withdrawal
+    #[arg(long, default_value_t = 20)]
     pub(crate) machines: usize,
+    /// Put the nodes at sites, as `mesh dev up --sites` does, and also reset NATs and kill relays. The cluster needs
+    /// two relays to survive that, for example public:3,home:2,strict:1
+    #[arg(long, value_name = "KIND:NODES")]
     pub(crate) sites: Option<String>,
-    /// Faults to inject once each, instead of the measurements and the random faults.
+    /// Inject only these faults, once each and in this order, and skip the measurements. An unknown name lists them all
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = faults::named)]
+    #[arg(conflicts_with_all = ["hours", "kills", "machines"])]
     pub(crate) faults: Option<Vec<Fault>>,
 }
 
 impl Options {
-    pub(crate) fn parse() -> Result<Self> {
-        let mut options = Self { nodes: 5, hours: 1.0, seed: 1, kills: 32, machines: 20, sites: None, faults: None };
-
-        let mut args = std::env::args().skip(1);
-        while let Some(name) = args.next() {
-            let value = args.next().with_context(|| format!("{name}: missing value"))?;
-            let wrong = || format!("{name} {value:?}: expected a number");
-            match name.as_str() {
-                "--nodes" => options.nodes = value.parse().with_context(wrong)?,
-                "--hours" => options.hours = value.parse().with_context(wrong)?,
-                "--seed" => options.seed = value.parse().with_context(wrong)?,
-                "--kills" => options.kills = value.parse().with_context(wrong)?,
-                "--machines" => options.machines = value.parse().with_context(wrong)?,
-                "--sites" => options.sites = Some(value),
-                "--faults" => options.faults = Some(value.split(',').map(faults::named).collect::<Result<_>>()?),
-                _ => bail!(
-                    "{name}: unknown option; use --nodes, --sites, --hours, --seed, --faults, --kills or --machines"
-                ),
-            }
-        }
-
-        ensure!(options.nodes >= 3, "--nodes {}: at least 3 nodes are needed to survive a failure", options.nodes);
-        Ok(options)
-    }
-
     /// Returns the flags for `mesh dev up`. With their own disks, the nodes do not report the host's free space.
     pub(crate) fn cluster_flags(&self) -> String {
         match &self.sites {
