@@ -43,7 +43,8 @@ fn measure(sandbox: &Sandbox, pods: u32) -> Result<Measurement> {
     sleep(MEASURED);
     let after = taken()?;
     let cpu = [0, 1].map(|at| (after[at] - before[at]) as f64 / 1e3 / MEASURED.as_secs_f64());
-    let (control, data) = (Memory::of(pids[0])?, Memory::of(pids[1])?);
+    let control = Memory::of(pids[0])?;
+    let data = Memory::of(pids[1])?;
     // Both processes run the same binary, so its pages are counted once.
     let program = control.files.max(data.files);
     let helpers = helper_memory(pids[0])?;

@@ -87,7 +87,8 @@ pub(crate) fn phase(lab: &mut Lab, name: &str) -> Result<Measurement> {
     let index = PHASES.iter().position(|(phase, _)| *phase == name).context("no such phase")?;
     let (ours, theirs) = costs(lab)?;
     let cpu_of = |costs: &Costs| costs.phases[index].cpu / 1e3;
-    let (value, cpu) = (ours.phases[index].seconds, cpu_of(ours));
+    let value = ours.phases[index].seconds;
+    let cpu = cpu_of(ours);
     Ok(Measurement { value, cpu, latency: None, note: compared(cpu, theirs.as_ref().map(cpu_of), "ms/pod") })
 }
 
@@ -102,7 +103,8 @@ pub(crate) fn peak_memory(lab: &mut Lab) -> Result<Measurement> {
 /// Reports how much more it costs to deploy a pod in a large namespace than in a small one.
 pub(crate) fn scale(lab: &mut Lab) -> Result<Measurement> {
     let [small, large] = SCALE.map(|pods| of_mesh(lab, &PHASES[..1], pods).map(|costs| costs.phases[0].cpu / 1e3));
-    let (small, large) = (small?, large?);
+    let small = small?;
+    let large = large?;
     let note = format!("{small:.2} ms/pod with {} pods", SCALE[0]);
     Ok(Measurement { value: large / small, cpu: large, latency: None, note })
 }
@@ -110,7 +112,8 @@ pub(crate) fn scale(lab: &mut Lab) -> Result<Measurement> {
 /// Reports how long the slowest new Deployment waits for its first pod while a large namespace is being rescheduled.
 pub(crate) fn backlog(lab: &mut Lab) -> Result<Measurement> {
     let costs = of_mesh(lab, &[PHASES[0], ("life-backlog", false)], SCALE[1])?;
-    let (deploy, sample) = (&costs.phases[0], &costs.phases[1]);
+    let deploy = &costs.phases[0];
+    let sample = &costs.phases[1];
     let note = format!("deployed in {:.0} s, replaced in {:.0} s", deploy.seconds, sample.seconds);
     Ok(Measurement { value: sample.p99, cpu: sample.cpu / 1e3, latency: Some([sample.p50, sample.p99]), note })
 }

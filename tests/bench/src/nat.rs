@@ -75,7 +75,9 @@ pub(crate) fn wait_for_path(sandbox: &Sandbox, pair: [usize; 2], relayed: bool) 
 pub(crate) fn pairs(_: &mut Lab) -> Result<Measurement> {
     on_sites(&[KINDS, KINDS].concat().join(","), |sandbox| {
         deploy(sandbox)?;
-        let (mut working, mut relayed, mut failed) = (0, 0, Vec::new());
+        let mut working = 0;
+        let mut relayed = 0;
+        let mut failed = Vec::new();
         for (from, from_kind) in (1..).zip(KINDS) {
             for (to, to_kind) in (KINDS.len() + 1..).zip(KINDS) {
                 match eventually("the pair works", PAIR_LIMIT, || check_pair(sandbox, [from, to])) {
@@ -166,7 +168,8 @@ fn relayed_times(log: &str) -> Vec<Duration> {
         let (peer, via) = line.split_once("the path to a member changed peer=")?.1.split_once(" via=")?;
         Some((time, peer.to_owned(), via.starts_with("Relay")))
     };
-    let (mut relayed_since, mut times) = (BTreeMap::new(), Vec::new());
+    let mut relayed_since = BTreeMap::new();
+    let mut times = Vec::new();
     for (time, peer, is_relayed) in log.lines().filter_map(change) {
         if is_relayed {
             relayed_since.entry(peer).or_insert(time);
@@ -272,7 +275,8 @@ pub(crate) fn throughput(lab: &mut Lab) -> Result<Measurement> {
                 let namespaces =
                     [sandbox.pod_namespace(&node_name(pair[0]))?, sandbox.pod_namespace(&node_name(pair[1]))?];
                 let between = [1, 2, 3].iter().chain(&pair).map(|node| sandbox.pid(&node_name(*node), "dataplane"));
-                let (between, address) = (between.collect::<Result<_>>()?, traffic::address(&namespaces[1])?);
+                let between = between.collect::<Result<_>>()?;
+                let address = traffic::address(&namespaces[1])?;
                 rounds.push(traffic::measure(&PathEnds { namespaces, address, between }, lab.seconds, &[])?);
             }
         }
@@ -295,7 +299,10 @@ pub(crate) fn elections(lab: &mut Lab) -> Result<Measurement> {
         })?;
         let term =
             || (1..=3).try_fold(0, |max, node| anyhow::Ok(status(node)?["term"].as_u64().context("no term")?.max(max)));
-        let (before, started, mut writes, mut failed) = (term()?, Instant::now(), 0, 0);
+        let before = term()?;
+        let started = Instant::now();
+        let mut writes = 0;
+        let mut failed = 0;
         while started.elapsed().as_secs() < u64::from(lab.election_minutes) * 60 {
             writes += 1;
             let write = ["annotate", "--overwrite", "namespace", "default", &format!("write={writes}")];

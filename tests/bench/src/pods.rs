@@ -44,12 +44,15 @@ pub(crate) fn ctr(lab: &mut Lab) -> Result<Measurement> {
     Image::busybox(BUSYBOX)?.write(&archive)?;
     run_ctr(&socket, &["images", "import", &archive.to_string_lossy()])?;
 
-    let (began, mut cpu, mut latencies) = (Instant::now(), 0, Vec::new());
+    let began = Instant::now();
+    let mut cpu = 0;
+    let mut latencies = Vec::new();
     // The first run is a warm-up and is not counted.
     for number in 0..=count {
         let name = format!("bench-{number}");
         let taken = || Ok::<_, anyhow::Error>(cpu_microseconds(&[containerd])? + ticks("self", CHILDREN)?);
-        let (start, before) = (Instant::now(), taken()?);
+        let start = Instant::now();
+        let before = taken()?;
         run_ctr(&socket, &["run", "-d", BUSYBOX, &name, "sleep", "300"])?;
         if number > 0 {
             latencies.push(start.elapsed());

@@ -117,7 +117,8 @@ fn start(node: &mut Node, launch: Launch<'_>) -> Result<(Duration, u64)> {
 
 /// Repeats `run` and aggregates the elapsed and CPU times.
 pub(crate) fn repeat(times: u16, mut run: impl FnMut() -> Result<Vec<(Duration, u64)>>) -> Result<Measurement> {
-    let (began, mut all) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut all = Vec::new();
     for _ in 0..times {
         all.extend(run()?);
     }

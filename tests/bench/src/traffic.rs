@@ -73,7 +73,8 @@ pub(crate) fn on(lab: &mut Lab, path: NetworkPath) -> Result<Measurement> {
 
 fn in_turns(lab: &mut Lab) -> Result<[Measurement; 4]> {
     packages::install(NEEDED)?;
-    let (pods, seconds) = (pods(lab)?, lab.seconds);
+    let pods = pods(lab)?;
+    let seconds = lab.seconds;
     let sandbox = lab.sandbox()?;
     let namespaces = [sandbox.namespace_path("node-1"), sandbox.namespace_path("node-2")];
     let addresses = [sandbox.address("node-1")?, sandbox.address("node-2")?];
@@ -119,7 +120,8 @@ pub(crate) fn median<T>(turns: &[T], of: impl Fn(&T) -> f64) -> f64 {
 }
 
 pub(crate) fn aggregate(turns: Vec<Round>) -> Measurement {
-    let (value, cpu) = (median(&turns, |turn| turn.gigabits), median(&turns, |turn| turn.cpu));
+    let value = median(&turns, |turn| turn.gigabits);
+    let cpu = median(&turns, |turn| turn.cpu);
     let note = format!("forwarding {:.2} s/GB", median(&turns, |turn| turn.between));
     let pings: Vec<Duration> = turns.into_iter().flat_map(|turn| turn.pings).collect();
     let sample = Sample::new(pings.len() as u64, pings, Duration::ZERO, 0);
@@ -129,7 +131,8 @@ pub(crate) fn aggregate(turns: Vec<Round>) -> Measurement {
 /// Adds a path's throughput and median loaded round-trip time relative to the plain path.
 fn relative_to(plain: &Measurement, measured: Measurement) -> Measurement {
     let trip = |of: &Measurement| of.latency.map_or(f64::NAN, |[median, _]| median);
-    let (rate, trip) = (measured.value / plain.value, trip(&measured) / trip(plain));
+    let rate = measured.value / plain.value;
+    let trip = trip(&measured) / trip(plain);
     Measurement { note: format!("{rate:.2} of veth, round trip {trip:.1} times; {}", measured.note), ..measured }
 }
 
@@ -163,8 +166,8 @@ pub(crate) fn measure(path: &PathEnds, seconds: u32, options: &[&str]) -> Result
     let output: Value = serde_json::from_str(&output)?;
     let end = &output["end"];
     let number = |value: &Value| value.as_f64().with_context(|| format!("incomplete iperf3 output: {end}"));
-    let (gigabits, gigabytes) =
-        (number(&end["sum_received"]["bits_per_second"])? / 1e9, number(&end["sum_received"]["bytes"])? / 1e9);
+    let gigabits = number(&end["sum_received"]["bits_per_second"])? / 1e9;
+    let gigabytes = number(&end["sum_received"]["bytes"])? / 1e9;
     let percent = &end["cpu_utilization_percent"];
     let ours = (number(&percent["host_total"])? + number(&percent["remote_total"])?) / 100.0 * f64::from(seconds);
     Ok(Round { gigabits, cpu: (ours + between) / gigabytes, between: between / gigabytes, pings })

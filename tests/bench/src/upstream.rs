@@ -84,7 +84,8 @@ impl Upstream {
     }
 
     fn spawn(&mut self, name: &str, flags: &str) -> Result<()> {
-        let (program, log) = (self.programs.join(name), File::create(self.dir.join(format!("{name}.log")))?);
+        let program = self.programs.join(name);
+        let log = File::create(self.dir.join(format!("{name}.log")))?;
         let mut command = Command::new(&program);
         command.args(flags.split_whitespace()).current_dir(&self.dir).stdout(log.try_clone()?).stderr(log);
         self.children.push(command.spawn().with_context(|| format!("cannot run {}", program.display()))?);
@@ -125,7 +126,9 @@ impl Upstream {
     fn add_user(&self, name: &str, subject: &str) -> Result<()> {
         self.certify(name, subject, Some("extendedKeyUsage=clientAuth"))?;
         let data = |file: &str| self.openssl(&format!("base64 -A -in {file}"));
-        let (ca, certificate, key) = (data("ca.crt")?, data(&format!("{name}.crt"))?, data(&format!("{name}.key"))?);
+        let ca = data("ca.crt")?;
+        let certificate = data(&format!("{name}.crt"))?;
+        let key = data(&format!("{name}.key"))?;
         let kubeconfig = format!(
             "apiVersion: v1
 kind: Config

@@ -147,8 +147,9 @@ fn fill(dir: &Path, prefix: &str, count: u64, bytes: u64) -> Result<()> {
 /// Backs up 1 GiB in 8,000 files with Mesh and with restic, and again after 5% has changed.
 pub(crate) fn against_restic(lab: &mut Lab) -> Result<Measurement> {
     Setup::with(lab, "sleep 1000000", "0", |setup| {
-        let (dir, term, repository) =
-            (locate(&setup.sandbox)?.1, setup.term()?, format!("s3:{}/restic", setup.server.url()));
+        let dir = locate(&setup.sandbox)?.1;
+        let term = setup.term()?;
+        let repository = format!("s3:{}/restic", setup.server.url());
         let restic = |arguments: &[&str]| seconds(|| output_of(setup.restic(&repository, "password").args(arguments)));
         restic(&["init"])?;
         let mut times = Vec::new();
@@ -175,8 +176,8 @@ pub(crate) fn downtime(lab: &mut Lab) -> Result<Measurement> {
                   seek=$RANDOM conv=notrunc 2> /dev/null; done";
     Setup::with(lab, script, "64Mi", |setup| {
         fill(&locate(&setup.sandbox)?.1, "f", 40, 128 * MIB)?;
-        let (term, before) =
-            (setup.term()?, fs::read_to_string(locate(&setup.sandbox)?.1.join("times"))?.lines().count());
+        let term = setup.term()?;
+        let before = fs::read_to_string(locate(&setup.sandbox)?.1.join("times"))?.lines().count();
         let total = seconds(|| setup.sandbox.run_mesh("node-1", "volume move data"))?;
         setup.sandbox.run_kubectl(&["rollout", "status", "deployment/writer"])?;
         let read = |path: &Path| Ok::<_, anyhow::Error>(fs::read_to_string(path.join("times"))?);
@@ -210,7 +211,8 @@ pub(crate) fn memory(lab: &mut Lab) -> Result<Measurement> {
         std::thread::sleep(std::time::Duration::from_secs(3));
         let pid = setup.sandbox.pid(&node_name(node), "mesh")?;
         let mib = |field: &str| process::counter(pid, "status", field).map(|kib| kib / 1024.0);
-        let (idle, mut peaks) = (mib("VmRSS:")?, Vec::new());
+        let idle = mib("VmRSS:")?;
+        let mut peaks = Vec::new();
         for _ in 0..2 {
             process::reset_peak_memory(pid)?;
             let took = setup.back_up()?;

@@ -56,13 +56,15 @@ impl WireGuard {
         let tunnel = Self([run(1)?, run(2)?]);
         let keys = [output_of(Command::new("wg").arg("genkey"))?, output_of(Command::new("wg").arg("genkey"))?];
         for (node, peer) in [(1, 2), (2, 1)] {
-            let (namespace, device) = (&namespaces[node - 1], device(node));
+            let namespace = &namespaces[node - 1];
+            let device = device(node);
             eventually("the device exists", DEVICE_LIMIT, || {
                 output_of(inside(namespace).args(["wg", "show", &device]))
             })?;
 
             let public = output_with_input(Command::new("wg").arg("pubkey"), &keys[peer - 1])?;
-            let (port, endpoint) = (PORT.to_string(), format!("{}:{PORT}", addresses[peer - 1]));
+            let port = PORT.to_string();
+            let endpoint = format!("{}:{PORT}", addresses[peer - 1]);
             let range = format!("{}/32", inner(peer));
             let mut set = inside(namespace);
             set.args(["wg", "set", &device, "private-key", "/dev/stdin", "listen-port", &port, "peer", public.trim()]);

@@ -28,19 +28,20 @@ const LOAD: &str = "initdb --data-checksums --locale=C --wal-segsize=1 --no-sync
 
 pub(crate) fn run(lab: &mut Lab) -> Result<Measurement> {
     Setup::with(lab, LOAD, "64Mi", |setup| {
-        let (dir, term) = (locate(&setup.sandbox)?.1, setup.term()?);
+        let dir = locate(&setup.sandbox)?.1;
+        let term = setup.term()?;
         eventually("the load starts", QUORUM_LIMIT, || {
             ensure!(fs::metadata(dir.join("db"))?.len() > 2 << 20, "the load has not started");
             Ok(())
         })?;
-        let (key, mut pauses, mut transactions, mut failures) =
-            (setup.sandbox.run_mesh("node-1", "backup key")?, Vec::new(), 0, Vec::new());
+        let key = setup.sandbox.run_mesh("node-1", "backup key")?;
+        let mut pauses = Vec::new();
+        let mut transactions = 0;
+        let mut failures = Vec::new();
         for _ in 0..BACKUPS {
             let result = setup.back_up().and_then(|_| {
-                let (volume, into) = (
-                    volume(&setup.sandbox)?,
-                    std::env::temp_dir().join(format!("mesh-restored-{}", std::process::id())),
-                );
+                let volume = volume(&setup.sandbox)?;
+                let into = std::env::temp_dir().join(format!("mesh-restored-{}", std::process::id()));
                 pauses.push(volume["targets"][0]["pauseMillis"].as_f64().context("no pause")?);
                 let mut restic = setup.restic(volume["repositories"][0].as_str().context("no repository")?, &key);
                 output_of(restic.args(["--no-lock", "restore", "latest", "--target"]).arg(&into))?;
@@ -55,8 +56,8 @@ pub(crate) fn run(lab: &mut Lab) -> Result<Measurement> {
         }
         pauses.sort_by(f64::total_cmp);
         let latency = pauses.last().map(|_| [pauses[pauses.len() / 2], pauses[pauses.len() * 99 / 100]]);
-        let (longest, failure) =
-            (pauses.last().unwrap_or(&0.0), failures.first().map(|error| format!("; {error:#}")).unwrap_or_default());
+        let longest = pauses.last().unwrap_or(&0.0);
+        let failure = failures.first().map(|error| format!("; {error:#}")).unwrap_or_default();
         let note = format!(
             "of {BACKUPS}; longest pause {longest} ms; {transactions} transactions; {} elections{failure}",
             setup.term()? - term

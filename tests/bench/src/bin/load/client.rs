@@ -1,7 +1,7 @@
 //! An HTTP/2 connection to an API server, authenticated by an administrator's kubeconfig.
 //!
-//! The harness's [`cluster::Connection`] blocks and speaks HTTP/1.1, so it would need a thread and a connection for each
-//! of 10,000 watchers.
+//! The harness's [`cluster::Connection`] blocks and speaks HTTP/1.1, so it would need a thread and a connection for
+//! each of 10,000 watchers.
 
 use std::sync::Arc;
 
@@ -79,7 +79,8 @@ impl Client {
         if response.status().is_success() {
             return Ok(response);
         }
-        let (status, message) = (response.status(), response.into_body().collect().await?.to_bytes());
+        let status = response.status();
+        let message = response.into_body().collect().await?.to_bytes();
         Err(anyhow!("{status}: {}", String::from_utf8_lossy(&message)))
     }
 

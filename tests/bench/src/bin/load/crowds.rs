@@ -64,7 +64,8 @@ pub(crate) async fn lists(target: &Target) -> Result<Sample> {
 }
 
 async fn measure(target: &Target, operations: u64, work: impl Future<Output = Result<()>>) -> Result<Sample> {
-    let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
     work.await?;
     Ok(Sample::new(operations, Vec::new(), start.elapsed(), cpu_microseconds(&target.pids)? - cpu))
 }
@@ -78,7 +79,8 @@ async fn create(target: &Target, count: u64) -> Result<()> {
 
 /// Sends the same query `count` times and returns the unread response bodies.
 async fn open_requests(target: &Target, query: &str) -> Result<Vec<Incoming>> {
-    let (path, mut bodies) = (format!("{COLLECTION}?{query}"), Vec::new());
+    let path = format!("{COLLECTION}?{query}");
+    let mut bodies = Vec::new();
     for _ in 0..CONNECTIONS {
         let client = Client::connect(&target.access).await?;
         for _ in 0..target.count / CONNECTIONS {

@@ -38,6 +38,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
         tries += 1;
         ensure!(start.elapsed().as_secs() < LIMIT_SECONDS, "no write succeeded within {LIMIT_SECONDS} s: {error:#}");
     }
-    let (elapsed, cpu) = (start.elapsed(), cpu_microseconds(others)? - cpu);
+    let elapsed = start.elapsed();
+    let cpu = cpu_microseconds(others)? - cpu;
     Ok(Sample::new(1, vec![elapsed], elapsed, cpu))
 }

@@ -77,7 +77,8 @@ fn namespace(number: u64) -> String {
 }
 
 async fn create(client: Client, number: u64) -> Result<()> {
-    let (namespace, name) = (namespace(number), format!("app-{number}"));
+    let namespace = namespace(number);
+    let name = format!("app-{number}");
     client.create_namespace(&namespace).await?;
     let objects = [("api/v1", "services", objects::service(&name)), ("apis/apps/v1", "deployments", deployment(&name))];
     for (api, resource, object) in objects {
@@ -103,7 +104,8 @@ fn deployment(name: &str) -> Value {
 
 async fn rolled_out(target: &Target, namespace: &str, count: u64, generation: u64) -> Result<Sample> {
     let is = |deployment: &Value| {
-        let (status, counts) = (&deployment["status"], ["replicas", "updatedReplicas", "readyReplicas"]);
+        let status = &deployment["status"];
+        let counts = ["replicas", "updatedReplicas", "readyReplicas"];
         status["observedGeneration"] == generation && counts.iter().all(|count| status[count] == REPLICAS)
     };
     until(target, &format!("/apis/apps/v1/namespaces/{namespace}/deployments"), is, count).await
@@ -115,7 +117,9 @@ async fn until(target: &Target, collection: &str, is: impl Fn(&Value) -> bool, e
     let start = Instant::now();
     loop {
         let mut events = Events::with_state(&target.client, collection).await?;
-        let (mut all, mut count, mut is_whole) = (HashMap::new(), 0, false);
+        let mut all = HashMap::new();
+        let mut count = 0;
+        let mut is_whole = false;
         while let Ok((kind, object)) = events.next().await {
             is_whole |= kind == "BOOKMARK";
             let now = u64::from(kind != "DELETED" && is(&object));

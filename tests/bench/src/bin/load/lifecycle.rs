@@ -132,7 +132,8 @@ fn address(block: u32, number: u64) -> Ipv4Addr {
 }
 
 async fn measure(target: &Target, work: impl Future<Output = Result<()>>) -> Result<Sample> {
-    let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
     work.await?;
     let elapsed = start.elapsed();
     settle(&target.client).await?;
@@ -178,7 +179,8 @@ async fn in_turns(
 }
 
 fn is_rolled_out(deployment: &Value, generation: u64) -> bool {
-    let (status, counts) = (&deployment["status"], ["replicas", "updatedReplicas", "availableReplicas"]);
+    let status = &deployment["status"];
+    let counts = ["replicas", "updatedReplicas", "availableReplicas"];
     status["observedGeneration"] == generation && counts.iter().all(|count| status[count] == REPLICAS)
 }
 

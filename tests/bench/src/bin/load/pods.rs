@@ -28,9 +28,12 @@ const STREAM_PERIOD: Duration = Duration::from_millis(100);
 pub(crate) async fn stream(target: &Target) -> Result<Sample> {
     target.client.wait_for_service_account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
-    let (start, cpu, mut ticks) =
-        (Instant::now(), cpu_microseconds(&target.pids)?, tokio::time::interval(STREAM_PERIOD));
-    let (mut numbers, mut waiting, mut latencies) = (0..target.count, HashMap::new(), Vec::new());
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
+    let mut ticks = tokio::time::interval(STREAM_PERIOD);
+    let mut numbers = 0..target.count;
+    let mut waiting = HashMap::new();
+    let mut latencies = Vec::new();
     while (latencies.len() as u64) < target.count {
         tokio::select! {
             _ = ticks.tick() => if let Some(name) = numbers.next().map(|number| format!("stream-{number}")) {
@@ -54,11 +57,14 @@ pub(crate) async fn stream(target: &Target) -> Result<Sample> {
 pub(crate) async fn run(target: &Target) -> Result<Sample> {
     target.client.wait_for_service_account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
-    let (start, mut cpu, mut latencies) = (Instant::now(), 0, Vec::new());
+    let start = Instant::now();
+    let mut cpu = 0;
+    let mut latencies = Vec::new();
     // The first pod is a warm-up and is not counted.
     for number in 0..=target.count {
         let name = format!("p{}-{number}", std::process::id());
-        let (created, before) = (Instant::now(), cpu_microseconds(&target.pids)?);
+        let created = Instant::now();
+        let before = cpu_microseconds(&target.pids)?;
         target.client.call(Method::POST, PODS, JSON, pod(&name, 1)).await?;
         until(&mut events, &name, "Running").await?;
         if number > 0 {
@@ -79,7 +85,8 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
 pub(crate) async fn place(target: &Target) -> Result<Sample> {
     target.client.wait_for_service_account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
-    let (start, mut latencies) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut latencies = Vec::new();
     for node in 1..=target.count {
         let name = format!("on-node-{node}");
         target.client.call(Method::POST, PODS, JSON, pod(&name, node)).await?;

@@ -75,13 +75,16 @@ pub(crate) async fn list(target: &Target, media: &str) -> Result<Sample> {
     fill(&target.client).await?;
     // Set a limit, because the create load may have left more objects.
     let path = format!("/api/v1/namespaces/{NAMESPACE}/configmaps?limit={LISTED}");
-    let (start, cpu, mut latencies) = (Instant::now(), cpu_microseconds(&target.pids)?, Vec::new());
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
+    let mut latencies = Vec::new();
     for _ in 0..target.count {
         let sent = Instant::now();
         target.client.call(Method::GET, &path, media, Bytes::new()).await?;
         latencies.push(sent.elapsed());
     }
-    let (elapsed, cpu) = (start.elapsed(), cpu_microseconds(&target.pids)? - cpu);
+    let elapsed = start.elapsed();
+    let cpu = cpu_microseconds(&target.pids)? - cpu;
     Ok(Sample::new(target.count, latencies, elapsed, cpu))
 }
 
@@ -95,11 +98,14 @@ where
     F: Future<Output = Result<()>> + Send,
     W: Fn(Client, u64) -> F + Copy + Send + 'static,
 {
-    let (limit, next) = (target.limit, Arc::new(AtomicU64::new(0)));
-    let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);
+    let limit = target.limit;
+    let next = Arc::new(AtomicU64::new(0));
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
     let mut loops = JoinSet::new();
     for _ in 0..target.count {
-        let (client, next) = (target.client.clone(), next.clone());
+        let client = target.client.clone();
+        let next = next.clone();
         loops.spawn(async move {
             let mut latencies = Vec::new();
             while start.elapsed() < limit {
@@ -114,7 +120,8 @@ where
     while let Some(ended) = loops.join_next().await {
         latencies.extend(ended??);
     }
-    let (elapsed, cpu) = (start.elapsed(), cpu_microseconds(&target.pids)? - cpu);
+    let elapsed = start.elapsed();
+    let cpu = cpu_microseconds(&target.pids)? - cpu;
     Ok(Sample::new(latencies.len() as u64, latencies, elapsed, cpu))
 }
 

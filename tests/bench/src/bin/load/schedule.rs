@@ -37,7 +37,8 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     }
     let connection = Client::connect(&target.access).await?;
     let mut events = Events::of(&connection, PODS).await?;
-    let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
     let creators = create(client, target.count);
     let mut bound = HashMap::new();
     while (bound.len() as u64) < target.count {
@@ -47,7 +48,8 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
             bound.entry(name).or_insert_with(Instant::now);
         }
     }
-    let (elapsed, cpu) = (start.elapsed(), cpu_microseconds(&target.pids)? - cpu);
+    let elapsed = start.elapsed();
+    let cpu = cpu_microseconds(&target.pids)? - cpu;
     let mut latencies = Vec::new();
     for created in creators.join_all().await {
         for (name, at) in created? {

@@ -40,7 +40,9 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
         }
     }
     let watching = watchers.len();
-    let (start, cpu, mut latencies) = (Instant::now(), cpu_microseconds(&target.pids)?, Vec::new());
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
+    let mut latencies = Vec::new();
     for number in 0..CREATES {
         let sent = Instant::now();
         client.create(NAMESPACE, &format!("{PREFIX}{}-{number}", std::process::id())).await?;
@@ -49,7 +51,8 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
             latencies.push(at.saturating_duration_since(sent));
         }
     }
-    let (elapsed, cpu) = (start.elapsed(), cpu_microseconds(&target.pids)? - cpu);
+    let elapsed = start.elapsed();
+    let cpu = cpu_microseconds(&target.pids)? - cpu;
     Ok(Sample::new(CREATES, latencies, elapsed, cpu))
 }
 

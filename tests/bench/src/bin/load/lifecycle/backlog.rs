@@ -27,7 +27,8 @@ pub(crate) async fn backlog(target: &Target) -> Result<Sample> {
     let watcher = Client::connect(&target.access).await?;
     taint(&target.client, nodes, "NoSchedule").await?;
     let pods = Events::of(&watcher, PODS).await?;
-    let (start, cpu) = (Instant::now(), cpu_microseconds(&target.pids)?);
+    let start = Instant::now();
+    let cpu = cpu_microseconds(&target.pids)?;
     let is_done = AtomicBool::new(false);
     let replace = async {
         tokio::try_join!(taint(&target.client, nodes, "NoExecute"), wait_for_replacements(pods, target.count))?;

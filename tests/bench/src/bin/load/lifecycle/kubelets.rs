@@ -49,7 +49,8 @@ impl Kubelets {
 
     /// Runs the pods until `work` has finished and `remaining` pods are left.
     pub(super) async fn run_with(mut self, work: impl Future<Output = Result<()>>, remaining: u64) -> Result<()> {
-        let (mut work, mut is_finished) = (pin!(work), false);
+        let mut work = pin!(work);
+        let mut is_finished = false;
         while !is_finished || self.pods.len() as u64 != remaining {
             tokio::select! {
                 result = &mut work, if !is_finished => is_finished = result.map(|()| true)?,
@@ -86,7 +87,8 @@ impl Kubelets {
         let Some(stage) = pod.next_stage() else { return };
         (pod.stage, pod.is_writing) = (Some(stage), true);
         let path = format!("{PODS}/{}", pod.object["metadata"]["name"].as_str().unwrap_or_default());
-        let (client, status) = (self.client.clone(), objects::status(&pod.object, pod.address, stage));
+        let client = self.client.clone();
+        let status = objects::status(&pod.object, pod.address, stage);
         self.writes.spawn(async move {
             let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": uid } });
             let result = match stage {
@@ -104,7 +106,8 @@ impl Kubelets {
 
 impl Pod {
     fn next_stage(&self) -> Option<Stage> {
-        let (metadata, spec) = (&self.object["metadata"], &self.object["spec"]);
+        let metadata = &self.object["metadata"];
+        let spec = &self.object["spec"];
         let stages: &[Stage] = match metadata["deletionGracePeriodSeconds"].as_u64() {
             _ if spec["nodeName"].is_null() => &[],
             Some(0) => &[],

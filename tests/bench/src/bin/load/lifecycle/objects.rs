@@ -92,7 +92,8 @@ pub(super) fn node(number: u64) -> Value {
 
 /// Returns the status patch for a stage.
 pub(super) fn status(pod: &Value, address: Ipv4Addr, stage: Stage) -> Value {
-    let (ready, ended) = (stage == Stage::Ready, stage >= Stage::Ended);
+    let ready = stage == Stage::Ready;
+    let ended = stage >= Stage::Ended;
     let conditions =
         [("PodReadyToStartContainers", !ended), ("Initialized", true), ("ContainersReady", ready), ("Ready", ready)];
     let conditions = conditions.map(|(name, holds)| {
