@@ -221,7 +221,10 @@ fn stream(
     segments: &[&str],
     request: Request<Incoming>,
 ) -> Result<Response<ReplyBody>, ApiError> {
-    let command = command(&Query::parse(request.uri().query().unwrap_or_default()));
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    query.check_complete()?;
+
+    let command = command(&query);
     let names = &segments[1..];
     let (stream_kind, path) = match segments[0] {
         "exec" => (StreamKind::Exec(command), PodPath::of_container(names)?),
