@@ -1,4 +1,4 @@
-//! Enforces the allowed dependencies between crates. ARCHITECTURE.md shows the layers.
+//! Enforces the allowed dependencies between crates. [`OURS`] lists the layers.
 
 use std::collections::BTreeSet;
 
