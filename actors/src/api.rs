@@ -169,6 +169,7 @@ impl Api {
     fn stop(&self, reason: &str) {
         if let Some(server) = self.handles.api_sender.send_replace(None) {
             info!("stopping the API server: {reason}");
+            // Draining waits for open requests, which must not count against this actor's deadline.
             tokio::spawn(async move { server.drain().await });
         }
         *self.serving_settings.lock() = ServingSettings::default();
@@ -291,7 +292,8 @@ mod tests {
 
     #[test]
     fn renews_serving_certificate_early_and_after_clock_rollback() {
-        let (issued, day) = (SystemTime::UNIX_EPOCH + CERTIFICATE_VALIDITY * 50, Duration::from_secs(86_400));
+        let issued = SystemTime::UNIX_EPOCH + CERTIFICATE_VALIDITY * 50;
+        let day = Duration::from_secs(86_400);
         assert!(is_fresh(issued, issued) && is_fresh(issued, issued + day * 180));
         assert!(!is_fresh(issued, issued + day * 183) && !is_fresh(issued, issued - day));
     }

@@ -125,6 +125,7 @@ pub(crate) async fn boot(
     config: Config,
     mode: StartMode,
 ) -> Result<(Booted, Origin), StartError> {
+    // These two can fail for ordinary reasons, so they come before anything changes on disk or in the cluster.
     raft_dir::check(config.log_dir.as_deref())?;
     let socket = net_cluster::bind(config.listen, "--listen")?;
 
@@ -186,6 +187,7 @@ async fn resume(resources: Resources<'_>, membership: &Membership) -> Result<Boo
         warn!(name = membership.name, ignored = config.name, "a member keeps the name under which it joined");
     }
 
+    // An earlier start may have been interrupted between saving `member.json` and these two steps.
     data_dir.end_attempt()?;
     NodeMarker::write(&config.data_dir, membership);
 
@@ -222,6 +224,9 @@ async fn start_member(
     let store_lifecycle = lifecycle::start(store_branch, &node, endpoint.clone());
     let has_other_voter = membership.members.iter().any(|member| member.id != node.id() && member.role == Role::Voter);
     let store = store_lifecycle.request(Open { disk_key, has_other_voter }).await??;
+
+    // The log of a node that was removed from the Raft group still says that it votes. Correct that before anything
+    // reads the store.
     if let Some(feed) = &feed {
         store_lifecycle.request(SetRole::of(feed, node.id())).await?;
     }

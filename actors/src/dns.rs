@@ -100,6 +100,7 @@ impl Dns {
 
     async fn start(&self, node: &DataplaneNode, upstream: &Upstream) -> Result<Serving, Error> {
         let zone = SharedZone::new(Zone::new(&node.domain));
+        // The new zone is empty, and an earlier one may have consumed the changes.
         self.state.mark_all_changed(Follower::Dns);
         self.update_zone(&zone);
 

@@ -302,6 +302,8 @@ impl Node {
         self.tree.stop_all(ActorKind::Service).await;
         self.api_sender.send_replace(None);
 
+        // Closing goes through the store's responder, so the responders stop after it. Raft needs the endpoint until
+        // then.
         if let Err(error) = self.store_lifecycle.request(Close).await {
             warn!(%error, "failed to close the store");
         }

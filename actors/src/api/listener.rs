@@ -253,6 +253,7 @@ impl Sharer {
 
 /// Passes connections to a data plane. Those that it does not take stay held for the next one.
 async fn send_held(handover: &Handover, held: &mut HeldConnections) -> io::Result<()> {
+    // Remove a connection only after it was sent, so that an error does not close it.
     while let Some(sockets) = held.last() {
         let sockets: Vec<_> = sockets.iter().map(|socket| socket as _).collect();
         handover.send(HandoverMessage::Relay, &sockets).await?;

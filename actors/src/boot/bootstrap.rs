@@ -37,6 +37,8 @@ pub(super) async fn bootstrap(resources: Resources<'_>) -> Result<(Booted, Origi
     let cluster = cluster(config, ranges);
     let secrets = Secrets::create(&cluster.id, clock::system())?;
     let key = SealKey::random(&mut rand::rng());
+
+    // The key must be on disk before the secrets that it encrypts are committed.
     data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
 
     let first = first_member(config, identity, &cluster, &name);

@@ -46,6 +46,7 @@ pub(super) async fn join(
     // Hundreds of simulated nodes can keep their one process from responding.
     let contact_timeout = if config.machine.is_some() { JOIN_TIMEOUT } else { CONTACT_TIMEOUT };
     let outcome = match attempt(contact_timeout).await {
+        // These errors show that a member is there, so it is worth waiting longer than for a wrong address.
         Err(JoinError::Refused(JoinRejection::Busy { .. }) | JoinError::Broken(_) | JoinError::NoResponse) => {
             attempt(JOIN_TIMEOUT).await
         }
@@ -57,6 +58,7 @@ pub(super) async fn join(
         Err(error @ JoinError::Unreachable { .. }) => return Err(StartError::Unreachable(error)),
         Err(JoinError::Refused(JoinRejection::Busy { .. })) => return Err(StartError::ClusterBusy),
         Err(JoinError::Refused(JoinRejection::Removed(_))) => {
+            // A removed ID is rejected forever, so the next attempt needs a new identity.
             data_dir.discard(IDENTITY)?;
             return Err(StartError::RemovedWhileJoining);
         }

@@ -75,6 +75,9 @@ impl EventExpiry {
         let ttl = SignedDuration::try_from(timeline.safe_age(self.ttl)).unwrap_or(SignedDuration::MAX);
         let read = |key: &str| view.get(key).map(|record| Arc::new(object::decode(record)));
         let Due { expired, next } = index.expiry.due(now, ttl, read);
+
+        // The index goes back before the write, so that a rejected write causes no relist. The watch reports the
+        // deletions.
         *self.index.lock() = Some(index);
 
         if expired.is_empty() {

@@ -56,6 +56,7 @@ pub(super) struct Executor<'a> {
 /// # Errors
 /// Returns one failure. An unknown outcome has the highest priority and a conflict the lowest.
 pub(super) async fn all(executor: Executor<'_>, actions: Vec<Action>) -> Result<(), Failure> {
+    // One failure does not cancel the other writes, because a cancelled write would have an unknown outcome.
     let pending = stream::iter(actions).map(|action| with_follow_up(executor, action));
     let results: Vec<Result<(), Failure>> = pending.buffer_unordered(CONCURRENCY).collect().await;
 

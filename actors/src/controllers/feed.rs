@@ -132,6 +132,8 @@ async fn follow(store: &Store, api: &LocalApi, queues: &Queues) -> Result<(), Er
                 added.push(kind);
             }
         }
+
+        // The watches exist by now, so each change is seen by them, by the resync or by both.
         resyncs.spawn(resync::immediately(store.clone(), api.clone(), queues.clone(), added));
 
         // Runs until the catalog changes.

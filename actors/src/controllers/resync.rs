@@ -114,9 +114,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn walk_visits_remaining_records_once_in_steps() {
-        let (state, key) = (RefCell::<State>::default(), |at: usize| object::key(&NODE, "", &format!("n{at:03}")));
+        let state = RefCell::<State>::default();
+        let key = |at: usize| object::key(&NODE, "", &format!("n{at:03}"));
         write(&state, (0..2 * PAGE_SIZE + 2).map(|at| object::put(&NODE, key(at), &json!({}))).collect());
-        let (began, mut visited) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut visited = Vec::new();
         let visit = |_: &View, record: &Record| {
             visited.push((record.key.clone(), began.elapsed()));
             if record.key == key(0) {

@@ -84,6 +84,8 @@ impl Runner {
         }
 
         let client = self.handles.api.client().ok_or("the API server is not running yet")?;
+
+        // This must precede the view. Otherwise the plan could repeat a write that is still on its way.
         self.settle(&key, term).await?;
 
         // Writes return only after this node has applied them, so this view includes the writes of the last run.

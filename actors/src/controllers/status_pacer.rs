@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn delays_only_a_status_that_follows_a_write() {
-        let (mut pacer, start) = (StatusPacer::default(), Instant::now());
+        let mut pacer = StatusPacer::default();
+        let start = Instant::now();
         let steps: [(u64, &str, &[&'static str], Option<u64>); 9] = [
             (0, "a", &["status"], None),
             (10, "b", &["status"], None),

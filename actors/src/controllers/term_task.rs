@@ -20,6 +20,7 @@ impl TermTask {
 
     /// Returns whether the task was started in `term`, and has neither returned nor panicked.
     pub(crate) fn is_running_in(&mut self, term: u64) -> bool {
+        // A finished task stays in the set until it is joined.
         self.task.try_join_next();
         self.term == term && !self.task.is_empty()
     }

@@ -63,6 +63,7 @@ impl Process {
         // The actors must know the LANs before they add a route. `follow_lans` reports a failure.
         state.lans.send_replace(net_pod::host_networks::lans().unwrap_or_default());
 
+        // These exist before the lock is taken, because they start serving during a takeover.
         let dns = Arc::new(Dns::new(state.clone()));
         let ingress = Arc::new(Ingress::new(state.clone(), settings.data_dir.clone()));
         let lock = takeover::lock(&settings, &dns, &ingress).await?;

@@ -215,6 +215,7 @@ async fn report(
             Some(response) = responses.recv() => response,
             // The senders live as long as this connection.
             Ok(()) = is_control.changed() => {
+                // A new control process needs the current values, even if they have not changed since it connected.
                 if !ports.borrow().is_empty() {
                     ports.mark_changed();
                 }

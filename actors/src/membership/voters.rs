@@ -76,6 +76,7 @@ impl Voters {
 
     async fn step(&self) -> Result<Next, Error> {
         let Some(term) = self.handles.store.leading() else {
+            // If this node leads again, it must not count the time in between, during which it watched nobody.
             self.unreachable_since.lock().clear();
             return Ok(Next::Done);
         };

@@ -106,6 +106,7 @@ impl Tunnels {
 
     /// Returns whether the overlay is running with the settings of `node`. Stops it if they differ.
     async fn runs_for(&self, node: &DataplaneNode) -> bool {
+        // Take the value out, because this lock must not be held across an `await`.
         let Some(mut running) = self.running.lock().take() else { return false };
         let ended = timeout(Duration::ZERO, running.overlay.ended()).await.is_ok();
         if !ended && same_settings(&running.node, node) && running.mode == self.mode() {

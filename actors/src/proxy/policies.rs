@@ -64,6 +64,7 @@ impl Policies {
 
         let mut enforcing = self.enforcing.lock().await;
         if enforcing.as_ref().is_none_or(|enforcing| enforcing.node != node) {
+            // The new table is empty, so it needs every object and not only the pending changes.
             self.state.mark_all_changed(Follower::Policies);
             let enforcer = Enforcer::new(Table::new(node_network(&node)), Nft::default());
             *enforcing = Some(Enforcing { node, enforcer, last_check: Instant::now() });

@@ -93,6 +93,7 @@ impl Services {
         let is_current =
             |serving: &Serving| serving.node == node && *serving.proxy.table.node_network() == node_network;
         if !serving.as_ref().is_some_and(is_current) {
+            // The new table is empty, so it needs every object and not only the pending changes.
             self.state.mark_all_changed(Follower::Services);
             let table = Table::new(node_network, topology(&node));
             *serving = Some(Serving { node, proxy: Proxy::new(table, Nft::default()) });
@@ -110,6 +111,8 @@ impl Services {
         outcome?;
         self.state.is_dns_redirected.send_if_modified(|is_redirected| !std::mem::replace(is_redirected, true));
 
+        // Announce an address only now that the kernel has its rules. Otherwise it would attract traffic that is
+        // dropped.
         let announced = self.announcer.reconcile(node, &self.announced(node, &proxy.table)).await;
         self.state.set_error("load balancers", announced.err().map(|error| error.to_string()));
 

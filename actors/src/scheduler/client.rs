@@ -76,6 +76,7 @@ impl SchedulerClient {
         let binding = json!({
             "apiVersion": "v1",
             "kind": "Binding",
+            // With the UID, the API server rejects the binding if another pod has taken this name.
             "metadata": { "name": pod.name(), "namespace": pod.namespace(), "uid": pod.uid() },
             "target": { "kind": "Node", "name": node },
         });
@@ -150,6 +151,7 @@ impl SchedulerClient {
             _ => return Ok(()),
         };
 
+        // The condition comes first, so that a Job's failure policy sees it when the pod terminates.
         let patch = disruption_patch(&pod);
         match client.patch(&POD, &victim.namespace, &victim.name, "status", &patch, PatchType::StrategicPatch).await {
             Err(error) if error.code() == NOT_FOUND => return Ok(()),

@@ -111,6 +111,7 @@ impl SchedulingQueue {
             return self.make_ready(key);
         };
 
+        // Status changes do not requeue the pod. The scheduler's own condition would cause an endless retry.
         let old = &entry.waiting.object;
         let new = &waiting.object;
         let changed = old.spec() != new.spec() || old.metadata().labels() != new.metadata().labels();
@@ -172,6 +173,7 @@ impl SchedulingQueue {
 
     /// Returns the numbers of ready, backing-off and parked pods.
     pub(super) fn lengths(&self) -> [usize; 3] {
+        // `timed` holds the parked pods too.
         [self.ready.len(), self.timed.len().saturating_sub(self.parked.len()), self.parked.len()]
     }
 

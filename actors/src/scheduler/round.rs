@@ -85,6 +85,8 @@ impl Round {
     pub(super) async fn run(store: &Store, client: SchedulerClient, counts: Arc<Counts>) -> Result<Infallible, Error> {
         client.ready().await?;
         let view = store.view().await?;
+
+        // The watches start at the view's revision, so no change falls between the list and them.
         let mut updates = ChangeStream::after(&view, store)?;
 
         let mut round = Self {
@@ -107,6 +109,8 @@ impl Round {
                 }
             }
         }
+
+        // A view keeps its version of the state in memory, and this function runs for the whole term.
         drop(view);
 
         loop {
@@ -120,6 +124,7 @@ impl Round {
         let due = due.map(|due| self.started + due);
         let may_place = self.pending.is_ready() && self.binds.len() < MAX_BINDS;
 
+        // Changes come first, so that pods are placed on the newest snapshot.
         tokio::select! {
             biased;
             changes = updates.next() => changes?.into_iter().for_each(|change| self.on_change(change)),
@@ -290,6 +295,8 @@ impl Round {
         debug!(pod = key, node, score, feasible, "selected a node for a pod");
 
         self.end_nomination(&key, &node);
+
+        // The binding takes a Raft commit. Count the pod now, so that the next pods do not take the same resources.
         self.snapshot.assume(waiting.pod.clone(), &node);
         if choices.is_empty() && grants.is_empty() {
             return self.bind_to(key, waiting.object, node);

@@ -71,6 +71,8 @@ impl ConsistencyCheck {
     async fn record_hash(&self, revision: Revision, rank: usize) -> Result<(), Error> {
         // Skip the round if its revision has left the history window. The next round covers this node.
         let Some(view) = self.store.raft.as_of(revision) else { return Ok(()) };
+
+        // The view is taken before this wait, during which the revision could leave that window.
         tokio::time::sleep(hash_delay(rank, view.bytes())).await;
 
         let hash = tokio::task::spawn_blocking(move || hash(&view)).await?;

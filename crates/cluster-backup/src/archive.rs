@@ -127,6 +127,7 @@ pub fn read(from: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), String>) 
         take(&chunk).map_err(|why| source.damaged(&why))?;
     }
 
+    // Take the digest first, because `read_bytes` adds the stored checksum to it.
     let expected = source.digest.clone().finish();
     if source.read_bytes(SHA256_OUTPUT_LEN)? != expected.as_ref() {
         return Err(source.damaged("checksum mismatch"));

@@ -192,6 +192,7 @@ impl Survivor {
         with_path(&log, host_fs::exchange(&data_dir.path(NEW_LOG), &log))?;
         audit::spool::append(&data_dir.path(""), action);
 
+        // The old log stayed open until here, so that its lock kept a node from starting on it.
         drop(old_media);
         with_path(&data_dir.path(NEW_LOG), std::fs::rename(data_dir.path(NEW_LOG), &old_dir))?;
         save_membership(&data_dir, &mut membership, &state, recovery.cluster.incarnation)?;
@@ -274,6 +275,7 @@ pub(crate) fn write(
     recovery: &Recovery,
 ) -> Result<State, RecoverError> {
     let path = data_dir.path(NEW_LOG);
+    // An interrupted run may have left a log here, and a new history needs an empty disk.
     match std::fs::remove_dir_all(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => with_path(&path, Err(error))?,
         _ => {}
@@ -323,7 +325,8 @@ mod tests {
 
     #[test]
     fn second_restore_starts_above_revisions_of_first() {
-        let (now, minute) = (EARLIEST_MICROS + 1, 60_000_000);
+        let now = EARLIEST_MICROS + 1;
+        let minute = 60_000_000;
         // The second backup is of a cluster that was itself restored a minute ago.
         for backup in [700, now - minute + 700] {
             let [first, second] = [now, now + minute].map(|time| backup + 1 + revision_jump(backup, time, 0));

@@ -89,6 +89,8 @@ impl Inner {
         check_successor(&status, successor)?;
 
         self.transfer_leader(successor).await?;
+
+        // Another voter than `successor` may have won the election.
         Ok(self.leadership.borrow().leader.unwrap_or(successor))
     }
 }

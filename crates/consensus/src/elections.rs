@@ -131,6 +131,7 @@ impl ElectionTimer {
             self.last_led_term = Some(self.term);
         }
 
+        // The running sender has the old term and voters. The next tick starts a new one if this node leads.
         self.heartbeat_sender = None;
         let voters = metrics.membership_config.membership().voter_ids();
         self.others = voters.filter(|id| *id != self.inner.id).collect();
@@ -204,6 +205,7 @@ impl ElectionTimer {
             return Ok(delay);
         }
 
+        // This waits for openraft's core, so it comes after the cheap check above.
         let (vote, last_contact) = inner.vote_and_last_contact().await?;
         if let Some(delay) = self.campaign_delay(vote, last_contact, lease) {
             return Ok(delay);
@@ -213,6 +215,7 @@ impl ElectionTimer {
         let retry = inner.timers.pre_vote_timeout(&self.others, self.jitter);
         self.next_campaign = Some(Instant::now() + retry);
 
+        // The retry is scheduled even if this node may not campaign, because nothing wakes this loop once it may.
         if inner.may_campaign() {
             inner.campaign(vote).await?;
         }

@@ -112,6 +112,7 @@ impl Inner {
     }
 
     pub(crate) async fn add_learner(&self, id: NodeId) -> Result<(), MembershipError> {
+        // `false`: do not wait until the learner has caught up. `Follower::caught_up` reports that.
         self.commit_change(|| self.raft.add_learner(id, (), false)).await
     }
 
@@ -147,6 +148,7 @@ impl Inner {
             return Err(MembershipError::Refused("there must be at least one voter".into()));
         }
 
+        // The lock keeps `finish_changes` from taking this change's joint configuration for an interrupted one.
         let _guard = self.changing.lock().await;
         self.change(voters.into(), FormerVoters::BecomeLearners).await
     }
@@ -171,6 +173,8 @@ impl Inner {
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         let mut leadership = self.leadership.subscribe();
         let term = leadership.borrow().term;
+
+        // Stop the heartbeats first. If the transfer then fails, the followers' lease expires and they elect a leader.
         self.heartbeats.resign(term);
         self.raft.trigger().transfer_leader(to).await.map_err(MembershipError::unknown)?;
 
@@ -219,6 +223,7 @@ impl Inner {
             id,
             matched,
             lag,
+            // In a short log, even a follower that has never replied is within the allowed lag.
             caught_up: lag <= CAUGHT_UP_LAG && matched > 0,
             rolled_back: self.positions.is_rolled_back(id),
         }

@@ -179,6 +179,7 @@ impl Node {
         let timers = Arc::new(Timers::new(&config));
         let (log, snapshots) = media.open(&config, &timings, &timers)?;
 
+        // Record the position before openraft starts. Entries that it accepts afterwards would hide a rollback.
         let disk_position = reporter::position_on_disk(&log, &snapshots).await?;
         let positions = Arc::new(PositionTracker::new(media.position_store.clone()));
         let startup_position = positions.record_startup(disk_position);
@@ -380,11 +381,13 @@ impl Node {
     /// Transfers leadership if this node has it, and stops. Entries that are not yet durable have not been
     /// acknowledged.
     pub async fn shutdown(&self) {
+        // The transfer needs the tasks: one of them publishes the new leader.
         self.hand_over().await;
 
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
 
+        // Set this first, so that `broken` does not report the stop as a failure.
         self.is_shutting_down.store(true, Ordering::SeqCst);
         if let Err(error) = self.inner.raft.shutdown().await {
             warn!(%error, "Raft did not stop cleanly");
@@ -426,6 +429,7 @@ async fn end_watches_without_leader(inner: Arc<Inner>) {
             inner.published.hub.disconnect_all();
         }
 
+        // Past the limit, new watches are rejected, so there is no need to check often.
         let wait = limit.checked_sub(age).unwrap_or(limit);
         sleep_until(Instant::now() + wait.max(inner.config.heartbeat)).await;
     }

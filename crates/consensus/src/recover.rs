@@ -70,6 +70,7 @@ impl RecordedState {
             return Err(RecoverError::Empty);
         }
 
+        // The node may have voted in later terms than that of its last entry.
         let vote: wire::Vote = match log.vote() {
             Some(bytes) => codec::decode(&bytes).map_err(io::Error::other)?,
             None => wire::Vote::default(),
@@ -175,6 +176,7 @@ impl Node {
         });
         let mut state = state.await.map_err(|fatal| BackupSnapshotError::Stopped(fatal.to_string()))?;
 
+        // A jump of zero keeps the revision, and only drops the past events and request results.
         state.jump(0, state.incarnation());
         Ok(state.snapshot())
     }

@@ -248,6 +248,7 @@ fn verify(
         return None;
     }
 
+    // During a voter change there are two sets, and a quorum needs a majority of each.
     for set in voters {
         let responders = set.iter().filter(|id| **id == local_id || responses.contains_key(id)).count();
         if responders * 2 <= set.len() {

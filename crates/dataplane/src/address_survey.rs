@@ -139,6 +139,8 @@ impl AddressSurveyor {
         if !survey.fences.keys().eq(ipam.fences().keys()) {
             info!(members = ?survey.fences.keys(), "the set of members that are fenced from reused pod addresses changed");
         }
+
+        // The data plane must enforce the fences before `conclude` makes the addresses available.
         request(&self.node, DataplaneCommand::Fences(survey.fences.clone())).await?;
         ipam.conclude(survey);
 

@@ -108,6 +108,8 @@ impl ApiSocket {
             Some(socket) => link.send(HandoverMessage::HeldSocket, &[socket]).await?,
             None => link.send(HandoverMessage::HeldSocket, &[]).await?,
         }
+
+        // This function runs as long as the link, and its copy would keep the port bound after a `Close`.
         drop(held);
 
         while let Some((message, sockets)) = link.next().await? {

@@ -265,7 +265,8 @@ mod tests {
 
     #[test]
     fn marks_node_only_after_grace_period_with_quorum() {
-        let (mut outage, start) = (Outage::default(), Instant::now());
+        let mut outage = Outage::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         // Each row: the time of a report, whether the voter could confirm a read, and when the node was marked. Times
         // are in seconds.

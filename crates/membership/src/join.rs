@@ -57,6 +57,9 @@ impl net_cluster::Admission for Admission {
                     self.auditor.record(audit::action(&request, &arrival, &decision)).await;
                     decision
                 }
+
+                // A request that another member has forwarded has an `entry`. It is not forwarded again, so it cannot
+                // loop.
                 Err(rejection) if entry.is_none() => self.forward(request, &arrival).await.unwrap_or(Err(rejection)),
                 Err(rejection) => Err(rejection),
             }

@@ -466,9 +466,10 @@ mod tests {
             api_listen: api_listen.parse().unwrap(),
             ..Config::default()
         };
-        let (is_ipv4, six) = ("10.43.0.0/16", "fd00:43::/112");
-        assert!(of([is_ipv4, six], "0.0.0.0:6443").check_bootstrap().is_ok());
-        assert!(of([six, is_ipv4], "[::]:6443").check_bootstrap().is_ok());
-        assert_eq!(of([six, is_ipv4], "0.0.0.0:6443").check_bootstrap().unwrap_err().field, "serviceRanges");
+        let ipv4 = "10.43.0.0/16";
+        let ipv6 = "fd00:43::/112";
+        assert!(of([ipv4, ipv6], "0.0.0.0:6443").check_bootstrap().is_ok());
+        assert!(of([ipv6, ipv4], "[::]:6443").check_bootstrap().is_ok());
+        assert_eq!(of([ipv6, ipv4], "0.0.0.0:6443").check_bootstrap().unwrap_err().field, "serviceRanges");
     }
 }

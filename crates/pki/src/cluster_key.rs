@@ -219,7 +219,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(dir.path()).unwrap();
         assert_eq!(load(&data_dir).unwrap(), None);
-        let (old, new) = (SealKey::from_bytes([1; 32]), SealKey::from_bytes([2; 32]));
+        let old = SealKey::from_bytes([1; 32]);
+        let new = SealKey::from_bytes([2; 32]);
         for key in [old.clone(), old.succeeded_by(Some([2; 32])), new] {
             save(&data_dir, &key).unwrap();
             assert_eq!(load(&data_dir).unwrap(), Some(key));

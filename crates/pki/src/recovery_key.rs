@@ -194,6 +194,7 @@ impl RecoveryKeys {
             announce_replacement(&self.api, &self.node, lost).await;
         }
 
+        // The files follow the records, so a new key that loses the race against another voter's is never saved.
         let data_dir = self.node.data_dir.clone();
         let keys = keyring.keys();
         let current = keyring.key(keyring.current()).ok();

@@ -53,6 +53,8 @@ pub async fn user(store: &Store, name: &str) -> Result<(), Error> {
     let view = view_if_supported(store).await?;
     let key = format!("{}{name}", keys::REVOKED_USERS);
     let mut ops = delete_expired(&view);
+
+    // `not_before` is backdated and in whole seconds. The extra second covers a certificate that was issued just now.
     ops.push(member::put(key.into(), &RevokedUser { before: unix_now() - BACKDATED + 1 }));
     store.write(Vec::new(), ops).await?;
 
@@ -168,8 +170,8 @@ mod tests {
     fn backdating_does_not_change_which_certificates_are_revoked() {
         const ISSUED: i64 = 1_800_000_000;
         let now = UNIX_EPOCH + Duration::from_secs(ISSUED.unsigned_abs());
-        let (ca, request) =
-            (Ca::create(CaKind::Api, "c", now).unwrap(), csr(&KeyPairP256::generate().unwrap()).unwrap());
+        let ca = Ca::create(CaKind::Api, "c", now).unwrap();
+        let request = csr(&KeyPairP256::generate().unwrap()).unwrap();
         for groups in [Vec::new(), vec!["a".into(), "b".into()]] {
             let profile = Profile::Client { user: "ann".into(), groups };
             for issue in [Ca::issue_from_csr, Ca::issue_short_lived] {

@@ -453,7 +453,8 @@ mod tests {
                 "status": { "containerStatuses": [{ "state": { "running": { "startedAt": began } } }] },
             })
         };
-        let (started, users) = (3600, BTreeSet::from(["system:serviceaccount:ns:default"]));
+        let started = 3600;
+        let users = BTreeSet::from(["system:serviceaccount:ns:default"]);
         let rows = [
             ("created before the rotation", "1970-01-01T00:10:00Z", "1970-01-01T00:10:01Z", true),
             ("container restarted after the rotation began", "1970-01-01T00:10:00Z", "1970-01-01T01:30:00Z", false),

@@ -237,6 +237,7 @@ impl Secrets {
         let Some(next) = &self.next else { return (&self.tokens, None) };
         let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
 
+        // The new key signs only after a delay, in which the other API servers learn to accept its tokens.
         if now - next.started >= SETTLED_SECONDS {
             (&next.secrets.tokens, Some(&self.tokens))
         } else {
@@ -307,7 +308,8 @@ mod tests {
 
     #[test]
     fn decrypts_only_with_cluster_key() {
-        let (key, other) = (SealKey::from_bytes([1; 32]), SealKey::from_bytes([2; 32]));
+        let key = SealKey::from_bytes([1; 32]);
+        let other = SealKey::from_bytes([2; 32]);
         let sealed = secrets().seal(&key);
         let (name, bytes) = &sealed[0];
         assert!(key.open(&keys::secret(name), bytes).is_ok());
@@ -351,7 +353,8 @@ mod tests {
 
     #[test]
     fn rotation_trusts_both_and_delays_new_signing_key() {
-        let (next, at) = (secrets(), |second| UNIX_EPOCH + Duration::from_secs(second));
+        let next = secrets();
+        let at = |second| UNIX_EPOCH + Duration::from_secs(second);
         let new = next.tokens.to_pem();
         let both = Secrets { next: Some(NextSecrets { secrets: next, started: 1_000 }.into()), ..secrets() };
         let old = both.tokens.to_pem();

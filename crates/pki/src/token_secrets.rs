@@ -163,7 +163,9 @@ mod tests {
     #[test]
     fn resigns_only_tokens_of_another_key() {
         let signer = || Signer::from_pem(&KeyPairP256::generate().unwrap().to_pem(), "").unwrap();
-        let (old, new, mut state) = (signer(), signer(), State::default());
+        let old = signer();
+        let new = signer();
+        let mut state = State::default();
         let mut add = |name: &str, kind: &str, signed_by: Option<&Signer>| {
             let annotations = json!({ ACCOUNT_NAME: "robot", ACCOUNT_UID: "u" });
             let mut secret = json!({

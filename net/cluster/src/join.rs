@@ -251,6 +251,8 @@ async fn send_request(
 
     let entry = tls::peer_key(connection.peer_identity());
     connection.close(quinn::VarInt::from_u32(0), b"thank you");
+
+    // `close` only queues its frame. Wait until it is sent, so that the member frees this join's permit at once.
     let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
 
     let (response, barriers) = decision.map_err(JoinError::Refused)?;

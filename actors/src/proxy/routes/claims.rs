@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn enforces_ownership_only_after_existing_claims_are_stored() {
-        let (mut registry, mut writer) = (Registry::default(), ClaimWriter::default());
+        let mut registry = Registry::default();
+        let mut writer = ClaimWriter::default();
         let claims = (0..=BATCH).map(|number| (claim(number), Grant::default())).collect();
         let object = ingress_core::gateway::Key { plural: "ingresses", name: Name::new("a", "web") };
         registry.set(object, Some(Source { claims, ..Source::default() }), 1);
@@ -115,7 +116,9 @@ mod tests {
 
     #[test]
     fn releases_unused_claim_after_delay() {
-        let (mut registry, mut writer, start) = (Registry::default(), ClaimWriter::default(), Instant::now());
+        let mut registry = Registry::default();
+        let mut writer = ClaimWriter::default();
+        let start = Instant::now();
         registry.set_policy(Sharing::default(), true);
         registry.set_stored(claim(1), Some(Grant::default()));
         registry.resolve();

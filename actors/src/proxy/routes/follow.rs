@@ -44,6 +44,7 @@ impl Follower {
                 if synced { updates.receive().await? } else { timeout(SYNC_TIMEOUT, updates.receive()).await?? };
             let update = update.ok_or("the voter closed the stream")?;
 
+            // One change can span several frames. Publishing in between could serve a route without its certificate.
             synced = update.apply(&mut published);
             if synced {
                 routes.send_replace(Some(Arc::new(published.clone())));

@@ -94,6 +94,8 @@ impl RouteServer {
         loop {
             let newest = routes.wait_for(Option::is_some).await?.clone().unwrap_or_default();
             let view = self.store.view().await?;
+
+            // Check on every round, so that a worker that loses its permission is sent the deletion of its keys.
             let member = member::member(&view, id).ok_or("the caller is not a member")?;
             let newest = if workers::may_serve(&view, &member) { newest } else { Arc::new(without_ingress(&newest)) };
 

@@ -85,7 +85,8 @@ mod tests {
         let json = r#"{"excludedNodes":["w"]}"#;
         assert_eq!(ingress_core::Source::decode(json.as_bytes()).unwrap(), ingress_core::Source::default());
         let mut announced = [1, 2].map(|last| ServiceAddress::new([192, 0, 2, last].into()));
-        let (gateways, nodes) = ([announced[0].address].into(), ["a".into(), "w".into()].into());
+        let gateways = [announced[0].address].into();
+        let nodes = ["a".into(), "w".into()].into();
         serde_json::from_str::<ExcludedNodes>(json).unwrap().restrict(&mut announced, &gateways, &nodes);
         assert_eq!(announced.map(|one| one.nodes), [Some(["a".into()].into()), None]);
     }

@@ -104,10 +104,12 @@ pub(crate) fn discard(path: &Path) -> Result<(), RaftDirError> {
 }
 
 fn relocate(configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(), RaftDirError> {
+    // Opening the disk takes its lock, so no other process writes to the log during the copy.
     let lock = FileDisk::open(log)?;
     let location = match configured {
         Some(dir) => {
             let location = unused_path(dir)?;
+            // The link comes before its target, so that `discard` finds the copy after a crash.
             with_path(staging, symlink(&location, staging))?;
             location
         }
@@ -127,6 +129,7 @@ fn relocate(configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(),
     }
     with_path(&location, sync(&location))?;
 
+    // The copy is durable by now. After the exchange, `staging` is the old log.
     with_path(log, host_fs::exchange(staging, log))?;
 
     // NFS cannot remove a directory while one of its files is open.

@@ -101,6 +101,8 @@ fn purge_index(inputs: &PurgeInputs) -> Option<u64> {
     if inputs.snapshot == 0 || inputs.snapshot < inputs.first {
         return None;
     }
+
+    // Free space matters more than sparing a lagging follower a snapshot.
     if inputs.full {
         return Some(inputs.snapshot);
     }
@@ -217,6 +219,7 @@ struct Attempt {
 impl SnapshotPacer {
     fn wants_snapshot(&mut self, inner: &Inner, status: &Status, log: &LogStore, snapshots: &Snapshots) -> bool {
         let appended = log.bytes_appended();
+        // A write in the background has no result here, so a newer snapshot is the sign that it succeeded.
         if let Some(succeeded) = self.attempt.take_if(|attempt| status.snapshot > attempt.previous_snapshot) {
             self.counted_from = succeeded.appended;
         }

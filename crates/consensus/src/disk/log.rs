@@ -318,6 +318,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             appended.bytes += bytes as u64;
         }
 
+        // openraft learns of the sync through `flushed`. Returning before it lets the next entries share that sync.
         let began = Instant::now();
         let commits = self.timings.log_commit.clone();
         let timers = self.timers.clone();
@@ -338,6 +339,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let mark = codec::encode(&wire::LogId::from(upto));
         self.change(|log| log.purge_to(upto.index, mark.clone())).await?;
+
+        // After a snapshot is installed, the purge can reach beyond the last entry, and then defines the log's end.
         if self.log.range().is_empty() {
             self.find_last()?;
         }

@@ -132,6 +132,7 @@ impl StateMachine {
             self.published.hub.publish(&events);
         }
 
+        // The view comes first: a reader that the progress wakes must find the entry in it.
         *self.published.view.write() = self.state.view();
         self.publish_progress();
 
@@ -178,6 +179,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
             if pending.entries == BATCH {
                 self.publish(&mut pending);
+                // The stream of entries is always ready, so a long replay would otherwise hold this runtime thread.
                 tokio::task::yield_now().await;
             }
         }
@@ -201,6 +203,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
 
+        // A snapshot skips entries, so the watch history cannot continue from the old state.
         self.published.hub.reset(&self.state);
         *self.published.view.write() = self.state.view();
         self.publish_progress();

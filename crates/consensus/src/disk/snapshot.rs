@@ -130,6 +130,7 @@ impl Reassembly {
 
         while let Some(prefix) = self.rest.first_chunk::<PREFIX_BYTES>() {
             let length = u32::from_le_bytes(*prefix) as usize;
+            // Check this before waiting for the chunk, so that a corrupted length cannot make the buffer grow.
             if length > CHUNK_LIMIT_BYTES {
                 return Err(io::Error::other(format!("a chunk of {length} bytes exceeds the limit")));
             }
@@ -224,6 +225,7 @@ impl Snapshots {
 
     /// Installs a snapshot and returns its state.
     pub(crate) async fn install(&self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<State> {
+        // At startup, openraft installs this node's own snapshot, which needs no copy.
         let is_on_this_disk = self.newest.lock().as_ref().is_some_and(|newest| newest.meta == *meta);
         let header = wire::SnapshotHeader {
             vote: wire::Vote::default(),
@@ -281,6 +283,8 @@ impl Snapshots {
             let state = if this.log.is_full() { reclaim::fitted(state) } else { state };
 
             let began = Instant::now();
+
+            // On a full disk, the log's reservation is the only space that the snapshot can use.
             let _space = this.log.release_for_snapshot();
             let writer = this.files.lock().begin(&header).map_err(io::Error::other)?;
             write_chunks(writer, &state)?;

@@ -128,6 +128,7 @@ async fn run(log: Arc<Log>, waiting: Arc<Waiting>, simulated: Simulated) {
             Err(error) => Err(error),
         };
 
+        // The callbacks run without the lock, because the loop takes it again to put some of them back.
         let durable = log.durable();
         let callbacks = std::mem::take(&mut *waiting.callbacks.lock());
         for (position, callback) in callbacks {

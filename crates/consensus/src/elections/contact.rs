@@ -28,6 +28,7 @@ impl LeaderContact {
 
     /// Returns the time since the last contact with a leader or, on the leader, with a quorum.
     pub(crate) fn age(&self, raft: &Raft) -> Duration {
+        // Remember the acknowledgement, so that the age continues from it after this node stops leading.
         if let Some(acked) = quorum_acked(raft) {
             let mut last = self.0.lock();
             *last = (*last).max(acked);

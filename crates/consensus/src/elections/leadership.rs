@@ -93,6 +93,7 @@ impl Inner {
             }
         }
 
+        // Callers race this against a request, and would take a return for a change of leader.
         std::future::pending().await
     }
 }

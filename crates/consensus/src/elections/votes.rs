@@ -183,7 +183,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn larger_id_yields_to_crossing_pre_vote_once_per_term() {
-        let (ballots, first_round) = (Ballots::default(), Instant::now());
+        let ballots = Ballots::default();
+        let first_round = Instant::now();
         ballots.grant(7, NodeId(2));
         assert_eq!([1, 3].map(|own| ballots.must_yield(NodeId(own), first_round)), [false, true]);
         tokio::time::advance(Duration::from_secs(1)).await;

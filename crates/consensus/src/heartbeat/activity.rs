@@ -59,7 +59,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stays_active_for_a_while_after_last_request() {
-        let (activity, second) = (RequestActivity::default(), Duration::from_secs(1));
+        let activity = RequestActivity::default();
+        let second = Duration::from_secs(1);
         assert!(!activity.is_within(second));
         let [first, last] = [activity.begin(), activity.begin()];
         drop(first);

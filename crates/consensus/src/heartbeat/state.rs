@@ -73,6 +73,7 @@ impl HeartbeatState {
 
     /// Returns until when delivery to all of `followers` is confirmed, or `None` if it is not confirmed now.
     pub(crate) fn confirmed_until(&self, followers: &[NodeId]) -> Option<Instant> {
+        // Each confirmation expires on its own, so the oldest one decides.
         let confirmations = self.confirmations.lock();
         let now = Instant::now();
 

@@ -275,6 +275,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 return Ok(stream::empty().boxed());
             }
 
+            // Do not wait for the first request: a stream may stay empty until there is something to replicate.
             let peeked = input.next().now_or_never();
             let has_ended = matches!(peeked, Some(None));
             let first = peeked.flatten();
@@ -308,6 +309,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(request);
+        // Until the reply arrives, `pre_vote` skips this voter. See `Ballots::is_pending`.
         let _pending = self.shared.ballots.request_vote(self.id);
         let reply = self.call(calls::VOTE, &request, option.soft_ttl()).await;
         reply.map(Into::into).map_err(unreachable_peer)
@@ -328,6 +330,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let reply = self.call(calls::PRE_VOTE, &request, PRE_VOTE_TIMEOUT).await;
         let mut response: VoteResponse<TypeConfig> = reply.map_err(unreachable_peer)?.into();
 
+        // The grant is out of date if a heartbeat arrived during the call. Campaigning would depose a live leader.
         let leader_is_back = heartbeats.last_received() > Some(sent);
         if leader_is_back || ballots.must_yield(NodeId(request.vote.node), sent) {
             response.vote_granted = false;
@@ -347,6 +350,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let header = wire::SnapshotHeader { vote: vote.into(), meta, length: snapshot.snapshot.length() };
 
         let last_index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+
+        // While this guard lives, compaction retains the entries that the follower needs after the snapshot.
         let _transfer = self.shared.sending.begin(self.id, last_index);
 
         let send = self.send_snapshot(header, snapshot.snapshot, limit);

@@ -81,6 +81,7 @@ pub(super) fn register_unary<Q: Encoding, R: Encoding, F>(
 
 /// Handles a heartbeat datagram, whose payload is the sender's term.
 fn on_heartbeat(inner: &Inner, from: NodeId, term: u64) {
+    // Only the followed leader renews the lease. A deposed one may still be sending, and must not delay an election.
     let followed = wire::Vote::from(inner.raft.server_metrics().borrow_watched().vote);
     if followed == (wire::Vote { term, node: from.0, committed: true }) {
         inner.contact.record();
@@ -121,6 +122,7 @@ async fn pre_vote(inner: Arc<Inner>, caller: NodeId, request: wire::VoteRequest)
 
 async fn transfer_leader(inner: Arc<Inner>, caller: NodeId, request: wire::TransferRequest) -> Served<()> {
     check_sender(caller, request.from.node)?;
+    // A successor campaigns at once, which includes a vote for itself.
     if !inner.positions.may_vote() {
         return Ok(Reply::Failed(MAY_NOT_VOTE.into()));
     }
@@ -191,6 +193,7 @@ async fn snapshot(
         let Some(piece) = received? else { break };
         inner.contact.record();
 
+        // The closure may run on another thread, so it takes `incoming` and hands it back.
         let write = move |_: &Snapshots| {
             incoming.write(&piece)?;
             Ok(incoming)

@@ -48,8 +48,10 @@ fn reads_uncommitted_entries_too() {
 
 #[test]
 fn new_history_starts_ahead_of_old_and_is_readable() {
-    let (old, new) = (RecordedState::read(&voter()).unwrap(), media());
-    let (revision, index) = (old.state.revision(), old.state.applied().index);
+    let old = RecordedState::read(&voter()).unwrap();
+    let new = media();
+    let revision = old.state.revision();
+    let index = old.state.applied().index;
     start_new_history(&new, old, NodeId(2), &put("c", 3), Incarnation(4)).unwrap();
     let read = RecordedState::read(&new).unwrap();
     let view = read.state.view();
@@ -62,7 +64,8 @@ fn new_history_starts_ahead_of_old_and_is_readable() {
 
 #[test]
 fn starts_new_history_from_external_state() {
-    let (disk, new) = (RecordedState::read(&voter()).unwrap(), media());
+    let disk = RecordedState::read(&voter()).unwrap();
+    let new = media();
     let term = disk.state.applied().term;
     start_new_history(&new, RecordedState::of(disk.state), NodeId(9), &put("c", 3), Incarnation(4)).unwrap();
     let read = RecordedState::read(&new).unwrap();

@@ -55,6 +55,7 @@ pub(crate) async fn run(inner: Arc<Inner>, startup: DurablePosition, disk: Durab
         inner,
         startup,
         disk,
+        // Index 0 tells the peers that this node has just started; see `PositionTracker::on_report`.
         position: DurablePosition { index: 0, ..startup },
         reported_to: BTreeMap::new(),
         calls: JoinSet::new(),
@@ -201,6 +202,7 @@ impl PositionReporter {
             self.disk.index = durable.last_log_id.map_or(self.disk.index, |id| id.index);
         }
 
+        // Report only committed entries. A leader may truncate the others, which would look like a rollback.
         let applied = self.inner.published.progress.borrow().index;
         let committed = DurablePosition { term: self.disk.term, index: self.disk.index.min(applied) };
         self.position = self.position.max(committed);

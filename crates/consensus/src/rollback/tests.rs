@@ -113,7 +113,8 @@ async fn received_snapshot_counts_before_log_advances() {
 
 #[test]
 fn node_without_log_votes_only_if_majority_confirms_no_promises() {
-    let (nothing, promised) = (DurablePosition::default(), DurablePosition { term: 2, index: 40 });
+    let nothing = DurablePosition::default();
+    let promised = DurablePosition { term: 2, index: 40 };
     type Reports<'a> = &'a [(u64, DurablePosition)];
     let cases: [(Reports<'_>, Option<DiskState>); 4] = [
         (&[], None),

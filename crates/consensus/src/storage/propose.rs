@@ -64,6 +64,8 @@ impl Inner {
             return Err(WriteError::NotAccepted("too many proposals are in flight".into()));
         };
 
+        // The leader may apply the entry before this node does. Wait for it here too, so that the caller reads its own
+        // write.
         let (index, outcome) = self.propose_until(bytes.into(), deadline).await?;
         if !self.wait_applied(index).await {
             return Err(WriteError::Unknown(format!("entry {index} is committed, but has not reached this node yet")));
@@ -97,6 +99,8 @@ impl Inner {
                 // An earlier attempt may be in the full leader's log, and may still be applied.
                 Some(Attempt::Full(reason)) => return Err(WriteError::Unknown(reason)),
                 Some(Attempt::Refused(reason) | Attempt::Unknown(reason)) => uncertain = Some(reason),
+                // Following a redirect to the node that just refused would be a busy loop, because a hint skips the
+                // pause.
                 Some(Attempt::NotLeader(next)) => hint = next.filter(|next| Some(*next) != leader),
                 None => uncertain = Some(NOT_COMMITTED.into()),
             }
@@ -217,6 +221,8 @@ impl Inner {
             let opened = peers::open(&*self.dial, leader, calls::PROPOSE).await;
             (window, opened)
         };
+
+        // The two steps are separate because only a failure in the first proves that the command was not sent.
         let (_window, opened) = tokio::select! {
             biased;
             () = &mut replaced => return Attempt::NotLeader(self.leadership.borrow().leader),

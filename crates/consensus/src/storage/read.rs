@@ -78,8 +78,11 @@ impl Inner {
     /// Runs rounds until no reader is waiting.
     async fn run_rounds(self: Arc<Self>) {
         loop {
+            // Take the readers before the round starts. A later reader could miss a write that commits during the
+            // round.
             let readers = {
                 let mut waiting = self.reads.0.lock();
+                // This is under the same lock as `join_round`, so no reader is left without a task.
                 if waiting.readers.is_empty() {
                     waiting.running = false;
                     return;
@@ -87,6 +90,7 @@ impl Inner {
                 std::mem::take(&mut waiting.readers)
             };
 
+            // On a timeout, dropping the senders fails all of these readers.
             let deadline = Instant::now() + self.read_timeout();
             if let Ok(index) = timeout_at(deadline, self.round()).await {
                 for reader in readers {

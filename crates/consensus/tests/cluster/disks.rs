@@ -72,7 +72,8 @@ async fn voter_behind_purged_log_catches_up_during_writes() {
 async fn full_disk_rejects_writes_but_serves_reads_across_restart() {
     let config = Config { snapshot_bytes: 100_000, entries_kept: 0, ..Config::default() };
     let cluster = Cluster::start_with(1, config.clone()).await;
-    let (node, disk) = (&cluster.nodes[0], &cluster.disks[0]);
+    let node = &cluster.nodes[0];
+    let disk = &cluster.disks[0];
     disk.set_faults(Faults { capacity: Some(disk.used() + 1_000_000), ..Faults::default() });
     let failed = write_on(node, 0, &"x".repeat(20_000)).await;
     assert!(matches!(failed, store::WriteError::Full(_)), "{failed:?}");
@@ -104,7 +105,8 @@ async fn small_disk() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_filling_disk_is_compacted_without_failed_writes() {
-    let (cluster, value) = (small_disk().await, "x".repeat(500_000));
+    let cluster = small_disk().await;
+    let value = "x".repeat(500_000);
     for request in 0..60 {
         let written = cluster.nodes[0].propose(put(request, "one key", &value, vec![])).await;
         assert!(written.is_ok(), "write {request}: {written:?}");

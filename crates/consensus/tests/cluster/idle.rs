@@ -58,7 +58,8 @@ async fn write_ends_idle_lease_of_dead_leader() {
 #[tokio::test(start_paused = true)]
 async fn idle_leader_is_replaced_within_a_second() {
     let cluster = idle_cluster().await;
-    let (old, mut leadership) = (cluster.nodes[0].id(), cluster.nodes[1].leadership());
+    let old = cluster.nodes[0].id();
+    let mut leadership = cluster.nodes[1].leadership();
     cluster.board.unplug(old);
     let replaced = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != old));
     assert!(timeout(SECOND, replaced).await.is_ok());

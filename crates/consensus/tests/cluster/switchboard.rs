@@ -106,7 +106,8 @@ impl Dial for Line {
 
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
         let handlers = self.reach(to);
-        let (from, mut plugged) = (self.from, self.board.plugged.subscribe());
+        let from = self.from;
+        let mut plugged = self.board.plugged.subscribe();
         Box::pin(async move {
             let handlers = handlers.ok_or(DialError::Unknown(to))?;
             let call =

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn aggregates_rules_of_selected_roles() {
-        let (pods, nodes) = (part("pods")["rules"][0].clone(), part("nodes")["rules"][0].clone());
+        let pods = part("pods")["rules"][0].clone();
+        let nodes = part("nodes")["rules"][0].clone();
         let patch = format!("patch clusterroles whole {{\"rules\":[{pods},{nodes}]}}");
         check(&json!([]), &[&patch]);
         check(&Value::Null, &[&patch]);

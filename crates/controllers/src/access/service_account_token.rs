@@ -108,6 +108,7 @@ fn fill(secret: &Secret, account: &ServiceAccount, ca: &str) -> Option<Action> {
     }
     object["metadata"]["annotations"][ACCOUNT_UID] = account.uid().into();
 
+    // A reconciler has no signing key, so the runner adds the token.
     if lacks("token") {
         return Some(Action::SignToken(object));
     }

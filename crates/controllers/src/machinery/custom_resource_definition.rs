@@ -82,6 +82,8 @@ fn accept(view: &dyn View, definition: &CustomResourceDefinition, now: Timestamp
         Some(NameConflict { reason, name }) => {
             let message = format!("{name:?} is already in use");
             set(&mut status, "NamesAccepted", "False", reason, &message, now);
+
+            // A CRD that is already served stays served under the names that were accepted earlier.
             if !condition::holds(definition.as_value(), "Established") {
                 set(&mut status, "Established", "False", "NotAccepted", "not all names are accepted", now);
             }

@@ -48,6 +48,7 @@ fn key_of(kind: &Kind, namespace: &str, name: &str) -> Option<Key> {
 }
 
 fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
+    // This watch sees the writes of almost every kind, so most of them must be dismissed without decoding.
     if !change.removed() && !change.may_have("ownerReferences") && !change.may_have("deletionTimestamp") {
         return;
     }
@@ -62,6 +63,8 @@ fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
 
     let changed = |old: &Object| owners_of(old) != owners_of(&new);
     let has_new_owners = old.as_ref().is_none_or(changed) && !owners_of(&new).is_empty();
+
+    // A former owner may be waiting for this object to stop blocking it.
     if let Some(old) = old.filter(changed) {
         keys.extend(owner::keys(change.catalog(), &old));
     }
@@ -112,6 +115,8 @@ fn orphan(view: &dyn View, owner: &Value) -> Vec<Action> {
     let dependents = view.by_owner(uid).take(MAX_DEPENDENTS);
     let freed: Vec<Action> =
         dependents.filter_map(|dependent| keep_owners(view, &dependent, |reference| reference.uid() != uid)).collect();
+
+    // The finalizer goes in a later run. If a patch failed in this one, its dependent would be deleted with the owner.
     if freed.is_empty() { without_finalizer(view, owner, ORPHAN).into_iter().collect() } else { freed }
 }
 
@@ -124,6 +129,8 @@ fn delete_foreground(view: &dyn View, owner: &Value) -> Vec<Action> {
     }
 
     let deletions = collect_all(view, blocking, None);
+
+    // With nothing left to delete, the owner may be in a cycle of objects that wait for each other.
     if deletions.is_empty() { cycle::break_cycle(view, owner) } else { deletions }
 }
 
@@ -149,15 +156,20 @@ fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action
         let keep = |reference: &OwnerReference| deleted.is_none_or(|uid| reference.uid() != uid);
         return keep_owners(view, object, keep).into_iter().collect();
     }
+
+    // The object stays. Dropping its other references also unblocks the owners that wait for it.
     if owners.any_solid() {
         let solid = owners.solid();
         return keep_owners(view, object, |reference| solid.contains(reference.as_ref())).into_iter().collect();
     }
 
+    // A waiting owner must outlast its indirect dependents too.
     let passes_on_foreground = owners.any_waiting() && view.by_owner(meta::uid(object)).next().is_some();
     let propagation = if passes_on_foreground { Propagation::Foreground } else { by_finalizers(object) };
 
     let Some(target) = target(view, object) else { return Vec::new() };
+
+    // The precondition protects an object that got a new owner after this view was taken.
     vec![Action::Delete { target, only: Preconditions::unchanged(object), propagation: Some(propagation) }]
 }
 
@@ -194,6 +206,7 @@ fn without_finalizer(view: &dyn View, object: &Value, finalizer: &str) -> Option
 
 fn patch_metadata(view: &dyn View, object: &Value, field: &str, list: Vec<Value>) -> Option<Action> {
     let list = if list.is_empty() { Value::Null } else { list.into() };
+    // A merge patch replaces the whole list, so it is correct only for the version that was read.
     let patch = Patch::Merge(json!({ "metadata": { field: list } }));
     Some(Action::Patch { target: target(view, object)?, part: "", patch, only: Preconditions::unchanged(object) })
 }

@@ -46,6 +46,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let (mut actions, remaining) = contents(view, &key.name);
     let Some(remaining) = remaining else { return Plan { actions, wake_at: Some(now) } };
 
+    // A deletion in this run may still fail or leave its object behind, so only a later run may finalize.
     if actions.is_empty()
         && remaining.is_empty()
         && let Some(finalize) = finalize(&namespace)

@@ -120,6 +120,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
                 let sum = used[name].plus(amount);
                 used.insert(name.clone(), sum);
             }
+
+            // A terminating pod stops counting at a time when nothing is written, so no watch would trigger that run.
             if std::ptr::eq(kind, &POD) {
                 wake_at = sooner(wake_at, quota::usage_end(&object).filter(|end| *end > now));
             }
@@ -228,7 +230,8 @@ mod tests {
             claim("1Gi"),
         );
         let keys = |before: &str, after: &str| {
-            let (before, after) = (Some(claim(before)), Some(claim(after)));
+            let before = Some(claim(before));
+            let after = Some(claim(after));
             world.enqueued(&CONTROLLER, &PERSISTENT_VOLUME_CLAIM, "a", "c", before, after)
         };
         assert_eq!(keys("2Gi", "1Gi"), [Key::new("a", "q")]);

@@ -113,6 +113,7 @@ fn dns(addresses: &[IpAddr]) -> Value {
 
 fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     let by_port = addresses(&view.cluster().members, range.is_ipv4());
+    // A slice has one port for all its endpoints, so members that listen on a less common port are left out.
     let Some((port, addresses)) = by_port.into_iter().max_by_key(|(_, addresses)| addresses.len()) else {
         return Vec::new();
     };
@@ -131,6 +132,7 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
         "endpoints": addresses.iter().map(endpoint).collect::<Vec<_>>(), "ports": ports,
     });
 
+    // The slice is written directly. The `SKIP` label keeps the mirroring controller from adding a second one.
     let listed: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip.to_string() })).collect();
     let endpoints = json!({
         "metadata": { "name": API.1, "labels": { SKIP: "true" } },
@@ -163,6 +165,7 @@ pub(super) fn addresses(members: &[Member], ipv4: bool) -> BTreeMap<u16, Vec<IpA
         by_port.entry(address.port()).or_default().push(address.ip());
     }
 
+    // A stable order keeps `upsert` from rewriting an unchanged list.
     for addresses in by_port.values_mut() {
         addresses.sort_unstable();
         addresses.dedup();

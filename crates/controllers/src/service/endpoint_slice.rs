@@ -91,6 +91,8 @@ fn desired_endpoints(view: &dyn View, service: &Service, pods: &[Pod], family: &
         let zone = zones.entry(node.to_owned()).or_insert_with(|| zone(view, node));
 
         let endpoint = endpoint(service, pod, address, node, zone.as_deref());
+
+        // Ports belong to a slice, not to an endpoint, and a named port can have another number in each pod.
         let group = endpoints.entry(ports(service, pod).to_string()).or_default();
         group.insert(pod.uid().to_owned(), endpoint);
     }

@@ -52,6 +52,7 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let existing = view.endpoints().get(&key.namespace, &key.name);
     let action = match view.services().get(&key.namespace, &key.name) {
+        // As upstream, an Endpoints object has no owner reference, so the garbage collector does not delete it.
         None => existing.filter(is_managed).map(|existing| Action::delete_unchanged(&ENDPOINTS, existing.as_value())),
         Some(service)
             if fields::has_selector(service.as_value())

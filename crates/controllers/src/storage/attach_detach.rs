@@ -270,7 +270,8 @@ fn detach(view: &dyn View, attachment: &VolumeAttachment, volume: Option<&Persis
         return delete();
     }
 
-    // The volume is still mounted.
+    // The volume is still mounted, and detaching it can corrupt its data. A ready node will unmount it, so it gets no
+    // timeout.
     if condition::holds(node.as_value(), "Ready") {
         return Plan::default();
     }
@@ -278,6 +279,7 @@ fn detach(view: &dyn View, attachment: &VolumeAttachment, volume: Option<&Persis
         return delete();
     }
 
+    // The start of the timeout is stored on the object, so that it survives a change of leader.
     let Some(since) = attachment.annotation(DETACH_SINCE).and_then(meta::parse_time) else {
         return Plan { actions: vec![set_detach_since(attachment, Some(meta::time(now)))], wake_at: None };
     };

@@ -216,7 +216,8 @@ mod tests {
             assert_eq!(world.with(kind, "n", "x", user).planned(&ATTRIBUTES, &Key::new("", "a")), expect);
         };
         let freed = ["update volumeattributesclasses a"];
-        let (is, was) = (json!({ "volumeAttributesClassName": "a" }), json!({ "volumeAttributesClassName": "b" }));
+        let is = json!({ "volumeAttributesClassName": "a" });
+        let was = json!({ "volumeAttributesClassName": "b" });
         check(&PERSISTENT_VOLUME, json!({ "spec": is }), &[]);
         check(&PERSISTENT_VOLUME, json!({ "spec": was }), &freed);
         check(&PERSISTENT_VOLUME_CLAIM, json!({ "spec": is }), &[]);

@@ -81,6 +81,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         && let Some(schedule) = run.schedule()
     {
         let next = due::next(&cron_job, &schedule, calendar);
+        // The schedule is in calendar time, but `wake_at` is on the clock of `now`, so only the delay carries over.
         plan.wake_at = next.and_then(|at| now.checked_add(at.duration_since(calendar.now) + WAKE_MARGIN).ok());
         if let Some(at) = run.due(&schedule) {
             plan.actions.extend(run.start(view, at));
@@ -213,6 +214,9 @@ impl Run<'_> {
         }
 
         let name = name_at(self.cron_job, at);
+
+        // Both checks are needed: the Job may have been pruned already, or the status write after its creation may have
+        // failed.
         if last_scheduled == Some(at) || self.jobs.iter().any(|job| job.name() == name) {
             return None;
         }
@@ -265,6 +269,8 @@ fn delete(cron_job: &CronJob, job: &Job) -> Action {
     let target = Target::of(&JOB, job.as_value());
     let only = Preconditions::uid(job.as_value());
     let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted job {}", job.name()));
+
+    // The default policy for `batch/v1` Jobs would orphan the pods.
     Action::Delete { target, only, propagation: Some(Propagation::Background) }.then(event.record(cron_job, NAME))
 }
 

@@ -111,6 +111,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         }
     };
 
+    // Events go only with a change of the status, so that each run does not repeat them.
     if let Some(write) = write_status(&POD_DISRUPTION_BUDGET, &budget, status) {
         plan.actions.push(write);
         plan.actions.extend(events);

@@ -192,6 +192,7 @@ fn highest_proposal(
             }
             Err(error) => {
                 outcome.pending_events.push(PendingEvent::warning(source::failure_reason(metric), error.to_string()));
+                // As upstream, an empty entry keeps `currentMetrics` in the same order as `spec.metrics`.
                 statuses.push(json!({ "type": "" }));
                 failures.push((metric, error));
             }

@@ -210,6 +210,8 @@ fn sync_pods(view: &dyn View, job: &Job, owned: &[Pod], now: Timestamp) -> Plan 
 
     let mut actions = Vec::new();
     let mut wake_at = if verdict.is_none() { verdict::deadline(&state) } else { None };
+
+    // While a verdict is not stored yet, pods are neither created nor deleted: the status write may still fail.
     match &verdict {
         Some(verdict) if verdict.stored => actions.extend(pods::stop(&state)),
         None if !job.is_being_deleted() => {

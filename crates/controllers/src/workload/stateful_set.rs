@@ -88,6 +88,8 @@ fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
     };
 
     let relabelings = history.relabel_equivalent_pods(&update, &pods, |revision| revision.metadata().name());
+
+    // Until the view shows the new labels, these pods look outdated, and the rollout would replace them.
     if !relabelings.is_empty() {
         actions.extend(relabelings);
         return Plan { actions, wake_at: None };

@@ -170,6 +170,7 @@ fn detect_death(voter: &TcpStream) -> nix::Result<()> {
 
 async fn copy_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &CancellationToken) -> io::Result<()> {
     loop {
+        // Cancellation is checked only here, between a finished write and the next read, so no bytes are lost.
         tokio::select! {
             biased;
             () = leave.cancelled() => return Ok(()),
@@ -209,8 +210,8 @@ mod tests {
 
     #[tokio::test]
     async fn skips_unresponsive_voter_without_losing_bytes() {
-        let (dead, live) =
-            (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let dead = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let live = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let voters = [dead.local_addr().unwrap(), live.local_addr().unwrap()];
         let (mut near, mut far) = pair().await;
         near.write_all(HELLO).await.unwrap();
@@ -230,7 +231,8 @@ mod tests {
             stream
         };
         let (voter, (), mut server) = tokio::join!(connect(&relay, &mut far, &voters), refuse, response);
-        let (mut voter, leave) = (voter.unwrap(), CancellationToken::new());
+        let mut voter = voter.unwrap();
+        let leave = CancellationToken::new();
         assert!(relay.pending_hellos.lock().is_empty());
         let talk = async {
             let mut read = [0; 5];
@@ -258,7 +260,8 @@ mod tests {
     #[tokio::test]
     async fn rejects_loops_and_non_tls_clients() {
         let own = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (relay, voters) = (Relay::default(), [own.local_addr().unwrap()]);
+        let relay = Relay::default();
+        let voters = [own.local_addr().unwrap()];
         let (mut near, mut far) = pair().await;
         near.write_all(HELLO).await.unwrap();
         let round = async {

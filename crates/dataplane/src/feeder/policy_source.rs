@@ -342,7 +342,8 @@ mod tests {
             "ingress": [{ "from": [block] }, {}], "egress": [{ "to": [{ "podSelector": {} }, block], "ports": ports }],
         } });
         compiler.set_policy(("a".into(), "n".into()), Some(&policy));
-        let (mut isolated, mut members) = (0, 0);
+        let mut isolated = 0;
+        let mut members = 0;
         for Change { kind: about, json, .. } in compiler.changes() {
             let json = json.unwrap();
             match about {

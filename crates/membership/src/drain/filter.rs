@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn evicts_unless_loss_is_not_allowed() {
-        let (none, force) = (Options::default(), Options { force: true, ..Options::default() });
+        let none = Options::default();
+        let force = Options { force: true, ..Options::default() };
         let emptydir = Options { delete_emptydir_data: true, ..none };
         let bare = json!({ "metadata": { "ownerReferences": null } });
         let owned = json!({ "metadata": { "ownerReferences": [{ "kind": "ReplicaSet" }] } });

@@ -52,6 +52,7 @@ impl Respond<Admit> for Admitter {
     type Response = Result<Attempt, JoinRejection>;
 
     async fn respond(&mut self, Admit { request, arrival, entry, replaceable }: Admit) -> Self::Response {
+        // A stale view could reject a token that was created a moment ago on another voter.
         let view = self.store.raft.read(Freshness::Linearizable).await.map_err(|_| BUSY)?;
         let cluster = member::cluster(&view).ok_or(BUSY)?;
         if let Some(theirs) = &request.cluster
@@ -80,6 +81,7 @@ impl Respond<Admit> for Admitter {
         match self.store.raft.propose(command).await {
             Ok(Outcome::Applied { .. }) => Ok(Attempt::Admitted(*member)),
             Ok(Outcome::Refused(_)) => Ok(Attempt::Conflict),
+            // The write may still be applied. The node's retry then finds that it is a member already.
             Err(_) => Err(BUSY),
         }
     }

@@ -75,6 +75,7 @@ pub(super) async fn measure(members: &Members, endpoint: &Endpoint, feed: &Feed,
     let checkers = checkers(members, endpoint, feed, local);
     let mut verdict = measure_once(endpoint, feed, local, &checkers).await;
 
+    // A closed node depends on relays, so one round of failed dials is not enough to record that.
     let is_newly_closed = !local.is_closed() && verdict.as_ref().is_some_and(|verdict| verdict.barrier.is_some());
     if is_newly_closed {
         sleep(CONFIRM_AFTER).await;

@@ -19,6 +19,7 @@ impl DataDir {
 
     /// Marks the start of a join or bootstrap, and discards the leftovers of an earlier one, which no other node has seen.
     pub fn begin_attempt(&self) -> Result<(), DataDirError> {
+        // The marker comes first. Without it, a log and keys but no `member.json` look like a former member's data.
         self.create_marker(STARTED_MARKER)?;
         WRITTEN.into_iter().try_for_each(|name| self.discard(name))
     }

@@ -56,6 +56,7 @@ fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
         kept.extend(remove_around_mounts(&key)?);
     }
 
+    // If only the marker is left, there is nothing for it to describe.
     if fs::read_dir(dir)?.count() == 1 {
         fs::remove_file(dir.join(STARTED_MARKER))?;
     }

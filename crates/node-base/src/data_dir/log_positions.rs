@@ -68,6 +68,8 @@ impl consensus::PositionStore for DataDir {
         }
         encoded.resize(SLOT_BYTES, b' ');
 
+        // The file is created atomically at its full size, so that later writes allocate nothing and `sync_data` is
+        // cheap.
         if slots.len() != SLOTS * SLOT_BYTES {
             return Self::write(self, LATEST, &encoded.repeat(SLOTS)).map_err(io::Error::other);
         }

@@ -208,6 +208,7 @@ impl Keyring {
                 self.key(self.current())?;
                 self.current_mut().record.is_exported = true;
             }
+            // This plan has just started a generation, in place of the lost one.
             Order::StartGeneration if self.replaced.is_some() => {}
             Order::StartGeneration if self.generations.len() >= MAX_GENERATIONS => return Err(KeyError::TooMany),
             Order::StartGeneration => self.push(RecoveryKey::random(&voter.cluster)),

@@ -84,6 +84,8 @@ pub(super) fn guards(view: &View) -> Vec<Guard> {
         Some(stored) => Guard::Unchanged(key, stored.modified),
         None => Guard::Absent(key),
     };
+
+    // The range includes the next generation, which must still be absent.
     (0..=count(view)).map(store_key).map(guard).collect()
 }
 

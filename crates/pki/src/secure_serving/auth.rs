@@ -284,7 +284,8 @@ mod tests {
             let found: Vec<_> = found.iter().map(|one| String::from_utf8_lossy(one.bytes())).collect();
             assert_eq!(found, expect, "{headers:?}");
         };
-        let (foreign, token) = (("origin", "https://other.example"), ("authorization", "Bearer token"));
+        let foreign = ("origin", "https://other.example");
+        let token = ("authorization", "Bearer token");
         check(&[], None, &[]);
         check(&[token], Some("certificate"), &["certificate", "token"]);
         check(&[foreign], Some("certificate"), &[]);

@@ -169,6 +169,7 @@ fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Ident
 
 /// Never overwrites an identity, even if another process creates one at the same time.
 fn write_new(path: &Path, identity: &Identity) -> io::Result<()> {
+    // The random ID gives each of two concurrent processes its own temporary file.
     let temporary = path.with_file_name(format!(".{IDENTITY_FILE}.{}", identity.id));
     let mut file = AtomicFile::create_via(path, temporary, 0o600)?;
     file.write_all(format(identity).as_bytes())?;

@@ -133,6 +133,8 @@ impl Expect {
             Self::Key(key) => key::of_certificate(leaf) == Some(*key),
             Self::Authority(expected, presented_cell) => {
                 let authority = others.first().map_or(&[][..], |der| der.as_ref());
+                // rustls reports only that verification failed. The hash lets the caller say that this is another
+                // cluster.
                 let presented = key::of_certificate(authority).map(|key| CaHash::of(&key));
                 *presented_cell.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = presented;
 
@@ -238,6 +240,8 @@ fn provider(cipher: Cipher, protocols: &[Protocol]) -> Arc<CryptoProvider> {
     };
 
     let mut provider = ring::default_provider();
+
+    // `false` sorts first, and the sort is stable, so the other suites keep their order.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != preferred);
     Arc::new(provider)
 }

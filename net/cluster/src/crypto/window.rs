@@ -44,6 +44,7 @@ impl ReplayWindow {
 
     /// Records the counter of an authenticated packet. Returns whether it was new.
     pub fn record(&mut self, counter: u64) -> bool {
+        // Check again, because a copy of the packet may have been recorded since the caller's `is_new`.
         if !self.is_new(counter) {
             return false;
         }

@@ -155,6 +155,9 @@ impl Acceptor {
     fn receive(self: &Arc<Self>, incoming: Incoming, connections: &mut JoinSet<()>) {
         let in_progress = HANDSHAKES - self.handshakes.available_permits();
         let busy = in_progress > HANDSHAKES_UNVALIDATED;
+
+        // A Retry packet costs no state, and spoofed sources cannot answer it, so they cannot use up the permits (RFC
+        // 9000 §8.1.2).
         if busy && !incoming.remote_address_validated() && incoming.may_retry() {
             let _ = incoming.retry();
             return;
@@ -213,6 +216,8 @@ impl Acceptor {
             if method == Some(JOIN) {
                 gate.handle(Channel::new(reader, writer), key, from, over_tcp).await;
             }
+
+            // Leave the close to the joining node. Dropping the connection here could discard the unsent response.
             connection.closed().await;
         });
         if served.await.is_err() {
@@ -311,6 +316,8 @@ impl Acceptor {
     ) {
         let address = connection.remote_address();
         let Some(method) = read_method(&mut reader).await else { return reject_stream(writer, reader, code::TIMEOUT) };
+
+        // Look the caller up for each stream, because its role can change while the connection stays open.
         let caller = self.table.load().caller(&key);
 
         // Challenges come from temporary sockets, and an upgraded member sends them before it opens a pooled connection.

@@ -252,6 +252,7 @@ impl Pool {
             return slot.clone();
         }
 
+        // The lock is held until the slot is filled, so that concurrent callers share this dial.
         let dialing = self.dial(peer, protocol);
         slots.insert(key, dialing.clone());
         dialing

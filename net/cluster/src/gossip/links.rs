@@ -111,6 +111,9 @@ impl Dialer<'_> {
                     outcome = link.run() => debug!(%member, ?outcome, "a gossip link closed"),
                     _ = choices.wait_for(|choices| !choices.contains(member)) => {}
                 }
+
+                // Only a link that lasted resets the backoff. One that fails at once would otherwise be redialed at the
+                // highest rate.
                 if opened.elapsed() > pause {
                     pause = RETRY_FIRST;
                 }
@@ -150,6 +153,8 @@ impl Dialer<'_> {
 
     fn claim(&self, member: NodeId) -> Option<Claim<'_>> {
         let is_free = self.claimed.lock().insert(member);
+        // A `Claim` releases the member when it is dropped, so it must not even be built if another slot has that
+        // member.
         is_free.then(|| Claim { claimed: &self.claimed, member })
     }
 

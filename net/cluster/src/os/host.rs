@@ -105,6 +105,7 @@ impl AddressMonitor {
             let mut ready = self.0.readable().await?;
             let count = self.discard_notifications()?;
 
+            // Tokio's readiness is edge-triggered. Clearing it with notifications still queued would miss them.
             let is_drained = count < BATCH;
             if is_drained {
                 ready.clear_ready();

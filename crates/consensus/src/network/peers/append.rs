@@ -89,6 +89,7 @@ async fn pump(
 ) -> Option<Sender<AppendRequests>> {
     while let Some(request) = input.next().await {
         let bytes = request.entries.iter().map(command_bytes).sum();
+        // Record the request first, because its response can arrive before `send` returns.
         in_flight.lock().push_back(SentRequest { sent: Instant::now(), bytes });
         sender.send(&convert::append_to_wire(request)).await.ok()?;
     }
@@ -130,6 +131,7 @@ impl Exchange {
     /// help.
     async fn receive(&mut self) -> Result<Option<wire::AppendResponse>, CallError> {
         let Self { follower, transfers, receiver, in_flight, pump, .. } = self;
+        // The loop keeps polling this one future. Starting a new one after a timeout would lose a partial frame.
         let mut frame = pin!(receiver.receive());
         let frame = loop {
             // With no response outstanding, no partial frame has been read, so dropping `frame` loses nothing.

@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn service_follows_gateway() {
-        let (first, own) = (gateway(80, json!({ "team": "a" })), class("dedicated"));
+        let first = gateway(80, json!({ "team": "a" }));
+        let own = class("dedicated");
         assert!(sync(&World::default(), &first, &class("")).is_none());
         let Some(Action::Create { mut object, .. }) = sync(&World::default(), &first, &own) else {
             panic!("expected a create")

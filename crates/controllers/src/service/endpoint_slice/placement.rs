@@ -147,6 +147,8 @@ fn reuse(changes: &mut SliceChanges, labels: &Map) {
         let mut object = updated(&slice, Vec::new(), labels);
         content.write(&mut object);
 
+        // The empty placeholder slice is deleted and created in every plan. Without this check it would be rewritten
+        // each time.
         let same = |field: &str| {
             let value = |object: &Value| object.get(field).filter(|value| !is_null_or_empty(value)).cloned();
             value(&object) == value(slice.as_value())

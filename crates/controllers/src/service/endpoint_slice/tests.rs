@@ -46,7 +46,8 @@ fn applied(mut world: World) -> World {
         world = match action {
             Action::Create { kind, namespace, object } => world.with(kind, &namespace, &format!("s-{index}"), object),
             Action::Update { kind, object, .. } => {
-                let (namespace, name) = (meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
+                let namespace = meta::namespace(&object).to_owned();
+                let name = meta::name(&object).to_owned();
                 world.with(kind, &namespace, &name, object)
             }
             Action::Delete { target, .. } => world.without(target.kind, &target.namespace, &target.name),

@@ -29,6 +29,7 @@ pub(super) fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> 
 /// Sets the volume's `claimRef`.
 fn bind_volume(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<Action> {
     let mut new = volume.clone();
+    // Without this annotation, `unbind` treats the `claimRef` as a user's reservation and keeps it.
     if !fit::is_for(volume.as_value(), claim.as_value()) {
         annotate(new.as_value_mut(), persistent_volume::BOUND_BY_CONTROLLER, Some(YES));
     }

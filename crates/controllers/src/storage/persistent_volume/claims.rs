@@ -47,6 +47,7 @@ impl Run<'_> {
         let class = self.view.storage_classes().get("", name);
         let delays = class.as_ref().is_some_and(provision::delays);
         if let Some(volume) = self.choose(claim, name, delays) {
+            // The view does not show this run's writes, so the next claim would choose the same volume.
             self.taken.insert(volume.name().to_owned());
             return plan(bind::bind(claim, &volume));
         }

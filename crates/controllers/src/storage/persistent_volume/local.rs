@@ -105,6 +105,8 @@ fn snapshot_source(claim: &PersistentVolumeClaim) -> Option<&str> {
 fn any_node(view: &dyn View, claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<Node> {
     let mut nodes: Vec<Node> =
         view.nodes().list("").filter(|node| is_schedulable(node) && allows(class, node)).collect();
+
+    // Hashing the UID spreads claims over the nodes, and keeps the reconciler deterministic.
     let index = Hash::new().add(claim.uid()).below(nodes.len())?;
     Some(nodes.swap_remove(index))
 }

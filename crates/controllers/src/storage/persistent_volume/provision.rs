@@ -31,6 +31,7 @@ impl Run<'_> {
             return Plan::default();
         }
 
+        // An external provisioner acts only on claims that name it in these annotations. Older ones read the beta key.
         let mut new = claim.clone();
         for key in [STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA] {
             bind::annotate(new.as_value_mut(), key, Some(provisioner));

@@ -113,7 +113,8 @@ fn binds_free_volume_to_claim() {
     let mut world = World::default().claimed(claim("".into(), json!({}))).volume(volume("2Gi", json!({})));
     let done = world.settle(&[of_claim(), Key::new("", "v")]);
     assert_eq!(done, [UPDATE_VOLUME, VOLUME_STATUS, UPDATE_CLAIM, CLAIM_STATUS]);
-    let (volume, claim) = (world.object(&PERSISTENT_VOLUME, "", "v"), world.object(&PERSISTENT_VOLUME_CLAIM, "n", C));
+    let volume = world.object(&PERSISTENT_VOLUME, "", "v");
+    let claim = world.object(&PERSISTENT_VOLUME_CLAIM, "n", C);
     assert_eq!((text(&volume, "/status/phase"), text(&claim, "/status/phase")), ("Bound", "Bound"));
     assert_eq!((text(&claim, "/spec/volumeName"), text(&claim, "/status/capacity/storage")), ("v", "2Gi"));
     assert_eq!(claim["status"]["accessModes"], json!(["ReadWriteOnce"]));

@@ -17,6 +17,7 @@ impl Run<'_> {
             return self.free(volume);
         }
 
+        // A new claim with the same name is another claim, and must not inherit the data.
         let claim = self.view.persistent_volume_claims().get(namespace, name).filter(|claim| claim.uid() == uid);
         let Some(claim) = claim else {
             return reapplied::reserve(self.view, volume).map_or_else(|| self.released(volume), |update| vec![update]);
@@ -26,6 +27,7 @@ impl Run<'_> {
             // Reconciling the claim completes the binding.
             "" => mode_mismatch_events(volume, &claim),
             bound_to if bound_to == volume.name() => bind::volume_phase(volume, "Bound", "").into_iter().collect(),
+            // The claim was bound to another volume while this one was being provisioned for it.
             _ if is_for_one_claim(volume) => self.released(volume),
             _ => bind::unbind(volume).into_iter().collect(),
         }

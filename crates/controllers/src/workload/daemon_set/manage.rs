@@ -112,6 +112,7 @@ impl<'a> Daemons<'a> {
             if let Some(failures) = replacement_failures {
                 changes.create.push(NewPod { node, failures });
             } else if self.surges() && self.on(node).iter().all(|pod| pod.is_being_deleted()) {
+                // With surge, the node need not wait until its terminating pods are gone.
                 changes.create.push(NewPod { node, failures: 0 });
             }
         }

@@ -106,6 +106,7 @@ impl<'a> Daemons<'a> {
 
     /// Returns whether a new pod may run alongside the old one.
     pub(super) fn surges(&self) -> bool {
+        // A percentage rounds up, so any surge above zero is at least 1 for a single node.
         self.is_rolling() && self.rolling_limits(1).max_surge > 0
     }
 }
@@ -151,6 +152,7 @@ fn eligibility(pod: &Pod, node: &Node) -> Eligibility {
         return Eligibility { should_run: false, may_stay: false };
     }
 
+    // A `NoSchedule` taint only keeps new pods away. An existing pod has to leave only for `NoExecute`.
     let runs = pod.untolerated_taint(node).is_none();
     let evicts = node.taints.iter().any(|taint| taint.effect == "NoExecute" && !pod.tolerates(taint));
     Eligibility { should_run: runs, may_stay: !evicts }

@@ -73,6 +73,7 @@ pub(super) fn create(daemons: &Daemons<'_>, name: String, node: &str, failures: 
         template.as_value_mut()["metadata"]["annotations"][FAILURES] = failures.to_string().into();
     }
 
+    // Replacing the template's required affinity loses nothing: `eligibility` has checked it for this node.
     let node_name = json!({ "key": "metadata.name", "operator": "In", "values": [node] });
     let selector = json!({ "nodeSelectorTerms": [{ "matchFields": [node_name] }] });
     let affinity = template.spec_mut().affinity_mut().node_affinity_mut();

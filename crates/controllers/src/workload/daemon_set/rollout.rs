@@ -61,6 +61,7 @@ impl Daemons<'_> {
                     changes.delete.push(old);
                     unavailable += 1;
                 }
+                // As upstream, a node with no pod, with several, or with an unavailable new one uses up the budget.
                 _ => unavailable += 1,
             }
         }

@@ -20,6 +20,8 @@ impl Rollout<'_> {
         let surplus = old.len().saturating_sub(usize::try_from(limit).unwrap_or_default());
 
         old.sort_by_key(|index| self.sets[*index].int_annotation(REVISION).unwrap_or_default());
+
+        // As upstream, a ReplicaSet that still has pods is kept, and no newer one is deleted in its place.
         for index in old.into_iter().take(surplus) {
             self.sets[index].deleted = is_empty(&self.sets[index]);
         }
@@ -27,6 +29,7 @@ impl Rollout<'_> {
 }
 
 fn is_empty(set: &Set) -> bool {
+    // A status from before the last change of the spec does not prove that there are no pods.
     let is_observed = |object: &ReplicaSet| object.metadata().generation() <= object.status().observed_generation();
     set.size == 0 && set.status().replicas() == 0 && set.object.as_ref().is_some_and(is_observed)
 }

@@ -41,6 +41,8 @@ fn without_hash(template: &PodTemplateSpec) -> Value {
     if let Some(labels) = metadata.get_mut("labels").and_then(Value::as_object_mut) {
         labels.remove(HASH_LABEL);
     }
+
+    // Removing the hash can leave empty labels, which must compare equal to missing ones.
     metadata.retain(|_, value| *value != json!({}));
     template
 }
@@ -49,6 +51,7 @@ impl Rollout<'_> {
     /// Finds the ReplicaSet for the current template, and updates its revision and annotations.
     pub(super) fn find_newest(&mut self) {
         let desired = without_hash(self.deployment.spec().template());
+        // Compare templates, not hashes: an adopted ReplicaSet may have been hashed differently.
         let has_template = |set: &Set| {
             let template = set.object.as_ref().and_then(|object| object.spec().template_opt());
             template.is_some_and(|template| without_hash(template) == desired)

@@ -58,6 +58,7 @@ impl Rollout<'_> {
     /// Scales the newest ReplicaSet towards the desired count. Returns whether it changed.
     fn grow(&mut self, index: usize) -> bool {
         let before = self.sets[index].size;
+        // A ReplicaSet that this run creates already has its first size, and that counts as this run's step.
         if self.sets[index].object.is_none() {
             return true;
         }
@@ -75,6 +76,8 @@ impl Rollout<'_> {
         let old: Vec<usize> = self.old().into_iter().filter(|index| self.sets[*index].is_active()).collect();
         let min_available = self.desired - self.max_unavailable();
         let new = &self.sets[newest];
+
+        // New pods that are not available yet do not count, so a broken template cannot scale the old pods away.
         let not_available = new.size - new.status().available_replicas();
         let too_many = self.total() - min_available - not_available;
         if old.is_empty() || too_many <= 0 {

@@ -62,6 +62,8 @@ impl Rollout<'_> {
             }
             [only] => {
                 self.resize(*only, self.desired);
+                // `resize` does nothing if the size is right. A stale annotation would make every later run a scaling
+                // event.
                 self.annotate_size(*only);
             }
             _ if self.is_saturated() => {
@@ -140,6 +142,8 @@ impl Rollout<'_> {
         }
 
         let max = self.desired + self.max_surge();
+
+        // The annotation is the total that this size was a part of. The current total changes during a rollout.
         let previous_max = set
             .int_annotation(MAX_REPLICAS)
             .filter(|recorded| *recorded != 0)

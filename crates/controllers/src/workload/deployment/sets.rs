@@ -216,6 +216,7 @@ impl<'a> Rollout<'a> {
             return true;
         }
 
+        // `status.replicas` excludes terminating pods, which may still be running.
         let objects = old.iter().filter_map(|index| self.sets[*index].object.as_ref());
         let mut pods = objects.flat_map(|set| controlled::<Pod>(self.view, set.as_value()));
         pods.any(|pod| !api::kinds::pod::is_terminal(pod.as_value()))

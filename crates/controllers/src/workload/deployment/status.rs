@@ -62,6 +62,7 @@ impl Rollout<'_> {
             condition::remove(self.status.as_value_mut(), PROGRESSING);
         }
 
+        // After a completed rollout, scaling or a failing pod must not start the progress deadline again.
         let done = self.progress().is_some_and(|existing| existing.reason() == DONE);
         let settled = done && self.status.replicas() == self.status.updated_replicas();
         if self.has_deadline() && !settled {
@@ -150,6 +151,7 @@ impl Rollout<'_> {
         }
 
         if let Some(deadline) = self.deadline(&self.status) {
+            // `has_timed_out` needs a time strictly after the deadline.
             let a_little_later = deadline.saturating_add(SignedDuration::from_secs(1)).unwrap_or(deadline);
             self.wake(a_little_later);
         }

@@ -135,7 +135,8 @@ fn new_deployment_creates_pods() {
     assert_eq!(cluster.condition("Available"), "True MinimumReplicasAvailable");
     let counts = ["replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas"];
     assert_eq!(counts.map(|field| cluster.status(field)), [3, 3, 3, 3, 0]);
-    let (deployment, set) = (cluster.deployment(), cluster.sets().remove(0));
+    let deployment = cluster.deployment();
+    let set = cluster.sets().remove(0);
     assert_eq!(meta::annotation(&deployment, sets::REVISION), Some("1"));
     assert_eq!(meta::annotation(&set, sets::DESIRED), Some("3"));
     let hash = meta::label(&set, "pod-template-hash").unwrap();

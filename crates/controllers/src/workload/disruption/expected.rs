@@ -88,6 +88,7 @@ fn scale_of(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<Scale,
     let controller = view.get(kind.stored(), pod.namespace(), owner.name());
     let controller = controller.filter(|object| meta::uid(object) == owner.uid()).ok_or_else(missing)?;
 
+    // During a rollout, the ReplicaSets add up to more than the Deployment's replicas, and would inflate the count.
     if std::ptr::eq(kind, &REPLICA_SET)
         && let Some(parent) = controller_of(&controller).filter(|parent| parent.kind() == DEPLOYMENT.kind)
         && let Some(deployment) = view.deployments().get(pod.namespace(), parent.name())

@@ -115,6 +115,8 @@ impl ScalingHistory {
             None => self.highest(recommendation, now, DEFAULT_DOWN_WINDOW),
             Some(behavior) => self.stabilized(behavior, counts.current, recommendation, now),
         };
+
+        // Record the raw recommendation. A stabilized one would renew itself, and never leave the window.
         self.recommendations.push((now, recommendation));
 
         let able = if stabilized == recommendation {

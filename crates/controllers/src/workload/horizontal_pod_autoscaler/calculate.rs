@@ -92,6 +92,7 @@ impl<'a> ReplicaCalculator<'a> {
         }
         let request_of = |name: &str| requests.iter().find(|(pod, _)| *pod == name).map(|(_, request)| *request);
 
+        // A target can exceed the request. Assuming less than the target for a missing pod would favor scaling down.
         let full_usage = |name: &str| request_of(name).unwrap_or_default().saturating_mul(target.max(100)) / 100;
         let ratio = |samples: &Samples| {
             let utilization = utilization(samples, request_of)?;

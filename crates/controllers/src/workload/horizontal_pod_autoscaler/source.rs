@@ -167,6 +167,8 @@ fn object(
     {
         let value = value().map_err(|error| error.while_getting(format!("{name} object metric")))?;
         let estimate = calculator.by_share(value, target);
+
+        // Upstream also calls this object metric an external one.
         return Ok(Proposal::decimal(external_name(source.metric()), "averageValue", estimate));
     }
     Err(MetricError::NoValueTarget("object"))

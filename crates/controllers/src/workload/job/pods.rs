@@ -59,6 +59,7 @@ pub(super) fn manage(view: &dyn View, state: &JobState<'_>) -> Plan {
 fn desired_active(state: &JobState<'_>) -> usize {
     let parallelism = usize::try_from(state.job.spec().parallelism()).unwrap_or_default();
     match state.completions {
+        // In a work queue, one success means that the queue is empty. The other pods finish, but none is added.
         None if state.succeeded > 0 => state.active.len(),
         None => parallelism,
         Some(completions) => usize::try_from(completions - state.succeeded).unwrap_or_default().min(parallelism),
@@ -199,6 +200,8 @@ fn create_pod(view: &dyn View, state: &JobState<'_>, position: usize, completion
         Some(Completion { index, .. }) => format!("-{index}-"),
         None => "-".to_owned(),
     };
+
+    // Truncate the Job's name, so that the index stays in the pod's name.
     let start: String = job.chars().take(STEM_BYTES - end.len()).collect();
     let stem = format!("{start}{end}");
     let name = fresh_name_from(view, &POD, state.job.as_value(), &stem, position);

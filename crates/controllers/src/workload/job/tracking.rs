@@ -87,6 +87,7 @@ pub(super) fn release_actions(state: &JobState<'_>, outcome: Option<&Verdict>) -
         return Vec::new();
     }
 
+    // A released pod may disappear, and is the only evidence of its index's failure until the status has that.
     let failed_indexes = state.failed_indexes.as_ref().map(ToString::to_string).unwrap_or_default();
     if failed_indexes != state.job.status().failed_indexes() {
         return Vec::new();

@@ -73,6 +73,9 @@ fn restarts_too_often(state: &JobState<'_>) -> bool {
     let statuses =
         running.flat_map(|pod| pod.status().init_container_statuses().iter().chain(pod.status().container_statuses()));
     let restarts: i64 = statuses.map(|status| status.restart_count()).sum();
+
+    // As upstream, restarts fail the Job on reaching the limit, and failed pods only on exceeding it. A limit of 0
+    // still lets the container run once.
     restarts >= state.job.spec().backoff_limit().max(1)
 }
 

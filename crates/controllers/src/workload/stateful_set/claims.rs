@@ -134,6 +134,8 @@ impl Set<'_> {
         let mut others = Vec::new();
         for reference in claim.metadata().owner_references() {
             match candidates.iter().find(|owner| refers_to(reference, meta::kind(owner), meta::name(owner))) {
+                // The reference is to an earlier object of the same name. As upstream, the claim is left to the garbage
+                // collector.
                 Some(owner) if meta::uid(owner) != reference.uid() => return Vec::new(),
                 Some(_) => managed.push(reference),
                 None => others.push(reference),

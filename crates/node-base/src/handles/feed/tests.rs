@@ -122,7 +122,8 @@ fn changed_since_lists_changes_unless_member_removed() {
 #[test]
 fn newer_feed_is_not_used_as_base_for_older_view() {
     let mut world = bootstrapped();
-    let (view, expect) = (world.0.view(), world.feed());
+    let view = world.0.view();
+    let expect = world.feed();
     world.write(vec![put(keys::member(NodeId(3)), &Member { zone: "z".into(), ..a_member(3) })]);
     assert_eq!(world.feed().advance(&view), Some(expect));
 }

@@ -63,6 +63,7 @@ impl SendState {
 
     /// Waits until the socket is writable.
     pub async fn writable(&self) -> io::Result<()> {
+        // A descriptor can be registered with the reactor only once, and the original is registered for reading.
         let _ = register_fd(self.socket.try_clone()?, Interest::WRITABLE)?.writable().await?;
         self.full.store(false, Ordering::Relaxed);
         Ok(())

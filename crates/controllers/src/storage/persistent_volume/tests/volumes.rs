@@ -95,7 +95,8 @@ fn ours(finalizers: &[&str], going: bool) -> Value {
 
 #[test]
 fn removes_local_data_before_volume() {
-    let (delete, remove) = ("delete persistentvolumes v ", "remove data n1 h");
+    let delete = "delete persistentvolumes v ";
+    let remove = "remove data n1 h";
     let check = |world: World, expect: &[&str]| check_volume(&world, expect);
     check(released("Delete", ours(&[REMOVE_DATA], false)), &[delete]);
     check(released("Delete", ours(&[], false)), &[remove, delete]);
