@@ -78,6 +78,12 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
         let changes = placement::distribute(desired, existing, &labels(&service));
         actions.extend(change_slices(&service, family, changes));
     }
+
+    // In a foreground deletion, the Service waits for its slices to go. New ones would keep it waiting.
+    if service.is_being_deleted() {
+        actions.retain(|action| !matches!(action, Action::Create { .. }));
+    }
+
     Plan { actions, wake_at: None }
 }
 

@@ -209,3 +209,13 @@ fn sets_hints_for_traffic_distribution() {
     assert_eq!(hints("PreferClose".into(), false), Value::Null);
     assert_eq!(hints("PreferSameNode".into(), true), json!({ "forZones": zone, "forNodes": [{ "name": "n" }] }));
 }
+
+#[test]
+fn terminating_service_gets_no_new_slice() {
+    let mut terminating = service(json!({}));
+    terminating["metadata"] = json!({ "deletionTimestamp": "1970-01-01T00:00:00Z" });
+    let world = world(json!({})).with(&POD, "d", "p", pod("10.0.0.1", true));
+    assert_eq!(world.plan(&CONTROLLER, &key()).actions.len(), 1);
+
+    assert!(world.with(&SERVICE, "d", "s", terminating).plan(&CONTROLLER, &key()).actions.is_empty());
+}
