@@ -77,15 +77,19 @@ impl Counts {
     /// Splits the result into parts of at least about `numbers` values.
     #[must_use]
     pub fn parts(self, numbers: usize) -> Vec<Self> {
-        let (mut parts, mut size) = (vec![Self { late: self.late, ..Self::default() }], 0);
-        for one in self.series {
+        let mut parts = Vec::new();
+        let mut part = Self { late: self.late, ..Self::default() };
+        let mut size = 0;
+        for series in self.series {
             if size > numbers {
-                parts.push(Self::default());
+                parts.push(std::mem::take(&mut part));
                 size = 0;
             }
-            size += one.values.len() + 2 * one.samples.len() + 20;
-            parts.last_mut().into_iter().for_each(|part| part.series.push(one.clone()));
+            size += series.values.len() + 2 * series.samples.len() + 20;
+            part.series.push(series);
         }
+
+        parts.push(part);
         parts
     }
 }
@@ -95,15 +99,42 @@ impl Counts {
 #[derive(Debug)]
 pub struct Tally<'a> {
     count: &'a CountQuery,
-    series: BTreeMap<(usize, bool, &'static str, Labels), Accumulated>,
+    series: BTreeMap<SeriesKey, Accumulated>,
     /// The number of samples, plus a share for the labels of each series.
     size: usize,
 }
 
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SeriesKey {
+    /// The index of the source.
+    source: usize,
+    is_error: bool,
+    level: &'static str,
+    labels: Labels,
+}
+
 #[derive(Debug, Default)]
 struct Accumulated {
+    /// By step index, the difference from the count of the step before.
     changes: BTreeMap<usize, i64>,
     samples: Vec<(i64, f64)>,
+}
+
+/// Turns the differences between steps into the count of each step. Empty steps are omitted.
+fn running_totals(changes: BTreeMap<usize, i64>, steps: usize) -> Vec<(usize, u64)> {
+    let mut values = Vec::new();
+    let mut total = 0_i64;
+    let mut changes = changes.into_iter().peekable();
+    while let Some((first, change)) = changes.next() {
+        total += change;
+        let end = changes.peek().map_or(steps, |(next, _)| *next);
+        let count = u64::try_from(total).unwrap_or_default();
+        if count > 0 {
+            values.extend((first..end).map(|step| (step, count)));
+        }
+    }
+
+    values
 }
 
 impl<'a> Tally<'a> {
@@ -131,9 +162,12 @@ impl<'a> Tally<'a> {
         text: &[u8],
     ) {
         let Some(pipeline) = pipeline else { return self.add((index, is_error, Labels::new()), time, text, None) };
-        let Some(mut entry) = pipeline.run(source, is_error, text).filter(|_| self.check_size().is_ok()) else {
+        let Some(mut entry) = pipeline.run(source, is_error, text) else { return };
+        // Parsed labels can give each line its own series. Stop growing here; `counts` returns the error.
+        if self.check_size().is_err() {
             return;
-        };
+        }
+
         let stream = source.stream_labels(is_error);
         let changed = self
             .count
@@ -142,6 +176,7 @@ impl<'a> Tally<'a> {
             .map(|name| (name, entry.labels.remove(name)))
             .filter(|(name, value)| stream.get(*name) != value.as_ref());
         let labels = changed.map(|(name, value)| (name.clone(), value.unwrap_or_default())).collect();
+
         self.add((index, is_error, labels), time, entry.text.as_bytes(), entry.sample);
     }
 
@@ -155,22 +190,31 @@ impl<'a> Tally<'a> {
         let time = std::str::from_utf8(time).ok().and_then(|time| time.parse::<Timestamp>().ok());
         let Some(at) = time.and_then(|time| i64::try_from(time.as_nanosecond()).ok()) else { return };
         let CountQuery { start, step, range, steps, .. } = *self.count;
+
         // The first step at or after the line, and the first step whose range starts after it.
         let step_index =
             |at: i64| usize::try_from(at.saturating_sub(start).saturating_add(step - 1).div_euclid(step)).unwrap_or(0);
-        let (first, end) = (step_index(at), step_index(at.saturating_add(range)).min(steps));
+        let first = step_index(at);
+        let end = step_index(at.saturating_add(range)).min(steps);
         if first >= end {
             return;
         }
+
         let level = if self.count.levels { level::of(text) } else { "" };
         let weight = if self.count.bytes { i64::try_from(text.len()).unwrap_or(i64::MAX) } else { 1 };
         let label_size: usize = labels.iter().map(|(name, value)| 20 + (name.len() + value.len()) / 8).sum();
-        let Accumulated { changes, samples } = self.series.entry((source, is_error, level, labels)).or_default();
-        self.size +=
-            usize::from(sample.is_some()) + if changes.is_empty() && samples.is_empty() { label_size } else { 0 };
+        let key = SeriesKey { source, is_error, level, labels };
+        let Accumulated { changes, samples } = self.series.entry(key).or_default();
+        let is_new_series = changes.is_empty() && samples.is_empty();
+        if is_new_series {
+            self.size += label_size;
+        }
+
         if let Some(sample) = sample {
+            self.size += 1;
             return samples.push((at.div_euclid(1_000_000), sample));
         }
+
         *changes.entry(first).or_default() += weight;
         *changes.entry(end).or_default() -= weight;
     }
@@ -186,22 +230,17 @@ impl<'a> Tally<'a> {
     /// Fails if there could be more than [`NUMBERS_MAX`] values.
     pub fn counts(self, sources: &[Source], late: bool) -> Result<Counts, LogQueryError> {
         self.check_size()?;
+
         let steps = self.count.steps;
-        let one = |((source, is_error, level, labels), Accumulated { changes, samples }): (
-            (usize, bool, &str, Labels),
-            _,
-        )| {
-            let (mut values, mut now) = (Vec::new(), 0_i64);
-            let mut changes = changes.into_iter().peekable();
-            while let Some((at, change)) = changes.next() {
-                now += change;
-                let next = changes.peek().map_or(steps, |(next, _)| *next);
-                let there = u64::try_from(now).unwrap_or_default();
-                values.extend((at..next).filter(|_| there > 0).map(|step| (step, there)));
-            }
-            SourceCounts { source: sources[source].clone(), is_error, level: level.to_owned(), values, labels, samples }
-        };
-        Ok(Counts { series: self.series.into_iter().map(one).collect(), late })
+        let series = self.series.into_iter().map(|(key, accumulated)| SourceCounts {
+            source: sources[key.source].clone(),
+            is_error: key.is_error,
+            level: key.level.to_owned(),
+            values: running_totals(accumulated.changes, steps),
+            labels: key.labels,
+            samples: accumulated.samples,
+        });
+        Ok(Counts { series: series.collect(), late })
     }
 }
 
@@ -211,11 +250,18 @@ impl<'a> Tally<'a> {
 /// Fails if the query is invalid or there would be too many values.
 pub fn count(root: &Path, node: &str, count: &CountQuery, is_late: impl Fn() -> bool) -> Result<Counts, LogQueryError> {
     let matcher = LogMatcher::new(&count.lines)?;
-    let (Some((since, until)), 1..) = (Tally::span(count), count.step) else { return Ok(Counts::default()) };
+    let Some((since, until)) = Tally::span(count) else { return Ok(Counts::default()) };
+    if count.step < 1 {
+        return Ok(Counts::default());
+    }
+
     let query = LogQuery { since: Some(since), until: Some(until), ..LogQuery::default() };
     let (from, to) = query.span();
-    let (found, span) = (sources(root, node, &matcher), Span::of(&query));
-    let (mut tally, mut late) = (Tally::new(count), false);
+    let found = sources(root, node, &matcher);
+    let span = Span::of(&query);
+
+    let mut tally = Tally::new(count);
+    let mut late = false;
     for (index, (source, logs)) in found.iter().enumerate() {
         let span = span.of_source(source, &matcher);
         for log in logs.iter().filter(|log| log.overlaps(from, to)) {
@@ -226,6 +272,7 @@ pub fn count(root: &Path, node: &str, count: &CountQuery, is_late: impl Fn() -> 
             tally.check_size()?;
         }
     }
+
     tally.counts(&found.into_iter().map(|(source, _)| source).collect::<Vec<_>>(), late)
 }
 
@@ -236,6 +283,7 @@ pub fn count(root: &Path, node: &str, count: &CountQuery, is_late: impl Fn() -> 
 pub fn of(result: &SearchResult, count: &CountQuery) -> Result<Counts, LogQueryError> {
     let mut tally = Tally::new(count);
     let pipeline = Pipeline::of(&count.lines.filters, &mut api::matcher::Regexes::default())?;
+
     for crate::Line { time, source, is_error, text } in &result.lines {
         tally.add_through(
             pipeline.as_ref(),
@@ -245,6 +293,7 @@ pub fn of(result: &SearchResult, count: &CountQuery) -> Result<Counts, LogQueryE
             text.as_bytes(),
         );
     }
+
     tally.counts(&result.sources, result.late)
 }
 

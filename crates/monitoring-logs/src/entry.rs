@@ -28,6 +28,7 @@ impl<'a> Entry<'a> {
         let (time, rest) = line.split_at(end);
         // " stdout F " and " stderr P " have the same length.
         let (head, content) = rest.split_at_checked(10)?;
+
         let is_error = match &head[..8] {
             b" stdout " => false,
             b" stderr " => true,
@@ -38,6 +39,7 @@ impl<'a> Entry<'a> {
             b"P " => true,
             _ => return None,
         };
+
         Some(Self { time, is_error, partial, content })
     }
 }
@@ -60,6 +62,7 @@ impl Assembler {
     pub fn push(&mut self, line: &[u8], take: &mut impl FnMut(&[u8], bool, &[u8])) {
         let Some(entry) = Entry::parse(line) else { return };
         let unfinished = &mut self.unfinished[usize::from(entry.is_error)];
+
         if let Some((_, text)) = unfinished {
             let space = TEXT_BYTES_MAX.saturating_sub(text.len());
             text.extend_from_slice(&entry.content[..entry.content.len().min(space)]);
@@ -68,6 +71,7 @@ impl Assembler {
         } else {
             return take(entry.time, entry.is_error, entry.content);
         }
+
         if !entry.partial
             && let Some((time, text)) = unfinished.take()
         {
@@ -90,7 +94,8 @@ mod tests {
     use super::*;
 
     fn check(file: &str, expect: &[(&str, bool, &str)]) {
-        let (mut assembler, mut found) = (Assembler::default(), Vec::new());
+        let mut assembler = Assembler::default();
+        let mut found = Vec::new();
         let mut take = |time: &[u8], is_error, text: &[u8]| {
             found.push((
                 String::from_utf8_lossy(time).into_owned(),

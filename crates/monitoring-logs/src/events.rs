@@ -43,20 +43,21 @@ const LABELS: [&str; 5] = ["namespace", "kind", "name", "type", "reason"];
 #[must_use]
 pub fn are_selected(matchers: &[Matcher]) -> bool {
     let accepts = |value: &str| {
-        let of_jobs: Vec<Matcher> = matchers.iter().filter(|one| one.label == JOB.0).cloned().collect();
-        api::matcher::Matchers::new(&of_jobs).is_ok_and(|all| all.matches(|_| Some(value)))
+        let job_matchers: Vec<Matcher> = matchers.iter().filter(|matcher| matcher.label == JOB.0).cloned().collect();
+        api::matcher::Matchers::new(&job_matchers).is_ok_and(|all| all.matches(|_| Some(value)))
     };
+    // A matcher that also accepts a missing label, such as `job=~".*"`, is not explicit.
     accepts(JOB.1) && !accepts("")
 }
 
 /// Returns when an Event last occurred.
 fn last_seen(event: &Value) -> Option<Timestamp> {
     let times = ["/series/lastObservedTime", "/lastTimestamp", "/eventTime", "/metadata/creationTimestamp"];
-    times.into_iter().find_map(|at| event.pointer(at)?.as_str()?.parse().ok())
+    times.into_iter().find_map(|pointer| event.pointer(pointer)?.as_str()?.parse().ok())
 }
 
 fn source(event: &Value) -> Source {
-    let text = |at: &str| event.pointer(at).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let text = |pointer: &str| event.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
     let labels = [
         (JOB.0, JOB.1.to_owned()),
         ("kind", text("/involvedObject/kind")),
@@ -79,11 +80,18 @@ fn text(mut event: Value) -> String {
 /// Returns an Event's source and line if it matches.
 #[must_use]
 pub fn line(event: Value, log_matcher: &LogMatcher) -> Option<(Source, Line)> {
-    let (source, time) = (source(&event), last_seen(&event)?);
-    let text = is_selected(&event, &source, log_matcher).then(|| text(event))?;
-    log_matcher
-        .matches_line(&source, false, text.as_bytes())
-        .then(|| (source, Line { time: time_text(time), text, ..Line::default() }))
+    let source = source(&event);
+    let time = last_seen(&event)?;
+    if !is_selected(&event, &source, log_matcher) {
+        return None;
+    }
+
+    let text = text(event);
+    if !log_matcher.matches_line(&source, false, text.as_bytes()) {
+        return None;
+    }
+
+    Some((source, Line { time: time_text(time), text, ..Line::default() }))
 }
 
 /// Whether an event's labels match, and the event belongs to the current namespace of its name.
@@ -99,13 +107,14 @@ fn is_selected(event: &Value, source: &Source, log_matcher: &LogMatcher) -> bool
 /// Fails if the query is invalid.
 pub fn choose(events: impl Iterator<Item = Value>, log_query: &LogQuery) -> Result<SearchResult, LogQueryError> {
     let log_matcher = LogMatcher::new(log_query)?;
-    let mut found = EventSearch::new(log_query, &log_matcher);
+    let mut search = EventSearch::new(log_query, &log_matcher);
     for event in events {
         if let Some((source, line)) = line(event, &log_matcher) {
-            found.push(source, &line.time, &line.text);
+            search.push(source, &line.time, &line.text);
         }
     }
-    Ok(found.finish(false))
+
+    Ok(search.finish(false))
 }
 
 /// Searches the retained Events in `root`. Polls `is_late`, and returns a partial result once it is true.
@@ -114,21 +123,25 @@ pub fn choose(events: impl Iterator<Item = Value>, log_query: &LogQuery) -> Resu
 /// Fails if the query is invalid. An unreadable file is skipped, because it may have just been deleted.
 pub fn search(root: &Path, log_query: &LogQuery, is_late: impl Fn() -> bool) -> Result<SearchResult, LogQueryError> {
     let log_matcher = LogMatcher::new(log_query)?;
-    let mut found = EventSearch::new(log_query, &log_matcher);
+    let mut search = EventSearch::new(log_query, &log_matcher);
+
     // Read the open file first, so that a concurrent rotation causes duplicates rather than gaps.
     let open = fs::read(root.join(DIR).join(OPEN)).unwrap_or_default();
-    let mut late = !found.search(&open, &is_late);
+    let mut late = !search.search(&open, &is_late);
+
     let mut logs = rotated_files(root);
     let (since, until) = log_query.span();
     logs.retain(|log| log.overlaps(since, until));
     logs.sort_by_key(|log| if log_query.newest { log.span.1.saturating_neg() } else { log.span.0 });
+
     for log in logs {
-        if found.collector.is_past(&log) {
+        if search.collector.is_past(&log) {
             continue;
         }
-        late = late || is_late() || !found.search(&log.read().unwrap_or_default(), &is_late);
+        late = late || is_late() || !search.search(&log.read().unwrap_or_default(), &is_late);
     }
-    Ok(found.finish(late))
+
+    Ok(search.finish(late))
 }
 
 fn rotated_files(root: &Path) -> Vec<LogFile> {
@@ -149,11 +162,14 @@ struct EventSearch<'a> {
 
 impl<'a> EventSearch<'a> {
     fn new(log_query: &LogQuery, log_matcher: &'a LogMatcher) -> Self {
-        let is_needle = |one: &&Matcher| one.operator == Operator::Is && LABELS.contains(&&*one.label);
+        let is_needle = |matcher: &&Matcher| matcher.operator == Operator::Is && LABELS.contains(&&*matcher.label);
         // The JSON-escaped value without its quotes.
-        let needle = |one: &Matcher| Finder::new(Value::from(&*one.value).to_string().trim_matches('"')).into_owned();
+        let needle =
+            |matcher: &Matcher| Finder::new(Value::from(&*matcher.value).to_string().trim_matches('"')).into_owned();
         let needles = log_query.matchers.iter().filter(is_needle).map(needle).collect();
-        let (collector, sources) = (LineCollector::new(log_query), BTreeSet::new());
+
+        let collector = LineCollector::new(log_query);
+        let sources = BTreeSet::new();
         Self { log_matcher, collector, sources, has_more_sources: false, needles, only_sources: log_query.only_sources }
     }
 
@@ -166,9 +182,10 @@ impl<'a> EventSearch<'a> {
             if is_late() {
                 return false;
             }
-            let (Ok(event), Ok(time)) = (serde_json::from_slice(entry.content), std::str::from_utf8(entry.time)) else {
-                continue;
-            };
+
+            let Ok(event) = serde_json::from_slice(entry.content) else { continue };
+            let Ok(time) = std::str::from_utf8(entry.time) else { continue };
+
             let source = source(&event);
             if is_selected(&event, &source, self.log_matcher)
                 && self.log_matcher.matches_line(&source, false, entry.content)
@@ -176,6 +193,7 @@ impl<'a> EventSearch<'a> {
                 self.push(source, time, &String::from_utf8_lossy(entry.content));
             }
         }
+
         true
     }
 
@@ -183,6 +201,7 @@ impl<'a> EventSearch<'a> {
         if !self.collector.is_within(time) {
             return;
         }
+
         if !self.only_sources {
             // Most lines are dropped again, so their sources are not kept. `finish` derives the sources of the rest.
             self.collector.push(0, time.as_bytes(), false, text.as_bytes());
@@ -198,8 +217,10 @@ impl<'a> EventSearch<'a> {
             let sources = self.sources.into_iter().collect();
             return SearchResult { sources, more: self.has_more_sources, late, ..SearchResult::default() };
         }
+
         let SearchResult { mut lines, more, .. } = self.collector.into_result(vec![Source::default()], late);
-        let (mut sources, mut indexes) = (Vec::new(), HashMap::new());
+        let mut sources = Vec::new();
+        let mut indexes = HashMap::new();
         for line in &mut lines {
             let event: Value = serde_json::from_str(&line.text).unwrap_or_default();
             line.source = *indexes.entry(source(&event)).or_insert_with_key(|source| {
@@ -207,6 +228,7 @@ impl<'a> EventSearch<'a> {
                 sources.len() - 1
             });
         }
+
         SearchResult { sources, lines, more, late, bytes: 0 }
     }
 }
@@ -228,16 +250,18 @@ struct Metadata {
 pub fn distinct(result: &mut SearchResult) {
     let identity =
         |line: &Line| serde_json::from_str::<Identity>(&line.text).map(|one| one.metadata).unwrap_or_default();
+
     let mut newest: HashMap<String, (u64, usize)> = HashMap::new();
-    for (at, line) in result.lines.iter().enumerate() {
+    for (index, line) in result.lines.iter().enumerate() {
         let Metadata { uid, resource_version } = identity(line);
-        let this = (resource_version.parse().unwrap_or(0), at);
-        newest.entry(uid).and_modify(|known| *known = this.max(*known)).or_insert(this);
+        let copy = (resource_version.parse().unwrap_or(0), index);
+        newest.entry(uid).and_modify(|known| *known = copy.max(*known)).or_insert(copy);
     }
-    let mut stays = vec![false; result.lines.len()];
-    newest.into_values().for_each(|(_, at)| stays[at] = true);
-    let mut stays = stays.into_iter();
-    result.lines.retain(|_| stays.next().unwrap_or(true));
+
+    let mut is_newest = vec![false; result.lines.len()];
+    newest.into_values().for_each(|(_, index)| is_newest[index] = true);
+    let mut is_newest = is_newest.into_iter();
+    result.lines.retain(|_| is_newest.next().unwrap_or(true));
 }
 
 #[cfg(test)]

@@ -45,9 +45,11 @@ impl LogFile {
     fn plain(path: PathBuf) -> Option<Self> {
         let file = File::open(&path).ok()?;
         let modified = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+
         let mut head = Vec::new();
         file.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
         let first = nanos(&head)?;
+
         let last = i64::try_from(modified.as_nanos()).unwrap_or(i64::MAX);
         Some(Self { path, span: (first, last.max(first)), is_archived: false })
     }
@@ -68,7 +70,8 @@ impl LogFile {
 
     /// Reads and decompresses the whole file.
     pub(crate) fn read(&self) -> io::Result<Vec<u8>> {
-        let (file, mut bytes) = (File::open(&self.path)?, Vec::new());
+        let file = File::open(&self.path)?;
+        let mut bytes = Vec::new();
         match self.is_archived {
             true => zstd::Decoder::new(file)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?,
             false => file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?,
@@ -88,15 +91,17 @@ pub(crate) fn sources(root: &Path, node: &str, matcher: &LogMatcher) -> Vec<(Sou
     // List running pods first, so that concurrent archiving causes duplicates rather than gaps.
     let running = dirs(&root.join(PODS));
     let names: BTreeSet<String> = dirs(&root.join(ARCHIVE)).into_iter().chain(running).collect();
+
     let mut found = Vec::new();
     for name in names {
-        let Some(of_pod) = source(root, node, &name).filter(|pod| matcher.matches_namespace(&pod.namespace)) else {
+        let Some(pod_source) = source(root, node, &name).filter(|pod| matcher.matches_namespace(&pod.namespace)) else {
             continue;
         };
+
         let pod_dirs = [PODS, ARCHIVE].map(|parent_dir| root.join(parent_dir).join(&name));
         let containers: BTreeSet<String> = pod_dirs.iter().flat_map(|parent_dir| dirs(parent_dir)).collect();
         for container in containers {
-            let source = Source { container, ..of_pod.clone() };
+            let source = Source { container, ..pod_source.clone() };
             if matcher.matches(&source) {
                 let mut logs = logs(&pod_dirs, &source.container);
                 if let Some(created) = matcher.created(&source.namespace) {
@@ -106,6 +111,7 @@ pub(crate) fn sources(root: &Path, node: &str, matcher: &LogMatcher) -> Vec<(Sou
             }
         }
     }
+
     found
 }
 
@@ -124,13 +130,16 @@ pub fn live_logs(root: &Path, node: &str, matcher: &LogMatcher) -> LiveLogs {
     let mut live = LiveLogs { dirs: [PODS, labels::DIR].map(|name| root.join(name)).into(), ..LiveLogs::default() };
     // The directories must exist to be watched.
     live.dirs.iter().for_each(|dir| drop(fs::create_dir_all(dir)));
+
     for name in dirs(&root.join(PODS)) {
-        let Some(of_pod) = source(root, node, &name).filter(|pod| matcher.matches_namespace(&pod.namespace)) else {
+        let Some(pod_source) = source(root, node, &name).filter(|pod| matcher.matches_namespace(&pod.namespace)) else {
             continue;
         };
+
         let dir = root.join(PODS).join(&name);
         for container in dirs(&dir) {
-            let (dir, source) = (dir.join(&container), Source { container, ..of_pod.clone() });
+            let dir = dir.join(&container);
+            let source = Source { container, ..pod_source.clone() };
             if matcher.matches(&source) {
                 let logs = files(&dir).into_iter().filter(|file| file.extension().is_some_and(|end| end == "log"));
                 live.logs.extend(logs.map(|log| (source.clone(), log)));
@@ -139,6 +148,7 @@ pub fn live_logs(root: &Path, node: &str, matcher: &LogMatcher) -> LiveLogs {
         }
         live.dirs.insert(dir);
     }
+
     live
 }
 
@@ -169,6 +179,7 @@ fn logs([running, archive]: &[PathBuf; 2], container: &str) -> Vec<LogFile> {
             logs.push(log);
         }
     }
+
     logs
 }
 

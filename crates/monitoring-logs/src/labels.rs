@@ -18,10 +18,12 @@ fn path(root: &Path, uid: &str) -> PathBuf {
 /// # Errors
 /// An I/O error.
 pub fn save(root: &Path, uid: &str, labels: &BTreeMap<String, String>) -> io::Result<()> {
-    let (path, text) = (path(root, uid), serde_json::to_vec(labels)?);
+    let path = path(root, uid);
+    let text = serde_json::to_vec(labels)?;
     if fs::read(&path).is_ok_and(|known| known == text) {
         return Ok(());
     }
+
     fs::create_dir_all(root.join(DIR))?;
     atomic::write_unsynced(&path, &text, 0o644)
 }

@@ -42,7 +42,7 @@ pub const UNKNOWN: &str = "unknown";
 pub fn of(text: &[u8]) -> &'static str {
     let text = &text[..text.len().min(SCAN_BYTES)];
     let mut words = words(text);
-    let mut alone: Option<&'static str> = None;
+    let mut worst_word: Option<&'static str> = None;
     while let Some(word) = words.next() {
         if FIELDS.iter().any(|field| word.eq_ignore_ascii_case(field.as_bytes())) {
             // The next word is the field's value.
@@ -51,10 +51,11 @@ pub fn of(text: &[u8]) -> &'static str {
             }
         } else if let Some(level) = known(word) {
             let is_worse = |other: &str| severity_rank(level) < severity_rank(other);
-            alone = Some(alone.filter(|other| !is_worse(other)).unwrap_or(level));
+            worst_word = Some(worst_word.filter(|other| !is_worse(other)).unwrap_or(level));
         }
     }
-    klog(text).or(alone).unwrap_or(UNKNOWN)
+
+    klog(text).or(worst_word).unwrap_or(UNKNOWN)
 }
 
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {

@@ -35,9 +35,9 @@ pub struct ParseError {
 /// # Errors
 /// Fails if the query is invalid or uses an unsupported stage.
 pub fn parse(query: &str) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
-    let mut rest = Parser::new(query)?;
-    let lines = rest.lines()?;
-    if rest.is_at_end() { Ok(lines) } else { Err(rest.unknown_stage()) }
+    let mut parser = Parser::new(query)?;
+    let lines = parser.lines()?;
+    if parser.is_at_end() { Ok(lines) } else { Err(parser.unknown_stage()) }
 }
 
 struct Parser<'a> {
@@ -49,11 +49,12 @@ struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     fn new(query: &'a str) -> Result<Self, ParseError> {
-        let rest = Self { query, at: 0, has_unwrap: false };
+        let parser = Self { query, at: 0, has_unwrap: false };
         if query.len() > QUERY_BYTES_MAX {
-            return Err(rest.error(&format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
+            return Err(parser.error(&format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
         }
-        Ok(rest)
+
+        Ok(parser)
     }
 
     /// Parses a stream selector and the supported stages after it.
@@ -62,6 +63,7 @@ impl<'a> Parser<'a> {
         if !self.take("{") {
             return Err(self.error("a selector such as {namespace=\"default\"} is expected"));
         }
+
         let mut matchers = Vec::new();
         while !self.take("}") {
             if !matchers.is_empty() && !self.take(",") {
@@ -73,6 +75,7 @@ impl<'a> Parser<'a> {
             matchers.push(self.matcher()?);
             self.check_count(matchers.len())?;
         }
+
         let mut filters = Vec::new();
         loop {
             if let Some(operator) = self.one_of(&LINE_FILTERS) {
@@ -82,13 +85,19 @@ impl<'a> Parser<'a> {
             }
             self.check_count(filters.len().max(matchers.len()))?;
         }
+
         // Grafana adds an empty filter to every query that has none yet.
         filters.retain(|filter| !(filter.pattern.is_empty() && filter.operator == Operator::Is));
+
+        // The pipeline is only checked here. It travels as text, and each node compiles it.
         let start = self.at;
         self.has_unwrap = false;
         self.pipeline(None)?;
-        filters
-            .extend(Some(self.query[start..self.at].trim()).filter(|text| !text.is_empty()).map(Filter::of_pipeline));
+        let pipeline = self.query[start..self.at].trim();
+        if !pipeline.is_empty() {
+            filters.push(Filter::of_pipeline(pipeline));
+        }
+
         Ok((matchers, filters))
     }
 
@@ -100,6 +109,7 @@ impl<'a> Parser<'a> {
             patterns.push(self.text()?);
             self.check_count(patterns.len())?;
         }
+
         Ok(any_of(operator, patterns))
     }
 
@@ -109,6 +119,8 @@ impl<'a> Parser<'a> {
         if label.is_empty() {
             return Err(self.error("a label is expected"));
         }
+
+        // `=~` must be tried before its prefix `=`.
         let operators =
             [("=~", Operator::Matches), ("!~", Operator::MatchesNot), ("!=", Operator::IsNot), ("=", Operator::Is)];
         let operator = self.one_of(&operators).ok_or_else(|| self.error("expected =, !=, =~ or !~"))?;
@@ -121,6 +133,7 @@ impl<'a> Parser<'a> {
         if !self.take("|") {
             return Ok(false);
         }
+
         if self.take("drop ") {
             while self.word().starts_with(ERRORS) {
                 if !self.take(",") {
@@ -134,6 +147,7 @@ impl<'a> Parser<'a> {
             matchers.push(matcher);
             return Ok(true);
         }
+
         self.at = before;
         Ok(false)
     }
@@ -141,40 +155,43 @@ impl<'a> Parser<'a> {
     /// Parses a duration and the `end` delimiter after it.
     fn duration(&mut self, end: &str) -> Result<SignedDuration, ParseError> {
         self.skip_whitespace();
-        let left = self.left();
-        let (text, _) = left.split_once(end).unwrap_or((left, ""));
+        let remaining = self.remaining();
+        let (text, _) = remaining.split_once(end).unwrap_or((remaining, ""));
         let span: Option<jiff::Span> = text.trim().parse().ok();
-        let found = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
-        let found = found.filter(|found| found.is_positive());
-        let found =
-            found.ok_or_else(|| self.error(&format!("a duration such as 5m is expected, not {:?}", text.trim())))?;
+        let duration = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
+        let duration = duration.filter(|duration| duration.is_positive());
+        let duration =
+            duration.ok_or_else(|| self.error(&format!("a duration such as 5m is expected, not {:?}", text.trim())))?;
+
         self.at += text.len();
         self.take(end);
-        Ok(found)
+        Ok(duration)
     }
 
-    fn left(&self) -> &'a str {
+    fn remaining(&self) -> &'a str {
         &self.query[self.at..]
     }
 
     /// Skips whitespace and comments.
     fn skip_whitespace(&mut self) {
-        let mut left = self.left().trim_start();
-        while left.starts_with('#') {
-            left = left.split_once('\n').map_or("", |(_, next)| next.trim_start());
+        let mut remaining = self.remaining().trim_start();
+        while remaining.starts_with('#') {
+            remaining = remaining.split_once('\n').map_or("", |(_, next)| next.trim_start());
         }
-        self.at = self.query.len() - left.len();
+        self.at = self.query.len() - remaining.len();
     }
 
     fn is_at_end(&mut self) -> bool {
         self.skip_whitespace();
-        self.left().is_empty()
+        self.remaining().is_empty()
     }
 
     fn take(&mut self, word: &str) -> bool {
         self.skip_whitespace();
-        let is_next = self.left().starts_with(word);
-        self.at += if is_next { word.len() } else { 0 };
+        let is_next = self.remaining().starts_with(word);
+        if is_next {
+            self.at += word.len();
+        }
         is_next
     }
 
@@ -184,31 +201,36 @@ impl<'a> Parser<'a> {
 
     fn word(&mut self) -> &'a str {
         self.skip_whitespace();
-        let left = self.left();
-        let end = left.find(|one: char| !one.is_ascii_alphanumeric() && one != '_').unwrap_or(left.len());
+        let remaining = self.remaining();
+        let end = remaining
+            .find(|character: char| !character.is_ascii_alphanumeric() && character != '_')
+            .unwrap_or(remaining.len());
         self.at += end;
-        &left[..end]
+        &remaining[..end]
     }
 
     /// Parses a quoted string with Go's escapes, or a raw string in backticks.
     fn text(&mut self) -> Result<String, ParseError> {
         if self.take("`") {
-            let left = self.left();
-            let end = left.find('`').ok_or_else(|| self.error("unterminated string"))?;
+            let remaining = self.remaining();
+            let end = remaining.find('`').ok_or_else(|| self.error("unterminated string"))?;
             self.at += end + 1;
-            return Ok(left[..end].to_owned());
+            return Ok(remaining[..end].to_owned());
         }
+
         if !self.take("\"") {
             return Err(self.error("a quoted string is expected"));
         }
-        let (mut text, mut all) = (String::new(), self.left().char_indices());
-        while let Some((at, one)) = all.next() {
-            match one {
+
+        let mut text = String::new();
+        let mut chars = self.remaining().char_indices();
+        while let Some((at, character)) = chars.next() {
+            match character {
                 '"' => {
                     self.at += at + 1;
                     return Ok(text);
                 }
-                '\\' => text.push(match all.next() {
+                '\\' => text.push(match chars.next() {
                     Some((_, 'n')) => '\n',
                     Some((_, 't')) => '\t',
                     Some((_, 'r')) => '\r',
@@ -224,6 +246,7 @@ impl<'a> Parser<'a> {
                 break;
             }
         }
+
         Err(self.error(&format!("string is unterminated or longer than {VALUE_BYTES_MAX} bytes")))
     }
 
@@ -246,8 +269,9 @@ fn any_of(operator: Operator, patterns: Vec<String>) -> Filter {
         Ok([pattern]) => return Filter { operator, pattern },
         Err(patterns) => patterns,
     };
+
     let is_text = matches!(operator, Operator::Is | Operator::IsNot);
-    let part = |one: &String| if is_text { regex::escape(one) } else { format!("(?:{one})") };
+    let part = |pattern: &String| if is_text { regex::escape(pattern) } else { format!("(?:{pattern})") };
     let is_positive = matches!(operator, Operator::Is | Operator::Matches);
     let operator = if is_positive { Operator::Matches } else { Operator::MatchesNot };
     Filter { operator, pattern: patterns.iter().map(part).collect::<Vec<_>>().join("|") }

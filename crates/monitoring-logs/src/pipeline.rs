@@ -112,6 +112,7 @@ impl Pipeline {
         let stream = source.stream_labels(is_error);
         let mut entry =
             Entry { text: String::from_utf8_lossy(text).into_owned(), labels: stream.clone(), sample: None };
+
         for stage in &self.0 {
             let Entry { text, labels, sample } = &mut entry;
             let mut space = TEXT_BYTES_MAX;
@@ -124,6 +125,7 @@ impl Pipeline {
                     labels.insert(name, value.to_owned());
                 }
             };
+
             match stage {
                 Stage::Json(fields) => parsers::json(text, fields, &mut add),
                 Stage::Logfmt(keys) => parsers::logfmt(text, keys, &mut add),
@@ -142,6 +144,7 @@ impl Pipeline {
                 }
             }
         }
+
         entry.labels.retain(|_, value| !value.is_empty());
         Some(entry)
     }
@@ -182,6 +185,7 @@ impl Template {
                 }
             }
         }
+
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         text
     }

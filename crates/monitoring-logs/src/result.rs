@@ -76,7 +76,8 @@ impl Source {
 
 /// Replaces the characters that Prometheus does not allow in a label name with underscores.
 pub(crate) fn sanitize_name(key: &str) -> String {
-    let mut sanitized: String = key.chars().map(|one| if one.is_ascii_alphanumeric() { one } else { '_' }).collect();
+    let mut sanitized: String =
+        key.chars().map(|character| if character.is_ascii_alphanumeric() { character } else { '_' }).collect();
     if sanitized.starts_with(|first: char| first.is_ascii_digit()) {
         sanitized.insert(0, '_');
     }
@@ -134,20 +135,20 @@ impl SearchResult {
 
     /// Splits the result into parts of about `bytes` of text.
     #[must_use]
-    pub fn parts(mut self, bytes: usize) -> Vec<Self> {
-        let (mut parts, mut size) = (vec![Self { sources: std::mem::take(&mut self.sources), ..Self::default() }], 0);
-        for line in std::mem::take(&mut self.lines) {
+    pub fn parts(self, bytes: usize) -> Vec<Self> {
+        let mut parts = Vec::new();
+        let mut part = Self { sources: self.sources, ..Self::default() };
+        let mut size = 0;
+        for line in self.lines {
             if size > bytes {
-                parts.push(Self::default());
+                parts.push(std::mem::take(&mut part));
                 size = 0;
             }
             size += line.text.len() + line.time.len();
-            parts.last_mut().into_iter().for_each(|part| part.lines.push(line.clone()));
+            part.lines.push(line);
         }
-        parts
-            .last_mut()
-            .into_iter()
-            .for_each(|part| (part.more, part.late, part.bytes) = (self.more, self.late, self.bytes));
+
+        parts.push(Self { more: self.more, late: self.late, bytes: self.bytes, ..part });
         parts
     }
 
@@ -160,12 +161,11 @@ impl SearchResult {
             result.lines.iter_mut().for_each(|line| line.source += before);
             merged.extend(result);
         }
+
         merged.more |= cut(&mut merged.lines, limit, usize::MAX, newest);
         merged
     }
-}
 
-impl SearchResult {
     /// Returns the total length of the lines.
     #[must_use]
     pub fn text_bytes(&self) -> usize {
@@ -185,17 +185,21 @@ pub(crate) fn cut(lines: &mut Vec<Line>, limit: usize, bytes: usize, newest: boo
     if newest {
         lines.reverse();
     }
-    let (mut count, mut size) = (0, 0);
+
+    let mut count = 0;
+    let mut size = 0;
     while let Some(line) = lines.get(count) {
         let is_full = count >= limit || size >= bytes;
         // Users choose the timestamps of events, so one instant can hold any number of them.
         let is_overfull = size >= bytes.saturating_add(bytes / 2);
-        if is_overfull || is_full && (newest || count == 0 || line.time != lines[count - 1].time) {
+        let continues_instant = !newest && count > 0 && line.time == lines[count - 1].time;
+        if is_overfull || (is_full && !continues_instant) {
             break;
         }
         size += line.text.len();
         count += 1;
     }
+
     let is_cut = count < lines.len();
     lines.truncate(count);
     if newest {
@@ -215,7 +219,8 @@ mod tests {
     }
 
     fn check(limit: usize, newest: bool, expect: &str, more: bool) {
-        let (one, other) = (result("a", &[("1", "a"), ("3", "c"), ("4", "e")]), result("b", &[("2", "b"), ("3", "d")]));
+        let one = result("a", &[("1", "a"), ("3", "c"), ("4", "e")]);
+        let other = result("b", &[("2", "b"), ("3", "d")]);
         let merged = SearchResult::merge([one, other], limit, newest);
         let text: String = merged.lines.iter().map(|line| line.text.as_str()).collect();
         assert_eq!((text.as_str(), merged.more), (expect, more), "{limit} {newest}");

@@ -42,13 +42,15 @@ pub fn archive_pod(root: &Path, pod: &str) -> io::Result<()> {
 /// An I/O error.
 pub fn archive_attempt(root: &Path, log: &Path) -> io::Result<()> {
     let name = |path: Option<&Path>| path.and_then(|path| path.file_name()?.to_str()).map(ToOwned::to_owned);
-    let dir = log.parent();
-    let names = (name(dir.and_then(Path::parent)), name(dir), name(Some(log)));
-    let ((Some(pod), Some(container), Some(first)), Some(dir)) = (names, dir) else { return Ok(()) };
+    let Some(dir) = log.parent() else { return Ok(()) };
+    let Some(pod) = name(dir.parent()) else { return Ok(()) };
+    let Some(container) = name(Some(dir)) else { return Ok(()) };
+    let Some(first) = name(Some(log)) else { return Ok(()) };
+
     for file in files(dir) {
-        let own = name(Some(&file))
+        let is_of_attempt = name(Some(&file))
             .is_some_and(|file| file.strip_prefix(&first).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')));
-        if own {
+        if is_of_attempt {
             archive_file(root, &pod, &container, &file)?;
         }
     }
@@ -58,6 +60,7 @@ pub fn archive_attempt(root: &Path, log: &Path) -> io::Result<()> {
 fn archive_file(root: &Path, pod: &str, container: &str, path: &Path) -> io::Result<()> {
     let mut file = File::open(path)?;
     let Some((first, last)) = span(&mut file)? else { return Ok(()) };
+
     let dir = root.join(ARCHIVE).join(pod).join(container);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let archive = dir.join(format!("{name}.{first}-{last}.{COMPRESSED}"));
@@ -74,11 +77,13 @@ fn archive_file(root: &Path, pod: &str, container: &str, path: &Path) -> io::Res
 /// Returns the first and last timestamps of a log, or `None` if it has no line. Rewinds the file.
 fn span(file: &mut File) -> io::Result<Option<(i64, i64)>> {
     let length = file.metadata()?.len();
-    let (mut head, mut tail) = (Vec::new(), Vec::new());
+    let mut head = Vec::new();
+    let mut tail = Vec::new();
     file.take(64).read_to_end(&mut head)?;
     file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
     file.take(TAIL_BYTES).read_to_end(&mut tail)?;
     file.rewind()?;
+
     let last = tail.rsplit(|byte| *byte == b'\n').find_map(nanos);
     let first = nanos(&head).or(last);
     Ok(first.map(|first| (first, last.unwrap_or(first).max(first))))
@@ -107,29 +112,34 @@ pub fn trim(root: &Path, limits: Limits) -> u64 {
             }
         }
     }
+
     let mut freed = 0;
     for (size, path) in delete_excess(logs, limits) {
         freed += size;
         // Remove the directories once they are empty.
-        let _ = path.parent().map(|container| {
-            fs::remove_dir(container).and_then(|()| fs::remove_dir(container.parent().unwrap_or(container)))
-        });
+        if let Some(container) = path.parent() {
+            let _ = fs::remove_dir(container).and_then(|()| fs::remove_dir(container.parent().unwrap_or(container)));
+        }
     }
-    let all: BTreeSet<String> = dirs(&archive).into_iter().chain(dirs(&root.join(PODS))).collect();
-    labels::clean(root, |uid| all.iter().any(|dir| parts(dir).is_some_and(|[.., of]| of == uid)));
+
+    let pod_dirs: BTreeSet<String> = dirs(&archive).into_iter().chain(dirs(&root.join(PODS))).collect();
+    labels::clean(root, |uid| pod_dirs.iter().any(|dir| parts(dir).is_some_and(|[.., dir_uid]| dir_uid == uid)));
     freed
 }
 
 /// Deletes the files that exceed the limits, given each file's last timestamp and size. Returns the deleted files.
 pub(crate) fn delete_excess(mut logs: Vec<(i64, u64, PathBuf)>, limits: Limits) -> Vec<(u64, PathBuf)> {
     logs.sort_by_key(|log| std::cmp::Reverse(log.0));
-    let (mut total, mut deleted) = (0, Vec::new());
+
+    let mut total = 0;
+    let mut deleted = Vec::new();
     for (last, size, path) in logs {
         total += size;
         if (last < limits.since || total > limits.bytes) && fs::remove_file(&path).is_ok() {
             deleted.push((size, path));
         }
     }
+
     deleted
 }
 

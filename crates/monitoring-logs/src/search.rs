@@ -40,21 +40,29 @@ pub fn search(
     let log_matcher = LogMatcher::new(query)?;
     let mut found = sources(root, node, &log_matcher);
     let (since, until) = query.span();
+
     let mut logs: Vec<(usize, LogFile)> = Vec::new();
-    for (source, (_, all)) in found.iter_mut().enumerate() {
-        logs.extend(std::mem::take(all).into_iter().filter(|log| log.overlaps(since, until)).map(|log| (source, log)));
+    for (source, (_, source_logs)) in found.iter_mut().enumerate() {
+        logs.extend(
+            std::mem::take(source_logs).into_iter().filter(|log| log.overlaps(since, until)).map(|log| (source, log)),
+        );
     }
     let sources: Vec<Source> = found.into_iter().map(|(source, _)| source).collect();
+
     if query.only_sources {
-        let wrote = |source: &usize| logs.iter().any(|(of, _)| of == source);
-        let sources = sources.into_iter().enumerate().filter(|(at, _)| wrote(at)).map(|(_, source)| source).collect();
+        let has_logs = |source: &usize| logs.iter().any(|(of, _)| of == source);
+        let sources =
+            sources.into_iter().enumerate().filter(|(at, _)| has_logs(at)).map(|(_, source)| source).collect();
         let bytes = logs.iter().map(|(_, log)| fs::metadata(&log.path).map_or(0, |known| known.len())).sum();
         return Ok(SearchResult { sources, bytes, ..SearchResult::default() });
     }
+
+    // Start at the wanted end, so that the limit is reached early and the remaining files can be skipped.
     match query.newest {
         true => logs.sort_by_key(|(_, log)| Reverse(log.span.1)),
         false => logs.sort_by_key(|(_, log)| log.span.0),
     }
+
     let mut collector = LineCollector::new(query);
     let mut late = false;
     for (source, log) in logs {
@@ -65,7 +73,9 @@ pub fn search(
         if late {
             break;
         }
-        let (span, bytes) = (collector.span.of_source(&sources[source], &log_matcher), log.read().unwrap_or_default());
+
+        let span = collector.span.of_source(&sources[source], &log_matcher);
+        let bytes = log.read().unwrap_or_default();
         late = !each_line(&bytes, &span, &log_matcher, &is_late, |time, is_error, text| {
             if log_matcher.passes_pipeline(&sources[source], is_error, text) {
                 collector.push(source, time, is_error, text);
@@ -75,6 +85,7 @@ pub fn search(
             break;
         }
     }
+
     Ok(collector.into_result(sources, late))
 }
 
@@ -101,8 +112,8 @@ impl Span {
     }
 }
 
-/// Calls `take` for each line that passes the filters before the pipeline, with its time, whether it is from stderr, and its text. Returns `false` if
-/// `is_late` stopped it early.
+/// Calls `take` for each line that passes the filters before the pipeline, with its time, whether it is from stderr,
+/// and its text. Returns `false` if `is_late` stopped it early.
 pub(crate) fn each_line(
     bytes: &[u8],
     span: &Span,
@@ -114,28 +125,36 @@ pub(crate) fn each_line(
     let streams = [false, true].map(|is_error| log_matcher.matches_stream(is_error));
     // The substring may span the parts of a split line.
     let needle = log_matcher.needle().filter(|_| !has_parts(bytes));
-    let (mut assembler, mut at, mut checked) = (Assembler::default(), 0, 0);
+
+    let mut assembler = Assembler::default();
+    let mut offset = 0;
+    let mut checked = 0;
     let mut take = |time: &[u8], is_error: bool, text: &[u8]| {
         let is_within = time >= span.since.as_bytes() && time < span.until.as_bytes();
         if is_within && streams[usize::from(is_error)] && log_matcher.matches_text(text) {
             take(time, is_error, text);
         }
     };
-    while at < bytes.len() {
-        if at - checked >= DEADLINE_CHECK_BYTES {
+
+    while offset < bytes.len() {
+        if offset - checked >= DEADLINE_CHECK_BYTES {
             if is_late() {
                 return false;
             }
-            checked = at;
+            checked = offset;
         }
+
         if let Some(needle) = needle {
-            let Some(found) = needle.find(&bytes[at..]) else { break };
-            at = memrchr(b'\n', &bytes[..at + found]).map_or(0, |before| before + 1);
+            // Jump to the start of the next line that can match.
+            let Some(found) = needle.find(&bytes[offset..]) else { break };
+            offset = memrchr(b'\n', &bytes[..offset + found]).map_or(0, |before| before + 1);
         }
-        let end = memchr(b'\n', &bytes[at..]).map_or(bytes.len(), |length| at + length);
-        assembler.push(&bytes[at..end], &mut take);
-        at = end + 1;
+
+        let end = memchr(b'\n', &bytes[offset..]).map_or(bytes.len(), |length| offset + length);
+        assembler.push(&bytes[offset..end], &mut take);
+        offset = end + 1;
     }
+
     assembler.finish(&mut take);
     true
 }
@@ -183,6 +202,7 @@ impl LineCollector {
             self.more = true;
             return;
         }
+
         let text = String::from_utf8_lossy(text).into_owned();
         self.bytes += text.len();
         self.lines.push(Line { time, source, is_error, text });
@@ -203,15 +223,18 @@ impl LineCollector {
 
     pub(crate) fn into_result(mut self, sources: Vec<Source>, late: bool) -> SearchResult {
         self.cut();
+
+        // Keep only the sources that still have lines, and renumber them.
         let mut indexes = vec![None; sources.len()];
-        let mut wrote = Vec::new();
+        let mut used_sources = Vec::new();
         for line in &mut self.lines {
             line.source = *indexes[line.source].get_or_insert_with(|| {
-                wrote.push(sources[line.source].clone());
-                wrote.len() - 1
+                used_sources.push(sources[line.source].clone());
+                used_sources.len() - 1
             });
         }
-        SearchResult { sources: wrote, lines: self.lines, more: self.more, late, bytes: 0 }
+
+        SearchResult { sources: used_sources, lines: self.lines, more: self.more, late, bytes: 0 }
     }
 }
 
@@ -222,7 +245,9 @@ fn is_past(newest: bool, time: &str, bound: &str) -> bool {
 /// Returns the offset of the first line not before `since`. Timestamps in a file are ascending.
 fn start(bytes: &[u8], since: &[u8]) -> usize {
     let line_start = |at: usize| memrchr(b'\n', &bytes[..at]).map_or(0, |before| before + 1);
-    let (mut low, mut high) = (0, bytes.len());
+
+    let mut low = 0;
+    let mut high = bytes.len();
     while low < high {
         let begin = line_start(low + (high - low) / 2);
         let end = memchr(b'\n', &bytes[begin..]).map_or(bytes.len(), |length| begin + length + 1);
@@ -232,6 +257,7 @@ fn start(bytes: &[u8], since: &[u8]) -> usize {
             high = begin;
         }
     }
+
     low
 }
 
@@ -336,7 +362,8 @@ mod tests {
         let dir = root.path().join("pods/n_p_u/c");
         fs::create_dir_all(&dir).expect("a directory");
         fs::write(dir.join("0.log"), format!("{} stdout F x\n", time_text(second(1))).repeat(5000)).expect("writes");
-        let (query, polls) = (LogQuery { limit: LINES_MAX, ..LogQuery::default() }, std::cell::Cell::new(0));
+        let query = LogQuery { limit: LINES_MAX, ..LogQuery::default() };
+        let polls = std::cell::Cell::new(0);
         let result = search(root.path(), "node", &query, || polls.replace(polls.get() + 1) > 0).expect("a result");
         assert!(result.late && (1..200).contains(&result.lines.len()), "{} lines", result.lines.len());
     }

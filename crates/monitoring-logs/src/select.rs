@@ -27,9 +27,9 @@ pub struct LogMatcher {
     created: BTreeMap<String, Creation>,
     selector: Labels,
     matchers: Matchers,
-    of_streams: Matchers,
+    stream_matchers: Matchers,
     /// `None` if the query does not filter by level.
-    of_levels: Option<Matchers>,
+    level_matchers: Option<Matchers>,
     filters: Vec<LineFilter>,
     pub(crate) pipeline: Option<Pipeline>,
 }
@@ -49,19 +49,26 @@ impl LogMatcher {
         if query.filters.len() > MATCHERS_MAX {
             return Err(MatcherError::LimitExceeded(format!("{MATCHERS_MAX} filters")).into());
         }
+
         let selector = Labels::parse(&query.selector)
             .map_err(|error| LogQueryError::Selector(query.selector.clone(), error.to_string()))?;
-        let is_of_streams = |matcher: &Matcher| matcher.label == STREAM;
-        let (of_streams, others): (Vec<_>, Vec<_>) = query.matchers.iter().cloned().partition(is_of_streams);
-        let (of_levels, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|matcher| matcher.label == LEVEL);
+
+        let is_stream_matcher = |matcher: &Matcher| matcher.label == STREAM;
+        let (stream_matchers, others): (Vec<_>, Vec<_>) = query.matchers.iter().cloned().partition(is_stream_matcher);
+        let (level_matchers, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|matcher| matcher.label == LEVEL);
+
         let mut regexes = if query.follow { Regexes::with_limit(FOLLOW_REGEXES_BYTES_MAX) } else { Regexes::default() };
         Ok(Self {
             namespaces: query.namespaces.clone(),
             created: query.created.clone(),
             selector,
             matchers: Matchers::within(&others, &mut regexes)?,
-            of_streams: Matchers::within(&of_streams, &mut regexes)?,
-            of_levels: if of_levels.is_empty() { None } else { Some(Matchers::within(&of_levels, &mut regexes)?) },
+            stream_matchers: Matchers::within(&stream_matchers, &mut regexes)?,
+            level_matchers: if level_matchers.is_empty() {
+                None
+            } else {
+                Some(Matchers::within(&level_matchers, &mut regexes)?)
+            },
             filters: query
                 .filters
                 .iter()
@@ -94,6 +101,7 @@ impl LogMatcher {
         let labels: Vec<(&String, &String)> = source.labels.iter().collect();
         let derived = source.promtail_labels();
         let derived = |name: &str| derived.iter().find(|(own, _)| *own == name).map(|(_, value)| value.as_str());
+
         self.matches_namespace(&source.namespace)
             && self.selector.matches(&labels)
             && self.matchers.matches(|name| source.label(name).or_else(|| derived(name)))
@@ -103,7 +111,7 @@ impl LogMatcher {
     #[must_use]
     pub fn matches_stream(&self, is_error: bool) -> bool {
         let name = if is_error { "stderr" } else { "stdout" };
-        self.of_streams.matches(|_| Some(name))
+        self.stream_matchers.matches(|_| Some(name))
     }
 
     /// Returns whether a line passes the filters and the pipeline.
@@ -122,7 +130,7 @@ impl LogMatcher {
             LineFilter::Text(is_positive, finder) => finder.find(text).is_some() == *is_positive,
             LineFilter::Expression(is_positive, expression) => expression.is_match(text) == *is_positive,
         });
-        passes && self.of_levels.as_ref().is_none_or(|levels| levels.matches(|_| Some(level::of(text))))
+        passes && self.level_matchers.as_ref().is_none_or(|levels| levels.matches(|_| Some(level::of(text))))
     }
 
     /// Returns the longest substring that every matching line must contain.
@@ -141,6 +149,7 @@ impl LineFilter {
         if pattern.len() > VALUE_BYTES_MAX {
             return Err(MatcherError::LimitExceeded(format!("{VALUE_BYTES_MAX} bytes in a filter")).into());
         }
+
         let is_positive = matches!(operator, Operator::Is | Operator::Matches);
         Ok(match operator {
             Operator::Is | Operator::IsNot => {

@@ -14,14 +14,14 @@ pub(crate) const SORT_WORK: usize = 8;
 type Fold = fn(&[f64], f64) -> f64;
 
 const FOLDS: &[(&str, Fold)] = &[
-    ("sum", |all, _| sum(all.iter().copied())),
-    ("avg", |all, _| mean(all.iter().copied())),
-    ("min", |all, _| all.iter().copied().fold(f64::NAN, f64::min)),
-    ("max", |all, _| all.iter().copied().fold(f64::NAN, f64::max)),
-    ("count", |all, _| all.len() as f64),
+    ("sum", |values, _| sum(values.iter().copied())),
+    ("avg", |values, _| mean(values.iter().copied())),
+    ("min", |values, _| values.iter().copied().fold(f64::NAN, f64::min)),
+    ("max", |values, _| values.iter().copied().fold(f64::NAN, f64::max)),
+    ("count", |values, _| values.len() as f64),
     ("group", |_, _| 1.0),
-    ("stddev", |all, _| variance(all.iter().copied()).sqrt()),
-    ("stdvar", |all, _| variance(all.iter().copied())),
+    ("stddev", |values, _| variance(values.iter().copied()).sqrt()),
+    ("stdvar", |values, _| variance(values.iter().copied())),
     ("quantile", quantile),
 ];
 
@@ -37,18 +37,23 @@ pub(crate) fn has_parameter(name: &str) -> bool {
     name == "quantile" || SELECTORS.iter().any(|(known, _)| *known == name)
 }
 
-/// Returns the quantile `part` of the values.
-pub(crate) fn quantile(all: &[f64], part: f64) -> f64 {
-    match part {
-        _ if all.is_empty() || part.is_nan() => return f64::NAN,
-        _ if part < 0.0 => return f64::NEG_INFINITY,
-        _ if part > 1.0 => return f64::INFINITY,
-        _ => {}
+/// Returns a quantile of the values, interpolating between the two nearest.
+pub(crate) fn quantile(values: &[f64], fraction: f64) -> f64 {
+    if values.is_empty() || fraction.is_nan() {
+        return f64::NAN;
     }
-    let mut sorted = all.to_vec();
+    if fraction < 0.0 {
+        return f64::NEG_INFINITY;
+    }
+    if fraction > 1.0 {
+        return f64::INFINITY;
+    }
+
+    let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let rank = part * (sorted.len() - 1) as f64;
-    let (low, high) = (rank.floor() as usize, rank.ceil() as usize);
+    let rank = fraction * (sorted.len() - 1) as f64;
+    let low = rank.floor() as usize;
+    let high = rank.ceil() as usize;
     sorted[low] + (sorted[high] - sorted[low]) * rank.fract()
 }
 
@@ -62,24 +67,28 @@ fn group_labels(labels: &Labels, grouping: Option<&Grouping>) -> Labels {
     labels.iter().filter(|(name, _)| keeps(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-pub(crate) fn run(run: &Evaluator<'_>, one: &Aggregate, grid: Grid) -> Result<Vec<Row>, QueryError> {
-    let rows = run.vector(&one.expr, grid)?;
-    let parameter = match &one.parameter {
-        Some(parameter) => run.scalar(parameter, grid)?,
+pub(crate) fn run(evaluator: &Evaluator<'_>, aggregate: &Aggregate, grid: Grid) -> Result<Vec<Row>, QueryError> {
+    let rows = evaluator.vector(&aggregate.expr, grid)?;
+    let parameter = match &aggregate.parameter {
+        Some(parameter) => evaluator.scalar(parameter, grid)?,
         None => vec![0.0; grid.count],
     };
-    let weight = if has_parameter(&one.name) { SORT_WORK } else { 1 };
-    run.budget.spend(rows.len() * grid.count * weight)?;
+
+    let weight = if has_parameter(&aggregate.name) { SORT_WORK } else { 1 };
+    evaluator.budget.spend(rows.len() * grid.count * weight)?;
+
     let mut groups: BTreeMap<Labels, Vec<Row>> = BTreeMap::new();
     for row in rows {
-        run.budget.reserve(labels_bytes(&row.labels))?;
-        groups.entry(group_labels(&row.labels, one.grouping.as_ref())).or_default().push(row);
+        evaluator.budget.reserve(labels_bytes(&row.labels))?;
+        groups.entry(group_labels(&row.labels, aggregate.grouping.as_ref())).or_default().push(row);
     }
-    if let Some((_, largest)) = SELECTORS.iter().find(|(known, _)| *known == one.name) {
+
+    if let Some((_, largest)) = SELECTORS.iter().find(|(known, _)| *known == aggregate.name) {
         return Ok(groups.into_values().flat_map(|rows| select_top(rows, &parameter, *largest)).collect());
     }
-    let fold = FOLDS.iter().find(|(known, _)| *known == one.name).map(|(_, fold)| fold);
-    let fold = fold.ok_or_else(|| QueryError::Unsupported(one.name.clone()))?;
+
+    let fold = FOLDS.iter().find(|(known, _)| *known == aggregate.name).map(|(_, fold)| fold);
+    let fold = fold.ok_or_else(|| QueryError::Unsupported(aggregate.name.clone()))?;
     let folded = groups.into_iter().map(|(labels, rows)| {
         let values = parameter.iter().enumerate().map(|(step, parameter)| {
             let all: Vec<f64> = rows.iter().filter_map(|row| row.values[step]).collect();
@@ -96,14 +105,16 @@ fn select_top(mut rows: Vec<Row>, count: &[f64], largest: bool) -> Vec<Row> {
         (false, false) if largest => other.total_cmp(&one),
         (false, false) => one.total_cmp(&other),
         // NaN sorts last.
-        (is, other) => is.cmp(&other),
+        (one_is_nan, other_is_nan) => one_is_nan.cmp(&other_is_nan),
     };
+
     for (step, count) in count.iter().enumerate() {
         let mut present: Vec<(usize, f64)> =
             rows.iter().enumerate().filter_map(|(at, row)| Some((at, row.values[step]?))).collect();
         present.sort_by(|(_, one), (_, other)| order(*one, *other));
         present.iter().skip(count.max(0.0) as usize).for_each(|(at, _)| rows[*at].values[step] = None);
     }
+
     rows.retain(|row| row.values.iter().any(Option::is_some));
     let last = |row: &Row| row.values.last().copied().flatten().unwrap_or(f64::NAN);
     rows.sort_by(|one, other| order(last(one), last(other)));

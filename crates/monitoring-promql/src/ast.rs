@@ -96,12 +96,12 @@ impl Expr {
     /// Returns the direct subexpressions.
     pub(crate) fn children(&self) -> Vec<&Self> {
         match self {
-            Self::Subquery(one) => vec![&one.expr],
-            Self::Negative(one) => vec![one],
-            Self::Binary(one) => vec![&one.left, &one.right],
-            Self::Aggregate(one) => std::iter::once(&one.expr).chain(&one.parameter).collect(),
+            Self::Subquery(inner) => vec![&inner.expr],
+            Self::Negative(inner) => vec![inner],
+            Self::Binary(inner) => vec![&inner.left, &inner.right],
+            Self::Aggregate(inner) => std::iter::once(&inner.expr).chain(&inner.parameter).collect(),
             Self::Call(_, arguments) => arguments.iter().collect(),
-            Self::Recorded(one) => one.rules.iter().map(|rule| &rule.expr).collect(),
+            Self::Recorded(inner) => inner.rules.iter().map(|rule| &rule.expr).collect(),
             Self::Number(_) | Self::Text(_) | Self::Selector(_) | Self::Range(..) => Vec::new(),
         }
     }
@@ -109,12 +109,12 @@ impl Expr {
     /// Returns the direct subexpressions mutably.
     pub(crate) fn children_mut(&mut self) -> Vec<&mut Self> {
         match self {
-            Self::Subquery(one) => vec![&mut one.expr],
-            Self::Negative(one) => vec![one],
-            Self::Binary(one) => vec![&mut one.left, &mut one.right],
-            Self::Aggregate(one) => std::iter::once(&mut one.expr).chain(&mut one.parameter).collect(),
+            Self::Subquery(inner) => vec![&mut inner.expr],
+            Self::Negative(inner) => vec![inner],
+            Self::Binary(inner) => vec![&mut inner.left, &mut inner.right],
+            Self::Aggregate(inner) => std::iter::once(&mut inner.expr).chain(&mut inner.parameter).collect(),
             Self::Call(_, arguments) => arguments.iter_mut().collect(),
-            Self::Recorded(one) => one.rules.iter_mut().map(|rule| &mut rule.expr).collect(),
+            Self::Recorded(inner) => inner.rules.iter_mut().map(|rule| &mut rule.expr).collect(),
             Self::Number(_) | Self::Text(_) | Self::Selector(_) | Self::Range(..) => Vec::new(),
         }
     }

@@ -13,23 +13,23 @@ use crate::{Grid, Labels, NAME, QueryError, Row, Value, labels_bytes};
 type Operators<T> = &'static [(&'static str, fn(f64, f64) -> T)];
 
 const ARITHMETIC: Operators<f64> = &[
-    ("+", |one, other| one + other),
-    ("-", |one, other| one - other),
-    ("*", |one, other| one * other),
-    ("/", |one, other| one / other),
-    ("%", |one, other| one % other),
+    ("+", |left, right| left + right),
+    ("-", |left, right| left - right),
+    ("*", |left, right| left * right),
+    ("/", |left, right| left / right),
+    ("%", |left, right| left % right),
     ("^", f64::powf),
     ("atan2", f64::atan2),
 ];
 
 /// Comparison operators, which filter by default.
 const COMPARISONS: Operators<bool> = &[
-    ("==", |one, other| one == other),
-    ("!=", |one, other| one != other),
-    (">", |one, other| one > other),
-    ("<", |one, other| one < other),
-    (">=", |one, other| one >= other),
-    ("<=", |one, other| one <= other),
+    ("==", |left, right| left == right),
+    ("!=", |left, right| left != right),
+    (">", |left, right| left > right),
+    ("<", |left, right| left < right),
+    (">=", |left, right| left >= right),
+    ("<=", |left, right| left <= right),
 ];
 
 /// An operation on two values.
@@ -42,21 +42,21 @@ enum Operation {
 }
 
 impl Operation {
-    fn of(one: &Binary) -> Option<Self> {
+    fn of(binary: &Binary) -> Option<Self> {
         let arithmetic =
-            ARITHMETIC.iter().find(|(known, _)| *known == one.operator).map(|(_, compute)| Self::Compute(*compute));
+            ARITHMETIC.iter().find(|(known, _)| *known == binary.operator).map(|(_, compute)| Self::Compute(*compute));
         arithmetic.or_else(|| {
-            let (_, holds) = COMPARISONS.iter().find(|(known, _)| *known == one.operator)?;
-            Some(if one.is_bool { Self::Bool(*holds) } else { Self::Filter(*holds) })
+            let (_, holds) = COMPARISONS.iter().find(|(known, _)| *known == binary.operator)?;
+            Some(if binary.is_bool { Self::Bool(*holds) } else { Self::Filter(*holds) })
         })
     }
 
     /// `original` is the result if a filtering comparison holds.
-    fn apply(self, one: f64, other: f64, original: f64) -> Option<f64> {
+    fn apply(self, left: f64, right: f64, original: f64) -> Option<f64> {
         match self {
-            Self::Compute(compute) => Some(compute(one, other)),
-            Self::Bool(holds) => Some(f64::from(u8::from(holds(one, other)))),
-            Self::Filter(holds) => holds(one, other).then_some(original),
+            Self::Compute(compute) => Some(compute(left, right)),
+            Self::Bool(holds) => Some(f64::from(u8::from(holds(left, right)))),
+            Self::Filter(holds) => holds(left, right).then_some(original),
         }
     }
 
@@ -65,16 +65,17 @@ impl Operation {
     }
 }
 
-pub(crate) fn run(run: &Evaluator<'_>, one: &Binary, grid: Grid) -> Result<Value, QueryError> {
-    let sides = (run.value(&one.left, grid)?, run.value(&one.right, grid)?);
-    let Some(operation) = Operation::of(one) else {
+pub(crate) fn run(evaluator: &Evaluator<'_>, binary: &Binary, grid: Grid) -> Result<Value, QueryError> {
+    let sides = (evaluator.value(&binary.left, grid)?, evaluator.value(&binary.right, grid)?);
+    let Some(operation) = Operation::of(binary) else {
         let (Value::Vector(left), Value::Vector(right)) = sides else {
-            return Err(QueryError::Parse(format!("operator \"{}\" requires instant vectors", one.operator)));
+            return Err(QueryError::Parse(format!("operator \"{}\" requires instant vectors", binary.operator)));
         };
-        reserve_groups(run, left.iter().chain(&right))?;
-        return sets(one, left, right).map(Value::Vector);
+        reserve_groups(evaluator, left.iter().chain(&right))?;
+        return sets(binary, left, right).map(Value::Vector);
     };
-    let of_scalar = |rows: Vec<Row>, scalar: &[f64], is_right: bool| {
+
+    let with_scalar = |rows: Vec<Row>, scalar: &[f64], is_right: bool| {
         let rows = rows.into_iter().map(|mut row| {
             for (value, scalar) in row.values.iter_mut().zip(scalar) {
                 *value = value.and_then(|value| match is_right {
@@ -86,24 +87,25 @@ pub(crate) fn run(run: &Evaluator<'_>, one: &Binary, grid: Grid) -> Result<Value
         });
         distinct(present(rows)).map(Value::Vector)
     };
+
     match sides {
         (Value::Scalar(left), Value::Scalar(right)) => {
             let both = left.into_iter().zip(right);
             Ok(Value::Scalar(both.map(|(one, other)| operation.apply(one, other, one).unwrap_or(f64::NAN)).collect()))
         }
-        (Value::Vector(rows), Value::Scalar(scalar)) => of_scalar(rows, &scalar, true),
-        (Value::Scalar(scalar), Value::Vector(rows)) => of_scalar(rows, &scalar, false),
+        (Value::Vector(rows), Value::Scalar(scalar)) => with_scalar(rows, &scalar, true),
+        (Value::Scalar(scalar), Value::Vector(rows)) => with_scalar(rows, &scalar, false),
         (Value::Vector(left), Value::Vector(right)) => {
-            reserve_groups(run, left.iter().chain(&right))?;
-            vectors(run, operation, left, right, one).map(Value::Vector)
+            reserve_groups(evaluator, left.iter().chain(&right))?;
+            vectors(evaluator, operation, left, right, binary).map(Value::Vector)
         }
-        _ => Err(QueryError::Parse(format!("operator \"{}\" requires scalars or instant vectors", one.operator))),
+        _ => Err(QueryError::Parse(format!("operator \"{}\" requires scalars or instant vectors", binary.operator))),
     }
 }
 
 /// Charges for grouping rows by their matching labels: for each row, at most one key and one flag per step.
-fn reserve_groups<'a>(run: &Evaluator<'_>, rows: impl Iterator<Item = &'a Row>) -> Result<(), QueryError> {
-    run.budget.reserve(rows.map(|row| labels_bytes(&row.labels) + row.values.len()).sum())
+fn reserve_groups<'a>(evaluator: &Evaluator<'_>, rows: impl Iterator<Item = &'a Row>) -> Result<(), QueryError> {
+    evaluator.budget.reserve(rows.map(|row| labels_bytes(&row.labels) + row.values.len()).sum())
 }
 
 fn present(rows: impl Iterator<Item = Row>) -> impl Iterator<Item = Row> {
@@ -130,7 +132,7 @@ fn grouped(rows: Vec<Row>, matching: Option<&Grouping>) -> BTreeMap<Labels, Vec<
 
 /// Matches each series on the left with its series on the right, or the reverse for `group_right`.
 fn vectors(
-    run: &Evaluator<'_>,
+    evaluator: &Evaluator<'_>,
     operation: Operation,
     left: Vec<Row>,
     right: Vec<Row>,
@@ -140,6 +142,7 @@ fn vectors(
     let is_swapped = matches!(expr.card, Cardinality::OneToMany(_));
     let (many, one) = if is_swapped { (right, left) } else { (left, right) };
     let ones = grouped(one, matching);
+
     let mut found = Vec::new();
     for (key, rows) in grouped(many, matching) {
         let Some(ones) = ones.get(&key) else { continue };
@@ -152,14 +155,17 @@ fn vectors(
                 &key,
             ));
         }
+
         for row in &rows {
             // These series never overlap in time, so match each in turn.
             for other in ones {
-                let held = run.budget.held();
+                let held = evaluator.budget.held();
                 let labels_max = labels_bytes(&row.labels) + labels_bytes(&other.labels);
-                run.budget.reserve(labels_max + row.values.len() * VALUE_BYTES)?;
+                evaluator.budget.reserve(labels_max + row.values.len() * VALUE_BYTES)?;
+
                 let values = row.values.iter().zip(&other.values).map(|(value, other)| {
-                    let (value, other) = ((*value)?, (*other)?);
+                    let value = (*value)?;
+                    let other = (*other)?;
                     let (left, right) = if is_swapped { (other, value) } else { (value, other) };
                     operation.apply(left, right, left)
                 });
@@ -167,11 +173,12 @@ fn vectors(
                 if values.iter().any(Option::is_some) {
                     found.push(Row { values, labels: labels(row, other, &key, operation, expr) });
                 } else {
-                    run.budget.release_to(held);
+                    evaluator.budget.release_to(held);
                 }
             }
         }
     }
+
     joined(found.into_iter())
 }
 
@@ -197,25 +204,28 @@ fn labels(row: &Row, other: &Row, key: &Labels, operation: Operation, expr: &Bin
         }
         _ => row.labels.clone(),
     };
+
     if !operation.keeps_name() {
         labels.remove(NAME);
     }
-    let (Cardinality::ManyToOne(taken) | Cardinality::OneToMany(taken)) = &expr.card else { return labels };
-    for name in taken {
+
+    let (Cardinality::ManyToOne(included) | Cardinality::OneToMany(included)) = &expr.card else { return labels };
+    for name in included {
         match other.labels.get(name) {
             Some(value) => _ = labels.insert(name.clone(), value.clone()),
             None => _ = labels.remove(name),
         }
     }
+
     labels
 }
 
 /// Merges series with equal labels, provided that they do not overlap in time.
 fn joined(rows: impl Iterator<Item = Row>) -> Result<Vec<Row>, QueryError> {
-    let mut all: BTreeMap<Labels, Vec<Option<f64>>> = BTreeMap::new();
+    let mut merged: BTreeMap<Labels, Vec<Option<f64>>> = BTreeMap::new();
     for Row { labels, values } in rows {
-        let Some(known) = all.get_mut(&labels) else {
-            all.insert(labels, values);
+        let Some(known) = merged.get_mut(&labels) else {
+            merged.insert(labels, values);
             continue;
         };
         for (known, value) in known.iter_mut().zip(values) {
@@ -226,38 +236,42 @@ fn joined(rows: impl Iterator<Item = Row>) -> Result<Vec<Row>, QueryError> {
             *known = known.or(value);
         }
     }
-    Ok(all.into_iter().map(|(labels, values)| Row { labels, values }).collect())
+
+    Ok(merged.into_iter().map(|(labels, values)| Row { labels, values }).collect())
 }
 
 /// `and`, `or`, `unless`.
 fn sets(expr: &Binary, left: Vec<Row>, right: Vec<Row>) -> Result<Vec<Row>, QueryError> {
     let matching = expr.matching.as_ref();
-    let of = |rows: &[Row]| {
+    let presence = |rows: &[Row]| {
         let mut steps: BTreeMap<Labels, Vec<bool>> = BTreeMap::new();
         for row in rows {
-            let there =
+            let is_present =
                 steps.entry(match_labels(&row.labels, matching)).or_insert_with(|| vec![false; row.values.len()]);
-            there.iter_mut().zip(&row.values).for_each(|(there, value)| *there |= value.is_some());
+            is_present.iter_mut().zip(&row.values).for_each(|(is_present, value)| *is_present |= value.is_some());
         }
         steps
     };
+
     // Keeps the values that are present (or absent) in `others`.
     let filtered = |rows: Vec<Row>, others: &BTreeMap<Labels, Vec<bool>>, if_present: bool| {
         rows.into_iter()
             .map(|mut row| {
-                let there = others.get(&match_labels(&row.labels, matching)).cloned();
+                let is_present = others.get(&match_labels(&row.labels, matching)).cloned();
                 for (step, value) in row.values.iter_mut().enumerate() {
-                    *value = value.filter(|_| there.as_ref().is_some_and(|there| there[step]) == if_present);
+                    *value =
+                        value.filter(|_| is_present.as_ref().is_some_and(|is_present| is_present[step]) == if_present);
                 }
                 row
             })
             .collect::<Vec<Row>>()
     };
+
     let rows = match expr.operator {
-        "and" => filtered(left, &of(&right), true),
-        "unless" => filtered(left, &of(&right), false),
+        "and" => filtered(left, &presence(&right), true),
+        "unless" => filtered(left, &presence(&right), false),
         "or" => {
-            let known = of(&left);
+            let known = presence(&left);
             left.into_iter().chain(filtered(right, &known, false)).collect()
         }
         other => return Err(QueryError::Unsupported(format!("the operator \"{other}\""))),

@@ -34,14 +34,16 @@ const UNITS: &[(&str, i64)] = &[
 
 /// Splits a query into tokens, each with its position starting at 1.
 pub(crate) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, QueryError> {
-    let (mut all, mut rest) = (Vec::new(), query);
+    let mut tokens = Vec::new();
+    let mut rest = query;
     loop {
         rest = rest.trim_start();
         if rest.starts_with('#') {
             rest = rest.split_once('\n').map_or("", |(_, next)| next);
             continue;
         }
-        let Some(first) = rest.chars().next() else { return Ok(all) };
+
+        let Some(first) = rest.chars().next() else { return Ok(tokens) };
         let at = query.len() - rest.len() + 1;
         let parse_error = |why: String| QueryError::Parse(format!("{at}: parse error: {why}"));
         let (token, length) = match first {
@@ -58,13 +60,14 @@ pub(crate) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, QueryError> {
                 (Token::Sign(sign), sign.len())
             }
         };
-        all.push((at, token));
+
+        tokens.push((at, token));
         rest = &rest[length..];
     }
 }
 
 fn word(text: &str) -> (Token, usize) {
-    let is_other = |one: char| !one.is_ascii_alphanumeric() && one != '_' && one != ':';
+    let is_other = |character: char| !character.is_ascii_alphanumeric() && character != '_' && character != ':';
     let length = text.find(is_other).unwrap_or(text.len());
     let word = &text[..length];
     match word.to_ascii_lowercase().as_str() {
@@ -77,41 +80,44 @@ fn word(text: &str) -> (Token, usize) {
 /// Parses a number such as `1.5e3` or `0x1f`, or a duration such as `1h30m`.
 fn number(text: &str) -> Option<(Token, usize)> {
     if let Some(digits) = text.strip_prefix("0x") {
-        let length = digits.find(|one: char| !one.is_ascii_hexdigit()).unwrap_or(digits.len());
+        let length = digits.find(|character: char| !character.is_ascii_hexdigit()).unwrap_or(digits.len());
         return Some((Token::Number(u64::from_str_radix(&digits[..length], 16).ok()? as f64), length + 2));
     }
-    let (mut rest, mut millis) = (text, 0_i64);
-    while let Some(digits) = rest.find(|one: char| !one.is_ascii_digit()).filter(|length| *length > 0) {
+
+    let mut rest = text;
+    let mut millis = 0_i64;
+    while let Some(digits) = rest.find(|character: char| !character.is_ascii_digit()).filter(|length| *length > 0) {
         let (count, after) = rest.split_at(digits);
         let Some((unit, size)) = UNITS.iter().find(|(unit, _)| after.starts_with(unit)) else { break };
         millis = millis.checked_add(count.parse::<i64>().ok()?.checked_mul(*size)?)?;
         rest = &after[unit.len()..];
     }
+
     let length = text.len() - rest.len();
     if length > 0 {
         let ends = !rest.starts_with(|next: char| next.is_ascii_alphanumeric() || next == '_');
         return ends.then_some((Token::Duration(millis), length));
     }
+
     let mut before = ' ';
-    let is_part = |one: char| {
-        let signed = (one == '+' || one == '-') && before.eq_ignore_ascii_case(&'e');
-        before = one;
-        one.is_ascii_alphanumeric() || one == '.' || signed
+    let mut is_part = |character: char| {
+        let signed = (character == '+' || character == '-') && before.eq_ignore_ascii_case(&'e');
+        before = character;
+        character.is_ascii_alphanumeric() || character == '.' || signed
     };
-    let mut is_part = is_part;
-    let length = text.find(|one: char| !is_part(one)).unwrap_or(text.len());
+    let length = text.find(|character: char| !is_part(character)).unwrap_or(text.len());
     Some((Token::Number(text[..length].parse().ok()?), length))
 }
 
 /// Lexes a quoted string with Go's escapes (except numeric ones), or a raw string in backticks.
 fn text(from: &str) -> Option<(Token, usize)> {
-    let mut all = from.char_indices();
-    let (_, quote) = all.next()?;
+    let mut chars = from.char_indices();
+    let (_, quote) = chars.next()?;
     let mut text = String::new();
-    while let Some((at, one)) = all.next() {
-        match one {
-            _ if one == quote => return Some((Token::Text(text), at + 1)),
-            '\\' if quote != '`' => text.push(match all.next()?.1 {
+    while let Some((at, character)) = chars.next() {
+        match character {
+            _ if character == quote => return Some((Token::Text(text), at + 1)),
+            '\\' if quote != '`' => text.push(match chars.next()?.1 {
                 'n' => '\n',
                 't' => '\t',
                 'r' => '\r',

@@ -107,15 +107,15 @@ impl Query {
     /// # Errors
     /// If the query is invalid for these series, exceeds the budget or is cancelled.
     pub fn run(&self, grid: Grid, input: &[Series], budget: &Budget) -> Result<(Value, Vec<String>), QueryError> {
-        let run = Evaluator::new(input, budget);
+        let evaluator = Evaluator::new(input, budget);
         let value = match (&self.0, grid.count) {
-            (Expr::Range(..), 1) => run.points(&self.0, grid).map(Value::Points),
+            (Expr::Range(..), 1) => evaluator.points(&self.0, grid).map(Value::Points),
             (Expr::Range(..) | Expr::Text(_), count) if count > 1 => {
                 Err(QueryError::Parse("a query over a range must give a scalar or an instant vector".to_owned()))
             }
-            _ => run.value(&self.0, grid),
+            _ => evaluator.value(&self.0, grid),
         }?;
-        Ok((value, run.into_warnings()))
+        Ok((value, evaluator.into_warnings()))
     }
 }
 

@@ -55,6 +55,7 @@ pub(crate) fn parse(query: &str) -> Result<Expr, QueryError> {
     if query.len() > QUERY_BYTES_MAX {
         return Err(QueryError::Parse(format!("it has more than {QUERY_BYTES_MAX} bytes")));
     }
+
     let mut parser = Parser { tokens: tokens(query)?, at: 0, depth: 0, operators: 0 };
     let expr = parser.expr(0)?;
     if parser.at < parser.tokens.len() { Err(parser.unexpected("end of the query")) } else { Ok(expr) }
@@ -114,24 +115,28 @@ impl Parser {
         OPERATORS.iter().find(|(known, _)| *known == name).copied()
     }
 
-    /// Parses an expression whose operators have at least precedence `least`.
-    fn expr(&mut self, least: u8) -> Result<Expr, QueryError> {
+    /// Parses an expression whose operators have at least precedence `precedence_min`.
+    fn expr(&mut self, precedence_min: u8) -> Result<Expr, QueryError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(self.error(&format!("expression is nested more than {DEPTH_MAX} levels deep")));
         }
+
         let mut left = if self.eat("-") {
             Expr::Negative(Box::new(self.expr(SIGN)?))
         } else {
             self.eat("+");
             self.operand()?
         };
-        while let Some((operator, binds)) = self.operator().filter(|(_, binds)| *binds >= least) {
+
+        while let Some((operator, precedence)) = self.operator().filter(|(_, precedence)| *precedence >= precedence_min)
+        {
             self.at += 1;
             self.operators += 1;
             if self.operators > OPERATORS_MAX {
                 return Err(self.error(&format!("more than {OPERATORS_MAX} operators")));
             }
+
             let is_bool = self.eat_keyword("bool");
             let matching = self.grouping(["on", "ignoring"])?;
             let card = match matching.is_some() {
@@ -139,9 +144,11 @@ impl Parser {
                 true if self.eat_keyword("group_right") => Cardinality::OneToMany(self.optional_labels()?),
                 _ => Cardinality::OneToOne,
             };
-            let right = self.expr(if operator == POWER { binds } else { binds + 1 })?;
+
+            let right = self.expr(if operator == POWER { precedence } else { precedence + 1 })?;
             left = Expr::Binary(Box::new(Binary { operator, left, right, is_bool, matching, card }));
         }
+
         self.depth -= 1;
         Ok(left)
     }
@@ -167,6 +174,7 @@ impl Parser {
             }
             _ => return Err(self.unexpected(expected)),
         };
+
         while self.eat("[") {
             expr = self.range(expr)?;
         }
@@ -175,6 +183,7 @@ impl Parser {
             let offset = self.duration()?;
             self.shift(&mut expr, if is_back { offset } else { -offset })?;
         }
+
         if matches!(self.next(), Some(Token::Sign("@"))) {
             return Err(QueryError::Unsupported("the modifier \"@\"".to_owned()));
         }
@@ -190,7 +199,9 @@ impl Parser {
     fn named(&mut self, word: String) -> Result<Expr, QueryError> {
         let lower = word.to_ascii_lowercase();
         let is_call = matches!(self.next(), Some(Token::Sign("(")));
-        let is_grouped = matches!(self.next(), Some(Token::Word(next)) if ["by", "without"].contains(&next.to_ascii_lowercase().as_str()));
+        let is_grouping = |word: &str| word.eq_ignore_ascii_case("by") || word.eq_ignore_ascii_case("without");
+        let is_grouped = matches!(self.next(), Some(Token::Word(next)) if is_grouping(next));
+
         if aggregate::is_known(&lower) && (is_call || is_grouped) {
             return self.aggregate(lower);
         }
@@ -200,17 +211,21 @@ impl Parser {
         if !functions::is_known(&word) {
             return Err(QueryError::Unsupported(format!("the function {word:?}")));
         }
+
         Ok(Expr::Call(word, self.arguments()?))
     }
 
     fn aggregate(&mut self, name: String) -> Result<Expr, QueryError> {
+        // The grouping may stand before or after the arguments.
         let before = self.grouping(["by", "without"])?;
         let mut arguments = self.arguments()?;
         let grouping = if before.is_some() { before } else { self.grouping(["by", "without"])? };
+
         let expected = if aggregate::has_parameter(&name) { 2 } else { 1 };
         let expr = arguments.pop().filter(|_| arguments.len() + 1 == expected);
         let expr =
             expr.ok_or_else(|| self.error(&format!("wrong number of arguments for {name}, expected {expected}")))?;
+
         Ok(Expr::Aggregate(Box::new(Aggregate { name, expr, parameter: arguments.pop(), grouping })))
     }
 
@@ -223,14 +238,16 @@ impl Parser {
             }
             arguments.push(self.expr(0)?);
         }
+
         Ok(arguments)
     }
 
-    fn grouping(&mut self, [only, but]: [&str; 2]) -> Result<Option<Grouping>, QueryError> {
+    fn grouping(&mut self, [only, except]: [&str; 2]) -> Result<Option<Grouping>, QueryError> {
         let is_only = self.eat_keyword(only);
-        if !is_only && !self.eat_keyword(but) {
+        if !is_only && !self.eat_keyword(except) {
             return Ok(None);
         }
+
         Ok(Some(Grouping { is_only, labels: self.labels()? }))
     }
 
@@ -245,12 +262,14 @@ impl Parser {
             if labels.len() == LABEL_LIST_MAX {
                 return Err(self.error(&format!("more than {LABEL_LIST_MAX} labels in a list")));
             }
+
             labels.push(self.label()?);
             if !self.eat(",") {
                 self.expect_sign(")")?;
                 break;
             }
         }
+
         Ok(labels)
     }
 
@@ -294,12 +313,14 @@ impl Parser {
                 }
             }
         }
+
         // At least one matcher must require a label to be present, as `{__name__!=""}` from Grafana's metrics browser
         // does.
-        let is_positive = |one: &Matcher| matches!(one.operator, Operator::Is | Operator::Matches);
-        if matchers.iter().all(|one| is_positive(one) == one.value.is_empty()) {
+        let is_positive = |matcher: &Matcher| matches!(matcher.operator, Operator::Is | Operator::Matches);
+        if matchers.iter().all(|matcher| is_positive(matcher) == matcher.value.is_empty()) {
             return Err(self.error("vector selector must contain at least one non-empty matcher"));
         }
+
         Ok(Selector { matchers, offset: 0 })
     }
 
@@ -310,6 +331,7 @@ impl Parser {
             Some(Token::Number(seconds)) if (0.0..1e10).contains(seconds) => (seconds * 1000.0) as i64,
             _ => return Err(self.unexpected("a duration such as 5m")),
         };
+
         self.at += 1;
         Ok(millis)
     }
@@ -320,6 +342,7 @@ impl Parser {
         if range == 0 {
             return Err(self.error("duration must be greater than 0"));
         }
+
         if self.eat(":") {
             // This also keeps `a[1:][1:]...` from nesting without passing the depth check.
             if matches!(expr, Expr::Range(..) | Expr::Subquery(_)) {
@@ -329,6 +352,7 @@ impl Parser {
             self.expect_sign("]")?;
             return Ok(Expr::Subquery(Box::new(Subquery { expr, range, step, offset: 0 })));
         }
+
         self.expect_sign("]")?;
         match expr {
             Expr::Selector(selector) => Ok(Expr::Range(selector, range)),

@@ -25,11 +25,11 @@ pub struct DataRequirement {
 }
 
 /// Returns the steps of a subquery, which are aligned to multiples of its step.
-pub(crate) fn inner(sub: &Subquery, grid: Grid) -> Grid {
-    let step = sub.step.unwrap_or(STEP_DEFAULT).max(1);
-    let from = grid.start.saturating_sub(sub.offset).saturating_sub(sub.range);
+pub(crate) fn inner(subquery: &Subquery, grid: Grid) -> Grid {
+    let step = subquery.step.unwrap_or(STEP_DEFAULT).max(1);
+    let from = grid.start.saturating_sub(subquery.offset).saturating_sub(subquery.range);
     let start = (from.div_euclid(step) + 1).saturating_mul(step);
-    let count = (grid.end().saturating_sub(sub.offset) - start).div_euclid(step) + 1;
+    let count = (grid.end().saturating_sub(subquery.offset) - start).div_euclid(step) + 1;
     Grid { start, step, count: usize::try_from(count).unwrap_or(0) }
 }
 
@@ -49,13 +49,15 @@ fn collect_needs(expr: &Expr, grid: Grid, is_outer: bool, needs: &mut Vec<DataRe
             window: (is_outer && selector.offset == 0).then_some(window),
         });
     };
+
     match expr {
         Expr::Selector(selector) => add(selector, LOOKBACK),
         Expr::Range(selector, range) => add(selector, *range),
-        Expr::Subquery(sub) => collect_needs(&sub.expr, inner(sub, grid), false, needs),
-        Expr::Recorded(one) => {
-            let (before, is_outer) = (grid.before(one.selector.offset), is_outer && one.selector.offset == 0);
-            one.rules.iter().for_each(|rule| collect_needs(&rule.expr, before, is_outer, needs));
+        Expr::Subquery(subquery) => collect_needs(&subquery.expr, inner(subquery, grid), false, needs),
+        Expr::Recorded(recorded) => {
+            let before = grid.before(recorded.selector.offset);
+            let is_outer = is_outer && recorded.selector.offset == 0;
+            recorded.rules.iter().for_each(|rule| collect_needs(&rule.expr, before, is_outer, needs));
         }
         other => other.children().into_iter().for_each(|part| collect_needs(part, grid, is_outer, needs)),
     }

@@ -47,8 +47,8 @@ pub trait Rules {
 
 /// The metric name of a selector, if it can be a recorded name. By convention only those contain a colon.
 pub(crate) fn name(selector: &Selector) -> Option<&str> {
-    let name = selector.matchers.iter().find(|one| one.label == NAME && one.operator == Operator::Is);
-    name.map(|one| one.value.as_str()).filter(|name| name.contains(':'))
+    let name = selector.matchers.iter().find(|matcher| matcher.label == NAME && matcher.operator == Operator::Is);
+    name.map(|matcher| matcher.value.as_str()).filter(|name| name.contains(':'))
 }
 
 /// Whether an expression selects any recorded name.
@@ -66,7 +66,9 @@ pub(crate) fn skipped(name: &str, namespace: &str, error: &QueryError) -> String
 
 /// See [`crate::Query::expand_rules`].
 pub(crate) fn expand(expr: &mut Expr, rules: &dyn Rules, budget: &Budget) -> Result<Vec<String>, QueryError> {
-    let (regexes, usage, warnings) = (Regexes::default(), BTreeMap::new(), BTreeSet::new());
+    let regexes = Regexes::default();
+    let usage = BTreeMap::new();
+    let warnings = BTreeSet::new();
     let mut expander = Expander { rules, budget, regexes, usage, warnings };
     expander.visit(expr, Position { depth: 0, nesting: 0, charged_to: None, in_cluster_rule: false })?;
     Ok(expander.warnings.into_iter().collect())
@@ -93,21 +95,24 @@ struct Position<'a> {
 }
 
 impl Expander<'_> {
-    fn visit(&mut self, expr: &mut Expr, at: Position<'_>) -> Result<(), QueryError> {
-        if at.depth > DEPTH_MAX {
+    fn visit(&mut self, expr: &mut Expr, position: Position<'_>) -> Result<(), QueryError> {
+        if position.depth > DEPTH_MAX {
             let why = format!("recording rules expand to an expression more than {DEPTH_MAX} levels deep");
             return Err(QueryError::Failed(why));
         }
-        let at = Position { depth: at.depth + 1, ..at };
+
+        let position = Position { depth: position.depth + 1, ..position };
         let (selector, range) = match expr {
             Expr::Selector(selector) => (selector, None),
             Expr::Range(selector, range) => (selector, Some(*range)),
-            other => return other.children_mut().into_iter().try_for_each(|part| self.visit(part, at)),
+            other => return other.children_mut().into_iter().try_for_each(|part| self.visit(part, position)),
         };
-        let rules = self.rules_of(selector, at)?;
+
+        let rules = self.rules_of(selector, position)?;
         if rules.is_empty() {
             return Ok(());
         }
+
         let mut selector = std::mem::take(selector);
         let offset = if range.is_some() { std::mem::take(&mut selector.offset) } else { 0 };
         let recorded = Expr::Recorded(Box::new(Recorded { rules, selector }));
@@ -119,29 +124,36 @@ impl Expander<'_> {
         Ok(())
     }
 
-    fn rules_of(&mut self, selector: &Selector, at: Position<'_>) -> Result<Vec<ExpandedRule>, QueryError> {
+    fn rules_of(&mut self, selector: &Selector, position: Position<'_>) -> Result<Vec<ExpandedRule>, QueryError> {
         let Some(name) = name(selector) else { return Ok(Vec::new()) };
         let cluster_wide = self.rules.cluster_wide(name);
-        if !cluster_wide.is_empty() || at.in_cluster_rule {
-            let at = Position { in_cluster_rule: true, ..at };
-            return cluster_wide.into_iter().map(|rule| self.expand_rule(name, rule, None, at)).collect();
+
+        if !cluster_wide.is_empty() || position.in_cluster_rule {
+            let position = Position { in_cluster_rule: true, ..position };
+            return cluster_wide.into_iter().map(|rule| self.expand_rule(name, rule, None, position)).collect();
         }
+
         // A query for one namespace must not even parse the rules of another.
         let on_namespace: Vec<Matcher> =
-            selector.matchers.iter().filter(|one| one.label == NAMESPACE).cloned().collect();
+            selector.matchers.iter().filter(|matcher| matcher.label == NAMESPACE).cloned().collect();
         let on_namespace = Matchers::within(&on_namespace, &mut self.regexes)?;
+
         let mut expanded = Vec::new();
         for (namespace, rule) in self.rules.namespaced(name, &|namespace| on_namespace.matches(|_| Some(namespace)))? {
-            let (held, inner) = (self.budget.held(), Position { charged_to: Some(&namespace), ..at });
+            let held = self.budget.held();
+            let inner = Position { charged_to: Some(&namespace), ..position };
             match self.expand_rule(name, rule, Some(&namespace), inner) {
                 Ok(rule) => expanded.push(rule),
-                Err(error) if at.nesting > 0 || error.is_over_budget() => return Err(error),
+                // A broken rule of one namespace is skipped with a warning. A nested rule fails the rule that encloses
+                // it.
+                Err(error) if position.nesting > 0 || error.is_over_budget() => return Err(error),
                 Err(error) => {
                     self.budget.release_to(held);
                     self.warnings.insert(skipped(name, &namespace, &error));
                 }
             }
         }
+
         Ok(expanded)
     }
 
@@ -150,11 +162,11 @@ impl Expander<'_> {
         name: &str,
         (text, mut labels): Rule,
         namespace: Option<&str>,
-        at: Position<'_>,
+        position: Position<'_>,
     ) -> Result<ExpandedRule, QueryError> {
-        let (count, bytes) = self.usage.entry(at.charged_to.map(str::to_owned)).or_default();
+        let (count, bytes) = self.usage.entry(position.charged_to.map(str::to_owned)).or_default();
         *count += 1;
-        if at.nesting >= NESTING_MAX || *count > RULES_MAX {
+        if position.nesting >= NESTING_MAX || *count > RULES_MAX {
             let why = format!(
                 "the query expands more than {RULES_MAX} rules, or more than {NESTING_MAX} levels of nested rules"
             );
@@ -164,13 +176,15 @@ impl Expander<'_> {
             return Err(QueryError::Failed(format!("{name}: rules expand to more than {TEXT_BYTES_MAX} bytes")));
         }
         *bytes += text.len();
+
         self.budget.reserve(text.len() * PARSED_BYTES_PER_BYTE + labels_bytes(&labels))?;
         let mut expr = parse::parse(&text)?;
         if let Some(namespace) = namespace {
             self.confine(&mut expr, namespace)?;
             labels.insert(NAMESPACE.to_owned(), namespace.to_owned());
         }
-        self.visit(&mut expr, Position { nesting: at.nesting + 1, ..at })?;
+
+        self.visit(&mut expr, Position { nesting: position.nesting + 1, ..position })?;
         Ok(ExpandedRule { expr, labels, namespace: namespace.map(str::to_owned) })
     }
 
@@ -179,7 +193,8 @@ impl Expander<'_> {
     fn confine(&mut self, expr: &mut Expr, namespace: &str) -> Result<(), QueryError> {
         match expr {
             Expr::Selector(selector) | Expr::Range(selector, _) => {
-                let (label, value) = (NAMESPACE.to_owned(), namespace.to_owned());
+                let label = NAMESPACE.to_owned();
+                let value = namespace.to_owned();
                 selector.matchers.push(Matcher { label, operator: Operator::Is, value });
                 self.budget.poll()?;
                 Matchers::within(&selector.matchers, &mut self.regexes)?;

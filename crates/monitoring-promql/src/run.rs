@@ -50,7 +50,9 @@ impl<'a> Evaluator<'a> {
         let held = self.budget.held();
         self.budget.reserve(grid.count.saturating_mul(VALUE_BYTES + size_of::<f64>()))?;
         let value = self.evaluate(expr, grid);
+        // Release before an error is returned too, because the query continues after a namespaced rule fails.
         self.budget.release_to(held);
+
         let value = value?;
         self.budget.reserve(value.bytes())?;
         Ok(value)
@@ -65,23 +67,25 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Option<Row>, QueryError> {
         let held = self.budget.held();
         self.budget.reserve(labels_bytes(labels) + grid.count * VALUE_BYTES)?;
-        let mut all = Vec::with_capacity(grid.count);
+
+        let mut collected = Vec::with_capacity(grid.count);
         for value in values {
             self.budget.poll()?;
-            all.push(value);
+            collected.push(value);
         }
-        if all.iter().all(Option::is_none) {
+
+        if collected.iter().all(Option::is_none) {
             self.budget.release_to(held);
             return Ok(None);
         }
-        Ok(Some(Row { labels: labels.clone(), values: all }))
+        Ok(Some(Row { labels: labels.clone(), values: collected }))
     }
 
     fn evaluate(&self, expr: &Expr, grid: Grid) -> Result<Value, QueryError> {
         match expr {
             Expr::Number(number) => Ok(Value::Scalar(vec![*number; grid.count])),
             Expr::Text(text) => Ok(Value::Text(text.clone())),
-            Expr::Negative(one) => Ok(match self.value(one, grid)? {
+            Expr::Negative(operand) => Ok(match self.value(operand, grid)? {
                 Value::Scalar(values) => Value::Scalar(values.into_iter().map(|value| -value).collect()),
                 Value::Vector(rows) => {
                     Value::Vector(distinct(rows.into_iter().map(|row| row.unnamed(|value| -value)))?)
@@ -89,9 +93,9 @@ impl<'a> Evaluator<'a> {
                 other => other,
             }),
             Expr::Selector(selector) => self.instant_vector(selector, grid).map(Value::Vector),
-            Expr::Recorded(one) => self.recorded(one, grid).map(Value::Vector),
-            Expr::Aggregate(one) => aggregate::run(self, one, grid).map(Value::Vector),
-            Expr::Binary(one) => binary::run(self, one, grid),
+            Expr::Recorded(expr) => self.recorded(expr, grid).map(Value::Vector),
+            Expr::Aggregate(expr) => aggregate::run(self, expr, grid).map(Value::Vector),
+            Expr::Binary(expr) => binary::run(self, expr, grid),
             Expr::Call(name, arguments) => functions::run(self, name, arguments, grid),
             Expr::Range(..) | Expr::Subquery(_) => Err(QueryError::Parse(
                 "an instant vector is expected, not a range; use a function such as rate()".to_owned(),
@@ -100,29 +104,32 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates the rules of a recorded name. If two rules produce the same series, the first one wins.
-    fn recorded(&self, one: &Recorded, grid: Grid) -> Result<Vec<Row>, QueryError> {
-        let name = recorded::name(&one.selector).unwrap_or_default();
-        let matchers = Matchers::within(&one.selector.matchers, &mut self.regexes.borrow_mut())?;
-        let mut all: BTreeMap<Labels, Vec<Option<f64>>> = BTreeMap::new();
-        for rule in &one.rules {
-            let rows = match (self.rows(&rule.expr, grid.before(one.selector.offset)), &rule.namespace) {
+    fn recorded(&self, expr: &Recorded, grid: Grid) -> Result<Vec<Row>, QueryError> {
+        let name = recorded::name(&expr.selector).unwrap_or_default();
+        let matchers = Matchers::within(&expr.selector.matchers, &mut self.regexes.borrow_mut())?;
+
+        let mut rows_by_labels: BTreeMap<Labels, Vec<Option<f64>>> = BTreeMap::new();
+        for rule in &expr.rules {
+            let rows = match (self.rows(&rule.expr, grid.before(expr.selector.offset)), &rule.namespace) {
                 (Err(error), Some(namespace)) if !error.is_over_budget() => {
                     self.warnings.borrow_mut().insert(recorded::skipped(name, namespace, &error));
                     continue;
                 }
                 (rows, _) => rows?,
             };
+
             let added = labels_bytes(&rule.labels) + name.len();
             for Row { mut labels, values } in rows {
                 self.budget.reserve(added)?;
                 labels.extend(rule.labels.clone());
                 labels.insert(NAME.to_owned(), name.to_owned());
                 if matchers.matches(|name| labels.get(name).map(String::as_str)) {
-                    all.entry(labels).or_insert(values);
+                    rows_by_labels.entry(labels).or_insert(values);
                 }
             }
         }
-        Ok(all.into_iter().map(|(labels, values)| Row { labels, values }).collect())
+
+        Ok(rows_by_labels.into_iter().map(|(labels, values)| Row { labels, values }).collect())
     }
 
     /// Evaluates an expression as a vector; a scalar becomes one row without labels.
@@ -153,14 +160,16 @@ impl<'a> Evaluator<'a> {
     fn select(&self, selector: &Selector) -> Result<Vec<&'a Series>, QueryError> {
         let matchers = Matchers::within(&selector.matchers, &mut self.regexes.borrow_mut())?;
         self.budget.spend(self.input.len() * selector.matchers.len() * MATCH_WORK)?;
-        let mut chosen = Vec::new();
+
+        let mut selected = Vec::new();
         for series in self.input {
             self.budget.poll()?;
             if matchers.matches(|name| series.labels.get(name).map(String::as_str)) {
-                chosen.push(series);
+                selected.push(series);
             }
         }
-        Ok(chosen)
+
+        Ok(selected)
     }
 
     /// Returns the latest value at each step, within the lookback delta.
@@ -176,6 +185,7 @@ impl<'a> Evaluator<'a> {
             });
             rows.extend(self.row(&series.labels, grid, values)?);
         }
+
         Ok(rows)
     }
 
@@ -187,15 +197,19 @@ impl<'a> Evaluator<'a> {
                 range: *range,
                 back: selector.offset,
             }),
-            Expr::Subquery(sub) => {
-                let inner = plan::inner(sub, grid);
-                let rows = self.rows(&sub.expr, inner)?;
+            Expr::Subquery(subquery) => {
+                let inner = plan::inner(subquery, grid);
+                let rows = self.rows(&subquery.expr, inner)?;
                 // Rows are converted one by one, so only one of them exists in both forms.
                 self.budget.reserve(inner.count * (rows.len() * (POINT_BYTES - VALUE_BYTES) + POINT_BYTES))?;
                 let series = |row: Row| {
                     Cow::Owned(Series { points: inner.times().zip(row.values).collect(), labels: row.labels })
                 };
-                Ok(Matrix { series: rows.into_iter().map(series).collect(), range: sub.range, back: sub.offset })
+                Ok(Matrix {
+                    series: rows.into_iter().map(series).collect(),
+                    range: subquery.range,
+                    back: subquery.offset,
+                })
             }
             _ => Err(QueryError::Parse("a range such as metric[5m] is expected".to_owned())),
         }
@@ -204,16 +218,19 @@ impl<'a> Evaluator<'a> {
     /// Returns the raw samples in the range before a single step.
     pub(crate) fn points(&self, expr: &Expr, grid: Grid) -> Result<Vec<Series>, QueryError> {
         let Matrix { series, range, back } = self.matrix(expr, grid)?;
-        let (to, mut all) = (grid.start - back, Vec::new());
+
+        let to = grid.start - back;
+        let mut result = Vec::new();
         for one in series {
             self.budget.reserve(labels_bytes(&one.labels) + one.points.len() * POINT_BYTES)?;
             let mut one = one.into_owned();
             one.points.retain(|(at, value)| value.is_some() && *at > to - range && *at <= to);
             if !one.points.is_empty() {
-                all.push(one);
+                result.push(one);
             }
         }
-        Ok(all)
+
+        Ok(result)
     }
 }
 
@@ -221,8 +238,9 @@ impl<'a> Evaluator<'a> {
 pub(crate) fn distinct(rows: impl Iterator<Item = Row>) -> Result<Vec<Row>, QueryError> {
     let rows: Vec<Row> = rows.collect();
     let mut known = BTreeSet::new();
-    match rows.iter().all(|row| known.insert(&row.labels)) {
-        true => Ok(rows),
-        false => Err(QueryError::Failed("vector cannot contain metrics with the same labelset".to_owned())),
+    if !rows.iter().all(|row| known.insert(&row.labels)) {
+        return Err(QueryError::Failed("vector cannot contain metrics with the same labelset".to_owned()));
     }
+
+    Ok(rows)
 }

@@ -51,8 +51,8 @@ impl Window<'_> {
     }
 
     /// Counts the consecutive pairs of values that satisfy the predicate.
-    fn steps(&self, is: fn(f64, f64) -> bool) -> f64 {
-        self.points.windows(2).filter(|two| is(two[0].1, two[1].1)).count() as f64
+    fn steps(&self, predicate: fn(f64, f64) -> bool) -> f64 {
+        self.points.windows(2).filter(|pair| predicate(pair[0].1, pair[1].1)).count() as f64
     }
 
     /// Returns the last two values and the seconds between them.
@@ -70,16 +70,18 @@ fn seconds(from: i64, to: i64) -> f64 {
 /// extrapolation stops at zero.
 fn extrapolated_increase(window: &Window<'_>, is_counter: bool) -> Option<f64> {
     let [(first_at, first), .., (last_at, last)] = window.points else { return None };
-    let fallen: f64 = window.points.windows(2).filter(|two| two[1].1 < two[0].1).map(|two| two[0].1).sum();
-    let increase = last - first + if is_counter { fallen } else { 0.0 };
+    let lost_to_resets: f64 = window.points.windows(2).filter(|pair| pair[1].1 < pair[0].1).map(|pair| pair[0].1).sum();
+    let increase = last - first + if is_counter { lost_to_resets } else { 0.0 };
+
     let covered = seconds(*first_at, *last_at);
-    let between = covered / (window.points.len() - 1) as f64;
+    let mean_interval = covered / (window.points.len() - 1) as f64;
     // With a larger gap to the bound, the series probably started or ended within the range.
-    let reach = |gap: f64| if gap >= between * 1.1 { between / 2.0 } else { gap };
+    let reach = |gap: f64| if gap >= mean_interval * 1.1 { mean_interval / 2.0 } else { gap };
     let mut before = reach(seconds(window.start, *first_at));
     if is_counter && increase > 0.0 && *first >= 0.0 {
         before = before.min(covered * (first / increase));
     }
+
     Some(increase * (covered + before + reach(seconds(*last_at, window.end))) / covered)
 }
 
@@ -89,12 +91,14 @@ fn linear_regression(window: &Window<'_>, at: i64) -> Option<(f64, f64)> {
     if count < 2.0 {
         return None;
     }
+
     let points = || window.points.iter().map(|(time, value)| (seconds(at, *time), *value));
     let mean_x = points().map(|(x, _)| x).sum::<f64>() / count;
     let mean_y = points().map(|(_, y)| y).sum::<f64>() / count;
-    let (shared, own) = points().fold((0.0, 0.0), |(shared, own), (x, y)| {
-        (shared + (x - mean_x) * (y - mean_y), own + (x - mean_x) * (x - mean_x))
+    let (covariance, variance_x) = points().fold((0.0, 0.0), |(covariance, variance_x), (x, y)| {
+        (covariance + (x - mean_x) * (y - mean_y), variance_x + (x - mean_x) * (x - mean_x))
     });
-    let slope = shared / own;
+
+    let slope = covariance / variance_x;
     Some((slope, mean_y - slope * mean_x))
 }

@@ -50,8 +50,9 @@ pub(crate) const NODES: KindMetrics = KindMetrics {
             "kube_node_status_addresses",
             Read::By(|node, take| {
                 let addresses = list(node, "/status/addresses");
-                addresses
-                    .for_each(|one| take(&[("type", text(one, "/type")), ("address", text(one, "/address"))], 1.0));
+                addresses.for_each(|address| {
+                    take(&[("type", text(address, "/type")), ("address", text(address, "/address"))], 1.0)
+                });
             }),
         ),
         Family::of("kube_node_status_condition", Read::Conditions("condition")),
@@ -71,7 +72,7 @@ pub(crate) const NODES: KindMetrics = KindMetrics {
 fn info(node: &Value, take: &mut Take<'_>) {
     let system =
         |field: &str| node.pointer("/status/nodeInfo").and_then(|info| info[field].as_str()).unwrap_or_default();
-    let internal = list(node, "/status/addresses").find(|one| text(one, "/type") == "InternalIP");
+    let internal = list(node, "/status/addresses").find(|address| text(address, "/type") == "InternalIP");
     let labels = [
         ("kernel_version", system("kernelVersion")),
         ("os_image", system("osImage")),
@@ -81,7 +82,7 @@ fn info(node: &Value, take: &mut Take<'_>) {
         ("provider_id", text(node, "/spec/providerID")),
         ("pod_cidr", text(node, "/spec/podCIDR")),
         ("system_uuid", system("systemUUID")),
-        ("internal_ip", internal.map_or("", |one| text(one, "/address"))),
+        ("internal_ip", internal.map_or("", |address| text(address, "/address"))),
     ];
     take(&labels, 1.0);
 }
@@ -104,10 +105,10 @@ pub(crate) const QUOTAS: KindMetrics = KindMetrics {
         Family::of(
             "kube_resourcequota",
             Read::By(|quota, take| {
-                for of in ["hard", "used"] {
-                    let all = quota.pointer("/status").and_then(|status| status[of].as_object());
-                    for (name, value) in all.into_iter().flatten() {
-                        take(&[("resource", name), ("type", of)], amount(value).unwrap_or_default());
+                for section in ["hard", "used"] {
+                    let quantities = quota.pointer("/status").and_then(|status| status[section].as_object());
+                    for (name, value) in quantities.into_iter().flatten() {
+                        take(&[("resource", name), ("type", section)], amount(value).unwrap_or_default());
                     }
                 }
             }),

@@ -40,7 +40,8 @@ pub(crate) const SERVICES: KindMetrics = KindMetrics {
             "kube_service_status_load_balancer_ingress",
             Read::By(|service, take| {
                 let entries = list(service, "/status/loadBalancer/ingress");
-                entries.for_each(|one| take(&[("ip", text(one, "/ip")), ("hostname", text(one, "/hostname"))], 1.0));
+                entries
+                    .for_each(|entry| take(&[("ip", text(entry, "/ip")), ("hostname", text(entry, "/hostname"))], 1.0));
             }),
         ),
     ]],
@@ -97,11 +98,11 @@ pub(crate) const POLICIES: KindMetrics = KindMetrics {
         Family::of("kube_networkpolicy_labels", Read::By(labels)),
         Family::of(
             "kube_networkpolicy_spec_ingress_rules",
-            Read::By(|one, take| take(&[], list(one, "/spec/ingress").count() as f64)),
+            Read::By(|policy, take| take(&[], list(policy, "/spec/ingress").count() as f64)),
         ),
         Family::of(
             "kube_networkpolicy_spec_egress_rules",
-            Read::By(|one, take| take(&[], list(one, "/spec/egress").count() as f64)),
+            Read::By(|policy, take| take(&[], list(policy, "/spec/egress").count() as f64)),
         ),
     ]],
 };

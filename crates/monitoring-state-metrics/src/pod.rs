@@ -76,11 +76,12 @@ macro_rules! containers {
             Family::of(
                 concat!($name, "_info"),
                 Read::By(|pod, take| {
-                    each(pod, $status, take, |one, take| {
+                    each_container(pod, $status, take, |container, take| {
                         let image = list(pod, $spec)
-                            .find(|known| known["name"] == one["name"])
+                            .find(|known| known["name"] == container["name"])
                             .map_or("", |known| text(known, "/image"));
-                        let [actual, image_id, id] = ["/image", "/imageID", "/containerID"].map(|at| text(one, at));
+                        let [actual, image_id, id] =
+                            ["/image", "/imageID", "/containerID"].map(|pointer| text(container, pointer));
                         take(
                             &[("image_spec", image), ("image", actual), ("image_id", image_id), ("container_id", id)],
                             1.0,
@@ -96,9 +97,9 @@ macro_rules! containers {
             Family::of(
                 concat!($name, "_state_started"),
                 Read::By(|pod, take| {
-                    each(pod, $status, take, |one, take| {
+                    each_container(pod, $status, take, |container, take| {
                         let started = ["/state/running/startedAt", "/state/terminated/startedAt"];
-                        let started = started.into_iter().find_map(|at| number(one.pointer(at)?));
+                        let started = started.into_iter().find_map(|pointer| number(container.pointer(pointer)?));
                         started.into_iter().for_each(|at| take(&[], at));
                     });
                 }),
@@ -113,30 +114,30 @@ macro_rules! containers {
             ),
             Family::of(
                 concat!($name, "_status_running"),
-                Read::By(|pod, take| state(pod, $status, "/state/running", take)),
+                Read::By(|pod, take| emit_state(pod, $status, "/state/running", take)),
             ),
             Family::of(
                 concat!($name, "_status_waiting"),
-                Read::By(|pod, take| state(pod, $status, "/state/waiting", take)),
+                Read::By(|pod, take| emit_state(pod, $status, "/state/waiting", take)),
             ),
             Family::of(
                 concat!($name, "_status_waiting_reason"),
-                Read::By(|pod, take| why(pod, $status, "/state/waiting/reason", take)),
+                Read::By(|pod, take| emit_reason(pod, $status, "/state/waiting/reason", take)),
             ),
             Family::of(
                 concat!($name, "_status_terminated"),
-                Read::By(|pod, take| state(pod, $status, "/state/terminated", take)),
+                Read::By(|pod, take| emit_state(pod, $status, "/state/terminated", take)),
             ),
             Family::of(
                 concat!($name, "_status_terminated_reason"),
                 Read::By(|pod, take| {
-                    why(pod, $status, "/state/terminated/reason", take);
+                    emit_reason(pod, $status, "/state/terminated/reason", take);
                 }),
             ),
             Family::of(
                 concat!($name, "_status_last_terminated_reason"),
                 Read::By(|pod, take| {
-                    why(pod, $status, "/lastState/terminated/reason", take);
+                    emit_reason(pod, $status, "/lastState/terminated/reason", take);
                 }),
             ),
             Family::of(
@@ -160,40 +161,44 @@ const INIT_CONTAINERS: &[Family] =
     containers!("kube_pod_init_container", "/spec/initContainers", "/status/initContainerStatuses");
 
 /// Calls `emit` for each container, adding its name as a label.
-fn each(pod: &Value, at: &str, take: &mut Take<'_>, emit: impl Fn(&Value, &mut Take<'_>)) {
-    for one in list(pod, at) {
-        emit(one, &mut |labels, value| take(&[&[("container", text(one, "/name"))], labels].concat(), value));
+fn each_container(pod: &Value, pointer: &str, take: &mut Take<'_>, emit: impl Fn(&Value, &mut Take<'_>)) {
+    for container in list(pod, pointer) {
+        emit(container, &mut |labels, value| {
+            take(&[&[("container", text(container, "/name"))], labels].concat(), value)
+        });
     }
 }
 
 /// Emits a numeric field of each container status that has it.
-fn emit_status_field(pod: &Value, statuses: &str, at: &str, take: &mut Take<'_>) {
-    each(pod, statuses, take, |one, take| {
-        one.pointer(at).and_then(number).into_iter().for_each(|value| take(&[], value))
+fn emit_status_field(pod: &Value, statuses: &str, pointer: &str, take: &mut Take<'_>) {
+    each_container(pod, statuses, take, |container, take| {
+        container.pointer(pointer).and_then(number).into_iter().for_each(|value| take(&[], value))
     });
 }
 
 /// Emits whether each container is in a state.
-fn state(pod: &Value, statuses: &str, at: &str, take: &mut Take<'_>) {
-    each(pod, statuses, take, |one, take| take(&[], truth(one.pointer(at).is_some_and(|state| !state.is_null()))));
+fn emit_state(pod: &Value, statuses: &str, pointer: &str, take: &mut Take<'_>) {
+    each_container(pod, statuses, take, |container, take| {
+        take(&[], truth(container.pointer(pointer).is_some_and(|state| !state.is_null())))
+    });
 }
 
-fn why(pod: &Value, statuses: &str, at: &str, take: &mut Take<'_>) {
-    each(pod, statuses, take, |one, take| {
-        let reason = one.pointer(at).and_then(Value::as_str);
+fn emit_reason(pod: &Value, statuses: &str, pointer: &str, take: &mut Take<'_>) {
+    each_container(pod, statuses, take, |container, take| {
+        let reason = container.pointer(pointer).and_then(Value::as_str);
         reason.into_iter().for_each(|reason| take(&[("reason", reason)], 1.0));
     });
 }
 
-fn amounts(pod: &Value, containers: &str, of: &str, take: &mut Take<'_>) {
-    each(pod, containers, take, |one, take| {
-        resources(one["resources"].get(of), &[("node", text(pod, "/spec/nodeName"))], take)
+fn amounts(pod: &Value, containers: &str, section: &str, take: &mut Take<'_>) {
+    each_container(pod, containers, take, |container, take| {
+        resources(container["resources"].get(section), &[("node", text(pod, "/spec/nodeName"))], take)
     });
 }
 
 fn info(pod: &Value, take: &mut Take<'_>) {
     let creator = meta::controller_of(pod);
-    let creator = |at: &str| creator.map_or("", |owner| text(owner, at));
+    let creator = |pointer: &str| creator.map_or("", |owner| text(owner, pointer));
     let is_host = pod.pointer("/spec/hostNetwork") == Some(&Value::Bool(true));
     let labels = [
         ("host_ip", text(pod, "/status/hostIP")),
@@ -208,14 +213,14 @@ fn info(pod: &Value, take: &mut Take<'_>) {
 }
 
 fn ips(pod: &Value, take: &mut Take<'_>) {
-    for ip in list(pod, "/status/podIPs").map(|one| text(one, "/ip")) {
+    for ip in list(pod, "/status/podIPs").map(|entry| text(entry, "/ip")) {
         take(&[("ip", ip), ("ip_family", if ip.contains(':') { "6" } else { "4" })], 1.0);
     }
 }
 
 fn completed(pod: &Value, take: &mut Take<'_>) {
-    let ends =
-        list(pod, "/status/containerStatuses").filter_map(|one| number(one.pointer("/state/terminated/finishedAt")?));
+    let ends = list(pod, "/status/containerStatuses")
+        .filter_map(|status| number(status.pointer("/state/terminated/finishedAt")?));
     ends.reduce(f64::max).into_iter().for_each(|end| take(&[], end));
 }
 
@@ -227,10 +232,11 @@ fn reason(pod: &Value, take: &mut Take<'_>) {
 }
 
 fn tolerations(pod: &Value, take: &mut Take<'_>) {
-    for one in list(pod, "/spec/tolerations") {
+    for toleration in list(pod, "/spec/tolerations") {
         let seconds =
-            one.get("tolerationSeconds").and_then(amount).map(|seconds| seconds.to_string()).unwrap_or_default();
-        let [key, operator, value, effect] = ["/key", "/operator", "/value", "/effect"].map(|at| text(one, at));
+            toleration.get("tolerationSeconds").and_then(amount).map(|seconds| seconds.to_string()).unwrap_or_default();
+        let [key, operator, value, effect] =
+            ["/key", "/operator", "/value", "/effect"].map(|pointer| text(toleration, pointer));
         let labels = [("key", key), ("operator", operator), ("value", value), ("effect", effect)];
         take(&[&labels[..], &[("toleration_seconds", &seconds)]].concat(), 1.0);
     }
@@ -238,13 +244,13 @@ fn tolerations(pod: &Value, take: &mut Take<'_>) {
 
 /// Calls `take` for each claim volume, including ephemeral ones, with whether it is read-only.
 fn claims(pod: &Value, mut take: impl FnMut(&[(&str, &str)], bool)) {
-    for one in list(pod, "/spec/volumes") {
-        let name = text(one, "/name");
-        if let Some(claim) = one.get("persistentVolumeClaim") {
+    for volume in list(pod, "/spec/volumes") {
+        let name = text(volume, "/name");
+        if let Some(claim) = volume.get("persistentVolumeClaim") {
             let labels =
                 [("volume", name), ("persistentvolumeclaim", text(claim, "/claimName")), ("ephemeral", "false")];
             take(&labels, claim["readOnly"] == true);
-        } else if one.get("ephemeral").is_some() {
+        } else if volume.get("ephemeral").is_some() {
             let claim = format!("{}-{name}", meta::name(pod));
             take(&[("volume", name), ("persistentvolumeclaim", &claim), ("ephemeral", "true")], false);
         }

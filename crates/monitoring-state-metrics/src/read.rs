@@ -35,33 +35,40 @@ const STATUSES: [(&str, &str); 3] = [("True", "true"), ("False", "false"), ("Unk
 impl Read {
     pub(crate) fn of(&self, object: &Value, take: &mut Take<'_>) {
         match self {
-            Self::At(at) => object.pointer(at).and_then(number).into_iter().for_each(|value| take(&[], value)),
-            Self::Count(at) => take(&[], object.pointer(at).and_then(number).unwrap_or_default()),
+            Self::At(pointer) => {
+                object.pointer(pointer).and_then(number).into_iter().for_each(|value| take(&[], value))
+            }
+            Self::Count(pointer) => take(&[], object.pointer(pointer).and_then(number).unwrap_or_default()),
             Self::Info([]) => take(&[], 1.0),
             Self::Info(labels) => {
-                let values: Vec<String> =
-                    labels.iter().map(|(_, at)| object.pointer(at).map(label_value).unwrap_or_default()).collect();
+                let values: Vec<String> = labels
+                    .iter()
+                    .map(|(_, pointer)| object.pointer(pointer).map(label_value).unwrap_or_default())
+                    .collect();
                 let labels: Vec<(&str, &str)> =
                     labels.iter().zip(&values).map(|((name, _), value)| (*name, value.as_str())).collect();
                 if values.iter().any(|value| !value.is_empty()) {
                     take(&labels, 1.0);
                 }
             }
-            Self::Enum(at, label, variants) => {
-                let is = text(object, at);
-                let variants = variants.iter().filter(|_| !is.is_empty());
-                variants.for_each(|word| take(&[(label, word)], truth(*word == is)));
+            Self::Enum(pointer, label, variants) => {
+                let current = text(object, pointer);
+                let variants = variants.iter().filter(|_| !current.is_empty());
+                variants.for_each(|variant| take(&[(label, variant)], truth(*variant == current)));
             }
-            Self::Condition(of) => {
-                let found = conditions(object).filter(|one| text(one, "/type") == *of);
-                found.for_each(|one| statuses(one, |status, value| take(&[("condition", status)], value)));
+            Self::Condition(kind) => {
+                let found = conditions(object).filter(|condition| text(condition, "/type") == *kind);
+                found.for_each(|condition| statuses(condition, |status, value| take(&[("condition", status)], value)));
             }
-            Self::Conditions(label) => conditions(object).for_each(|one| {
-                statuses(one, |status, value| take(&[(label, text(one, "/type")), ("status", status)], value));
+            Self::Conditions(label) => conditions(object).for_each(|condition| {
+                statuses(condition, |status, value| {
+                    take(&[(label, text(condition, "/type")), ("status", status)], value)
+                });
             }),
-            Self::Since(of, status) => {
-                let found = conditions(object).find(|one| text(one, "/type") == *of && text(one, "/status") == *status);
-                let since = found.and_then(|one| number(one.get("lastTransitionTime")?));
+            Self::Since(kind, status) => {
+                let found = conditions(object)
+                    .find(|condition| text(condition, "/type") == *kind && text(condition, "/status") == *status);
+                let since = found.and_then(|condition| number(condition.get("lastTransitionTime")?));
                 since.into_iter().for_each(|value| take(&[], value));
             }
             Self::By(read) => read(object, take),
@@ -97,8 +104,8 @@ fn label_value(value: &Value) -> String {
 }
 
 /// Returns the items of a list.
-pub(crate) fn list<'a>(object: &'a Value, at: &str) -> impl Iterator<Item = &'a Value> {
-    object.pointer(at).and_then(Value::as_array).into_iter().flatten()
+pub(crate) fn list<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> {
+    object.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
 }
 
 pub(crate) fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
@@ -116,6 +123,7 @@ pub(crate) fn owners(object: &Value, take: &mut Take<'_>) {
     if owners.is_empty() {
         take(&[("owner_kind", ""), ("owner_name", ""), ("owner_is_controller", "")], 1.0);
     }
+
     for owner in owners {
         let is_controller = if owner["controller"] == true { "true" } else { "false" };
         let labels = [
@@ -133,6 +141,7 @@ pub(crate) fn labels(object: &Value, take: &mut Take<'_>) {
     all.sort();
     // Sanitizing can make two names equal.
     all.dedup_by(|one, other| one.0 == other.0);
+
     let all: Vec<(&str, &str)> = all.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     if !all.is_empty() {
         take(&all, 1.0);
@@ -140,21 +149,25 @@ pub(crate) fn labels(object: &Value, take: &mut Take<'_>) {
 }
 
 fn label(key: &str) -> String {
-    let (mut name, mut before) = ("label_".to_owned(), '_');
-    for one in sanitize_name(key).chars() {
+    let mut name = "label_".to_owned();
+    let mut before = '_';
+    for character in sanitize_name(key).chars() {
         // `appName` becomes `app_name`.
-        if one.is_ascii_uppercase() && (before.is_ascii_lowercase() || before.is_ascii_digit()) {
+        if character.is_ascii_uppercase() && (before.is_ascii_lowercase() || before.is_ascii_digit()) {
             name.push('_');
         }
-        name.push(one.to_ascii_lowercase());
-        before = one;
+        name.push(character.to_ascii_lowercase());
+        before = character;
     }
+
     name
 }
 
 /// Replaces the characters that Prometheus does not allow in a name with underscores.
 pub(crate) fn sanitize_name(key: &str) -> String {
-    key.chars().map(|one| if one.is_ascii_alphanumeric() || one == '_' { one } else { '_' }).collect()
+    key.chars()
+        .map(|character| if character.is_ascii_alphanumeric() || character == '_' { character } else { '_' })
+        .collect()
 }
 
 /// Emits resource quantities with `labels` plus `resource` and `unit`.
@@ -163,6 +176,7 @@ pub(crate) fn resources(all: Option<&Value>, labels: &[(&str, &str)], take: &mut
         let is_size = ["memory", "storage", "ephemeral-storage"].contains(&name.as_str())
             || name.starts_with("hugepages-")
             || name.starts_with("attachable-volumes-");
+
         let unit = match name.as_str() {
             "cpu" => "core",
             _ if is_size => "byte",
@@ -170,7 +184,9 @@ pub(crate) fn resources(all: Option<&Value>, labels: &[(&str, &str)], take: &mut
             _ if name.contains('/') => "integer",
             _ => continue,
         };
-        let (name, value) = (sanitize_name(name), amount(value).unwrap_or_default());
+
+        let name = sanitize_name(name);
+        let value = amount(value).unwrap_or_default();
         take(&[labels, &[("resource", &name), ("unit", unit)]].concat(), value);
     }
 }

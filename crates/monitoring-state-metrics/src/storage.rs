@@ -70,14 +70,14 @@ pub(crate) const VOLUMES: KindMetrics = KindMetrics {
             "kube_persistentvolume_status_phase",
             Read::Enum("/status/phase", "phase", &["Pending", "Available", "Bound", "Released", "Failed"]),
         ),
-        Family::of("mesh_volume_used_bytes", Read::By(|one, take| annotation(one, LOCAL_USED_BYTES, take))),
+        Family::of("mesh_volume_used_bytes", Read::By(|volume, take| annotation(volume, LOCAL_USED_BYTES, take))),
         Family::of(
             "mesh_volume_last_backup_timestamp_seconds",
-            Read::By(|one, take| annotation(one, LOCAL_LAST_BACKUP, take)),
+            Read::By(|volume, take| annotation(volume, LOCAL_LAST_BACKUP, take)),
         ),
         Family::of(
             "mesh_volume_last_verified_timestamp_seconds",
-            Read::By(|one, take| annotation(one, LOCAL_LAST_VERIFIED, take)),
+            Read::By(|volume, take| annotation(volume, LOCAL_LAST_VERIFIED, take)),
         ),
         Family::of("mesh_volume_problem", Read::By(problem)),
         Family::of("mesh_volume_unprotected", Read::By(unprotected)),
@@ -102,14 +102,14 @@ pub(crate) const CLASSES: KindMetrics = KindMetrics {
 };
 
 /// Reads a local volume's annotation, which is a number or a time.
-fn annotation(one: &Value, key: &str, take: &mut Take<'_>) {
+fn annotation(volume: &Value, key: &str, take: &mut Take<'_>) {
     let value = |text: &str| text.parse().ok().or_else(|| Some(meta::parse_time(text)?.as_second() as f64));
-    meta::annotation(one, key).and_then(value).into_iter().for_each(|value| take(&[], value));
+    meta::annotation(volume, key).and_then(value).into_iter().for_each(|value| take(&[], value));
 }
 
-fn problem(one: &Value, take: &mut Take<'_>) {
-    if one["spec"]["csi"]["driver"] == LOCAL {
-        take(&[], f64::from(meta::annotation(one, LOCAL_PROBLEM).is_some()));
+fn problem(volume: &Value, take: &mut Take<'_>) {
+    if volume["spec"]["csi"]["driver"] == LOCAL {
+        take(&[], f64::from(meta::annotation(volume, LOCAL_PROBLEM).is_some()));
     }
 }
 
@@ -120,6 +120,6 @@ fn unprotected(volume: &Value, take: &mut Take<'_>) {
     }
 }
 
-fn modes(one: &Value, take: &mut Take<'_>) {
-    list(one, "/spec/accessModes").filter_map(Value::as_str).for_each(|mode| take(&[("access_mode", mode)], 1.0));
+fn modes(object: &Value, take: &mut Take<'_>) {
+    list(object, "/spec/accessModes").filter_map(Value::as_str).for_each(|mode| take(&[("access_mode", mode)], 1.0));
 }

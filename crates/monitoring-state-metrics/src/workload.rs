@@ -41,14 +41,14 @@ pub(crate) const DEPLOYMENTS: KindMetrics = KindMetrics {
         Family::of("kube_deployment_spec_paused", Read::Count("/spec/paused")),
         Family::of(
             "kube_deployment_spec_strategy_rollingupdate_max_unavailable",
-            Read::By(|one, take| {
-                share(one, "/spec/strategy/rollingUpdate/maxUnavailable", f64::floor, take);
+            Read::By(|object, take| {
+                share(object, "/spec/strategy/rollingUpdate/maxUnavailable", f64::floor, take);
             }),
         ),
         Family::of(
             "kube_deployment_spec_strategy_rollingupdate_max_surge",
-            Read::By(|one, take| {
-                share(one, "/spec/strategy/rollingUpdate/maxSurge", f64::ceil, take);
+            Read::By(|object, take| {
+                share(object, "/spec/strategy/rollingUpdate/maxSurge", f64::ceil, take);
             }),
         ),
         Family::of("kube_deployment_status_replicas", Read::Count("/status/replicas")),
@@ -59,8 +59,8 @@ pub(crate) const DEPLOYMENTS: KindMetrics = KindMetrics {
         Family::of("kube_deployment_status_observed_generation", Read::Count("/status/observedGeneration")),
         Family::of(
             "kube_deployment_status_condition",
-            Read::By(|one, take| {
-                for condition in conditions(one) {
+            Read::By(|object, take| {
+                for condition in conditions(object) {
                     let reason = DEPLOYMENT_REASONS.iter().find(|known| **known == text(condition, "/reason"));
                     let labels = [("reason", *reason.unwrap_or(&"unknown")), ("condition", text(condition, "/type"))];
                     statuses(condition, |status, value| take(&[&labels[..], &[("status", status)]].concat(), value));
@@ -154,8 +154,8 @@ pub(crate) const JOBS: KindMetrics = KindMetrics {
         Family::of("kube_job_failed", Read::Condition("Failed")),
         Family::of(
             "kube_job_status_suspended",
-            Read::By(|one, take| {
-                let suspended = conditions(one).filter(|condition| text(condition, "/type") == "Suspended");
+            Read::By(|object, take| {
+                let suspended = conditions(object).filter(|condition| text(condition, "/type") == "Suspended");
                 suspended.for_each(|condition| take(&[], truth(text(condition, "/status") == "True")));
             }),
         ),
@@ -182,7 +182,7 @@ pub(crate) const CRON_JOBS: KindMetrics = KindMetrics {
         Family::of("kube_cronjob_spec_failed_job_history_limit", Read::At("/spec/failedJobsHistoryLimit")),
         Family::of(
             "kube_cronjob_status_active",
-            Read::By(|one, take| take(&[], list(one, "/status/active").count() as f64)),
+            Read::By(|object, take| take(&[], list(object, "/status/active").count() as f64)),
         ),
         Family::of("kube_cronjob_status_last_schedule_time", Read::At("/status/lastScheduleTime")),
         Family::of("kube_cronjob_status_last_successful_time", Read::At("/status/lastSuccessfulTime")),
@@ -208,20 +208,20 @@ pub(crate) const AUTOSCALERS: KindMetrics = KindMetrics {
         Family::of("kube_horizontalpodautoscaler_spec_max_replicas", Read::Count("/spec/maxReplicas")),
         Family::of(
             "kube_horizontalpodautoscaler_spec_min_replicas",
-            Read::By(|one, take| {
-                take(&[], one.pointer("/spec/minReplicas").and_then(number).unwrap_or(1.0));
+            Read::By(|object, take| {
+                take(&[], object.pointer("/spec/minReplicas").and_then(number).unwrap_or(1.0));
             }),
         ),
         Family::of(
             "kube_horizontalpodautoscaler_spec_target_metric",
-            Read::By(|one, take| {
-                list(one, "/spec/metrics").for_each(|metric| target(metric, "target", take));
+            Read::By(|object, take| {
+                list(object, "/spec/metrics").for_each(|metric| target(metric, "target", take));
             }),
         ),
         Family::of(
             "kube_horizontalpodautoscaler_status_target_metric",
-            Read::By(|one, take| {
-                list(one, "/status/currentMetrics").for_each(|metric| target(metric, "current", take));
+            Read::By(|object, take| {
+                list(object, "/status/currentMetrics").for_each(|metric| target(metric, "current", take));
             }),
         ),
         Family::of("kube_horizontalpodautoscaler_status_current_replicas", Read::Count("/status/currentReplicas")),
@@ -231,40 +231,44 @@ pub(crate) const AUTOSCALERS: KindMetrics = KindMetrics {
 };
 
 /// Emits a pod count that is given as a number or as a percentage of the desired replicas.
-fn share(one: &Value, at: &str, round: fn(f64) -> f64, take: &mut Take<'_>) {
-    let (Some(share), Some(all)) = (one.pointer(at), one.pointer("/spec/replicas").and_then(Value::as_f64)) else {
-        return;
-    };
-    let part = || share.as_str()?.strip_suffix('%')?.parse::<f64>().ok().map(|percent| round(percent * all / 100.0));
+fn share(object: &Value, pointer: &str, round: fn(f64) -> f64, take: &mut Take<'_>) {
+    let Some(share) = object.pointer(pointer) else { return };
+    let Some(replicas) = object.pointer("/spec/replicas").and_then(Value::as_f64) else { return };
+
+    let part =
+        || share.as_str()?.strip_suffix('%')?.parse::<f64>().ok().map(|percent| round(percent * replicas / 100.0));
     share.as_f64().or_else(part).into_iter().for_each(|value| take(&[], value));
 }
 
 /// Emits a Job's number of failed pods, or the reason once the Job has failed.
-fn failed(one: &Value, take: &mut Take<'_>) {
+fn failed(object: &Value, take: &mut Take<'_>) {
     const REASONS: &[&str] = &["BackoffLimitExceeded", "DeadlineExceeded", "Evicted"];
-    let count = one.pointer("/status/failed").and_then(number).unwrap_or_default();
+    let count = object.pointer("/status/failed").and_then(number).unwrap_or_default();
     if count == 0.0 {
         return take(&[], 0.0);
     }
+
     let mut is_known = false;
-    for condition in conditions(one).filter(|condition| text(condition, "/type") == "Failed") {
+    for condition in conditions(object).filter(|condition| text(condition, "/type") == "Failed") {
         let reason = text(condition, "/reason");
         is_known |= REASONS.contains(&reason);
         REASONS.iter().for_each(|known| take(&[("reason", known)], truth(*known == reason)));
     }
+
     if !is_known {
         take(&[("reason", "")], count);
     }
 }
 
 /// Emits an autoscaler's metric. Its source is in the field named after its type.
-fn target(metric: &Value, of: &str, take: &mut Take<'_>) {
+fn target(metric: &Value, section: &str, take: &mut Take<'_>) {
     let kind = text(metric, "/type");
     let source = kind.get(..1).map(|first| first.to_lowercase() + &kind[1..]).and_then(|name| metric.get(name));
     let Some(source) = source else { return };
+
     let name = if text(source, "/name").is_empty() { text(source, "/metric/name") } else { text(source, "/name") };
     for (field, value) in [("value", "value"), ("averageValue", "average"), ("averageUtilization", "utilization")] {
         let labels = [("metric_name", name), ("metric_target_type", value), ("container", text(source, "/container"))];
-        source[of].get(field).and_then(amount).into_iter().for_each(|value| take(&labels, value));
+        source[section].get(field).and_then(amount).into_iter().for_each(|value| take(&labels, value));
     }
 }

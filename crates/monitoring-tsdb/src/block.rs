@@ -71,6 +71,7 @@ impl Block {
     pub fn push(&mut self, at: i64, samples: &[Sample<'_>], order: &[usize]) -> Vec<usize> {
         let end = self.ticks.len();
         self.ticks.push(at);
+
         let slots = self.match_runs(samples.iter().map(|(labels, _)| &labels[..]), order, end);
         let add = |((labels, value), slot): (&Sample<'_>, Option<usize>)| {
             // A duplicate series gets its own run.
@@ -90,6 +91,7 @@ impl Block {
         let skipped = later.ticks.partition_point(|at| *at <= last);
         let before = self.ticks.len();
         self.ticks.extend_from_slice(&later.ticks[skipped..]);
+
         let slots = self.match_runs(later.runs.iter().map(|run| &run.labels[..]), &[], before);
         for (mut run, slot) in later.runs.into_iter().zip(slots) {
             let surplus = skipped.saturating_sub(run.first).min(run.values.len());
@@ -132,7 +134,9 @@ impl Block {
     ) -> Vec<Option<usize>> {
         let all = || (0..self.runs.len()).filter(|at| self.runs[*at].end() == end).collect();
         let open: Vec<usize> = if order.is_empty() { all() } else { order.to_vec() };
-        let (mut next, mut by_labels) = (0, None);
+
+        let mut next = 0;
+        let mut by_labels = None;
         let slot = |labels: &[(T, T)]| {
             let is_next = open.get(next).is_some_and(|at| borrowed(&self.runs[*at].labels).eq(borrowed(labels)));
             let found = if is_next {
@@ -142,6 +146,7 @@ impl Block {
                 let all: &HashMap<_, _> = by_labels.get_or_insert_with(|| open.iter().enumerate().map(known).collect());
                 all.get(&owned(labels)).copied()
             };
+
             next = found.map_or(next, |found| found + 1);
             found.map(|found| open[found])
         };
@@ -152,21 +157,25 @@ impl Block {
     #[must_use]
     pub fn select(&self, selector: &SeriesSelector) -> Self {
         let ticks: Vec<usize> = (0..self.ticks.len()).filter(|at| selector.matches_time(self.ticks[*at])).collect();
-        let mut chosen = Self { ticks: ticks.iter().map(|at| self.ticks[*at]).collect(), runs: Vec::new() };
+        let mut selected = Self { ticks: ticks.iter().map(|at| self.ticks[*at]).collect(), runs: Vec::new() };
+
         for run in self.runs.iter().filter(|run| selector.matches(&run.labels)) {
-            let (end, earliest) = (run.end(), selector.earliest(&run.labels));
+            let end = run.end();
+            let earliest = selector.earliest(&run.labels);
             if self.ticks[..end].last().is_some_and(|last| *last < earliest) {
                 continue;
             }
+
             let first = ticks.partition_point(|at| *at < run.first || self.ticks[*at] < earliest);
             let values: Vec<f64> =
                 ticks[first..].iter().take_while(|at| **at < end).map(|at| run.values[at - run.first]).collect();
             let values = if selector.query.only_labels { Vec::new() } else { values };
             if selector.query.only_labels || !values.is_empty() {
-                chosen.runs.push(Run { labels: run.labels.clone(), first, values });
+                selected.runs.push(Run { labels: run.labels.clone(), first, values });
             }
         }
-        chosen
+
+        selected
     }
 
     /// Encodes the block.
@@ -182,17 +191,20 @@ impl Block {
     pub fn decode(bytes: &[u8], selector: Option<&SeriesSelector>) -> Result<(Self, usize), CorruptBlockError> {
         let (parts, length) = parts(bytes).ok_or(CorruptBlockError)?;
         let index = unpacked(parts[0]).ok_or(CorruptBlockError)?;
-        let (block, slots) = read_index(&index, selector).ok_or(CorruptBlockError)?;
-        let mut whole = Self { runs: Vec::with_capacity(block.runs.len()), ..block };
+        let (block, spans) = read_index(&index, selector).ok_or(CorruptBlockError)?;
+
+        let mut decoded = Self { runs: Vec::with_capacity(block.runs.len()), ..block };
         if block.runs.is_empty() {
-            return Ok((selector.map_or_else(|| whole.clone(), |selector| whole.select(selector)), length));
+            return Ok((selector.map_or_else(|| decoded.clone(), |selector| decoded.select(selector)), length));
         }
+
         let data = unpacked(parts[1]).ok_or(CorruptBlockError)?;
-        for (run, (start, length, count)) in block.runs.into_iter().zip(slots) {
+        for (run, (start, length, count)) in block.runs.into_iter().zip(spans) {
             let values = data.get(start..start + length).and_then(|bytes| read_values(bytes, count));
-            whole.runs.push(Run { values: values.ok_or(CorruptBlockError)?, ..run });
+            decoded.runs.push(Run { values: values.ok_or(CorruptBlockError)?, ..run });
         }
-        Ok((selector.map_or_else(|| whole.clone(), |selector| whole.select(selector)), length))
+
+        Ok((selector.map_or_else(|| decoded.clone(), |selector| decoded.select(selector)), length))
     }
 }
 
@@ -214,12 +226,14 @@ fn encode<'a, T: AsRef<str> + 'a>(
     ticks: &[i64],
     runs: impl ExactSizeIterator<Item = (&'a [(T, T)], usize, &'a [f64])>,
 ) -> Vec<u8> {
-    let (mut index, mut data) = (Vec::new(), Vec::new());
+    let mut index = Vec::new();
+    let mut data = Vec::new();
     write_varint(ticks.len() as u64, &mut index);
     let mut before = 0;
     for at in ticks {
         write_varint(zigzag(at - std::mem::replace(&mut before, *at)), &mut index);
     }
+
     write_varint(runs.len() as u64, &mut index);
     for (labels, first, values) in runs {
         write_varint(labels.len() as u64, &mut index);
@@ -227,14 +241,16 @@ fn encode<'a, T: AsRef<str> + 'a>(
             write_varint(text.len() as u64, &mut index);
             index.extend_from_slice(text.as_bytes());
         }
+
         let start = data.len();
         write_values(values, &mut data);
-        [first, values.len(), data.len() - start].iter().for_each(|one| write_varint(*one as u64, &mut index));
+        [first, values.len(), data.len() - start].iter().for_each(|number| write_varint(*number as u64, &mut index));
     }
-    joined([&index, &data].map(|part| packed(part)))
+
+    with_header([&index, &data].map(|part| packed(part)))
 }
 
-fn joined(parts: [Vec<u8>; 2]) -> Vec<u8> {
+fn with_header(parts: [Vec<u8>; 2]) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     for part in &parts {
         bytes.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -254,14 +270,17 @@ pub(crate) fn packed(part: &[u8]) -> Vec<u8> {
 fn parts(bytes: &[u8]) -> Option<([&[u8]; 2], usize)> {
     let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let (magic, sizes) = head.split_at(MAGIC.len());
+
     let mut parts: [&[u8]; 2] = [&[], &[]];
     for (part, size) in parts.iter_mut().zip(sizes.as_chunks::<8>().0) {
-        let [length, sum] = [0, 4].map(|at| u32::from_le_bytes([size[at], size[at + 1], size[at + 2], size[at + 3]]));
+        let [length, checksum] =
+            [0, 4].map(|at| u32::from_le_bytes([size[at], size[at + 1], size[at + 2], size[at + 3]]));
         (*part, rest) = rest.split_at_checked(length as usize)?;
-        if crc32c::crc32c(part) != sum {
+        if crc32c::crc32c(part) != checksum {
             return None;
         }
     }
+
     (magic == MAGIC).then_some((parts, bytes.len() - rest.len()))
 }
 
@@ -277,12 +296,18 @@ type ValueSpan = (usize, usize, usize);
 fn read_index(mut bytes: &[u8], selector: Option<&SeriesSelector>) -> Option<(Block, Vec<ValueSpan>)> {
     let bytes = &mut bytes;
     let count = |bytes: &mut &[u8]| usize::try_from(read_varint(bytes)?).ok();
-    let (mut block, mut slots, mut at, mut total) = (Block::default(), Vec::new(), 0_i64, 0_usize);
+    let mut block = Block::default();
+    let mut spans = Vec::new();
+    let mut at = 0_i64;
+    let mut total = 0_usize;
+
     for _ in 0..count(bytes)? {
         let step = unzigzag(read_varint(bytes)?);
+        // Ticks must ascend, because readers search them by bisection.
         at = at.checked_add(step).filter(|_| block.ticks.is_empty() || step > 0)?;
         block.ticks.push(at);
     }
+
     let mut start = 0_usize;
     for _ in 0..count(bytes)? {
         let mut labels = Labels::new();
@@ -296,17 +321,20 @@ fn read_index(mut bytes: &[u8], selector: Option<&SeriesSelector>) -> Option<(Bl
             labels.push((text()?, text()?));
         }
         let [first, values, length] = [count(bytes)?, count(bytes)?, count(bytes)?];
+
         // Check both bounds before allocating.
         let end = first.checked_add(values)?;
         total = total.checked_add(values).filter(|total| end <= block.ticks.len() && *total <= VALUES_MAX)?;
         let next = start.checked_add(length)?;
+
         if selector.is_none_or(|selector| selector.matches(&labels)) {
             block.runs.push(Run { labels, first, values: Vec::new() });
-            slots.push((start, length, values));
+            spans.push((start, length, values));
         }
         start = next;
     }
-    Some((block, slots))
+
+    Some((block, spans))
 }
 
 #[cfg(test)]
@@ -376,7 +404,9 @@ mod tests {
     proptest! {
         #[test]
         fn memory_state_equals_state_after_restart(moments in vec(subsequence(vec!["a", "b", "c", "d"], 0..=4).prop_shuffle(), 0..9)) {
-            let (mut held, mut read, mut order) = (Block::default(), Block::default(), Vec::new());
+            let mut held = Block::default();
+            let mut read = Block::default();
+            let mut order = Vec::new();
             for (at, names) in (1..).zip(moments) {
                 let samples: Vec<Sample<'_>> = names.iter().map(|name| (vec![("__name__", *name)], at as f64)).collect();
                 order = held.push(at, &samples, &order);

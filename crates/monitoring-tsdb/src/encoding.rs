@@ -51,49 +51,55 @@ pub(crate) fn unzigzag(number: u64) -> i64 {
 
 /// Appends the encoded values.
 pub(crate) fn write_values(values: &[f64], out: &mut Vec<u8>) {
-    let Some((unit, whole)) = whole(values) else {
+    let Some((unit, integers)) = to_units(values) else {
         out.push(PLAIN);
         return values.iter().for_each(|value| out.extend_from_slice(&value.to_bits().to_le_bytes()));
     };
+
     out.push(unit);
-    let (mut before, mut equal) = (0_i64, 0);
-    let flush = |equal: &mut u64, out: &mut Vec<u8>| {
-        if *equal > 0 {
+    let mut previous = 0_i64;
+    let mut repeats = 0;
+    let flush = |repeats: &mut u64, out: &mut Vec<u8>| {
+        if *repeats > 0 {
+            // A difference of zero is never written as such, so the byte 0 can introduce a repeat count.
             out.push(0);
-            write_varint(std::mem::take(equal), out);
+            write_varint(std::mem::take(repeats), out);
         }
     };
-    for value in whole {
-        let difference = value - std::mem::replace(&mut before, value);
+
+    for value in integers {
+        let difference = value - std::mem::replace(&mut previous, value);
         if difference == 0 {
-            equal += 1;
+            repeats += 1;
             continue;
         }
-        flush(&mut equal, out);
+        flush(&mut repeats, out);
         write_varint(zigzag(difference), out);
     }
-    flush(&mut equal, out);
+    flush(&mut repeats, out);
 }
 
 /// Decodes exactly `count` values from all of `bytes`, or returns `None`.
 pub(crate) fn read_values(mut bytes: &[u8], count: usize) -> Option<Vec<f64>> {
     let (unit, rest) = bytes.split_first()?;
     bytes = rest;
+
     if *unit == PLAIN {
         let (all, rest) = bytes.as_chunks::<8>();
         let values: Vec<f64> = all.iter().map(|bits| f64::from_bits(u64::from_le_bytes(*bits))).collect();
         return (rest.is_empty() && values.len() == count).then_some(values);
     }
+
     let mut values = Vec::new();
     let mut value = 0_i64;
     while values.len() < count {
         match read_varint(&mut bytes)? {
             0 => {
-                let equal = usize::try_from(read_varint(&mut bytes)?).ok()?;
-                if equal == 0 || equal > count - values.len() {
+                let repeats = usize::try_from(read_varint(&mut bytes)?).ok()?;
+                if repeats == 0 || repeats > count - values.len() {
                     return None;
                 }
-                values.extend(repeat_n(from_units(value, *unit)?, equal));
+                values.extend(repeat_n(from_units(value, *unit)?, repeats));
             }
             number => {
                 value = value.checked_add(unzigzag(number))?;
@@ -101,25 +107,27 @@ pub(crate) fn read_values(mut bytes: &[u8], count: usize) -> Option<Vec<f64>> {
             }
         }
     }
+
     bytes.is_empty().then_some(values)
 }
 
 /// Returns the largest unit of which all values are integer multiples, and those integers.
-fn whole(values: &[f64]) -> Option<(u8, Vec<i64>)> {
+fn to_units(values: &[f64]) -> Option<(u8, Vec<i64>)> {
     // -0.0 would lose its sign.
-    if values
-        .iter()
-        .any(|value| !value.is_finite() || value.abs() >= EXACT_MAX || value.to_bits() == (-0.0_f64).to_bits())
-    {
+    let is_negative_zero = |value: f64| value.to_bits() == (-0.0_f64).to_bits();
+    if values.iter().any(|value| !value.is_finite() || value.abs() >= EXACT_MAX || is_negative_zero(*value)) {
         return None;
     }
+
     if values.iter().all(|value| value.fract() == 0.0) {
         let bits = values.iter().fold(0_u64, |bits, value| bits | (*value as i64).unsigned_abs());
         let shift = bits.trailing_zeros().min(SHIFT_MAX);
         return Some((shift as u8, values.iter().map(|value| (*value as i64) >> shift).collect()));
     }
+
     (1..=DECIMALS_MAX).find_map(|decimals| {
-        let (scale, unit) = (10_f64.powi(decimals as i32), (SHIFT_MAX + decimals) as u8);
+        let scale = 10_f64.powi(decimals as i32);
+        let unit = (SHIFT_MAX + decimals) as u8;
         let units = values.iter().map(|value| {
             let units = (value * scale).round();
             (units.abs() < EXACT_MAX && units / scale == *value).then_some(units as i64)

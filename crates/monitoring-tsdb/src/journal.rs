@@ -69,10 +69,12 @@ impl Journal {
     /// An I/O error. The next write must then be a full snapshot.
     pub fn append(&mut self, at: i64, reset: bool, updates: &[SubjectUpdate]) -> io::Result<()> {
         let hour = at.div_euclid(HOUR);
+        // The file is taken out and put back only on success, so that `needs_snapshot` is true after an error.
         let mut file = match self.file.take().filter(|(open, _)| *open == hour) {
             Some((_, file)) => file,
             None => open(&self.dir.join(format!("{hour}.{JOURNAL}")))?,
         };
+
         let length = file.metadata()?.len();
         let written = file.write_all(&frame(at, reset, updates)).and_then(|()| file.sync_data());
         if written.is_err() {
@@ -80,6 +82,7 @@ impl Journal {
             file.set_len(length)?;
         }
         written?;
+
         self.file = Some((hour, file));
         Ok(())
     }
@@ -90,6 +93,7 @@ fn open(path: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().create(true).read(true).append(true).open(path)?;
     let mut bytes = Vec::new();
     (&mut file).take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+
     let mut rest = &bytes[..];
     while take_frame(&mut rest).is_some() {}
     file.set_len((bytes.len() - rest.len()) as u64)?;
@@ -98,24 +102,27 @@ fn open(path: &Path) -> io::Result<File> {
 
 fn frame(at: i64, reset: bool, updates: &[SubjectUpdate]) -> Vec<u8> {
     let mut changes = Vec::new();
-    let mut before: &[(String, String)] = &[];
+    let mut previous: &[(String, String)] = &[];
+
     for SubjectUpdate { subject, samples } in updates {
         write_text(subject, 0, &mut changes);
         write_varint(samples.len() as u64, &mut changes);
         for (labels, value) in samples {
             write_varint(labels.len() as u64, &mut changes);
             for (position, label) in labels.iter().enumerate() {
-                if before.get(position) == Some(label) {
+                if previous.get(position) == Some(label) {
                     write_varint(0, &mut changes);
                 } else {
+                    // The name's length is stored plus one, because 0 stands for a repeated label.
                     write_text(&label.0, 1, &mut changes);
                     write_text(&label.1, 0, &mut changes);
                 }
             }
             changes.extend_from_slice(&value.to_bits().to_le_bytes());
-            before = labels;
+            previous = labels;
         }
     }
+
     seal(at, reset, &changes)
 }
 
@@ -124,6 +131,7 @@ fn seal(at: i64, reset: bool, changes: &[u8]) -> Vec<u8> {
     body.push(u8::from(reset));
     // Compressing into memory cannot fail.
     body.extend(packed(changes));
+
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes()[..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
 }
@@ -137,11 +145,12 @@ fn write_text(text: &str, more: u64, out: &mut Vec<u8>) {
 /// Returns the next frame's time, reset flag and compressed payload, or `None` at the end or at a corrupt frame.
 fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<(i64, bool, &'a [u8])> {
     let head = bytes.first_chunk::<HEAD_BYTES>()?;
-    let [length, sum] = [0, 4].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
+    let [length, checksum] = [0, 4].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
     let (body, rest) = bytes[SUM_END..].split_at_checked(length as usize)?;
-    if crc32c::crc32c(body) != sum {
+    if crc32c::crc32c(body) != checksum {
         return None;
     }
+
     let (at, body) = body.split_first_chunk::<8>()?;
     let (reset, changes) = body.split_first()?;
     *bytes = rest;
@@ -166,6 +175,7 @@ pub(crate) fn read(path: &Path, ticks: &[i64], selector: &SeriesSelector) -> Vec
     if read.is_err() || ticks.is_empty() {
         return Vec::new();
     }
+
     runs(&bytes, ticks, selector)
 }
 
@@ -183,6 +193,7 @@ pub(crate) fn runs(mut bytes: &[u8], ticks: &[i64], selector: &SeriesSelector) -
             break;
         }
     }
+
     fold.end_all(ticks.len());
     let visible = fold.runs.into_iter().zip(fold.is_visible).filter(|(_, is_visible)| *is_visible);
     visible.map(|(run, _)| run).filter(|run| selector.query.only_labels || !run.values.is_empty()).collect()
@@ -209,21 +220,24 @@ impl Fold<'_> {
         let mut labels: Vec<(&str, &str)> = Vec::new();
         while !bytes.is_empty() {
             let subject = text(bytes, 0)?;
-            let (before, mut now) = (self.open.remove(subject).unwrap_or_default(), Vec::new());
+            let before = self.open.remove(subject).unwrap_or_default();
+            let mut current = Vec::new();
             for _ in 0..count(bytes)? {
                 read_labels(bytes, &mut labels)?;
                 let (value, rest) = bytes.split_first_chunk::<8>()?;
                 *bytes = rest;
                 if self.selector.matches_by(|name| labels.iter().find(|(known, _)| *known == name).map(|label| label.1))
                 {
-                    now.push((self.run_for(&before, &labels), f64::from_bits(u64::from_le_bytes(*value))));
+                    current.push((self.run_for(&before, &labels), f64::from_bits(u64::from_le_bytes(*value))));
                 }
             }
+
             before.iter().for_each(|(run, value)| self.fill(*run, *value, self.at));
-            if !now.is_empty() {
-                self.open.insert(subject.to_owned(), now);
+            if !current.is_empty() {
+                self.open.insert(subject.to_owned(), current);
             }
         }
+
         Some(())
     }
 
@@ -233,6 +247,7 @@ impl Fold<'_> {
             run.labels.len() == labels.len()
                 && run.labels.iter().zip(labels).all(|(known, label)| (known.0.as_str(), known.1.as_str()) == *label)
         };
+
         let known = before.iter().map(|(run, _)| *run).find(|run| is_same(&self.runs[*run]));
         known.unwrap_or_else(|| {
             let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -248,10 +263,10 @@ impl Fold<'_> {
     fn fill(&mut self, run: usize, value: f64, end: usize) {
         self.is_visible[run] |= end.min(self.ticks.len()) > self.runs[run].first;
         let run = &mut self.runs[run];
-        let more = end.min(self.ticks.len()).saturating_sub(run.first + run.values.len());
+        let added = end.min(self.ticks.len()).saturating_sub(run.first + run.values.len());
         if !self.selector.query.only_labels && self.count <= VALUES_MAX {
-            self.count += more;
-            run.values.extend(std::iter::repeat_n(value, more));
+            self.count += added;
+            run.values.extend(std::iter::repeat_n(value, added));
         }
     }
 
@@ -278,18 +293,21 @@ fn text<'a>(bytes: &mut &'a [u8], more: usize) -> Option<&'a str> {
 fn read_labels<'a>(bytes: &mut &'a [u8], labels: &mut Vec<(&'a str, &'a str)>) -> Option<()> {
     let count = count(bytes)?;
     labels.truncate(count);
+
     for position in 0..count {
         if bytes.first() == Some(&0) {
             *bytes = &bytes[1..];
             labels.get(position)?;
             continue;
         }
+
         let label = (text(bytes, 1)?, text(bytes, 0)?);
         match labels.get_mut(position) {
             Some(known) => *known = label,
             None => labels.push(label),
         }
     }
+
     Some(())
 }
 

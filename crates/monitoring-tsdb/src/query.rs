@@ -51,6 +51,7 @@ impl SeriesSelector {
         if query.any_of.len() > SELECTORS_MAX {
             return Err(MatcherError::LimitExceeded(format!("{SELECTORS_MAX} selectors")));
         }
+
         let mut regexes = Regexes::default();
         let any_of = query.any_of.iter().map(|matchers| Matchers::within(matchers, &mut regexes));
         let any_of = any_of.collect::<Result<_, _>>()?;

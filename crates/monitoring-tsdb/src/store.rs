@@ -59,6 +59,7 @@ impl Head {
         let mut log =
             OpenOptions::new().create(true).read(true).append(true).open(dir.join(format!("{hour}.{OPEN}")))?;
         let length = replay(&mut log, &mut block)?;
+        // Cut off a partial block, which would hide the blocks appended after it.
         log.set_len(length)?;
 
         Ok(Self { hour, block: OpenBlock::new(block), log })
@@ -77,6 +78,7 @@ impl Store {
             store.close()?;
             store.head = Some(Head::open(&store.dir, hour)?);
         }
+
         Ok(store)
     }
 
@@ -89,6 +91,7 @@ impl Store {
         if self.head.as_ref().is_some_and(|head| head.hour != hour) {
             self.close()?;
         }
+
         let head = match &mut self.head {
             Some(head) => head,
             none => none.insert(Head::open(&self.dir, hour)?),
@@ -97,12 +100,14 @@ impl Store {
             // The clock was set back to a time that already has samples.
             return Ok(());
         }
+
         let length = head.log.metadata()?.len();
         let written = head.log.write_all(&encode_tick(at, samples));
         if written.is_err() {
             // A partial block would hide the blocks after it.
             head.log.set_len(length)?;
         }
+
         head.block.insert(at, samples);
         written
     }
@@ -110,8 +115,11 @@ impl Store {
     /// Compacts the finished hour into one block.
     fn close(&mut self) -> io::Result<()> {
         let Some(head) = &self.head else { return Ok(()) };
-        let path = |end: &str| self.dir.join(format!("{}.{end}", head.hour));
+        let path = |extension: &str| self.dir.join(format!("{}.{extension}", head.hour));
+
         atomic::write(&path(CLOSED), &head.block.encode(), 0o644)?;
+        // Remove the log last. After a crash in between, `open` compacts it again and skips the ticks that it already
+        // has.
         fs::remove_file(path(OPEN))?;
         self.head = None;
         Ok(())
@@ -122,8 +130,10 @@ impl Store {
     pub fn find(&self, selector: &SeriesSelector) -> Vec<Part> {
         let hours = selector.query.from.div_euclid(HOUR)..=selector.query.to.div_euclid(HOUR);
         let closed = self.files(CLOSED).into_iter().filter(|(hour, _)| hours.contains(hour));
+        // An hour that was reopened is read from memory, which includes its compacted file.
         let closed = closed.filter(|(hour, _)| self.head.as_ref().is_none_or(|head| head.hour != *hour));
         let closed = closed.map(|(_, path)| Part { path, head: None });
+
         let open = self.head.as_ref().filter(|head| hours.contains(&head.hour)).map(|head| Part {
             path: self.dir.join(format!("{}.{OPEN}", head.hour)),
             head: Some(head.block.select(selector)),
@@ -138,6 +148,7 @@ impl Store {
         for (hour, path) in self.files(CLOSED).into_iter().chain(self.files(JOURNAL)) {
             hours.entry(hour).or_default().push(path);
         }
+
         let open = self.head.as_ref().map(|head| head.hour);
         let mut total = 0;
         for (hour, paths) in hours.into_iter().rev() {
@@ -147,17 +158,19 @@ impl Store {
                 total += size;
             }
         }
+
         total
     }
 
     /// Returns the files with this extension, ordered by hour.
-    fn files(&self, end: &str) -> Vec<(i64, PathBuf)> {
+    fn files(&self, extension: &str) -> Vec<(i64, PathBuf)> {
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        let of = |path: PathBuf| {
+        let with_hour = |path: PathBuf| {
             let hour = path.file_stem()?.to_str()?.parse().ok()?;
-            (path.extension()? == end).then_some((hour, path))
+            (path.extension()? == extension).then_some((hour, path))
         };
-        let mut files: Vec<(i64, PathBuf)> = entries.filter_map(of).collect();
+
+        let mut files: Vec<(i64, PathBuf)> = entries.filter_map(with_hour).collect();
         files.sort();
         files
     }

@@ -37,12 +37,14 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self { root, last: 0 }),
             Err(error) => return Err(error),
         };
+
         // A crash may have truncated the last line.
-        let whole = memchr::memrchr(b'\n', &bytes).map_or(0, |end| end + 1);
-        OpenOptions::new().write(true).open(&path)?.set_len(whole as u64)?;
-        let last = bytes[..whole].split(|byte| *byte == b'\n').rev().find_map(Entry::parse);
+        let complete_length = memchr::memrchr(b'\n', &bytes).map_or(0, |end| end + 1);
+        OpenOptions::new().write(true).open(&path)?.set_len(complete_length as u64)?;
+
+        let last = bytes[..complete_length].split(|byte| *byte == b'\n').rev().find_map(Entry::parse);
         let last = last.and_then(|entry| serde_json::from_slice::<Identity>(entry.content).ok());
-        Ok(Self { root, last: last.and_then(|one| one.metadata.resource_version.parse().ok()).unwrap_or(0) })
+        Ok(Self { root, last: last.and_then(|identity| identity.metadata.resource_version.parse().ok()).unwrap_or(0) })
     }
 
     /// Returns the deletion revision of the last Event known to be written, or 0.
@@ -62,15 +64,18 @@ impl Journal {
             self.last = meta::resource_version(&event).parse().unwrap_or(self.last);
             bytes.extend_from_slice(format!("{} stdout F {}\n", time_text(time), text(event)).as_bytes());
         }
+
         let dir = self.root.join(DIR);
         fs::create_dir_all(&dir)?;
         let mut open = OpenOptions::new().create(true).append(true).open(dir.join(OPEN))?;
+
         let length = open.metadata()?.len();
         if let Err(error) = open.write_all(&bytes).and_then(|()| open.sync_data()) {
             // A partial line would corrupt the next one.
             open.set_len(length)?;
             return Err(error);
         }
+
         if length + bytes.len() as u64 > OPEN_BYTES_MAX { self.rotate() } else { Ok(()) }
     }
 
@@ -84,6 +89,7 @@ impl Journal {
         let mut file = AtomicFile::create_via(&rotated, dir.join("unfinished"), 0o644)?;
         file.write_all(&zstd::stream::encode_all(&bytes[..], LEVEL)?)?;
         file.commit()?;
+        // Remove the open file last, so that a crash causes duplicates rather than gaps.
         fs::remove_file(dir.join(OPEN))
     }
 
@@ -92,10 +98,12 @@ impl Journal {
     /// # Errors
     /// An I/O error.
     pub fn trim(&self, limits: Limits) -> io::Result<()> {
+        // Only rotated files are deleted, and on a quiet node the open file may never reach its size limit.
         let open = fs::read(self.root.join(DIR).join(OPEN)).unwrap_or_default();
         if open.split(|byte| *byte == b'\n').find_map(nanos).is_some_and(|first| first < limits.since) {
             self.rotate()?;
         }
+
         let size = |log: &LogFile| fs::metadata(&log.path).map_or(0, |known| known.len());
         delete_excess(
             rotated_files(&self.root).into_iter().map(|log| (log.span.1, size(&log), log.path)).collect(),

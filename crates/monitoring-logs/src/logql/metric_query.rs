@@ -65,40 +65,47 @@ pub fn placeholder(index: usize) -> String {
 /// # Errors
 /// Fails if an aggregation is invalid.
 pub fn parse_metric_query(query: &str) -> Result<(String, Vec<RangeAggregation>), ParseError> {
-    let (mut left, mut counts) = (String::new(), Vec::new());
-    let mut rest = Parser::new(query)?;
-    while !rest.left().is_empty() {
-        if rest.left().starts_with('#') {
-            rest.skip_whitespace();
-            left.push(' ');
+    let mut outer = String::new();
+    let mut aggregations = Vec::new();
+    let mut parser = Parser::new(query)?;
+    while !parser.remaining().is_empty() {
+        if parser.remaining().starts_with('#') {
+            parser.skip_whitespace();
+            outer.push(' ');
             continue;
         }
-        let word =
-            rest.left().find(|one: char| !one.is_ascii_alphanumeric() && one != '_').unwrap_or(rest.left().len());
-        if word == 0 {
-            let one = rest.left().chars().next().unwrap_or_default();
-            if one == '{' {
-                return Err(rest.error("expected count_over_time, rate, bytes_over_time or bytes_rate"));
+
+        let word_length = parser
+            .remaining()
+            .find(|character: char| !character.is_ascii_alphanumeric() && character != '_')
+            .unwrap_or(parser.remaining().len());
+        if word_length == 0 {
+            let character = parser.remaining().chars().next().unwrap_or_default();
+            if character == '{' {
+                return Err(parser.error("expected count_over_time, rate, bytes_over_time or bytes_rate"));
             }
-            left.push(one);
-            rest.at += one.len_utf8();
+            outer.push(character);
+            parser.at += character.len_utf8();
             continue;
         }
-        let function = &rest.left()[..word];
-        let about = rest.left()[word..].trim_start().strip_prefix('(').map(str::trim_start);
-        rest.at += word;
-        if !about.is_some_and(|about| about.starts_with('{') || function == "quantile_over_time") {
-            left.push_str(function);
+
+        let function = &parser.remaining()[..word_length];
+        let arguments = parser.remaining()[word_length..].trim_start().strip_prefix('(').map(str::trim_start);
+        parser.at += word_length;
+        if !arguments.is_some_and(|arguments| arguments.starts_with('{') || function == "quantile_over_time") {
+            outer.push_str(function);
             continue;
         }
-        let (promql, aggregation) = rest.range_aggregation(function, &placeholder(counts.len()))?;
-        left.push_str(&promql);
-        counts.push(aggregation);
-        if counts.len() > COUNTS_MAX {
-            return Err(rest.error(&format!("more than {COUNTS_MAX} counts")));
+
+        let (promql, aggregation) = parser.range_aggregation(function, &placeholder(aggregations.len()))?;
+        outer.push_str(&promql);
+        aggregations.push(aggregation);
+        if aggregations.len() > COUNTS_MAX {
+            return Err(parser.error(&format!("more than {COUNTS_MAX} counts")));
         }
     }
-    Ok((left, counts))
+
+    Ok((outer, aggregations))
 }
 
 impl Parser<'_> {
@@ -108,32 +115,38 @@ impl Parser<'_> {
         if count.is_none() && !OF_SAMPLES.contains(&function) {
             return Err(self.error(&format!("{function:?} is not a supported range aggregation")));
         }
+
         self.take("(");
-        let parameter = self.left().split('{').next().unwrap_or_default().to_owned();
+        let parameter = self.remaining().split('{').next().unwrap_or_default().to_owned();
         self.at += parameter.len();
         let (matchers, filters) = self.lines()?;
-        let samples = self.has_unwrap;
-        if if samples { count.is_some() && function != "rate" } else { count.is_none() } {
-            return Err(
-                self.error(&format!("{function} {} unwrap", if samples { "cannot be used with" } else { "requires" }))
-            );
+        let has_unwrap = self.has_unwrap;
+        if has_unwrap && count.is_some() && function != "rate" {
+            return Err(self.error(&format!("{function} cannot be used with unwrap")));
         }
+        if !has_unwrap && count.is_none() {
+            return Err(self.error(&format!("{function} requires unwrap")));
+        }
+
         if !self.take("[") {
             return Err(self.unknown_stage());
         }
         let range = self.duration("]")?;
         let offset = if self.take("offset") { self.duration(")")? } else { SignedDuration::ZERO };
+        // The duration of an offset has already consumed the parenthesis.
         if offset.is_zero() && !self.take(")") {
             return Err(self.error("expected \")\""));
         }
-        let (by, (_, bytes, per_second)) =
-            (if samples { self.grouping()? } else { None }, count.copied().unwrap_or_default());
+
+        let by = if has_unwrap { self.grouping()? } else { None };
+        let (_, bytes, per_second) = count.copied().unwrap_or_default();
         let selector = format!("{name}[{}ms] offset {}ms", range.as_millis().max(1), offset.as_millis());
-        let promql = match (samples, per_second) {
+        let promql = match (has_unwrap, per_second) {
             (false, _) => name.to_owned(),
             (true, true) => format!("(sum_over_time({selector}) / {})", range.as_secs_f64()),
             (true, false) => format!("{function}({parameter}{selector})"),
         };
+
         Ok((
             promql.replace(" offset 0ms", ""),
             RangeAggregation { matchers, filters, range, offset, bytes, per_second, by },
@@ -146,7 +159,8 @@ impl Parser<'_> {
             self.at = before;
             return Ok(None);
         }
-        let (names, _) = self.left().split_once(')').ok_or_else(|| self.error("expected \")\""))?;
+
+        let (names, _) = self.remaining().split_once(')').ok_or_else(|| self.error("expected \")\""))?;
         self.at += names.len() + 1;
         Ok(Some(names.split(',').map(|name| name.trim().to_owned()).collect()))
     }

@@ -49,6 +49,7 @@ impl Parser<'_> {
             }
             self.check_count(stages.len().max(count))?;
         }
+
         Ok(Pipeline(stages))
     }
 
@@ -68,7 +69,8 @@ impl Parser<'_> {
         let start = self.at;
         let name = self.word();
         let is_filter = name.is_empty()
-            || ["=", "!=", "!~", "<", ">"].iter().any(|sign| self.left().trim_start().starts_with(sign));
+            || ["=", "!=", "!~", "<", ">"].iter().any(|sign| self.remaining().trim_start().starts_with(sign));
+
         match name {
             "json" => stages.push(Stage::Json(self.fields()?)),
             "logfmt" => stages.push(Stage::Logfmt(self.fields()?)),
@@ -92,6 +94,7 @@ impl Parser<'_> {
                 return Err(self.error(&format!("the stage {name:?} is not supported: use {supported}")));
             }
         }
+
         Ok(())
     }
 
@@ -105,15 +108,17 @@ impl Parser<'_> {
             self.check_count(fields.len())?;
             self.take(",");
         }
+
         Ok(fields)
     }
 
     fn names(&mut self) -> Parsed<Vec<String>> {
         let fields = self.fields()?;
-        match fields.is_empty() || fields.iter().any(|(label, field)| label != field) {
-            true => Err(self.error("label names are expected")),
-            false => Ok(fields.into_iter().map(|(label, _)| label).collect()),
+        if fields.is_empty() || fields.iter().any(|(label, field)| label != field) {
+            return Err(self.error("label names are expected"));
         }
+
+        Ok(fields.into_iter().map(|(label, _)| label).collect())
     }
 
     fn label_format(&mut self, stages: &mut Vec<Stage>) -> Parsed<()> {
@@ -122,13 +127,16 @@ impl Parser<'_> {
             if label.is_empty() || !self.take("=") {
                 return Err(self.error("expected new=old or new=\"template\""));
             }
+
             match self.word().to_owned() {
                 old if old.is_empty() => stages.push(Stage::LabelFormat(label, self.template()?)),
                 old => {
+                    // `new=old` renames the label.
                     let value = Template(vec![Part::Value(Some(old.clone()), Vec::new())]);
                     stages.extend([Stage::LabelFormat(label, value), Stage::Drop(vec![old])]);
                 }
             }
+
             if !self.take(",") {
                 return Ok(());
             }
@@ -145,6 +153,7 @@ impl Parser<'_> {
             (_, "bytes") => (self.word(), self.take(")").then_some(pipeline::bytes as Conversion)),
             _ => (first, None),
         };
+
         let stage = convert.filter(|_| !label.is_empty()).map(|convert| Stage::Unwrap(label.to_owned(), convert));
         self.has_unwrap = true;
         stage.ok_or_else(|| self.error("expected a label, duration(label) or bytes(label)"))
@@ -152,14 +161,18 @@ impl Parser<'_> {
 
     /// Parses comparisons that are joined with `and`, `,` and `or`.
     fn condition(&mut self, regexes: &mut Option<&mut Regexes>, depth: usize) -> Parsed<Condition> {
-        let (mut any, mut all) = (Vec::new(), Vec::new());
+        let mut any = Vec::new();
+        let mut all = Vec::new();
         loop {
             if depth < DEPTH_MAX && self.take("(") {
                 all.push(self.condition(regexes, depth + 1)?);
-                self.take(")").then_some(()).ok_or_else(|| self.error("expected \")\""))?;
+                if !self.take(")") {
+                    return Err(self.error("expected \")\""));
+                }
             } else {
                 all.extend(self.comparison(regexes)?);
             }
+
             if self.take("or") {
                 any.push(Condition::All(std::mem::take(&mut all)));
             } else if !self.take("and") && !self.take(",") {
@@ -171,25 +184,29 @@ impl Parser<'_> {
 
     fn comparison(&mut self, regexes: &mut Option<&mut Regexes>) -> Parsed<Option<Condition>> {
         let start = self.at;
-        let not_text = match self.matcher() {
+        let matcher_error = match self.matcher() {
             Ok(matcher) => {
                 let compiled = regexes.as_mut().map(|regexes| Condition::of_matcher(matcher, regexes));
                 return compiled.transpose().map_err(|why| self.error(&why));
             }
             Err(error) => error,
         };
+
         self.at = start;
         let label = self.word().to_owned();
         let Some((_, compare)) = COMPARISONS.into_iter().find(|(sign, _)| !label.is_empty() && self.take(sign)) else {
-            return Err(not_text);
+            return Err(matcher_error);
         };
+
         self.skip_whitespace();
-        let text = self.left().split(|c: char| !c.is_alphanumeric() && !".-".contains(c)).next().unwrap_or_default();
+        let text =
+            self.remaining().split(|c: char| !c.is_alphanumeric() && !".-".contains(c)).next().unwrap_or_default();
         let found = [NUMBER, pipeline::seconds, pipeline::bytes]
             .into_iter()
             .find_map(|convert| Some((convert, convert(text)?)));
         let (convert, constant) =
             found.ok_or_else(|| self.error("a quoted string, number, duration or size is expected"))?;
+
         self.at += text.len();
         Ok(Some(Condition::Number(label, convert, compare, constant)))
     }
@@ -198,6 +215,7 @@ impl Parser<'_> {
         let text = self.text()?;
         let mut pieces = text.split("{{");
         let mut parts = vec![Part::Text(pieces.next().unwrap_or_default().to_owned())];
+
         for piece in pieces {
             let parsed =
                 piece.split_once("}}").and_then(|(inner, after)| Some([action(inner)?, Part::Text(after.to_owned())]));
@@ -205,6 +223,7 @@ impl Parser<'_> {
                 self.error("a template supports only {{ .label }} and {{ __line__ }}, with the functions upper, lower and trim")
             })?);
         }
+
         Ok(Template(parts))
     }
 }
@@ -221,6 +240,7 @@ fn action(text: &str) -> Option<Part> {
                 .to_owned(),
         ),
     };
+
     let function = |name: &str| -> Option<fn(&str) -> String> {
         match name {
             "upper" | "ToUpper" => Some(str::to_uppercase),
@@ -229,5 +249,6 @@ fn action(text: &str) -> Option<Part> {
             _ => None,
         }
     };
+
     Some(Part::Value(label, steps.map(function).collect::<Option<_>>()?))
 }

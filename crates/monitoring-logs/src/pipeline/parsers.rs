@@ -18,12 +18,15 @@ pub(super) fn json(text: &str, fields: &[(String, String)], add: Add<'_>) {
     if fields.is_empty() {
         return flatten("", &object, add);
     }
+
     for (label, path) in fields {
         let mut steps = path.split(['.', '[', ']', '"']).filter(|step| !step.is_empty());
         let found = steps.try_fold(&object, |value, step| {
             value.get(step).or_else(|| value.as_array()?.get(step.parse::<usize>().ok()?))
         });
-        found.filter(|value| !value.is_null()).into_iter().for_each(|value| add(label, &plain(value)));
+        if let Some(value) = found.filter(|value| !value.is_null()) {
+            add(label, &plain(value));
+        }
     }
 }
 
@@ -50,7 +53,9 @@ pub(super) fn logfmt(text: &str, keys: &[(String, String)], add: Add<'_>) {
         if chars.next() != Some('=') {
             continue;
         }
-        let (is_quoted, mut value) = (chars.next_if_eq(&'"').is_some(), String::new());
+
+        let is_quoted = chars.next_if_eq(&'"').is_some();
+        let mut value = String::new();
         while let Some(c) = chars.next().filter(|c| if is_quoted { *c != '"' } else { !c.is_whitespace() }) {
             value.push(match chars.next_if(|_| is_quoted && c == '\\') {
                 Some('n') => '\n',
@@ -58,6 +63,7 @@ pub(super) fn logfmt(text: &str, keys: &[(String, String)], add: Add<'_>) {
                 escaped => escaped.unwrap_or(c),
             });
         }
+
         let labels = keys.iter().filter(|(_, wanted)| *wanted == key).map(|(label, _)| label);
         labels.chain(keys.is_empty().then_some(&key)).for_each(|label| add(label, &value));
     }
@@ -70,31 +76,41 @@ pub(super) fn regexp(text: &str, regex: &Regex, add: Add<'_>) {
     }
 }
 
-/// The expression of a `pattern` stage: its leading text, and each capture with the text after it.
+/// The expression of a `pattern` stage.
 #[derive(Debug)]
-pub(crate) struct Pattern(String, Vec<(String, String)>);
+pub(crate) struct Pattern {
+    /// The text before the first capture.
+    prefix: String,
+    /// The name of each capture, and the text after it.
+    captures: Vec<(String, String)>,
+}
 
 impl Pattern {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut parts = text.split('<');
-        let mut pattern = Self(parts.next().unwrap_or_default().to_owned(), Vec::new());
+        let mut pattern = Self { prefix: parts.next().unwrap_or_default().to_owned(), captures: Vec::new() };
         for part in parts {
             let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-            match (part.split_once('>').filter(|(name, _)| is_name(name)), pattern.1.last_mut()) {
+            match (part.split_once('>').filter(|(name, _)| is_name(name)), pattern.captures.last_mut()) {
                 (Some(_), Some((_, between))) if between.is_empty() => {
                     return Err("captures must have text between them".into());
                 }
-                (Some((name, after)), _) => pattern.1.push((name.to_owned(), after.to_owned())),
-                (None, last) => last.map_or(&mut pattern.0, |(_, after)| after).extend(["<", part]),
+                (Some((name, after)), _) => pattern.captures.push((name.to_owned(), after.to_owned())),
+                // A `<` that opens no capture is literal text.
+                (None, last) => last.map_or(&mut pattern.prefix, |(_, after)| after).extend(["<", part]),
             }
         }
-        if pattern.1.is_empty() { Err("a pattern needs a capture such as <status>".to_owned()) } else { Ok(pattern) }
+
+        if pattern.captures.is_empty() {
+            return Err("a pattern needs a capture such as <status>".to_owned());
+        }
+        Ok(pattern)
     }
 
     /// As in Loki, a capture whose following text is missing takes the rest of the line.
     pub(super) fn extract(&self, text: &str, add: Add<'_>) {
-        let mut rest = text.strip_prefix(&self.0);
-        for (name, after) in &self.1 {
+        let mut rest = text.strip_prefix(&self.prefix);
+        for (name, after) in &self.captures {
             let Some(text) = rest else { return };
             let split = text.split_once(after.as_str()).filter(|_| !after.is_empty());
             rest = split.map(|(_, rest)| rest);

@@ -122,17 +122,21 @@ fn largest_legal_queries_stay_within_budget() {
     const MEMORY_MAX: usize = 16 << 20;
     const WORK_MAX: usize = 10_000_000;
     let check_all = || {
-        let (data, mut succeeded, mut limited) = (many_series(), 0, 0);
+        let data = many_series();
+        let mut succeeded = 0;
+        let mut limited = 0;
         for seed in 0..150 {
             let random = &mut Random(seed);
-            let (leaf, count) = (*random.pick(&["m", "vector(1)", "r:0"]), *random.pick(&[1, 50, 11_000]));
+            let leaf = *random.pick(&["m", "vector(1)", "r:0"]);
+            let count = *random.pick(&[1, 50, 11_000]);
             let rule = |level: usize| {
                 let next = if level < 1 { format!("r:{}", level + 1) } else { "m".to_owned() };
                 [String::new(), format!("r:{level}"), largest_query(random, &next), String::new()]
             };
             let rules = Table((0..if leaf == "r:0" { 2 } else { 0 }).map(rule).collect());
             let mut query = Query::parse(&largest_query(random, leaf)).expect("a legal query");
-            let (grid, polls) = (Grid { start: 0, step: MINUTE, count }, Rc::new(Cell::new(0)));
+            let grid = Grid { start: 0, step: MINUTE, count };
+            let polls = Rc::new(Cell::new(0));
             let counter = polls.clone();
             let budget =
                 Budget::with_limits(WORK_MAX, MEMORY_MAX, move || counter.replace(counter.get() + 1) == usize::MAX);

@@ -20,7 +20,8 @@ impl Table {
 
     /// The result of an instant query, followed by its warnings.
     fn query(&self, text: &str) -> String {
-        let (grid, budget) = (Grid { start: 5 * MINUTE, step: 1, count: 1 }, Budget::default());
+        let grid = Grid { start: 5 * MINUTE, step: 1, count: 1 };
+        let budget = Budget::default();
         let mut all = sample_series();
         all.extend([series("__name__=used,namespace=a", &[1.0; 7]), series("__name__=used,namespace=b", &[2.0; 7])]);
         let result = Query::parse(text).and_then(|mut query| {
@@ -86,7 +87,8 @@ fn namespaced_rule_reads_and_produces_only_its_own_series() {
 #[test]
 fn broken_namespaced_rule_does_not_fail_query() {
     let chained = format!("1{}", "[1:]".repeat(4000));
-    let (long, fan_out) = ("1+".repeat(200_000), ["t:x"; 50].join("+"));
+    let long = "1+".repeat(200_000);
+    let fan_out = ["t:x"; 50].join("+");
     for broken in ["sum(", "used{a=~'('}", "used + on() used[1m]", "t:x", &chained, &long, &fan_out] {
         let rules = Table::new(&[["a", "t:x", broken, ""], ["b", "t:x", "used", ""]]);
         assert_eq!(rules.query("t:x{namespace='b'} + 0"), "{namespace=b} 2");
