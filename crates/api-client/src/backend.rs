@@ -93,6 +93,7 @@ impl ClusterBackend {
             debug!(%voter, why, "voter did not respond");
             self.failover.on_failure(voter);
         }
+
         Err(ApiError::unavailable(format!("no voter responded: {why}")))
     }
 }
@@ -145,27 +146,27 @@ impl Backend for ClusterBackend {
 
 /// Returns `None` if the voter is not serving the API.
 fn watch_events(events: Vec<WireEvent>) -> Option<Vec<WatchEvent>> {
-    let piece = |wire_event| match wire_event {
+    let convert = |wire_event| match wire_event {
         WireEvent::Put(object) => Some(WatchEvent::Put(object)),
         WireEvent::Gone(object) => Some(WatchEvent::Deleted(object)),
         WireEvent::Bookmark { revision, initial } => Some(WatchEvent::Bookmark { revision, initial }),
         WireEvent::Failed(status) => Some(WatchEvent::Failed(ApiError::from(*status))),
         WireEvent::Elsewhere => None,
     };
-    events.into_iter().map(piece).collect()
+    events.into_iter().map(convert).collect()
 }
 
 /// Executes a call through the local pipeline.
 pub(super) async fn call_local(client: &dyn LocalClient, call: Call) -> Result<Value, ApiError> {
-    let Call { kind, namespace, name, subresource: part, patch, body, .. } = &call;
+    let Call { kind, namespace, name, subresource, patch, body, .. } = &call;
     let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
     match call.verb {
         Verb::Get => client.get(kind, namespace, name).await,
         Verb::List => Ok(list(kind, &client.list(kind, namespace, &parameters).await?)),
-        Verb::Create if part.is_empty() => client.create(kind, namespace, body).await,
-        Verb::Create => client.create_part(kind, namespace, name, part, body).await,
-        Verb::Update => client.update(kind, part, body).await,
-        Verb::Patch => client.patch(kind, namespace, name, part, body, *patch).await,
+        Verb::Create if subresource.is_empty() => client.create(kind, namespace, body).await,
+        Verb::Create => client.create_part(kind, namespace, name, subresource, body).await,
+        Verb::Update => client.update(kind, subresource, body).await,
+        Verb::Patch => client.patch(kind, namespace, name, subresource, body, *patch).await,
         Verb::Delete => client.delete(kind, namespace, name, body).await,
         Verb::Watch | Verb::DeleteCollection | Verb::Options => Err(ApiError::method_not_allowed()),
     }

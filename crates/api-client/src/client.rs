@@ -150,17 +150,21 @@ impl Api {
 
     async fn call(&self, call: Call) -> Result<Value, ApiError> {
         let call = Call { identity: self.identity, ..call };
-        let mut wait = INITIAL_BACKOFF;
+        let mut backoff = INITIAL_BACKOFF;
         for _ in 1..MAX_ATTEMPTS {
             match self.backend.call(call.clone()).await {
                 Err(error) if is_retryable(call.verb, &error) => {
-                    debug!(verb = call.verb.as_str(), resource = call.kind.plural, %error, "API call failed; retrying in {wait:?}");
-                    tokio::time::sleep(wait.mul_f64(0.5 + rand::random::<f64>())).await;
-                    wait *= 2;
+                    debug!(
+                        verb = call.verb.as_str(), resource = call.kind.plural, %error,
+                        "API call failed; retrying in {backoff:?}"
+                    );
+                    tokio::time::sleep(backoff.mul_f64(0.5 + rand::random::<f64>())).await;
+                    backoff *= 2;
                 }
                 result => return result,
             }
         }
+
         self.backend.call(call).await
     }
 }

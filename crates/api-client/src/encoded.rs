@@ -41,9 +41,11 @@ impl EventCache {
         if let Some(cached) = self.0.lock().get(Instant::now(), &cache_key) {
             return cached;
         }
-        let made = Self::encode(&event());
-        self.0.lock().put(cache_key, made.clone(), made.len());
-        made
+
+        // The lock is not held while encoding, so two watches may encode the same event.
+        let encoded = Self::encode(&event());
+        self.0.lock().put(cache_key, encoded.clone(), encoded.len());
+        encoded
     }
 
     /// Encodes an event without caching it.
@@ -61,7 +63,8 @@ mod tests {
 
     #[test]
     fn encodes_each_revision_once_per_identity() {
-        let (encoded, mut made) = (EventCache::default(), 0);
+        let cache = EventCache::default();
+        let mut encodings = 0;
         let mut event = |identity, revision| {
             let body = store::Body { head: Default::default(), tail: Default::default() };
             let record = Record {
@@ -73,9 +76,9 @@ mod tests {
                 created: Revision(1),
                 modified: Revision(revision),
             };
-            encoded.get(&NODE, identity, &record, None, || {
-                made += 1;
-                WireEvent::Put(json!(made).into())
+            cache.get(&NODE, identity, &record, None, || {
+                encodings += 1;
+                WireEvent::Put(json!(encodings).into())
             })
         };
         let expect = [

@@ -128,6 +128,7 @@ fn truncated(message: &str) -> String {
     if message.len() <= NOTE_BYTES {
         return message.to_owned();
     }
+
     format!("{}{MORE}", &message[..message.floor_char_boundary(NOTE_BYTES - MORE.len())])
 }
 

@@ -113,6 +113,7 @@ impl Informer {
             synced: watch::Sender::new(false),
             subscribers: Mutex::default(),
         });
+
         let parameters = parameters.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let reflector = Reflector {
             api,
@@ -137,15 +138,17 @@ impl Informer {
     }
 
     /// Returns the first cached object that matches the predicate.
-    pub fn find(&self, is: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
-        self.shared.objects.read().values().map(Object::value).find(|object| is(object)).cloned()
+    pub fn find(&self, predicate: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
+        self.shared.objects.read().values().map(Object::value).find(|object| predicate(object)).cloned()
     }
 
     /// Returns the cached objects in a namespace.
     pub fn within(&self, namespace: &str) -> Vec<Arc<Value>> {
         let objects = self.shared.objects.read();
         let from = objects.range((namespace.to_owned(), String::new())..);
-        from.take_while(|((of, _), _)| of == namespace).map(|(_, object)| object.value().clone()).collect()
+        from.take_while(|((key_namespace, _), _)| key_namespace == namespace)
+            .map(|(_, object)| object.value().clone())
+            .collect()
     }
 
     /// Returns all cached objects.
@@ -169,6 +172,7 @@ impl Informer {
         let subscriber = Arc::new(Subscriber::default());
         // Register before reading the keys, so that no change is missed.
         self.shared.subscribers.lock().push(Arc::downgrade(&subscriber));
+
         let keys: Vec<Key> = self.shared.objects.read().keys().cloned().collect();
         subscriber.keys.lock().extend(keys);
         subscriber.woken.notify_one();
@@ -202,17 +206,18 @@ struct Reflector {
 
 impl Reflector {
     async fn run(mut self) {
-        let mut wait = INITIAL_BACKOFF;
+        let mut backoff = INITIAL_BACKOFF;
         // List at the start, and again whenever the watch has fallen too far behind.
         let mut relist = true;
         loop {
             let outcome = self.watch_once(relist).await;
             if outcome.was_synced {
-                wait = INITIAL_BACKOFF;
+                backoff = INITIAL_BACKOFF;
             }
             relist = outcome.relist;
-            tokio::time::sleep(wait.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
-            wait = (wait * 2).min(MAX_BACKOFF);
+
+            tokio::time::sleep(backoff.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -223,12 +228,14 @@ impl Reflector {
             Ok(feed) => feed,
             Err(error) => return self.failed(&error, relist, false),
         };
+
         let mut present = relist.then(BTreeSet::new);
         while let Some(events) = feed.next().await {
             if let Some(error) = self.apply(events, &mut present) {
                 return self.failed(&error, present.is_some(), present.is_none());
             }
         }
+
         WatchOutcome { relist: present.is_some(), was_synced: present.is_none() }
     }
 
@@ -246,6 +253,7 @@ impl Reflector {
         let mut parameters = self.parameters.clone();
         let mut add = |name: &str, value: String| parameters.push((name.to_owned(), value));
         add("allowWatchBookmarks", "true".into());
+
         // Zero means whatever the voter has, even without a quorum. Never go below the last seen revision, or a lagging
         // voter could bring back deleted objects.
         add("resourceVersion", self.seen.unwrap_or(0).to_string());
@@ -288,6 +296,7 @@ impl Reflector {
                 WatchEvent::Failed(error) => failed = Some(error),
             }
         }
+
         if !changed.is_empty() {
             self.shared.notify(&changed);
         }

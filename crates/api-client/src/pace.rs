@@ -75,11 +75,13 @@ impl Pacer {
             kind if std::ptr::eq(kind, &POD) && call.identity == ApiIdentity::Kubelet => Collection::Pods,
             _ => return None,
         };
+
         let mut nodes = self.0.lock();
         nodes.retain(|_, node| node.strong_count() > 0);
         let new = || Arc::new(NodePace { due: Mutex::new(Instant::now()), pod_watches: watch::Sender::new(0) });
         let node = nodes.get(&id).and_then(Weak::upgrade).unwrap_or_else(new);
         nodes.insert(id, Arc::downgrade(&node));
+
         if collection == Collection::Pods {
             node.pod_watches.send_modify(|count| *count += 1);
         }
@@ -101,24 +103,28 @@ impl Pace<'_> {
             Collection::Services => *self.pod_watches.borrow() > 0,
             Collection::EndpointSlices => true,
         };
+
         if std::mem::replace(&mut self.has_sent, true) && is_delayed {
             let batch = self.gather(feed).await;
             if !batch.is_empty() {
                 return Some(coalesced(batch));
             }
         }
+
         let changes = feed.changes().await?;
         if self.collection == Collection::Pods && changes.iter().any(|change| matches!(change, Change::Added(_))) {
             self.node.pod_watches.send_modify(|_| ());
             // Let the Services go first.
             tokio::task::yield_now().await;
         }
+
         Some(changes)
     }
 
     /// Returns the changes that arrive during the node's delay.
     async fn gather(&mut self, feed: &mut LocalWatch) -> Vec<Change> {
-        let (due, mut batch) = (self.due(), Vec::new());
+        let due = self.due();
+        let mut batch = Vec::new();
         loop {
             // Checked before reading, so that the batch has everything that preceded the pod.
             let is_last = self.pod_watches.borrow_and_update().has_changed() || Instant::now() >= due;
@@ -130,10 +136,12 @@ impl Pace<'_> {
                     return batch;
                 }
             }
+
             if is_last {
                 return batch;
             }
             if timeout_at(due.min(Instant::now() + READ_INTERVAL), self.pod_watches.changed()).await.is_ok() {
+                // `changed` marked the value as seen, but the next round must see it to end the delay.
                 self.pod_watches.mark_changed();
             }
         }
@@ -141,7 +149,8 @@ impl Pace<'_> {
 
     /// Returns the end of the node's delay, and starts one if none is running.
     fn due(&self) -> Instant {
-        let (now, delay) = (Instant::now(), self.pacer.delay());
+        let now = Instant::now();
+        let delay = self.pacer.delay();
         let mut due = self.node.due.lock();
         if *due <= now {
             *due = now + delay;
@@ -188,7 +197,8 @@ mod tests {
 
     /// A lower-case letter is a modification, an upper-case letter a deletion, and `|` a bookmark.
     fn change((letter, revision): (char, u64)) -> Change {
-        let (revision, key) = (Revision(revision), letter.to_lowercase().to_string());
+        let revision = Revision(revision);
+        let key = letter.to_lowercase().to_string();
         let record = object::record(object::put(&NODE, key.into(), &json!({})), None, revision).unwrap();
         match letter {
             '|' => Change::Bookmark { revision, initial: true },
@@ -214,7 +224,8 @@ mod tests {
 
     #[test]
     fn delay_grows_with_nodes_up_to_one_second() {
-        let (pacer, call) = (Pacer::default(), Call::new(Verb::Watch, &SERVICE, "", ""));
+        let pacer = Pacer::default();
+        let call = Call::new(Verb::Watch, &SERVICE, "", "");
         for (nodes, expect) in [(10, 30), (500, 1000), (1, 3)] {
             let _open: Vec<_> = (0..2 * nodes).map(|watch| pacer.register(NodeId(watch / 2), &call)).collect();
             assert_eq!(pacer.delay(), Duration::from_millis(expect));

@@ -41,6 +41,7 @@ fn trim_for_proxy(object: &mut Value) {
     if let Some(metadata) = object.get_mut("metadata") {
         keep(metadata, METADATA.1);
     }
+
     for endpoint in object.get_mut("endpoints").and_then(Value::as_array_mut).into_iter().flatten() {
         endpoint.as_object_mut().map(|endpoint| endpoint.remove("targetRef"));
     }

@@ -181,6 +181,7 @@ fn frames(events: &[Bytes]) -> Vec<Vec<u8>> {
         frame.push(if frame.is_empty() { b'[' } else { b',' });
         frame.extend_from_slice(bytes);
     }
+
     if !frame.is_empty() {
         frame.push(b']');
         frames.push(frame);

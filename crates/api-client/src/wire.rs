@@ -277,6 +277,7 @@ impl TryFrom<Request> for Call {
         if request.version > VERSION {
             return Err(WireError::Version(request.version));
         }
+
         let unknown = |what, value: &str| WireError::Unknown { what, value: value.to_owned() };
         let verb = VERBS.iter().find(|verb| verb.as_str() == request.verb);
         let kind = kinds::by_resource(&request.group, &request.api_version, &request.plural);

@@ -96,7 +96,7 @@ async fn informer_survives_voter_loss_and_drops_deleted_objects() {
     line.disconnect_all();
     cluster.admin.delete(&NODE, "", "n1", &Value::Null).await.unwrap();
     until("n1 is removed from the cache", || informer.get("", "n1").is_none()).await;
-    let (changed, _) = (timeout(TEST_TIMEOUT, changes.next()).await.unwrap(), ());
+    let changed = timeout(TEST_TIMEOUT, changes.next()).await.unwrap();
     assert!(changed.contains(&(String::new(), "n1".to_owned())));
     assert!(informer.get("", "n2").is_some() && informer.synced());
     // Without a voter, the cache keeps its contents.

@@ -37,9 +37,10 @@ pub fn key(kind: &Kind, namespace: &str, name: &str) -> Key {
 #[must_use]
 pub fn prefix(kind: &Kind, namespace: &str) -> Key {
     let prefix = kind.storage.as_ref().expect("only stored kinds have keys").prefix;
-    match kind.namespaced && !namespace.is_empty() {
-        true => format!("{prefix}/{namespace}/").into(),
-        false => format!("{prefix}/").into(),
+    if kind.namespaced && !namespace.is_empty() {
+        format!("{prefix}/{namespace}/").into()
+    } else {
+        format!("{prefix}/").into()
     }
 }
 
@@ -60,6 +61,7 @@ pub fn name_of(key: &str) -> &str {
 pub fn encode(object: &Value) -> Body {
     let mut out = ENCODE_BUFFER.take();
     let mut split = None;
+
     out.push(b'{');
     for (name, value) in object.as_object().into_iter().flatten() {
         separate(&mut out);
@@ -70,21 +72,25 @@ pub fn encode(object: &Value) -> Body {
         }
     }
     out.push(b'}');
-    let all = Bytes::copy_from_slice(&out);
+
+    let encoded = Bytes::copy_from_slice(&out);
     if out.capacity() <= ENCODE_BYTES {
         out.clear();
         ENCODE_BUFFER.set(out);
     }
-    let split = split.unwrap_or(all.len());
-    Body { head: all.slice(..split), tail: all.slice(split..) }
+
+    let split = split.unwrap_or(encoded.len());
+    Body { head: encoded.slice(..split), tail: encoded.slice(split..) }
 }
 
 /// Writes metadata with an empty `resourceVersion`, and returns the offset for its digits.
 fn write_metadata(out: &mut Vec<u8>, metadata: &Map) -> usize {
     const NAME: &str = "resourceVersion";
     let mut split = None;
+
     out.push(b'{');
     for (name, value) in metadata.iter().filter(|(name, _)| *name != NAME) {
+        // Canonical JSON has sorted keys, so the version goes before the first greater name.
         if split.is_none() && name.as_str() > NAME {
             split = Some(write_version(out));
         }
@@ -92,6 +98,7 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map) -> usize {
         write_name(out, name);
         value.write_json(out);
     }
+
     let split = split.unwrap_or_else(|| write_version(out));
     out.push(b'}');
     split
@@ -169,11 +176,13 @@ pub fn served(kind: &Kind, record: &Record) -> Value {
 /// Returns the operation that stores an object, which must be in its stored form.
 #[must_use]
 pub fn put(kind: &'static Kind, key: Key, object: &Value) -> Op {
-    let (kind, body) = (kind.stored(), encode(object));
+    let kind = kind.stored();
+    let body = encode(object);
     // An object with a status has a controller, which reads each revision.
     if kind.subresource("status").is_some() || cache::contains(&key) {
         cache::put(&key, &body, object, None);
     }
+
     Op::Put { key, body, labels: labels(object), fields: fields(kind, object), indexes: indexes(kind, object) }
 }
 
@@ -198,6 +207,7 @@ pub fn fields(kind: &Kind, object: &Value) -> Pairs {
         pairs.push(("metadata.namespace".into(), text("/metadata/namespace").into()));
     }
     pairs.extend(kind.fields.iter().map(|field| (field.stored.into(), field.value(object).into())));
+
     pairs.sort();
     pairs.dedup_by(|a, b| a.0 == b.0);
     pairs

@@ -187,8 +187,11 @@ impl ApiError {
     /// 504: the requested revision has not been reached.
     #[must_use]
     pub fn too_large_version(requested: u64, newest: u64) -> Self {
-        let cause = ("ResourceVersionTooLarge".into(), "Too large resource version".into());
-        let causes = vec![Cause { reason: cause.0, message: cause.1, field: String::new() }];
+        let causes = vec![Cause {
+            reason: "ResourceVersionTooLarge".into(),
+            message: "Too large resource version".into(),
+            field: String::new(),
+        }];
         let details = Details { causes, retry_after_seconds: RETRY_SECONDS, ..Details::default() };
         let message = format!("Timeout: Too large resource version: {requested}, current: {newest}");
         Status::failure(504, "Timeout", message, Some(details)).into()
@@ -262,7 +265,8 @@ mod tests {
 
     #[test]
     fn messages_match_upstream() {
-        let (map, lease) = (&api::kinds::config_map::CONFIG_MAP, &api::kinds::lease::LEASE);
+        let map = &api::kinds::config_map::CONFIG_MAP;
+        let lease = &api::kinds::lease::LEASE;
         check(ApiError::not_found(map, "a"), 404, "NotFound", "configmaps \"a\" not found");
         check(ApiError::not_found(lease, "a"), 404, "NotFound", "leases.coordination.k8s.io \"a\" not found");
         check(ApiError::too_large_version(9, 3), 504, "Timeout", "Timeout: Too large resource version: 9, current: 3");

@@ -27,12 +27,15 @@ pub fn parse(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
-    let (mut rest, mut nanos) = (text, 0_u128);
+
+    let mut rest = text;
+    let mut nanos = 0_u128;
     loop {
         let (number, tail) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit())?);
         let (unit, tail) = tail.split_at(tail.find(|letter: char| letter.is_ascii_digit()).unwrap_or(tail.len()));
         let (_, length) = UNITS.iter().find(|(name, _)| *name == unit)?;
         nanos = nanos.checked_add(number.parse::<u128>().ok()?.checked_mul(*length)?)?;
+
         if tail.is_empty() {
             return Some(Duration::new((nanos / SECOND).try_into().ok()?, (nanos % SECOND).try_into().ok()?));
         }

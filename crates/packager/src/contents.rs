@@ -99,6 +99,7 @@ impl Contents {
         }
         files.extend(man_pages(native)?);
         files.sort_by(|one, other| one.path.cmp(&other.path));
+
         let script =
             |name: &str| Ok::<_, anyhow::Error>(String::from_utf8(read(&root.join("packaging/package").join(name))?)?);
         let scripts = Scripts {
@@ -108,6 +109,7 @@ impl Contents {
             keeping: script("keeping.sh")?,
             purged: script("purged.sh")?,
         };
+
         Ok(Self { files, scripts })
     }
 
@@ -142,6 +144,7 @@ fn documents(root: &Path, path: &Path) -> Result<Vec<File>> {
 fn man_pages(binary: &Path) -> Result<Vec<File>> {
     let dir = tempfile::tempdir()?;
     run_binary(binary, &["manual", &dir.path().display().to_string()])?;
+
     let pages = fs::read_dir(dir.path())?.map(|page| {
         let page = page?;
         let name = page.file_name().display().to_string();
@@ -156,6 +159,7 @@ fn run_binary(binary: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
     let output = output.with_context(|| {
         format!("cannot run {} on this machine: pass a native binary with --native", binary.display())
     })?;
+
     ensure!(
         output.status.success(),
         "mesh {} failed: {}",

@@ -26,6 +26,7 @@ fn architecture(release: &Release) -> &str {
 pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>> {
     let control = tarball::archive(release.time, &[], &control(release, contents))?;
     let data = tarball::archive(release.time, &contents.dirs(), &contents.files)?;
+
     let mut package = ar::Builder::new(Vec::new());
     for (name, bytes) in [("debian-binary", b"2.0\n".to_vec()), ("control.tar.gz", control), ("data.tar.gz", data)] {
         let mut header = ar::Header::new(name.into(), bytes.len() as u64);
@@ -33,28 +34,31 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
         header.set_mtime(release.time.into());
         package.append(&header, bytes.as_slice())?;
     }
+
     Ok(package.into_inner()?)
 }
 
 fn control(release: &Release, contents: &Contents) -> Vec<File> {
     let size: usize = contents.files.iter().map(|file| file.content.len()).sum();
-    let about = format!(
+    let control_fields = format!(
         "Package: mesh\nVersion: {}\nArchitecture: {}\nMaintainer: {MAINTAINER}\nInstalled-Size: {}\nDepends: {DEPENDS}\n\
          Section: admin\nPriority: optional\nDescription: {SUMMARY}\n {DESCRIPTION}\n",
         release.version,
         architecture(release),
         size.div_ceil(1024),
     );
-    let settings = contents.files.iter().filter(|file| file.is_config()).map(|file| format!("/{}\n", file.path));
+
+    let config_files = contents.files.iter().filter(|file| file.is_config()).map(|file| format!("/{}\n", file.path));
     let scripts = &contents.scripts;
     // dpkg passes the reason as the first argument. An upgrade removes the old files but not the package.
     let removing = format!("[ \"$1\" = remove ] || exit 0\n{}{}", scripts.removing, scripts.keeping);
     let removed = format!("{}[ \"$1\" = purge ] || exit 0\n{}", scripts.removed, scripts.purged);
+
     let text = |name: &str, text: String| File::new(name, 0o644, text.into_bytes());
     let script = |name: &str, text: &str| File::new(name, 0o755, format!("#!/bin/sh\nset -e\n{text}").into_bytes());
     vec![
-        text("control", about),
-        text("conffiles", settings.collect()),
+        text("control", control_fields),
+        text("conffiles", config_files.collect()),
         script("postinst", &scripts.installed),
         script("prerm", &removing),
         script("postrm", &removed),
@@ -97,7 +101,7 @@ mod tests {
     fn upgrade_preserves_config_files() {
         let (release, contents) = crate::sample();
         let control = control(&release, &contents);
-        let settings = control.iter().find(|file| file.path == "conffiles").expect("a list");
-        assert_eq!(settings.content, b"/etc/default/mesh\n");
+        let config_files = control.iter().find(|file| file.path == "conffiles").expect("a list");
+        assert_eq!(config_files.content, b"/etc/default/mesh\n");
     }
 }

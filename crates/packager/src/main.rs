@@ -67,22 +67,25 @@ fn main() -> Result<()> {
     let release =
         Release { version: options.version.clone(), processor: options.processor.clone(), time: options.time };
     let contents = Contents::gather(&options.root, &options.binary, options.native.as_deref())?;
+
     let name = format!("mesh-{}", release.version);
-    let mut made = vec![(deb::name(&release), deb::package(&release, &contents)?)];
+    let mut packages = vec![(deb::name(&release), deb::package(&release, &contents)?)];
     if !options.deb_only {
-        made.extend([
+        packages.extend([
             (rpm::name(&release), rpm::package(&release, &contents)?),
             (format!("{name}-{}-linux.tar.gz", release.processor), tarball::package(&release, &contents)?),
             (format!("{name}-{}.cdx.json", release.processor), sbom::of(&options.root, &release)?),
         ]);
     }
+
     fs::create_dir_all(&options.output).with_context(|| format!("cannot create {}", options.output.display()))?;
     let mut sums = String::new();
-    for (name, bytes) in &made {
+    for (name, bytes) in &packages {
         fs::write(options.output.join(name), bytes).with_context(|| format!("cannot write {name}"))?;
         sums += &format!("{}  {name}\n", hex(&Sha256::digest(bytes)));
         println!("{} ({} KiB)", options.output.join(name).display(), bytes.len() / 1024);
     }
+
     fs::write(options.output.join("SHA256SUMS"), sums)?;
     Ok(())
 }

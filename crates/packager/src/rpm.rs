@@ -26,8 +26,9 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
     let config = BuildConfig::v4().source_date(release.time).compression(CompressionWithLevel::Gzip(9));
     let mut package = PackageBuilder::new("mesh", &release.version, "Apache-2.0", &release.processor, SUMMARY);
     package.using_config(config).description(DESCRIPTION).packager(MAINTAINER).build_host("localhost");
-    for need in REQUIRES {
-        package.requires(Dependency::any(*need));
+
+    for dependency in REQUIRES {
+        package.requires(Dependency::any(*dependency));
     }
     package.requires(Dependency::any("libc.so.6(GLIBC_2.34)(64bit)"));
     package.recommends(Dependency::any(SELINUX_POLICY));
@@ -39,11 +40,13 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
     for file in &contents.files {
         package.with_file_contents(file.content.clone(), options(file))?;
     }
+
     let scripts = &contents.scripts;
     // rpm passes the number of versions that remain, which is 0 on removal.
     let removing = format!("[ \"$1\" -eq 0 ] || exit 0\n{}", scripts.removing);
     package.post_install_script(scripts.installed.as_str());
     package.pre_uninstall_script(removing).post_uninstall_script(scripts.removed.as_str());
+
     let mut bytes = Vec::new();
     package.build()?.write(&mut bytes)?;
     Ok(bytes)
@@ -53,10 +56,7 @@ fn options(file: &File) -> rpm::FileOptions {
     let mode = u16::try_from(file.mode).unwrap_or(0o644);
     let path = PATH_OVERRIDES.iter().fold(file.path.clone(), |path, (debian, here)| path.replace(debian, here));
     let options = FileOptions::new(format!("/{path}")).permissions(mode);
-    match file.is_config() {
-        true => options.config().noreplace().into(),
-        false => options.into(),
-    }
+    if file.is_config() { options.config().noreplace().into() } else { options.into() }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ pub(crate) fn of(root: &Path, release: &Release) -> Result<Vec<u8>> {
     cargo.args(["metadata", "--locked", "--format-version", "1", "--filter-platform", &target]);
     let output = cargo.current_dir(root).output().context("cannot run cargo")?;
     ensure!(output.status.success(), "cargo metadata failed: {}", String::from_utf8_lossy(&output.stderr));
+
     let bill = bill(&serde_json::from_slice(&output.stdout)?, &release.version)
         .context("cargo metadata has no package named mesh")?;
     Ok(serde_json::to_vec_pretty(&bill)?)
@@ -26,10 +27,11 @@ fn bill(metadata: &Value, version: &str) -> Option<Value> {
     let packages = metadata["packages"].as_array()?;
     let mesh = packages.iter().find(|package| package["name"] == "mesh")?["id"].as_str()?;
     let needed = needed(metadata, mesh)?;
-    let foreign = |package: &&Value| {
+
+    let is_third_party = |package: &&Value| {
         package["source"].is_string() && package["id"].as_str().is_some_and(|id| needed.contains(id))
     };
-    let components: Vec<Value> = packages.iter().filter(foreign).map(component).collect();
+    let components: Vec<Value> = packages.iter().filter(is_third_party).map(component).collect();
     Some(json!({
         "bomFormat": "CycloneDX", "specVersion": "1.6", "version": 1,
         "metadata": { "component": { "type": "application", "name": "mesh", "version": version } },
@@ -40,21 +42,23 @@ fn bill(metadata: &Value, version: &str) -> Option<Value> {
 /// Returns a package and its transitive dependencies, excluding build and dev dependencies.
 fn needed<'a>(metadata: &'a Value, id: &'a str) -> Option<BTreeSet<&'a str>> {
     let nodes = metadata["resolve"]["nodes"].as_array()?;
-    let (mut needed, mut open) = (BTreeSet::new(), vec![id]);
-    while let Some(id) = open.pop() {
+    let mut needed = BTreeSet::new();
+    let mut pending = vec![id];
+    while let Some(id) = pending.pop() {
         let node = nodes.iter().find(|node| node["id"] == id).filter(|_| needed.insert(id));
         let edges = node.and_then(|node| node["deps"].as_array()).into_iter().flatten();
         let linked = edges.filter(|edge| {
             edge["dep_kinds"].as_array().is_some_and(|kinds| kinds.iter().any(|kind| kind["kind"].is_null()))
         });
-        open.extend(linked.filter_map(|edge| edge["pkg"].as_str()));
+        pending.extend(linked.filter_map(|edge| edge["pkg"].as_str()));
     }
+
     Some(needed)
 }
 
 fn component(package: &Value) -> Value {
-    let (name, version) =
-        (package["name"].as_str().unwrap_or_default(), package["version"].as_str().unwrap_or_default());
+    let name = package["name"].as_str().unwrap_or_default();
+    let version = package["version"].as_str().unwrap_or_default();
     json!({
         "type": "library", "name": name, "version": version, "purl": format!("pkg:cargo/{name}@{version}"),
         "licenses": [{ "expression": package["license"] }],

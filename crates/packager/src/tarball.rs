@@ -21,6 +21,7 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
 pub(crate) fn archive(time: u32, dirs: &[String], files: &[File]) -> Result<Vec<u8>> {
     let packed = GzBuilder::new().mtime(time).write(Vec::new(), Compression::default());
     let mut archive = tar::Builder::new(packed);
+
     for dir in dirs {
         let mut header = header(time, 0o755, 0);
         header.set_entry_type(tar::EntryType::Directory);
@@ -30,6 +31,7 @@ pub(crate) fn archive(time: u32, dirs: &[String], files: &[File]) -> Result<Vec<
         let mut header = header(time, file.mode, file.content.len() as u64);
         archive.append_data(&mut header, format!("./{}", file.path), file.content.as_slice())?;
     }
+
     let mut packed = archive.into_inner()?;
     packed.flush()?;
     Ok(packed.finish()?)

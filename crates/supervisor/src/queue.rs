@@ -298,7 +298,8 @@ mod tests {
 
     #[test]
     fn urgent_keys_alternate_with_others_however_long_those_have_waited() {
-        let (mut queue, now) = (Queue::default(), Duration::from_secs(3600));
+        let mut queue = Queue::default();
+        let now = Duration::from_secs(3600);
         (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("quarantined", now, 0.5));
         assert!((0..).zip(["old1", "old2", "old3", "old4", "promoted"]).all(|(at, key)| queue.add(key, ms(at))));
         assert_eq!(queue.take(now), Some("old1"));

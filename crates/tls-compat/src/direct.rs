@@ -19,7 +19,7 @@ pub(crate) fn is_current(der: &[u8], now: i64) -> bool {
 /// other certificate.
 pub(crate) fn verify(der: &[u8], bundle: &[CertificateDer<'_>], now: i64) -> Option<Result<(), CertificateError>> {
     let leaf = parse(der)?;
-    let issued = |root: X509Certificate<'_>| {
+    let is_issuer = |root: X509Certificate<'_>| {
         let may_sign = root.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
         // Name constraints are not evaluated here, so a root that has them is not accepted as an issuer.
         let is_unconstrained = matches!(root.name_constraints(), Ok(None));
@@ -31,8 +31,9 @@ pub(crate) fn verify(der: &[u8], bundle: &[CertificateDer<'_>], now: i64) -> Opt
             && ![OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&leaf.signature_algorithm.algorithm)
             && leaf.verify_signature(Some(root.public_key())).is_ok()
     };
+
     let is_trusted = bundle.iter().any(|trusted| trusted.as_ref() == der)
-        || bundle.iter().filter_map(|trusted| parse(trusted)).any(issued);
+        || bundle.iter().filter_map(|trusted| parse(trusted)).any(is_issuer);
     is_trusted.then(|| check(&leaf, now))
 }
 
@@ -48,12 +49,15 @@ fn check(certificate: &X509Certificate<'_>, now: i64) -> Result<(), CertificateE
     if !is_valid_at(certificate, now) {
         return Err(CertificateError::Expired);
     }
-    if certificate.extensions().iter().any(|one| one.critical && one.parsed_extension().unsupported()) {
+    if certificate.extensions().iter().any(|extension| extension.critical && extension.parsed_extension().unsupported())
+    {
         return Err(CertificateError::UnhandledCriticalExtension);
     }
+
     let usage = certificate.extended_key_usage();
-    match usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.any || usage.value.server_auth)) {
-        true => Ok(()),
-        false => Err(CertificateError::InvalidPurpose),
+    if !usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.any || usage.value.server_auth)) {
+        return Err(CertificateError::InvalidPurpose);
     }
+
+    Ok(())
 }

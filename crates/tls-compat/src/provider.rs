@@ -30,7 +30,8 @@ pub fn provider() -> Arc<CryptoProvider> {
 }
 
 fn extended(base: WebPkiSupportedAlgorithms) -> WebPkiSupportedAlgorithms {
-    let (mut all, mut mapping) = (base.all.to_vec(), base.mapping.to_vec());
+    let mut all = base.all.to_vec();
+    let mut mapping = base.mapping.to_vec();
     for (scheme, added) in ADDED {
         all.extend(added);
         match mapping.iter_mut().find(|(known, _)| *known == scheme) {
@@ -38,6 +39,8 @@ fn extended(base: WebPkiSupportedAlgorithms) -> WebPkiSupportedAlgorithms {
             None => mapping.push((scheme, added)),
         }
     }
+
+    // rustls needs static slices. This runs once per process, so the leak is bounded.
     WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }
 }
 

@@ -33,14 +33,18 @@ impl ServerCertVerifier for BundleVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (parsed, seconds) = (ParsedCertificate::try_from(leaf)?, now.as_secs().cast_signed());
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        let seconds = now.as_secs().cast_signed();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(self.bundle.iter().filter(|root| direct::is_current(root, seconds)).cloned());
+
         if let Err(error) =
             verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)
         {
+            // If the fallback does not apply to this certificate, WebPKI's error stands.
             direct::verify(leaf, &self.bundle, seconds).ok_or(error)??;
         }
+
         verify_server_name(&parsed, name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -112,7 +116,8 @@ mod tests {
         const NAME: &str = "own.default.svc";
         let expire = |params: &mut CertificateParams| params.not_after = rcgen::date_time_ymd(2020, 1, 1);
         let plain = |params: &mut CertificateParams| params.is_ca = IsCa::NoCa;
-        let (root, impostor) = (certificate(None, |_| {}), certificate(None, |_| {}));
+        let root = certificate(None, |_| {});
+        let impostor = certificate(None, |_| {});
         assert!(accepts(&root, &root, NAME));
         assert!(!accepts(&root, &root, "other.default.svc"));
         assert!(!accepts(&impostor, &root, NAME));

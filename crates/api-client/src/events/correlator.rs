@@ -103,15 +103,18 @@ impl Correlator {
     /// Decides whether to write an Event.
     pub(super) fn correlate(&mut self, event_key: EventKey, now: Timestamp) -> Verdict {
         let (message, slot) = self.aggregate(&event_key, now);
+
         bound(&mut self.counted);
         let counted = self.counted.entry(slot.clone()).or_insert(Counted { name: None, count: 0, first: now });
         counted.count += 1;
         let Counted { name, count, first } = counted.clone();
+
         // A dropped Event is still counted, and the next write includes it.
-        match self.admits(self.hasher.hash_one((&event_key.object, event_key.kind)), now) {
-            true => Verdict::Write(EventWrite { name, count, first, message, slot }),
-            false => Verdict::Drop,
+        if !self.admits(self.hasher.hash_one((&event_key.object, event_key.kind)), now) {
+            return Verdict::Drop;
         }
+
+        Verdict::Write(EventWrite { name, count, first, message, slot })
     }
 
     /// Records the name under which an Event was stored.
@@ -152,6 +155,7 @@ impl Correlator {
         let bucket = self.buckets.entry(object).or_insert(Bucket { tokens: BURST, at: now });
         let passed = now.duration_since(bucket.at).as_secs_f64().max(0.0);
         *bucket = Bucket { tokens: (bucket.tokens + passed / REFILL_SECONDS).min(BURST), at: now };
+
         let admits = bucket.tokens >= 1.0;
         if admits {
             bucket.tokens -= 1.0;
@@ -171,7 +175,8 @@ mod tests {
     use super::*;
 
     fn event_key(message: &str) -> EventKey {
-        let (object, part) = ("pod".to_owned(), String::new());
+        let object = "pod".to_owned();
+        let part = String::new();
         EventKey { object, part, kind: "Normal", reason: "Started".into(), message: message.into() }
     }
 

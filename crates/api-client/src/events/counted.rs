@@ -48,6 +48,7 @@ impl<S: Sink> Writer<S> {
         let writes: Vec<(EventWrite, Event)> =
             batch.into_iter().filter_map(|event| Some((self.correlate(&event)?, event))).collect();
         let outcomes = join_all(writes.iter().map(|(to_write, event)| self.write(event, to_write))).await;
+
         for ((to_write, event), outcome) in writes.iter().zip(outcomes) {
             match outcome {
                 Outcome::Created => self.correlator.written(&to_write.slot, &event.name()),
@@ -86,6 +87,7 @@ impl<S: Sink> Writer<S> {
                 Ok(_) => return Outcome::Existed,
             }
         }
+
         match self.sink.create(&self.object(event, to_write)).await {
             Ok(_) => Outcome::Created,
             Err(error) => {
@@ -100,6 +102,7 @@ impl<S: Sink> Writer<S> {
         if !self.host.is_empty() {
             source["host"] = self.host.as_str().into();
         }
+
         json!({
             "apiVersion": "v1", "kind": "Event", "metadata": { "name": event.name(), "namespace": event.namespace() },
             "involvedObject": event.involved, "type": event.kind, "reason": event.reason,

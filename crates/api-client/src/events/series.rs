@@ -56,9 +56,11 @@ impl Series {
             state.last = now;
             return (state.count == 2).then(|| state.clone());
         }
+
         if self.0.len() >= MAX_ENTRIES {
             self.0.clear();
         }
+
         let state = SeriesState { event, count: 1, last: now, written_at: now };
         self.0.insert(key, state.clone());
         Some(state)
@@ -93,6 +95,7 @@ impl<S: Sink> Writer<S> {
     pub(super) async fn run(mut self, mut events: mpsc::Receiver<Event>) {
         let mut ticks = interval(IDLE_TIMEOUT);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             let is_free = self.writes.len() < CONCURRENT_WRITES;
             tokio::select! {
@@ -108,6 +111,7 @@ impl<S: Sink> Writer<S> {
                 }
             }
         }
+
         while self.writes.join_next().await.is_some() {}
     }
 
@@ -128,7 +132,8 @@ impl<S: Sink> Writer<S> {
 }
 
 async fn write(sink: Arc<impl Sink>, state: SeriesState) {
-    let (namespace, name) = (meta::namespace(&state.event), meta::name(&state.event));
+    let namespace = meta::namespace(&state.event);
+    let name = meta::name(&state.event);
     let written = match state.count {
         1 => sink.create(&state.event).await,
         _ => match sink.patch(namespace, name, &json!({ "series": state.series() })).await {
@@ -141,6 +146,7 @@ async fn write(sink: Arc<impl Sink>, state: SeriesState) {
             other => other,
         },
     };
+
     if let Err(error) = written {
         debug!(%error, name, "cannot write event");
     }

@@ -34,7 +34,8 @@ fn observe(keys: &[&'static str], expected_runs: usize) -> (Vec<&'static str>, u
     let runtime = Arc::new(tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
     let system = ActorSystem::open(&runtime).unwrap();
     let (sender, mut ran) = mpsc::channel(16);
-    let (builds, fails) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(1)));
+    let builds = Arc::new(AtomicUsize::new(0));
+    let fails = Arc::new(AtomicUsize::new(1));
     let counted = builds.clone();
     let rules = Rules { name: "probe", deadline: Duration::from_millis(50), resync: None };
     let handle = system.host(rules, move || {
@@ -153,7 +154,8 @@ impl Work for Hog {
 #[test]
 fn work_on_own_runtime_blocks_no_other() {
     let one_thread = || Arc::new(runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
-    let (shared, apart) = (one_thread(), one_thread());
+    let shared = one_thread();
+    let apart = one_thread();
     let system = ActorSystem::open(&shared).unwrap();
     let ((runs, mut ran), (go_on, received)) = (mpsc::channel(1), std::sync::mpsc::channel());
     let hog = Arc::new(Hog(apart.handle().clone(), runs, Mutex::new(received)));
