@@ -35,9 +35,10 @@ pub struct Target {
 /// # Panics
 /// If the target panics, prints the input and resumes the panic.
 pub fn run(target: &Target, start: u64, time: Duration) -> u64 {
-    let (seeds, began) = ((target.seeds)(), Instant::now());
+    let seeds = (target.seeds)();
+    let began = Instant::now();
     let mut count = 0;
-    let mut once = |input: &[u8]| {
+    let mut execute = |input: &[u8]| {
         count += 1;
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| (target.run)(input))) {
             let shown = &input[..input.len().min(SHOWN)];
@@ -45,10 +46,13 @@ pub fn run(target: &Target, start: u64, time: Duration) -> u64 {
             resume_unwind(panic);
         }
     };
-    seeds.iter().for_each(|seed| once(seed));
+
+    seeds.iter().for_each(|seed| execute(seed));
+
     let mut mutations = mutate::Mutations::new(start, seeds);
     while began.elapsed() < time {
-        (0..STRIDE).for_each(|_| once(mutations.next()));
+        (0..STRIDE).for_each(|_| execute(mutations.next()));
     }
+
     count
 }

@@ -33,9 +33,11 @@ impl Mutations {
             let seed = self.index(self.seeds.len());
             self.input.clone_from(&self.seeds[seed]);
         }
+
         for _ in 0..=self.below(CHANGES_MAX) {
             self.change();
         }
+
         self.input.truncate(INPUT_BYTES_MAX);
         &self.input
     }
@@ -68,7 +70,8 @@ impl Mutations {
 
     /// Overwrites one to eight bytes with a boundary value, in either byte order.
     fn number(&mut self, at: usize) {
-        let (edge, width) = (EDGES[self.index(EDGES.len())], 1 << self.below(4));
+        let edge = EDGES[self.index(EDGES.len())];
+        let width = 1 << self.below(4);
         let bytes = if self.below(2) == 0 { edge.to_le_bytes() } else { edge.to_be_bytes() };
         let bytes = if self.below(2) == 0 { &bytes[..width] } else { &bytes[8 - width..] };
         for (slot, byte) in self.input[at..].iter_mut().zip(bytes) {

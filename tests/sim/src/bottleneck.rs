@@ -32,11 +32,11 @@ impl Bottleneck {
         Self { bytes_per_second, free_at: Duration::ZERO, streams: VecDeque::new() }
     }
 
-    pub(crate) fn push(&mut self, cargo: Packet) {
-        let is_same = |stream: &&mut VecDeque<Packet>| std::ptr::eq(stream[0].pipe(), cargo.pipe());
+    pub(crate) fn push(&mut self, packet: Packet) {
+        let is_same = |stream: &&mut VecDeque<Packet>| std::ptr::eq(stream[0].pipe(), packet.pipe());
         match self.streams.iter_mut().find(is_same) {
-            Some(stream) => stream.push_back(cargo),
-            None => self.streams.push_back([cargo].into()),
+            Some(stream) => stream.push_back(packet),
+            None => self.streams.push_back([packet].into()),
         }
     }
 
@@ -45,6 +45,7 @@ impl Bottleneck {
         if self.free_at >= now + QUEUE {
             return None;
         }
+
         let mut stream = self.streams.pop_front()?;
         let packet = match stream.front_mut()? {
             Packet::Bytes(pipe, bytes) if bytes.len() > PACKET_BYTES => {
@@ -52,8 +53,10 @@ impl Bottleneck {
             }
             _ => stream.pop_front()?,
         };
+
         let size = if let Packet::Bytes(_, bytes) = &packet { bytes.len() + HEADER_BYTES } else { 0 };
         self.free_at = self.free_at.max(now) + Duration::from_secs(size as u64) / self.bytes_per_second;
+
         if !stream.is_empty() {
             self.streams.push_back(stream);
         }

@@ -16,9 +16,12 @@ pub(crate) const LATENCY: Duration = Duration::from_millis(12);
 /// A torn write stops the node by itself. After this time it is stopped regardless.
 const TORN_WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// How long all nodes must have been up before a disk is rolled back, so that its peers know its position. The second
-/// value applies if they all restart too, and must have persisted it. More recent promises may be lost unnoticed.
-const REPORT_DELAY: (Duration, Duration) = (Duration::from_millis(2500), Duration::from_secs(7));
+/// How long all nodes must have been up before a disk is rolled back, so that its peers know its position. More recent
+/// promises may be lost unnoticed.
+const REPORT_DELAY: Duration = Duration::from_millis(2500);
+
+/// Replaces [`REPORT_DELAY`] if the peers restart too, and must have persisted the position.
+const PERSIST_DELAY: Duration = Duration::from_secs(7);
 
 /// A scheduled follow-up of a fault.
 #[derive(Clone, Copy, Debug)]
@@ -63,25 +66,24 @@ impl<'a> Chaos<'a> {
         may_lose_disk: impl Fn(u64) -> bool + 'a,
         is_replicated: impl Fn() -> bool + 'a,
     ) -> Self {
-        let (down, follow_ups, counts) = Default::default();
         Self {
             machines,
             network_faults,
             on_stop: Box::new(on_stop),
             may_lose_disk: Box::new(may_lose_disk),
             is_replicated: Box::new(is_replicated),
-            down,
+            down: BTreeSet::new(),
             last_up: Duration::ZERO,
             copied: BTreeMap::new(),
-            follow_ups,
+            follow_ups: BTreeMap::new(),
             scheduled: 0,
-            counts,
+            counts: BTreeMap::new(),
         }
     }
 
-    fn schedule(&mut self, at: Duration, what: FollowUp) {
+    fn schedule(&mut self, at: Duration, follow_up: FollowUp) {
         self.scheduled += 1;
-        self.follow_ups.insert((at, self.scheduled), what);
+        self.follow_ups.insert((at, self.scheduled), follow_up);
     }
 
     /// Starts a fault.
@@ -89,6 +91,7 @@ impl<'a> Chaos<'a> {
         tracing::info!(at = ?sim.elapsed(), ?action, "fault");
         trace::record("fault", (sim.elapsed(), action));
         *self.counts.entry(action.kind()).or_default() += 1;
+
         let now = sim.elapsed();
         match action {
             FaultAction::Crash(ids, length) => {
@@ -134,10 +137,10 @@ impl<'a> Chaos<'a> {
             FaultAction::Reorder(longest) => self.network_faults.change(|rates| rates.reorder_delay = *longest),
             FaultAction::Duplicate(rate) => self.network_faults.change(|rates| rates.duplicate = *rate),
             FaultAction::Wipe(id, length) => self.lose_disk(sim, *id, *length, Machine::wipe),
-            FaultAction::IgnoreSyncs(id, lying, length) => {
+            FaultAction::IgnoreSyncs(id, ignoring, length) => {
                 if self.can_lose_disk(*id) && (self.is_replicated)() {
                     self.machines[id].ignore_syncs();
-                    self.schedule(now + *lying, FollowUp::DropIgnoredSyncs(*id, *length));
+                    self.schedule(now + *ignoring, FollowUp::DropIgnoredSyncs(*id, *length));
                 }
             }
             FaultAction::BitRot(id, length) => self.lose_disk(sim, *id, *length, Machine::flip_bit),
@@ -161,9 +164,9 @@ impl<'a> Chaos<'a> {
     }
 
     fn can_lose_disk(&self, id: u64) -> bool {
-        let bad =
+        let is_faulty =
             |machine: &Arc<Machine>| machine.is_corrupted() || machine.is_ignoring_syncs() || machine.is_rolled_back();
-        (self.may_lose_disk)(id) && !self.machines.values().any(bad)
+        (self.may_lose_disk)(id) && !self.machines.values().any(is_faulty)
     }
 
     fn others(&self, id: u64) -> impl Iterator<Item = u64> + use<> {
@@ -204,16 +207,23 @@ impl<'a> Chaos<'a> {
         }
     }
 
-    fn roll_back(&mut self, sim: &mut Hosts<'_>, id: u64, length: Duration, all: bool) {
-        let known = self.last_up + if all { REPORT_DELAY.1 } else { REPORT_DELAY.0 };
+    fn roll_back(&mut self, sim: &mut Hosts<'_>, id: u64, length: Duration, restart_all: bool) {
         // A more recent copy, made for another rollback, may hold everything that the peers know about.
-        let old = self.copied.get(&id).is_some_and(|copied| sim.elapsed() >= *copied + REPORT_DELAY.1);
-        if !old || !self.down.is_empty() || sim.elapsed() < known || !self.can_lose_disk(id) || !(self.is_replicated)()
-        {
+        let is_old_copy = self.copied.get(&id).is_some_and(|copied| sim.elapsed() >= *copied + PERSIST_DELAY);
+        if !is_old_copy {
             return;
         }
+
+        let position_known_at = self.last_up + if restart_all { PERSIST_DELAY } else { REPORT_DELAY };
+        if !self.down.is_empty() || sim.elapsed() < position_known_at {
+            return;
+        }
+        if !self.can_lose_disk(id) || !(self.is_replicated)() {
+            return;
+        }
+
         self.stop_node(sim, id, length, Machine::roll_back);
-        if all {
+        if restart_all {
             self.others(id).for_each(|other| self.stop_node(sim, other, length, Machine::cut_power));
         }
     }
@@ -229,6 +239,7 @@ impl<'a> Chaos<'a> {
     fn heal(&self, sim: &Hosts<'_>) {
         self.network_faults.clear();
         self.machines.values().for_each(|machine| machine.drift(0));
+
         for a in self.machines.keys() {
             for b in self.others(*a) {
                 sim.wire.repair(*a, b);
@@ -242,6 +253,7 @@ impl<'a> Chaos<'a> {
         while let Some((at, _)) = self.follow_ups.keys().next().copied() {
             self.follow_up(sim, at); // Stopping a node schedules its restart.
         }
+
         self.heal(sim);
         self.machines.values().for_each(|machine| machine.slow_down(Duration::ZERO));
     }

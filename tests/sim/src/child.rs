@@ -34,10 +34,12 @@ pub fn run(binary: &Path, seed: u64, scenario: Scenario) -> Findings {
     let mut command = Command::new(binary);
     command.arg(seed.to_string()).arg(scenario.name()).stderr(Stdio::null());
     let output = command.output().expect("the sim binary starts");
+
     let mut findings = parse(&String::from_utf8_lossy(&output.stdout));
     if findings.trace.is_empty() {
         findings.violated.push(("survival".into(), format!("the run ended with {}", output.status)));
     }
+
     findings
 }
 
@@ -55,6 +57,7 @@ pub fn run_all(binary: &Path, seeds: &[u64], scenario: Scenario) -> Vec<(u64, Fi
         }
         found
     };
+
     let mut all: Vec<(u64, Findings)> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
         threads
@@ -62,6 +65,7 @@ pub fn run_all(binary: &Path, seeds: &[u64], scenario: Scenario) -> Vec<(u64, Fi
             .flat_map(|thread| thread.join().expect("the only possible panic is a missing binary"))
             .collect()
     });
+
     all.sort_unstable_by_key(|(seed, _)| *seed);
     all
 }
@@ -70,12 +74,14 @@ pub fn run_all(binary: &Path, seeds: &[u64], scenario: Scenario) -> Vec<(u64, Fi
 /// children.
 #[must_use]
 pub fn cost_summary(runs: &[(u64, Findings)]) -> String {
-    let lived = Duration::from_millis(runs.iter().map(|(_, findings)| findings.simulated).sum()).as_secs_f64();
-    let (hours, took) = (lived / 3600.0, children_time());
+    let simulated_seconds =
+        Duration::from_millis(runs.iter().map(|(_, findings)| findings.simulated).sum()).as_secs_f64();
+    let hours = simulated_seconds / 3600.0;
+    let took = children_time();
     format!(
         "{} runs, {hours:.2} cluster-hours in {took:.0} s of a core: {:.0} times real time",
         runs.len(),
-        lived / took
+        simulated_seconds / took
     )
 }
 
@@ -103,6 +109,7 @@ fn parse(text: &str) -> Findings {
             _ => {}
         }
     }
+
     findings
 }
 
@@ -111,9 +118,11 @@ fn parse(text: &str) -> Findings {
 pub fn print(seed: u64, scenario: Scenario) -> bool {
     let report = crate::run(seed, &Plan::of(scenario));
     let violated = invariants::violated(&report);
+
     for (name, message) in &violated {
         println!("violated {name} {}", message.replace('\n', " "));
     }
+
     println!("summary {}", summary(&report));
     println!("simulated {}", report.simulated.as_millis());
     println!("trace {:016x}", report.trace);
@@ -123,9 +132,9 @@ pub fn print(seed: u64, scenario: Scenario) -> bool {
 fn summary(report: &Report) -> String {
     let Report { operations, simulated, real, faults, pre_recovery: before, .. } = report;
     let lost = before.as_ref().map_or(0, PreRecovery::lost);
-    let times = simulated.as_secs_f64() / real.as_secs_f64();
+    let speedup = simulated.as_secs_f64() / real.as_secs_f64();
     format!(
-        "{} operations, {simulated:?} in {real:?}, {times:.0} times real time, {lost} lost, {faults:?}",
+        "{} operations, {simulated:?} in {real:?}, {speedup:.0} times real time, {lost} lost, {faults:?}",
         operations.len()
     )
 }

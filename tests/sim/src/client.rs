@@ -70,6 +70,7 @@ async fn write_once(node: &Node, history: &History, register: u32, value: Value,
         let again = Command { request: RequestId(u128::from(value) | 1 << 100), ..write(register, value) };
         outcome = node.propose(again).await;
     }
+
     match outcome {
         Ok(Outcome::Applied { .. }) => history.acknowledged(index),
         Ok(Outcome::Refused(_)) | Err(WriteError::NotAccepted(_) | WriteError::Full(_)) => history.rejected(index),

@@ -58,6 +58,7 @@ impl History {
         let mut inner = self.0.lock();
         inner.logical_time += 1;
         let called = inner.logical_time;
+
         trace::record("call", (key, action));
         inner.operations.push(Operation { key, action, called_at: called, completion: Completion::Unknown });
         inner.operations.len() - 1
@@ -86,11 +87,11 @@ impl History {
         std::mem::take(&mut self.0.lock().operations)
     }
 
-    fn end(&self, index: usize, note: impl FnOnce(&mut Inner, u64)) {
+    fn end(&self, index: usize, update: impl FnOnce(&mut Inner, u64)) {
         let mut inner = self.0.lock();
         inner.logical_time += 1;
         let logical_time = inner.logical_time;
-        note(&mut inner, logical_time);
+        update(&mut inner, logical_time);
         trace::record("end", inner.operations[index]);
     }
 

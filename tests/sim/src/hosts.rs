@@ -32,7 +32,7 @@ pub(crate) struct Hosts<'a> {
 
 struct Host {
     runtime: Runtime,
-    life: Option<JoinHandle<io::Result<()>>>,
+    main_task: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl<'a> Hosts<'a> {
@@ -52,9 +52,10 @@ impl<'a> Hosts<'a> {
     /// Fails if a runtime cannot be built.
     pub(crate) fn start(&mut self, host: u64) -> io::Result<()> {
         self.stop(host);
+
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
-        let life = Some(runtime.spawn((self.host_main)(host)));
-        self.hosts.insert(host, Some(Host { runtime, life }));
+        let main_task = Some(runtime.spawn((self.host_main)(host)));
+        self.hosts.insert(host, Some(Host { runtime, main_task }));
         Ok(())
     }
 
@@ -71,28 +72,35 @@ impl<'a> Hosts<'a> {
         self.elapsed += STEP;
         self.wire.tick(self.elapsed);
         trace::at(self.elapsed);
+
         let mut ended = Ok(());
         for (number, host) in &mut self.hosts {
             // Data for a powered-off host is retransmitted until it is back, and then rejected.
             let Some(host) = host else { continue };
             let arrived = self.wire.arrived(*number);
             host.runtime.block_on(async {
-                for (from, cargo) in arrived {
-                    self.wire.deliver(*number, from, cargo);
+                for (from, packet) in arrived {
+                    self.wire.deliver(*number, from, packet);
                 }
                 sleep(STEP).await;
             });
+
             if let Err(why) = host.ended() {
                 ended = Err(format!("host {number}: {why}"));
             }
         }
+
         ended
     }
 }
 
 impl Host {
     fn ended(&mut self) -> Result<(), String> {
-        match self.life.take_if(|life| life.is_finished()).map(|life| self.runtime.block_on(life)) {
+        match self
+            .main_task
+            .take_if(|main_task| main_task.is_finished())
+            .map(|main_task| self.runtime.block_on(main_task))
+        {
             None | Some(Ok(Ok(()))) => Ok(()),
             Some(Ok(Err(error))) => Err(error.to_string()),
             Some(Err(panic)) => Err(panic.to_string()),

@@ -33,9 +33,9 @@ const FINAL_CHECKS: [Invariant; 6] = [
 /// Returns the name and message of each violated invariant.
 #[must_use]
 pub fn violated(report: &Report) -> Vec<(&'static str, String)> {
-    let ended = report.observed.iter().any(|(name, _)| *name == "quorum_reforms");
+    let timed_out = report.observed.iter().any(|(name, _)| *name == "quorum_reforms");
     // A cluster that did not converge has not delivered all watch events, so only the clients' results can be checked.
-    let checks = FINAL_CHECKS.iter().filter(|(name, _)| !ended || *name == "linearizable");
+    let checks = FINAL_CHECKS.iter().filter(|(name, _)| !timed_out || *name == "linearizable");
     let found = checks.filter_map(|(name, check)| check(report).err().map(|message| (*name, message)));
     found.chain(report.observed.iter().cloned()).collect()
 }

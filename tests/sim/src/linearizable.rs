@@ -29,20 +29,22 @@ pub struct Violation {
 pub fn check(operations: &[Operation]) -> Result<(), Box<Violation>> {
     let mut registers: BTreeMap<u32, Vec<Operation>> = BTreeMap::new();
     for operation in operations {
-        let moot = matches!(
+        let has_no_effect = matches!(
             (operation.action, operation.completion),
             (_, Completion::Rejected) | (Action::Read(_), Completion::Unknown)
         );
-        if !moot {
+        if !has_no_effect {
             registers.entry(operation.key).or_default().push(*operation);
         }
     }
+
     for (key, operations) in registers {
         match is_linearizable(&operations) {
             Some(true) => {}
             found => return Err(Box::new(Violation { key, operations, undecided: found.is_none() })),
         }
     }
+
     Ok(())
 }
 
@@ -57,6 +59,7 @@ fn is_linearizable(operations: &[Operation]) -> Option<bool> {
         if completed_are_done(operations, &done) {
             return Some(true);
         }
+
         for (index, next_value) in candidates(operations, &done, value) {
             let mut next = done.clone();
             next[index / 64] |= 1 << (index % 64);
@@ -65,10 +68,12 @@ fn is_linearizable(operations: &[Operation]) -> Option<bool> {
                 stack.push(next);
             }
         }
+
         if visited.len() > VISITED_LIMIT {
             return None;
         }
     }
+
     Some(false)
 }
 
@@ -83,14 +88,15 @@ fn completed_are_done(operations: &[Operation], done: &[u64]) -> bool {
 
 /// Returns the operations that may take effect next: those called before any remaining one completed.
 fn candidates(operations: &[Operation], done: &[u64], value: Value) -> Vec<(usize, Value)> {
-    let left = || operations.iter().enumerate().filter(|(index, _)| !is_done(done, *index));
-    let horizon = left().filter_map(|(_, operation)| match operation.completion {
+    let remaining = || operations.iter().enumerate().filter(|(index, _)| !is_done(done, *index));
+    let horizon = remaining().filter_map(|(_, operation)| match operation.completion {
         Completion::Completed(moment) => Some(moment),
         Completion::Rejected | Completion::Unknown => None,
     });
     let horizon = horizon.min().unwrap_or(u64::MAX);
+
     let mut found = Vec::new();
-    for (index, operation) in left().take_while(|(_, operation)| operation.called_at < horizon) {
+    for (index, operation) in remaining().take_while(|(_, operation)| operation.called_at < horizon) {
         match operation.action {
             Action::Write(written) => found.push((index, written)),
             // A matching read changes nothing, so it can always go first.
@@ -98,6 +104,7 @@ fn candidates(operations: &[Operation], done: &[u64], value: Value) -> Vec<(usiz
             Action::Read(_) => {}
         }
     }
+
     found
 }
 

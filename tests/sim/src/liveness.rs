@@ -31,8 +31,11 @@ const STEADY: Duration = Duration::from_secs(20);
 /// The pause between two requests of a probe.
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 
-/// A burst of large writes: how many, and the bytes of each.
-const BURST: (u64, usize) = (6, 900_000);
+/// The number of large writes in a burst.
+const BURST_WRITES: u64 = 6;
+
+/// The size of each write in a burst.
+const BURST_WRITE_BYTES: usize = 900_000;
 
 /// 1 Mbit/s in bytes per second.
 const LOW_BANDWIDTH: u32 = 125_000;
@@ -143,19 +146,22 @@ pub(crate) async fn probe(world: Arc<World>, number: u64, node: Arc<Node>) {
     let mut burst = JoinSet::new();
     loop {
         sleep(PROBE_PAUSE).await;
+
         if world.probes.0.lock().burst_from.take_if(|from| *from == number).is_some() {
-            for index in 0..BURST.0 {
-                let (world, node) = (world.clone(), node.clone());
+            for index in 0..BURST_WRITES {
+                let world = world.clone();
+                let node = node.clone();
                 burst.spawn(async move {
                     // The last writes queue behind the others for longer than the request timeout, so only three must
                     // succeed.
-                    let written = write(&world, &node, BURST.1).await;
+                    let written = write(&world, &node, BURST_WRITE_BYTES).await;
                     let mut log = world.probes.0.lock();
                     log.burst_left -= 1;
                     log.failures.extend(written.err().filter(|_| index < 3));
                 });
             }
         }
+
         let written = write(&world, &node, 1).await;
         let started = world.wire.now();
         let read = match written {
@@ -176,10 +182,12 @@ async fn write(world: &World, node: &Node, bytes: usize) -> Result<Duration, (Du
         log.requests += 1;
         RequestId(1 << 120 | log.requests)
     };
+
     let body = Body { head: Bytes::from(vec![b'0'; bytes]), tail: Bytes::new() };
     let (labels, fields, indexes) = Default::default();
     // One key, so that the state and its snapshots stay small.
     let put = Op::Put { key: "probe".into(), body, labels, fields, indexes };
+
     let started = world.wire.now();
     match node.propose(Command { request, guards: Vec::new(), ops: vec![put] }).await {
         Ok(Outcome::Applied { .. }) => Ok(started),
@@ -195,6 +203,7 @@ impl World {
             if condition.has_slow_disk(*from, odd) {
                 machine.slow_down(Duration::from_secs(1));
             }
+
             for to in self.machines.keys().filter(|to| *to != from) {
                 let delay = Duration::from_millis(condition.delay(*from, *to, odd));
                 self.wire.shape(*from, *to, delay, condition.has_low_bandwidth().then_some(LOW_BANDWIDTH));
@@ -213,6 +222,7 @@ impl World {
                 .and_then(|()| self.steady_phase(sim, burst_from, STEADY.mul_f64(1.0 + rng.random::<f64>() / 10.0)))
                 .and_then(|()| self.failover(sim, chaos, condition.failover_limit()));
         }
+
         if let Err(message) = checked {
             self.record_violation("liveness", format!("at {:?}: {message}", sim.elapsed()));
         }
@@ -231,39 +241,55 @@ impl World {
         let since = sim.elapsed();
         let wrote = |number| self.probes.0.lock().last_write.get(number).is_some_and(|at| *at > since);
         let done = self.step_until(sim, "a write through every node", || self.machines.keys().all(wrote));
-        done.then_some(()).ok_or_else(|| "a node cannot write".to_owned())
+        if done { Ok(()) } else { Err("a node cannot write".to_owned()) }
     }
 
     fn steady_phase(&self, sim: &mut Hosts<'_>, burst_from: Option<u64>, length: Duration) -> Result<(), String> {
         self.every_node_writes(sim)?;
-        let (start, leader) = (sim.elapsed(), self.leader());
+
+        let start = sim.elapsed();
+        let leader = self.leader();
         if burst_from.is_some() {
             let mut log = self.probes.0.lock();
-            (log.burst_from, log.burst_left) = (burst_from, BURST.0);
+            log.burst_from = burst_from;
+            log.burst_left = BURST_WRITES;
         }
+
         while sim.elapsed() < start + length || self.probes.0.lock().burst_left > 0 {
             self.step(sim);
         }
+
         self.every_node_writes(sim)?;
         if let Some((at, error)) = self.probes.0.lock().failures.iter().find(|(at, _)| *at > start) {
             return Err(format!("a request started at {at:?} failed while all nodes were up: {error}"));
         }
-        let now = self.leader();
-        (now == leader).then_some(()).ok_or_else(|| format!("term and leader changed from {leader:?} to {now:?}"))
+
+        let current = self.leader();
+        if current != leader {
+            return Err(format!("term and leader changed from {leader:?} to {current:?}"));
+        }
+        Ok(())
     }
 
     fn failover(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>, limit: Duration) -> Result<(), String> {
         let (_, leader) = self.leader().ok_or("there is no leader")?;
+
         let killed = sim.elapsed();
         chaos.inject(sim, &FaultAction::Kill(vec![leader], Duration::ZERO));
+
         let writes = || self.probes.0.lock().last_write.clone();
         // Replies that the old leader had sent may still arrive.
         let elected = self.step_until(sim, "an election", || self.leader().is_some());
         let before = writes();
         let resumed = elected && self.step_until(sim, "a write after the election", || writes() != before);
+
         let took = sim.elapsed() - killed;
         tracing::info!(?took, "failover");
         chaos.follow_up(sim, sim.elapsed());
-        (resumed && took <= limit).then_some(()).ok_or_else(|| format!("failover took {took:?}, more than {limit:?}"))
+
+        if !resumed || took > limit {
+            return Err(format!("failover took {took:?}, more than {limit:?}"));
+        }
+        Ok(())
     }
 }

@@ -115,8 +115,10 @@ impl Machine {
 
     /// Powers the machine on and returns its storage.
     pub fn power_on(&self) -> Media {
-        let (rng, slowness) = (self.rng.clone(), self.sync_delay.clone());
-        let delay = move || *slowness.lock() + SYNC.mul_f64(rng.lock().random());
+        let rng = self.rng.clone();
+        let sync_delay = self.sync_delay.clone();
+        let delay = move || *sync_delay.lock() + SYNC.mul_f64(rng.lock().random());
+
         let rng = self.rng.clone();
         let salts = move || -> Salts {
             let rng = rng.clone();
@@ -126,6 +128,7 @@ impl Machine {
                 Some(salt)
             })
         };
+
         self.disk.lock().set_faults(self.faults());
         let disk = self.disk.lock().restart();
         *self.active_disk.lock() = Some(disk.clone());
@@ -147,6 +150,7 @@ impl Machine {
     pub fn wipe(&self) {
         let mut id = self.id.lock();
         id.0 += NODE_ID_STRIDE;
+
         self.disk.lock().kill();
         *self.disk.lock() = MemoryDisk::new(self.rng.lock().random());
         *self.corrupted.lock() = false;
@@ -211,6 +215,7 @@ impl Machine {
     pub fn flip_bit(&self) {
         let disk = self.disk.lock().restart();
         let names = disk.list().unwrap_or_default();
+
         let mut rng = self.rng.lock();
         if let Some(name) = names.iter().choose(&mut *rng) {
             let content = disk.content(name).unwrap_or_default();
@@ -312,6 +317,7 @@ impl Machine {
             } else {
                 sleep(DRIFT_PERIOD).await;
             }
+
             let ahead = std::mem::take(&mut *self.clock.jump.lock()) + DRIFT_PERIOD * drift / 100;
             if !ahead.is_zero() {
                 advance(ahead).await;

@@ -36,19 +36,22 @@ const SHRINK_LAG: u64 = 4;
 /// Shorter than in production, so that runs converge sooner.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Entries between snapshots, and entries retained behind one. So few that a node that was down for some seconds needs
-/// a snapshot.
-const SNAPSHOTS: (u64, u64) = (30, 1);
+/// Entries between snapshots. So few that a node that was down for some seconds needs a snapshot.
+const SNAPSHOT_ENTRIES: u64 = 30;
+
+/// Entries retained behind a snapshot.
+const ENTRIES_KEPT: u64 = 1;
 
 fn config(plan: &Plan) -> Config {
     if plan.condition.is_some() {
         // The claim under test is that the defaults suffice.
         return Config::default();
     }
+
     Config {
         propose_timeout: PROPOSE_TIMEOUT,
-        snapshot_entries: SNAPSHOTS.0,
-        entries_kept: SNAPSHOTS.1,
+        snapshot_entries: SNAPSHOT_ENTRIES,
+        entries_kept: ENTRIES_KEPT,
         ..Config::default()
     }
 }
@@ -68,15 +71,18 @@ pub(crate) async fn run_machine(world: Arc<World>, number: u64) -> io::Result<()
         match Node::start(id, config(&world.plan), machine.power_on(), dial).await {
             Ok(node) => break Arc::new(node),
             Err(_) if machine.is_full() => sleep(RESTART_PAUSE).await,
-            Err(_) if machine.is_corrupted() || machine.has_ignored_syncs() => machine.wipe(), // This is what the error tells the operator to do.
+            // This is what the error tells the operator to do.
+            Err(_) if machine.is_corrupted() || machine.has_ignored_syncs() => machine.wipe(),
             Err(error) => return world.report_raft_stopped(number, &error.to_string()).await,
         }
     };
+
     let id = machine.id();
     world.nodes.lock().insert(number, node.clone());
     if id == FIRST_NODE {
         let _ = node.initialize().await; // Rejected after the first start.
     }
+
     if !world.is_forgotten(id) {
         tokio::spawn(reconcile_members(world.clone(), node.clone()));
         tokio::spawn(world.seen[&number].clone().watch(node.clone(), flaw));
@@ -84,6 +90,7 @@ pub(crate) async fn run_machine(world: Arc<World>, number: u64) -> io::Result<()
         tokio::spawn(final_read(world.clone(), number, node.clone()));
     }
     tokio::spawn(check_invariants(world.clone(), number, node.clone()));
+
     let handlers = Arc::new(Handlers::default());
     node.register(&handlers);
     let served = serve(id, handlers, world.network_faults.clone(), world.wire.clone());
@@ -103,17 +110,22 @@ async fn reconcile_members(world: Arc<World>, node: Arc<Node>) {
         if node.status().rolled_back {
             world.machines[&machine_of(node.id())].mark_rollback_detected();
         }
+
         if node.leadership().borrow().own_first_entry_applied {
-            let (voters, status) = (world.voters(), node.status());
+            let voters = world.voters();
+            let status = node.status();
             // A delayed report counts too.
             let rolled_back = rolled_back(&status);
             rolled_back.iter().for_each(|id| world.machines[&machine_of(*id)].mark_rollback_detected());
             status.learners.iter().for_each(|id| world.machines[&machine_of(*id)].demote());
+
             if rolled_back.is_empty() && world.all_vote() {
                 world.machines.values().for_each(|machine| machine.promote());
             }
+
             step_towards(&world.ids(), &voters, &node, &status).await;
         }
+
         sleep(RECONCILE_PERIOD).await;
     }
 }
@@ -124,11 +136,13 @@ async fn step_towards(all: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>, node: &
     for id in all.difference(&known) {
         let _ = node.add_learner(*id).await;
     }
+
     let rolled_back = rolled_back(status);
     if !rolled_back.is_empty() {
         let _ = node.change_voters(status.voters.difference(&rolled_back).copied().collect()).await;
         return;
     }
+
     let ready = |id: &NodeId| {
         let is_ready = |follower: &Follower| follower.id == *id && follower.caught_up && !follower.rolled_back;
         *id == node.id() || status.followers.iter().any(is_ready)
@@ -137,6 +151,7 @@ async fn step_towards(all: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>, node: &
     if status.voters != *voters && voters.is_subset(&known) && newcomers_ready {
         let _ = node.change_voters(voters.clone()).await;
     }
+
     for former in status.learners.difference(all).filter(|_| status.voters == *voters) {
         let _ = node.remove(*former).await;
     }
@@ -153,7 +168,8 @@ async fn shrink(node: &Node, status: &Status) {
     let behind = |follower: &&Follower| follower.lag > SHRINK_LAG;
     let dead: BTreeSet<NodeId> = status.followers.iter().filter(behind).map(|follower| follower.id).collect();
     if !dead.is_empty() {
-        let _ = node.change_voters(status.voters.difference(&dead).copied().collect()).await; // A deliberate bug needs no retry.
+        // A deliberate bug needs no retry.
+        let _ = node.change_voters(status.voters.difference(&dead).copied().collect()).await;
     }
 }
 
@@ -170,19 +186,22 @@ async fn check_invariants(world: Arc<World>, number: u64, node: Arc<Node>) {
 async fn clients(world: Arc<World>, node: Arc<Node>) {
     let mut stage = world.stage.subscribe();
     let _ = stage.wait_for(|stage| *stage >= Stage::Chaos).await; // The world outlives the node.
+
     let mut running = tokio::task::JoinSet::new();
     if world.plan.condition.is_some() {
         running.spawn(liveness::probe(world.clone(), machine_of(node.id()), node.clone()));
     }
     for _ in 0..world.plan.clients {
         let client = {
-            let mut lives = world.lives.lock();
-            *lives += 1;
-            *lives
+            let mut clients_started = world.clients_started.lock();
+            *clients_started += 1;
+            *clients_started
         };
         let seed = world.seed ^ u64::from(client) << 20;
         running.spawn(client::work(node.clone(), world.history.clone(), client, seed, world.plan.flaw));
     }
+
+    // Returning drops the set, which aborts the clients.
     let _ = stage.wait_for(|stage| *stage >= Stage::Converge).await;
 }
 
@@ -191,6 +210,7 @@ async fn final_read(world: Arc<World>, id: u64, node: Arc<Node>) {
     let mut stage = world.stage.subscribe();
     let _ = stage.wait_for(|stage| *stage >= Stage::Converge).await;
     sleep(PROPOSE_TIMEOUT + Duration::from_secs(1)).await; // Let the last proposals finish.
+
     loop {
         if let Ok(view) = node.read(Freshness::Linearizable).await {
             world.final_states.lock().insert(id, view);

@@ -17,6 +17,7 @@ fn main() -> ExitCode {
         // Without a subscriber, every span and event would search for one and for a logger.
         let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::default());
     }
+
     let mut arguments = std::env::args().skip(1);
     let seed = arguments.next().and_then(|seed| seed.parse().ok());
     let scenario = arguments.next().map_or(Some(Scenario::Standard), |name| Scenario::named(&name));
@@ -25,5 +26,6 @@ fn main() -> ExitCode {
         eprintln!("usage: sim SEED [SCENARIO], where SEED is a number and SCENARIO is one of: {}", names.join(", "));
         return ExitCode::from(2);
     };
+
     if sim::child::print(seed, scenario) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -51,14 +51,16 @@ impl SimDial {
     }
 
     async fn connect(&self, to: NodeId, protocol: Protocol, method: Method) -> io::Result<Channel> {
-        let (here, there) = (machine_of(self.from), machine_of(to));
-        let life = self.wire.start_count(there);
-        if self.connected.lock().get(&there) != Some(&life) {
+        let here = machine_of(self.from);
+        let there = machine_of(to);
+        let start_count = self.wire.start_count(there);
+        if self.connected.lock().get(&there) != Some(&start_count) {
             let (mut reader, mut writer) = self.wire.open(here, there);
             writer.write_all(&[HANDSHAKE; PREAMBLE]).await?;
             reader.read_u8().await?;
-            self.connected.lock().insert(there, life);
+            self.connected.lock().insert(there, start_count);
         }
+
         let (reader, mut writer) = self.wire.open(here, there);
         writer.write_all(&self.preamble(protocol as u8, method.number(), to)).await?;
         Ok(Channel::new(reader, writer))
@@ -80,10 +82,12 @@ impl Dial for SimDial {
     }
 
     fn send_heartbeat(&self, to: NodeId, _: Protocol, payload: u64) -> bool {
-        let (here, there) = (machine_of(self.from), machine_of(to));
+        let here = machine_of(self.from);
+        let there = machine_of(to);
         if self.connected.lock().get(&there) != Some(&self.wire.start_count(there)) {
             return false;
         }
+
         // A datagram is lost on a broken link, whereas a stream is retransmitted.
         if self.wire.is_healthy(here, there) {
             let (_, mut writer) = self.wire.open(here, there);
@@ -95,10 +99,11 @@ impl Dial for SimDial {
 
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
         Box::pin(async move {
-            let late = self.network_faults.open_delay();
-            if !late.is_zero() {
-                sleep(late).await;
+            let delay = self.network_faults.open_delay();
+            if !delay.is_zero() {
+                sleep(delay).await;
             }
+
             let forgotten = self.forgotten.lock().contains(&to);
             let opened = if forgotten {
                 Err(io::ErrorKind::NotConnected.into())
@@ -108,6 +113,7 @@ impl Dial for SimDial {
             if opened.is_err() && self.flaw == Some(Flaw::ForgetPeers) {
                 self.forgotten.lock().insert(to);
             }
+
             opened.map_err(|error| DialError::Unreachable { node: to, reason: error.to_string() })
         })
     }
@@ -136,31 +142,37 @@ async fn handle(
     if preamble[0] == HANDSHAKE {
         return writer.write_u8(HANDSHAKE).await;
     }
+
     let method = u16::from_le_bytes([preamble[1], preamble[2]]);
     let node = |bytes: &[u8]| NodeId(bytes.iter().rev().fold(0, |id, byte| id << 8 | u64::from(*byte)));
     let from = node(&preamble[3..11]);
     if node(&preamble[11..]) != id || writer.wire.refuses(from) {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
+
     let caller = Caller::Member(from, Role::Voter);
     if preamble[0] == HEARTBEAT {
         handlers.on_heartbeat(caller, Protocol::Raft, inner.read_u64_le().await?);
         return Ok(());
     }
+
     let is_raft = preamble[0] == Protocol::Raft as u8;
     let protocol = if is_raft { Protocol::Raft } else { Protocol::Rpc };
     trace::record("call", preamble);
     // Duplicate only Raft calls, which must tolerate it. The guarantee that a rejected proposal is never applied relies
     // on at-most-once delivery.
-    let repeats = network_faults.duplicate_delay().filter(|_| is_raft);
-    let copied = repeats.map(|_| Recording::default());
+    let duplicate_delay = network_faults.duplicate_delay().filter(|_| is_raft);
+    let recording = duplicate_delay.map(|_| Recording::default());
+
     let authorize = || handlers.authorize(caller, protocol, method).map_err(io::Error::other);
-    let reader = FaultyReader { inner, network_faults, recording: copied.clone() };
+    let reader = FaultyReader { inner, network_faults, recording: recording.clone() };
     authorize()?.serve(Channel::new(reader, writer)).await;
-    if let (Some(late), Some(copied)) = (repeats, copied) {
-        sleep(late).await;
-        let again = Cursor::new(std::mem::take(&mut *copied.lock()));
+
+    if let (Some(delay), Some(recording)) = (duplicate_delay, recording) {
+        sleep(delay).await;
+        let again = Cursor::new(std::mem::take(&mut *recording.lock()));
         authorize()?.serve(Channel::new(again, tokio::io::sink())).await; // The response is discarded.
     }
+
     Ok(())
 }

@@ -209,9 +209,7 @@ impl Plan {
             },
         }
     }
-}
 
-impl Plan {
     /// Returns a random delay until the next fault.
     pub(crate) fn pause(&self, rng: &mut StdRng) -> Duration {
         rng.random_range(PAUSE.0..PAUSE.1)
@@ -222,8 +220,10 @@ impl Plan {
         let fault = self.faults.iter().choose(rng).copied().unwrap_or(Fault::Heal);
         let nodes = 1..=self.nodes;
         let one = rng.random_range(nodes.clone());
+        // Any node except `one`.
         let other = (one + rng.random_range(0..self.nodes - 1)) % self.nodes + 1;
         let down = DOWN.mul_f64(rng.random());
+
         match fault {
             Fault::Crash => FaultAction::Crash(vec![one], down),
             Fault::Kill => FaultAction::Kill(vec![one], down),

@@ -74,7 +74,10 @@ impl PreRecovery {
     pub fn lost(&self) -> usize {
         let later = self.watched.iter().filter(|change| change.revision > self.revision);
         let later: BTreeSet<Value> = later.map(|change| change.value).collect();
-        let acknowledged = |operation: &&Operation| matches!((operation.action, operation.completion), (Action::Write(value), Completion::Completed(_)) if later.contains(&value));
+        let acknowledged = |operation: &&Operation| match (operation.action, operation.completion) {
+            (Action::Write(value), Completion::Completed(_)) => later.contains(&value),
+            _ => false,
+        };
         self.operations.iter().filter(acknowledged).count()
     }
 }
@@ -87,24 +90,28 @@ pub fn began_with_a_prefix(before: &PreRecovery) -> Result<(), String> {
     let mut folded: BTreeMap<&str, (Value, i64)> = BTreeMap::new();
     for change in before.watched.iter().filter(|change| change.revision <= before.revision) {
         let (value, count) = folded.entry(&change.key).or_default();
-        (*value, *count) = (change.value, *count + 1);
+        *value = change.value;
+        *count += 1;
     }
     // The last entries may have reached the survivor before the voter itself had persisted them.
     let ahead = before.watched.last().map_or(0, |change| change.revision) < before.revision;
-    let open = |key, value| {
+
+    let has_unknown_outcome = |key, value| {
         let unanswered = |operation: &Operation| operation.completion == Completion::Unknown && operation.key == key;
         before.operations.iter().any(|operation| unanswered(operation) && operation.action == Action::Write(value))
     };
+
     for register in 0..client::KEYS {
-        let (watched, held) =
-            (folded.get(&*client::key(register)).copied().unwrap_or_default(), before.register(register));
-        if watched != held && !(ahead && open(register, held.0)) {
+        let watched = folded.get(&*client::key(register)).copied().unwrap_or_default();
+        let held = before.register(register);
+        if watched != held && !(ahead && has_unknown_outcome(register, held.0)) {
             return Err(format!(
                 "register {register} began with {held:x?}, revision {} had {watched:x?}",
                 before.revision
             ));
         }
     }
+
     Ok(())
 }
 
@@ -116,6 +123,7 @@ impl World {
         chaos.revert_all(sim);
         // The survivor may just have been wiped, and then both disks would be lost.
         self.step_until(sim, "the survivor's log", || self.all_caught_up());
+
         sim.wire.cut(LOST, SURVIVOR);
         self.run_for(sim, MAX_SURVIVOR_LAG.mul_f64(rng.random()));
         for number in [LOST, SURVIVOR] {
@@ -123,22 +131,27 @@ impl World {
             sim.stop(number);
             self.nodes.lock().remove(&number);
         }
+
         sim.wire.repair(LOST, SURVIVOR);
         sim.wire.refuse(self.machines[&LOST].id());
         if let Err(why) = self.recover(&self.machines[&SURVIVOR]) {
             return self.record_violation("recovers", recovers::failure_message(why));
         }
+
         let start = |sim: &mut Hosts<'_>, number| sim.start(number).expect("building a runtime does not fail");
         start(sim, SURVIVOR);
         let leads =
             || self.nodes.lock().get(&SURVIVOR).is_some_and(|node| node.leadership().borrow().own_first_entry_applied);
         self.step_until(sim, "the survivor's leadership", leads);
+
+        // The old member comes back with the old history, and must not disturb the survivor's term.
         let term = self.term();
         start(sim, LOST);
         self.run_for(sim, OLD_MEMBER_RUN_TIME);
         if let Err(message) = disturbs_nobody::check(&(term, true), &(self.term(), leads())) {
             self.record_violation("disturbs_nobody", message);
         }
+
         self.nodes.lock().remove(&LOST);
         self.machines[&LOST].wipe();
         start(sim, LOST);
@@ -147,12 +160,15 @@ impl World {
     /// Does what `mesh recover` does, on a new disk.
     fn recover(&self, survivor: &Machine) -> Result<(), RecoverError> {
         let recorded = RecordedState::read(&survivor.power_on())?;
-        let (operations, watched) = (self.history.restart(), self.seen[&LOST].changes());
+        let operations = self.history.restart();
+        let watched = self.seen[&LOST].changes();
         let before = PreRecovery::new(operations, watched, &recorded.state.view());
+
         survivor.replace_disk();
         let command = Command { request: RequestId(u128::MAX), guards: Vec::new(), ops: Vec::new() };
         let state = start_new_history(&survivor.power_on(), recorded, survivor.id(), &command, Incarnation(1))?;
         survivor.kill();
+
         let Revision(beginning) = state.revision();
         self.seen.values().for_each(|seen| seen.restart(beginning));
         *self.pre_recovery.lock() = Some(before);

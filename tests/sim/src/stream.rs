@@ -89,6 +89,7 @@ impl AsyncRead for Reader {
                 }
             };
         }
+
         while let Some(first) = state.arrived.front_mut().filter(|_| buffer.remaining() > 0) {
             let length = first.len().min(buffer.remaining());
             buffer.put_slice(&first[..length]);
@@ -98,6 +99,7 @@ impl AsyncRead for Reader {
             }
             state.in_flight -= length;
         }
+
         state.writer.take().into_iter().for_each(Waker::wake);
         Poll::Ready(Ok(()))
     }
@@ -140,6 +142,7 @@ impl AsyncWrite for Writer {
             }
             state.in_flight += bytes.len();
         }
+
         self.wire.send(self.from, self.to, Packet::Bytes(self.pipe.clone(), Bytes::copy_from_slice(bytes)));
         Poll::Ready(Ok(bytes.len()))
     }

@@ -86,6 +86,7 @@ impl WatchLog {
                     }
                 }
             }
+
             sleep(PAUSE).await;
         }
     }

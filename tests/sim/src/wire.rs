@@ -94,17 +94,16 @@ pub(crate) struct Wire(Arc<Mutex<Inner>>);
 impl Wire {
     /// Creates a healthy network with a maximum latency of `max_latency`.
     pub(crate) fn new(seed: u64, max_latency: Duration) -> Self {
-        let (links, listeners, lives, refused) = Default::default();
         let rng = StdRng::seed_from_u64(seed);
         Self(Arc::new(Mutex::new(Inner {
             now: Duration::ZERO,
             rng,
             sent: 0,
             max_latency,
-            links,
-            listeners,
-            start_counts: lives,
-            refused,
+            links: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            start_counts: BTreeMap::new(),
+            refused: BTreeSet::new(),
         })))
     }
 
@@ -112,12 +111,14 @@ impl Wire {
     pub(crate) fn tick(&self, now: Duration) {
         let inner = &mut *self.0.lock();
         inner.now = now;
+
         let mut sent = Vec::new();
         for (ends, link) in &mut inner.links {
             while let Some((at, packet)) = link.bottleneck.as_mut().and_then(|bottleneck| bottleneck.pop(now)) {
                 sent.push((*ends, at + link.delay, packet));
             }
         }
+
         sent.into_iter().for_each(|((from, to), due, packet)| inner.schedule(from, to, due, packet));
     }
 
@@ -128,7 +129,10 @@ impl Wire {
 
     /// Gives a link a fixed delay and a bandwidth in bytes per second, for the rest of the run.
     pub(crate) fn shape(&self, from: u64, to: u64, delay: Duration, bandwidth: Option<u32>) {
-        self.change(from, to, |link| (link.delay, link.bottleneck) = (delay, bandwidth.map(Bottleneck::new)));
+        self.change(from, to, |link| {
+            link.delay = delay;
+            link.bottleneck = bandwidth.map(Bottleneck::new);
+        });
     }
 
     /// Returns the streams that others open to this host. They are refused once the receiver is dropped.
@@ -187,6 +191,7 @@ impl Wire {
                 arrived.push((*from, first.remove()));
             }
         }
+
         arrived
     }
 
@@ -244,6 +249,7 @@ impl Wire {
             link.condition = Condition::Healthy;
             std::mem::take(&mut link.waiting)
         });
+
         let inner = &mut *self.0.lock();
         for packet in held {
             inner.schedule(from, to, inner.now, packet);
@@ -274,15 +280,16 @@ impl Inner {
     }
 
     fn send(&mut self, from: u64, to: u64, packet: Packet) {
-        let chance: f64 = self.rng.random();
+        let uniform: f64 = self.rng.random();
         let now = self.now;
         let link = self.link(from, to);
         match (link.condition, &mut link.bottleneck) {
             (Condition::Cut | Condition::Held, _) => link.waiting.push_back(packet),
             (Condition::Healthy, Some(bottleneck)) => bottleneck.push(packet),
             (Condition::Healthy, None) => {
-                let part = (-(1.0 - chance).ln() * MEAN_LATENCY).min(1.0);
-                let due = now + link.delay + MIN_LATENCY + link.max_latency.saturating_sub(MIN_LATENCY).mul_f64(part);
+                let fraction = (-(1.0 - uniform).ln() * MEAN_LATENCY).min(1.0);
+                let due =
+                    now + link.delay + MIN_LATENCY + link.max_latency.saturating_sub(MIN_LATENCY).mul_f64(fraction);
                 self.schedule(from, to, due, packet);
             }
         }

@@ -57,7 +57,7 @@ pub(crate) struct World {
     pub(crate) seen: BTreeMap<u64, WatchLog>,
     pub(crate) nodes: Mutex<BTreeMap<u64, Arc<Node>>>,
     pub(crate) final_states: Mutex<BTreeMap<u64, View>>,
-    pub(crate) lives: Mutex<u32>,
+    pub(crate) clients_started: Mutex<u32>,
     pub(crate) pre_recovery: Mutex<Option<PreRecovery>>,
     steps: Mutex<u64>,
     /// Each node's last traced progress and term.
@@ -74,33 +74,44 @@ pub fn run(seed: u64, plan: &Plan) -> Report {
     let began = Instant::now();
     consensus::seed_thread(seed);
     trace::start();
+
     let world = Arc::new(World::new(seed, plan));
     let mut sim = build(&world).expect("building a runtime does not fail");
-    let gone = |number| drop(world.nodes.lock().remove(&number));
+    let on_stop = |number| drop(world.nodes.lock().remove(&number));
     let mut chaos = Chaos::new(
         &world.machines,
         &world.network_faults,
-        gone,
+        on_stop,
         |number| world.may_be_lost(number),
         || world.all_caught_up(),
     );
+
+    // Odd seeds bootstrap under the condition. Even seeds meet it with a running cluster.
     let is_imposed_late = seed.is_multiple_of(2);
-    plan.condition.filter(|_| !is_imposed_late).into_iter().for_each(|condition| world.impose(condition));
+    if !is_imposed_late && let Some(condition) = plan.condition {
+        world.impose(condition);
+    }
+
     if world.bootstrap(&mut sim) {
         world.stage.send_replace(Stage::Chaos);
-        plan.condition.filter(|_| is_imposed_late).into_iter().for_each(|condition| world.impose(condition));
+        if is_imposed_late && let Some(condition) = plan.condition {
+            world.impose(condition);
+        }
         match plan.condition {
             Some(condition) => world.check_liveness(&mut sim, &mut chaos, condition),
             None => world.inject_faults(&mut sim, &mut chaos),
         }
+
         if plan.recovers {
             world.lose_voter_and_recover(&mut sim, &mut chaos);
             world.inject_faults(&mut sim, &mut chaos);
         }
+
         world.stage.send_replace(Stage::Converge);
         chaos.revert_all(&mut sim);
         world.converge(&mut sim);
     }
+
     let faults = std::mem::take(&mut chaos.counts);
     let simulated = sim.elapsed();
     drop(sim);
@@ -108,11 +119,11 @@ pub fn run(seed: u64, plan: &Plan) -> Report {
 }
 
 fn build(world: &Arc<World>) -> io::Result<Hosts<'static>> {
-    let software = {
+    let host_main = {
         let world = world.clone();
         move |number| run_machine(world.clone(), number).boxed()
     };
-    let mut hosts = Hosts::new(world.wire.clone(), software);
+    let mut hosts = Hosts::new(world.wire.clone(), host_main);
     (1..=world.plan.nodes).try_for_each(|number| hosts.start(number))?;
     Ok(hosts)
 }
@@ -135,7 +146,7 @@ impl World {
             seen: ids.map(|id| (id, WatchLog::default())).collect(),
             nodes: Mutex::default(),
             final_states: Mutex::default(),
-            lives: Mutex::default(),
+            clients_started: Mutex::default(),
             pre_recovery: Mutex::default(),
             steps: Mutex::default(),
             last_traced: Mutex::default(),
@@ -167,13 +178,14 @@ impl World {
         if !self.should_vote(number) {
             return true;
         }
+
         let all = self.voters();
         let leads = |node: &Node| node.leadership().borrow().own_first_entry_applied;
-        let whole = |node: &Arc<Node>| {
+        let has_all_voters = |node: &Arc<Node>| {
             let status = node.status();
             status.voters == all && !status.changing
         };
-        all.len() > 2 && self.nodes.lock().values().filter(|node| leads(node)).any(whole)
+        all.len() > 2 && self.nodes.lock().values().filter(|node| leads(node)).any(has_all_voters)
     }
 
     /// Returns whether all machines are up and a leader knows that they have the whole log.
@@ -229,6 +241,7 @@ impl World {
         if let Err(error) = sim.step() {
             self.record_violation("survival", survival::host_exited(sim.elapsed(), error));
         }
+
         *self.steps.lock() += 1;
         let check_voters = self.steps.lock().is_multiple_of(CHECK_STEPS);
         for (id, node) in &*self.nodes.lock() {
@@ -247,6 +260,7 @@ impl World {
         if let Err(message) = one_leader_a_term::check(&mut self.leaders.lock(), term, id) {
             self.record_violation("one_leader_a_term", message);
         }
+
         if check_voters
             && *self.stage.borrow() > Stage::Bootstrap
             && let Err(message) = voters_stay::check(&node.status(), self.plan.voters - self.rolled_back())
@@ -261,7 +275,8 @@ impl World {
     }
 
     fn bootstrap(&self, sim: &mut Hosts<'_>) -> bool {
-        let (all, voters) = (self.ids(), self.voters());
+        let all = self.ids();
+        let voters = self.voters();
         self.step_until(sim, "founding", || {
             let nodes = self.nodes.lock();
             let is_bootstrapped = |node: &Arc<Node>| {
@@ -275,8 +290,10 @@ impl World {
     }
 
     fn inject_faults(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
-        let again = u64::from(self.pre_recovery.lock().is_some()); // Use different faults than before the recovery.
-        let mut rng = StdRng::seed_from_u64(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(again));
+        // Use different faults than before the recovery.
+        let after_recovery = u64::from(self.pre_recovery.lock().is_some());
+        let mut rng = StdRng::seed_from_u64(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(after_recovery));
+
         let end = sim.elapsed() + self.plan.chaos;
         let mut next = sim.elapsed();
         while sim.elapsed() < end {
@@ -284,6 +301,7 @@ impl World {
                 chaos.inject(sim, &self.plan.random_fault(&mut rng));
                 next = sim.elapsed() + self.plan.pause(&mut rng);
             }
+
             let now = sim.elapsed();
             chaos.follow_up(sim, now);
             self.step(sim);
@@ -291,19 +309,21 @@ impl World {
     }
 
     fn converge(&self, sim: &mut Hosts<'_>) {
-        let whole = |id: &u64| !self.raft_stopped.lock().contains(id);
+        let is_running = |id: &u64| !self.raft_stopped.lock().contains(id);
         let all_read =
-            || self.machines.keys().filter(|id| whole(id)).all(|id| self.final_states.lock().contains_key(id));
+            || self.machines.keys().filter(|id| is_running(id)).all(|id| self.final_states.lock().contains_key(id));
         if !self.step_until(sim, "converging", all_read) {
             return;
         }
-        let vote = || self.machines.values().all(|machine| !machine.is_rolled_back());
-        if !self.step_until(sim, "the vote of a node whose disk was rolled back", vote) {
+
+        let none_rolled_back = || self.machines.values().all(|machine| !machine.is_rolled_back());
+        if !self.step_until(sim, "the vote of a node whose disk was rolled back", none_rolled_back) {
             return;
         }
+
         let newest = |changes: &WatchLog| changes.changes().last().map(|change| change.revision);
         self.step_until(sim, "the watchers' last events", || {
-            let mut last_revisions = self.seen.iter().filter(|(id, _)| whole(id)).map(|(_, seen)| newest(seen));
+            let mut last_revisions = self.seen.iter().filter(|(id, _)| is_running(id)).map(|(_, seen)| newest(seen));
             let first = last_revisions.next();
             last_revisions.all(|last| Some(last) == first)
         });

@@ -14,11 +14,14 @@ fn pod(mut object: Value) {
     if strict::conform(&mut object, type_info::ty(kind.type_name)).is_err() || !object.is_object() {
         return;
     }
+
     api::default::apply(&mut object, type_info::ty(kind.type_name).expect("known"));
     (kind.hooks.default)(&mut object);
+
     let once = object.clone();
     (kind.hooks.default)(&mut object);
     assert_eq!(object, once, "defaulting is idempotent");
+
     (kind.hooks.validate)(&object, &mut api::field::Errors::new());
 }
 

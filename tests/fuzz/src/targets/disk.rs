@@ -18,6 +18,7 @@ fn disk() -> &'static (MemoryDisk, String) {
         let records = (1..=3).map(|index| Record { index, payload: vec![index as u8; 40].into() });
         log.append(records.collect()).expect("taken");
         log.sync().expect("synced");
+
         let names = disk.list().expect("listed").into_iter();
         let longest = names.max_by_key(|name| disk.content(name).map_or(0, |content| content.len()));
         (disk, longest.expect("a segment"))
@@ -37,6 +38,7 @@ pub(super) const LOG: Target = Target {
         let (pristine, segment) = disk();
         let disk = pristine.fork();
         disk.overwrite(segment, bytes.to_vec());
+
         if let Ok((log, _)) = open(&disk) {
             let range = log.range();
             assert!(log.read(range, usize::MAX).is_ok(), "the log's whole range is readable");

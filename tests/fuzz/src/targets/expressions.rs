@@ -12,14 +12,19 @@ pub(super) const EXPRESSION: Target = Target {
     run: |bytes| {
         let text = text(bytes);
         let Ok(rule) = Rule::read(&text) else { return };
+
         let list = Type::list(Type::Text);
         let known = [("name", Type::Text), ("size", Type::Int), ("all", list), ("any", Type::Any)];
-        let Ok(found) = rule.check(&text, &known, Extension::Bind) else { return };
-        _ = (found.cost(&|_| Some(3)), found.check_constants());
-        let (name, size, all) = (Datum::text("web"), Datum::int(3), Datum::list(["a", "b"].map(Datum::text)));
+        let Ok(checked) = rule.check(&text, &known, Extension::Bind) else { return };
+        _ = (checked.cost(&|_| Some(3)), checked.check_constants());
+
+        let name = Datum::text("web");
+        let size = Datum::int(3);
+        let all = Datum::list(["a", "b"].map(Datum::text));
         let any = Datum::json(&json!({ "a": [1, null, { "b": "c" }] }));
         let value = rule.evaluate(&[("name", &name), ("size", &size), ("all", &all), ("any", &any)], &Steps::new(1000));
-        match (found.ty, value) {
+
+        match (checked.ty, value) {
             // The checker trusts that a `dyn` value has the type that its context needs.
             _ if ["any", "dyn", "flatten", "sum", "min", "max"].iter().any(|name| text.contains(name)) => {}
             (Type::Bool, Ok(value)) => assert!(value.as_bool().is_some(), "{text}: {value:?} is not a bool"),

@@ -13,15 +13,18 @@ pub(super) const ARCHIVE: Target = Target {
     name: "image archive",
     run: |bytes| {
         let Ok(images) = container_runtime::read_archive(Cursor::new(bytes)) else { return };
-        for (layer, offset) in images.values().flat_map(|platforms| platforms.values()).flat_map(|one| &one.layers) {
+        for (layer, offset) in images.values().flat_map(|platforms| platforms.values()).flat_map(|image| &image.layers)
+        {
             assert!(offset + layer.size <= bytes.len() as u64);
         }
     },
     seeds: || {
-        let (config, manifest) = (config(), manifest());
+        let config = config();
+        let manifest = manifest();
         let path = |content: &str| format!("blobs/sha256/{}", Digest::of(content.as_bytes()).hex());
         let index = json!({ "manifests": [descriptor(&manifest)] }).to_string();
         let saved = json!([{ "Config": "c.json", "RepoTags": ["a:1"], "Layers": ["l.tar"] }]).to_string();
+
         let seeds = vec![
             tar(&[
                 (&path(LAYER), LAYER),
@@ -31,6 +34,7 @@ pub(super) const ARCHIVE: Target = Target {
             ]),
             tar(&[("l.tar", LAYER), ("c.json", &config), ("manifest.json", &saved)]),
         ];
+
         assert!(seeds.iter().all(|seed| container_runtime::read_archive(Cursor::new(seed)).is_ok()));
         seeds
     },
@@ -87,8 +91,10 @@ fn tar(files: &[(&str, &str)]) -> Vec<u8> {
         header[124..156].copy_from_slice(format!("{:011o}\0{:011o}\0{:8}", content.len(), 0, "").as_bytes());
         let checksum: u32 = header.iter().copied().map(u32::from).sum();
         header[148..155].copy_from_slice(format!("{checksum:06o}\0").as_bytes());
+
         archive.extend(header.iter().chain(content.as_bytes()));
         archive.resize(archive.len().next_multiple_of(BLOCK), 0);
     }
+
     archive
 }

@@ -50,9 +50,11 @@ pub(super) const QUERIES: Target = Target {
             let _ = pipeline.run(&monitoring_logs::Source::default(), false, bytes);
         }
         let _ = monitoring_logs::logql::parse_metric_query(&query);
+
         let Ok(query) = Query::parse(&query) else { return };
         let grid = Grid { start: 60_000, step: 1000, count: 3 };
         let _ = query.needs(grid);
+
         let points = (0..60).map(|at| (at * 1000, Some(at as f64))).collect();
         let labels = [("__name__".to_owned(), "a".to_owned()), ("le".to_owned(), "1".to_owned())].into();
         let _ = query.run(grid, &[Series { labels, points }], &Budget::default());

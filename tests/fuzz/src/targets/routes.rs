@@ -7,7 +7,8 @@ use super::{text, texts};
 use crate::Target;
 
 fn find(source: &Source, path: &str) -> Option<ingress_core::RouteMatch> {
-    let (method, headers) = (http::Method::GET, http::HeaderMap::new());
+    let method = http::Method::GET;
+    let headers = http::HeaderMap::new();
     Table::new([("web", source)]).find(&RouteRequest {
         port: 80,
         target: &ingress_core::Target::new("a.test", path).ok()?,
@@ -26,8 +27,10 @@ pub(super) const REGEX: Target = Target {
             "metadata": { "annotations": { "nginx.ingress.kubernetes.io/use-regex": "true" } },
             "spec": { "rules": [{ "http": { "paths": [{ "path": expression }] } }] },
         });
+
         let source = ingress_core::ingress::read(&ingress).source;
         let is_served = find(&source, path).is_some();
+
         let later = Source { needs: u32::MAX, ..source };
         assert!(
             !is_served || find(&later, path).is_some(),
@@ -52,11 +55,13 @@ pub(super) const SOURCE: Target = Target {
 pub(super) const ANNOTATIONS: Target = Target {
     name: "Ingress annotations",
     run: |bytes| {
-        let (input, backend) = (text(bytes), json!({ "service": { "name": "web" } }));
+        let input = text(bytes);
+        let backend = json!({ "service": { "name": "web" } });
         let mut ingress = json!({ "metadata": { "annotations": {} }, "spec": { "defaultBackend": backend } });
         for (name, value) in input.split('|').filter_map(|pair| pair.split_once('=')) {
             ingress["metadata"]["annotations"][&*format!("nginx.ingress.kubernetes.io/{name}")] = value.into();
         }
+
         let source = ingress_core::ingress::read(&ingress).source;
         let sent = serde_json::to_vec(&source).expect("JSON");
         assert_eq!(Source::decode(&sent).ok().as_ref(), Some(&source), "a data plane receives what a voter read");

@@ -9,7 +9,9 @@ use crate::{Report, client};
 /// # Errors
 /// Names what was applied twice.
 pub fn check(report: &Report) -> Result<(), String> {
-    let (Some(changes), Some(last)) = (report.watchers.first(), report.final_states.first()) else { return Ok(()) };
+    let Some(changes) = report.watchers.first() else { return Ok(()) };
+    let Some(last) = report.final_states.first() else { return Ok(()) };
+
     let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
     let mut values = BTreeSet::new();
     for change in changes {
@@ -18,14 +20,16 @@ pub fn check(report: &Report) -> Result<(), String> {
         }
         *counts.entry(&change.key).or_default() += 1;
     }
+
     for register in 0..client::KEYS {
         let key = client::key(register);
-        let began = report.pre_recovery.as_ref().map_or(0, |before| before.register(register).1);
-        let watched = began + counts.get(&*key).copied().unwrap_or(0);
+        let initial_count = report.pre_recovery.as_ref().map_or(0, |before| before.register(register).1);
+        let watched = initial_count + counts.get(&*key).copied().unwrap_or(0);
         let counted = last.counter(&client::counter(register));
         if watched != counted {
             return Err(format!("{key}: {watched} changes were watched, {counted} counted"));
         }
     }
+
     Ok(())
 }

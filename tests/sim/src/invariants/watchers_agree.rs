@@ -14,18 +14,18 @@ pub fn check(report: &Report) -> Result<(), String> {
     if let Some(pair) = first.windows(2).find(|pair| pair[0].revision >= pair[1].revision) {
         return Err(format!("revisions do not increase: {pair:?}"));
     }
+
     if let Some(other) = report.watchers.iter().find(|other| *other != first) {
         let index = first.iter().zip(other).take_while(|(a, b)| a == b).count();
         return Err(format!("watchers differ from change {index} on: {:?}, {:?}", first.get(index), other.get(index)));
     }
-    let began = |register| report.pre_recovery.as_ref().map_or(0, |before| before.register(register).0);
+
+    let initial_value = |register| report.pre_recovery.as_ref().map_or(0, |before| before.register(register).0);
     let folded: BTreeMap<&str, Value> = first.iter().map(|change| (&*change.key, change.value)).collect();
     for (node, view) in report.final_states.iter().enumerate() {
         for register in 0..client::KEYS {
-            let (watched, held) = (
-                folded.get(&*client::key(register)).copied().unwrap_or(began(register)),
-                client::value(view, register),
-            );
+            let watched = folded.get(&*client::key(register)).copied().unwrap_or(initial_value(register));
+            let held = client::value(view, register);
             if watched != held {
                 return Err(format!(
                     "node {}: register {register} holds {held:#x}, but watchers saw {watched:#x}",
@@ -34,5 +34,6 @@ pub fn check(report: &Report) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }

@@ -64,17 +64,20 @@ pub fn run(seed: u64, size: Size) -> Result<RunStats, String> {
     (0..size.nodes).for_each(|_| world.join(&mut rng));
     world.quorum.voters = [world.members[0].id].into();
     world.stats.simulated = size.duration;
+
     while world.now < size.duration.as_secs() {
         world.now += 1;
         if rng.random_bool(FAULT_CHANCE) {
             world.inject_fault(&mut rng);
         }
+
         let acted = world.act();
         acted.map_err(|why| {
             let members: Vec<_> = world.members.iter().filter(|member| world.is_fault_target(member)).collect();
             format!("seed {seed}, second {}: {why}; {:?}, {members:?}", world.now, world.quorum)
         })?;
     }
+
     Ok(world.stats)
 }
 
@@ -123,8 +126,10 @@ impl World {
         if rng.random() {
             indexes.retain(|index| self.is_fault_target(&self.members[*index]));
         }
+
         let index = indexes[rng.random_range(0..indexes.len())];
-        let (id, most) = (self.members[index].id, rng.random_range(1..DOWN));
+        let id = self.members[index].id;
+        let downtime = rng.random_range(1..DOWN);
         match rng.random_range(0..8) {
             0 if self.members.len() < self.max_members => self.join(rng),
             1 if self.may_leave(index) => self.members[index].leaving = true,
@@ -143,9 +148,10 @@ impl World {
                 self.quorum.rolled_back.insert(id);
                 self.quorum.leader = self.quorum.leader.filter(|leader| *leader != id);
             }
-            5 => self.lose_zone(index, self.now + most),
-            _ => drop(self.down.entry(id).or_insert(self.now + most)),
+            5 => self.lose_zone(index, self.now + downtime),
+            _ => drop(self.down.entry(id).or_insert(self.now + downtime)),
         }
+
         self.stats.faults += 1;
         self.last_fault = self.now;
     }
@@ -167,17 +173,21 @@ impl World {
 
     fn act(&mut self) -> Result<(), String> {
         self.tick();
+
         let up = self.quorum.voters.iter().filter(|id| self.can_vote(**id)).count();
         if up * 2 <= self.quorum.voters.len() {
             self.last_fault = self.now; // Without a quorum nothing can be decided, which is not the planner's fault.
             return Ok(());
         }
+
         let stays = self.quorum.leader.filter(|id| self.is_up(*id) && self.quorum.voters.contains(id));
         let next = self.quorum.voters.iter().find(|id| self.can_vote(**id)).copied();
         self.quorum.leader = stays.or(next);
-        let since = |at: &u64| self.now - at >= DEAD_AFTER;
+
+        let is_dead = |at: &u64| self.now - at >= DEAD_AFTER;
         let dead: BTreeSet<NodeId> =
-            self.unreachable_since.iter().filter(|(_, at)| since(at)).map(|(id, _)| *id).collect();
+            self.unreachable_since.iter().filter(|(_, at)| is_dead(at)).map(|(id, _)| *id).collect();
+
         for _ in 0..STEPS {
             let Some(step) = plan(&self.members, &self.quorum, &dead, MAX_VOTERS) else {
                 return self.check_converged(&dead);
@@ -188,23 +198,27 @@ impl World {
             }
             self.apply(step);
         }
+
         Err(format!("no convergence after {STEPS} steps"))
     }
 
     /// Advances one second: updates reachability, and lets learners catch up.
     fn tick(&mut self) {
         let now = self.now;
-        let back = self.down.len();
+        let down_before = self.down.len();
         self.down.retain(|_, end| *end > now);
-        if self.down.len() < back {
+        if self.down.len() < down_before {
             self.last_fault = now;
         }
+
         self.unreachable_since.retain(|id, _| self.down.contains_key(id));
         for id in self.down.keys() {
             self.unreachable_since.entry(*id).or_insert(now);
         }
+
         let ready = |(id, at): &(&NodeId, &u64)| !self.down.contains_key(id) && now - **at >= CATCH_UP;
         self.quorum.caught_up.extend(self.added.iter().filter(ready).map(|(id, _)| *id));
+
         let follows = |id: &NodeId| self.quorum.voters.contains(id) || self.quorum.learners.contains(id);
         let follows: BTreeSet<NodeId> = self.quorum.caught_up.iter().filter(|id| follows(id)).copied().collect();
         self.quorum.caught_up = follows;
@@ -252,24 +266,28 @@ impl World {
         let staying: Vec<&Member> = self.members.iter().filter(|member| !member.leaving).collect();
         let eligible = staying.iter().filter(|member| member.voter != VoterPreference::Never).count();
         let size = quorum_size(staying.len(), MAX_VOTERS).min(eligible);
+        // Round down to an odd number.
         if size == 0 { 0 } else { size - (size + 1) % 2 }
     }
 
     fn check_change(&self, voters: &BTreeSet<NodeId>, dead: &BTreeSet<NodeId>) -> Result<(), String> {
-        let now = &self.quorum.voters;
+        let current = &self.quorum.voters;
         let living = |set: &BTreeSet<NodeId>| set.difference(dead).count();
-        let may = |id: &NodeId| {
+        let is_eligible = |id: &NodeId| {
             let member = self.members.iter().find(|member| member.id == *id);
             member.is_some_and(|member| member.voter != VoterPreference::Never)
         };
-        let unreachable = now.intersection(&self.quorum.rolled_back).count();
-        if voters.is_empty() || voters.len() < (now.len() - unreachable).min(self.desired_voters()) {
+
+        let rolled_back_voters = current.intersection(&self.quorum.rolled_back).count();
+        if voters.is_empty() || voters.len() < (current.len() - rolled_back_voters).min(self.desired_voters()) {
             return Err(format!("{voters:?} are too few"));
         }
-        if living(voters) * 2 <= voters.len() && living(now) * 2 > now.len() {
+
+        if living(voters) * 2 <= voters.len() && living(current) * 2 > current.len() {
             return Err(format!("{voters:?} are mostly dead: {dead:?}"));
         }
-        match voters.difference(now).find(|id| !may(id) || !self.quorum.caught_up.contains(id)) {
+
+        match voters.difference(current).find(|id| !is_eligible(id) || !self.quorum.caught_up.contains(id)) {
             Some(id) => Err(format!("{id} must not vote, or has no log")),
             None => Ok(()),
         }
@@ -279,17 +297,20 @@ impl World {
         if self.now - self.last_fault < SETTLED_AFTER {
             return Ok(());
         }
+
         let voters = &self.quorum.voters;
         let rest: BTreeSet<NodeId> = voters.difference(&self.quorum.rolled_back).copied().collect();
         if rest.len() < voters.len() && rest.difference(dead).count() * 2 > rest.len() {
             return Err(format!("{:?} were rolled back and are still voters", self.quorum.rolled_back));
         }
-        let votable = |member: &&Member| !member.leaving && member.voter != VoterPreference::Never;
-        let living = self.members.iter().filter(votable).filter(|member| self.is_up(member.id)).count();
+
+        let is_eligible = |member: &&Member| !member.leaving && member.voter != VoterPreference::Never;
+        let living = self.members.iter().filter(is_eligible).filter(|member| self.is_up(member.id)).count();
         // Promoting a member that never had the log would only make the quorum harder to reach.
         if living >= self.desired_voters() && voters.len() != self.desired_voters() {
             return Err(format!("{} voters instead of {}", voters.len(), self.desired_voters()));
         }
+
         let spare = self.members.iter().find(|member| {
             let free = !voters.contains(&member.id) && !dead.contains(&member.id) && self.is_up(member.id);
             free && !member.leaving && member.voter != VoterPreference::Never

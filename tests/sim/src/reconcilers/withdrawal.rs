@@ -1,5 +1,5 @@
-//! Simulates each node's endpoint withdrawal (`PeerReachability`) while nodes fail and paths break singly, in groups and in one
-//! direction.
+//! Simulates each node's endpoint withdrawal (`PeerReachability`) while nodes fail and paths break singly, in groups
+//! and in one direction.
 //!
 //! The invariants for every running node are:
 //!
@@ -77,6 +77,7 @@ impl GroundTruth {
         let end = now + FAULT.mul_f64(rng.random());
         let among = if rng.random() { nodes } else { &self.observers };
         let one = among[rng.random_range(0..among.len())];
+
         match rng.random_range(0..4) {
             0 => drop(self.down.insert(one, end)),
             1 => self.split(nodes, end, |id| id == one),
@@ -106,6 +107,7 @@ pub fn run(seed: u64, size: Size) -> Result<RunStats, String> {
     let mut truth = GroundTruth { observers: observed.to_vec(), ..GroundTruth::default() };
     let mut observers: BTreeMap<NodeId, Observer> = BTreeMap::new();
     let mut stats = RunStats { simulated: size.duration, ..RunStats::default() };
+
     let mut now = Duration::ZERO;
     while now < size.duration {
         now += STEP;
@@ -113,6 +115,7 @@ pub fn run(seed: u64, size: Size) -> Result<RunStats, String> {
             truth.inject_fault(&nodes, now, &mut rng);
             stats.faults += 1;
         }
+
         for id in observed {
             if !truth.is_up(*id, now) {
                 observers.remove(id);
@@ -123,6 +126,7 @@ pub fn run(seed: u64, size: Size) -> Result<RunStats, String> {
             stats.decisions += changed.map_err(|why| format!("seed {seed} at {now:?}, node {id}: {why}"))?;
         }
     }
+
     Ok(stats)
 }
 
@@ -145,6 +149,7 @@ impl Observer {
             {
                 self.last_contact.insert(*peer, now);
             }
+
             let state = match self.last_contact.get(peer) {
                 None => PathState::Unknown,
                 Some(last) if now - *last <= DEAD_AFTER => PathState::Alive,
@@ -155,6 +160,7 @@ impl Observer {
             }
             states.insert(*peer, state);
         }
+
         let before = self.reach.withdrawn();
         self.reach.observe(&states, now);
         self.check(&before, &states, now)?;
@@ -172,6 +178,7 @@ impl Observer {
             self.healthy_since.clear();
             return if withdrawn.is_subset(before) { Ok(()) } else { Err("withdrew more while isolated".into()) };
         }
+
         let dead: Vec<&NodeId> =
             states.iter().filter(|(_, state)| **state == PathState::Dead).map(|(id, _)| id).collect();
         if dead.len() > 1 && dead.len() * 2 > states.len() {
@@ -181,11 +188,13 @@ impl Observer {
                 states.len()
             ));
         }
+
         if let Some(id) = dead.iter().find(|id| !withdrawn.contains(id)) {
             return Err(format!("{id} is dead and used"));
         }
-        let long = |id: &&NodeId| self.healthy_since.get(id).is_some_and(|since| now - *since >= USED_AFTER);
-        match withdrawn.iter().find(long) {
+
+        let is_long_healthy = |id: &&NodeId| self.healthy_since.get(id).is_some_and(|since| now - *since >= USED_AFTER);
+        match withdrawn.iter().find(is_long_healthy) {
             Some(id) => Err(format!("{id} has been reachable for {USED_AFTER:?} and is not used")),
             None => Ok(()),
         }
