@@ -3,7 +3,7 @@
 use api_json::{Value, json};
 use api_views::{ObjectReference, Pod};
 
-use crate::model::Kind;
+use crate::pod_spec::Kind;
 
 /// An Event to record. The recorder adds the time and source, and aggregates identical Events.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::gotext::quote;
 use api::kinds::priority_class::USER_VALUE_MAX;
 use api::quantity::Quantity;
+use api_views::{Pod, ResourceRequirements, Volume};
 
-use crate::model::{Pod, Resources, Volume};
+use crate::pod_spec::{PodContainers, size_limit};
 use crate::resources::quantity;
 use crate::resources::total::total;
 
@@ -105,15 +106,15 @@ pub struct Eviction {
 /// Returns what must be measured to enforce a pod's limits. The result is empty if the pod has no limits.
 #[must_use]
 pub fn required_measurements(pod: &Pod) -> Measurements {
-    let limits_storage = |resources: &Resources| quantity(&resources.limits, STORAGE).is_some();
-    let has_storage_limit = pod.spec.resources.as_ref().is_some_and(limits_storage)
-        || pod.regular_containers().any(|container| limits_storage(&container.resources));
+    let limits_storage = |resources: &ResourceRequirements| quantity(resources.limits(), STORAGE).is_some();
+    let has_storage_limit = pod.spec().resources_opt().is_some_and(limits_storage)
+        || pod.regular_containers().any(|container| limits_storage(container.resources()));
 
     let mut volumes = BTreeSet::new();
-    for volume in &pod.spec.volumes {
-        let has_size_limit = volume.empty_dir.as_ref().is_some_and(|dir| dir.limit().is_some());
+    for volume in pod.spec().volumes() {
+        let has_size_limit = size_limit(volume.empty_dir()).is_some();
         if has_size_limit || (has_storage_limit && is_ephemeral(volume)) {
-            volumes.insert(volume.name.clone());
+            volumes.insert(volume.name().to_owned());
         }
     }
 
@@ -123,13 +124,13 @@ pub fn required_measurements(pod: &Pod) -> Measurements {
 /// Returns what must be measured to get a pod's total disk usage.
 #[must_use]
 pub fn all(pod: &Pod) -> Measurements {
-    let volumes = pod.spec.volumes.iter().filter(|volume| is_ephemeral(volume));
-    Measurements { volumes: volumes.map(|volume| volume.name.clone()).collect(), containers: true }
+    let volumes = pod.spec().volumes().iter().filter(|volume| is_ephemeral(volume));
+    Measurements { volumes: volumes.map(|volume| volume.name().to_owned()).collect(), containers: true }
 }
 
 /// Returns whether a volume is on the node's disk and is deleted with the pod.
 fn is_ephemeral(volume: &Volume) -> bool {
-    volume.config_map.is_some() || volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.is_empty())
+    volume.config_map_opt().is_some() || volume.empty_dir_opt().is_some_and(|dir| dir.medium().is_empty())
 }
 
 /// Returns the pods to evict now.
@@ -142,7 +143,7 @@ pub fn plan(input: &Input<'_>) -> Vec<Eviction> {
             .or_else(|| container_violation(candidate, input.dedicated_image_fs));
 
         if let Some(message) = violation {
-            let uid = candidate.pod.metadata.uid.clone();
+            let uid = candidate.pod.metadata().uid().to_owned();
             evictions.push(Eviction { uid, reason: REASON, message, grace_seconds: GRACE_SECONDS });
         }
     }
@@ -152,14 +153,14 @@ pub fn plan(input: &Input<'_>) -> Vec<Eviction> {
 
 /// Returns whether the pod is a static pod.
 pub(crate) fn is_static(pod: &Pod) -> bool {
-    pod.metadata.annotations.contains_key("kubernetes.io/config.source")
+    pod.metadata().annotations().contains_key("kubernetes.io/config.source")
 }
 
 /// Returns whether the pod is never evicted.
 #[must_use]
 pub fn is_critical(pod: &Pod) -> bool {
     // No controller would replace an evicted static pod.
-    is_static(pod) || pod.spec.priority.is_some_and(|priority| priority >= CRITICAL)
+    is_static(pod) || pod.spec().priority() >= CRITICAL
 }
 
 fn exceeds(used: i64, limit: &Quantity) -> bool {
@@ -168,27 +169,27 @@ fn exceeds(used: i64, limit: &Quantity) -> bool {
 
 /// Returns the eviction message if an `emptyDir` exceeds its `sizeLimit`.
 fn volume_violation(candidate: &Candidate<'_>) -> Option<String> {
-    candidate.pod.spec.volumes.iter().find_map(|volume| {
-        let limit = volume.empty_dir.as_ref()?.limit()?;
-        let used = *candidate.usage.volumes.get(&volume.name)?;
+    candidate.pod.spec().volumes().iter().find_map(|volume| {
+        let limit = size_limit(volume.empty_dir())?;
+        let used = *candidate.usage.volumes.get(volume.name())?;
         if !exceeds(used, &limit) {
             return None;
         }
 
         let limit = quote(&limit.to_string());
-        Some(format!("Usage of EmptyDir volume {} exceeds the limit {limit}. ", quote(&volume.name)))
+        Some(format!("Usage of EmptyDir volume {} exceeds the limit {limit}. ", quote(volume.name())))
     })
 }
 
 /// Returns the eviction message if the pod exceeds the sum of its limits.
 fn pod_violation(candidate: &Candidate<'_>) -> Option<String> {
-    let mut limit = total(candidate.pod, |resources| &resources.limits).remove(STORAGE)?;
-    if let Some(overhead) = quantity(&candidate.pod.spec.overhead, STORAGE) {
+    let mut limit = total(candidate.pod, |resources| resources.limits()).remove(STORAGE)?;
+    if let Some(overhead) = quantity(candidate.pod.spec().overhead(), STORAGE) {
         limit = limit.plus(&overhead);
     }
 
-    let ephemeral = candidate.pod.spec.volumes.iter().filter(|volume| is_ephemeral(volume));
-    let volumes = ephemeral.filter_map(|volume| candidate.usage.volumes.get(&volume.name));
+    let ephemeral = candidate.pod.spec().volumes().iter().filter(|volume| is_ephemeral(volume));
+    let volumes = ephemeral.filter_map(|volume| candidate.usage.volumes.get(volume.name()));
     if candidate.usage.bytes_with(volumes) <= limit.value() {
         return None;
     }
@@ -198,16 +199,16 @@ fn pod_violation(candidate: &Candidate<'_>) -> Option<String> {
 
 /// Returns the eviction message if a container exceeds its own limit.
 fn container_violation(candidate: &Candidate<'_>, dedicated_image_fs: bool) -> Option<String> {
-    candidate.pod.spec.containers.iter().find_map(|container| {
-        let limit = quantity(&container.resources.limits, STORAGE)?;
-        let used = candidate.usage.containers.get(&container.name)?;
+    candidate.pod.spec().containers().iter().find_map(|container| {
+        let limit = quantity(container.resources().limits(), STORAGE)?;
+        let used = candidate.usage.containers.get(container.name())?;
         let bytes = if dedicated_image_fs { used.logs } else { used.logs.saturating_add(used.layer) };
         if !exceeds(bytes, &limit) {
             return None;
         }
 
         let limit = quote(&limit.to_string());
-        Some(format!("Container {} exceeded its local ephemeral storage limit {limit}. ", container.name))
+        Some(format!("Container {} exceeded its local ephemeral storage limit {limit}. ", container.name()))
     })
 }
 
@@ -236,7 +237,7 @@ mod tests {
     }
 
     fn check(spec: Value, usage: &Usage, dedicated_image_fs: bool, expect: Option<&str>) {
-        let pod = Pod::read(&json!({"metadata": {"uid": "u"}, "spec": spec}).into()).unwrap();
+        let pod = Pod::from(json!({"metadata": {"uid": "u"}, "spec": spec}));
         let found = plan(&Input { pods: &[Candidate { pod: &pod, usage }], dedicated_image_fs });
         let expect = expect.map(|message| Eviction {
             uid: "u".into(),
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn measures_only_what_has_a_limit() {
         let check = |spec: Value, volumes: &[&str], containers: bool| {
-            let pod = Pod::read(&json!({"spec": spec}).into()).unwrap();
+            let pod = Pod::from(json!({"spec": spec}));
             let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();
             assert_eq!(required_measurements(&pod), Measurements { volumes, containers });
         };

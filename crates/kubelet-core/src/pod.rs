@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 
 use api_json::Value;
+use api_views::Pod;
 use jiff::Timestamp;
 
 use crate::event::PodEvent;
 use crate::eviction::Eviction;
-use crate::model::Pod;
 use crate::observed::{NodeInfo, Observed, References};
 use crate::pod_history::{PodFailure, PodHistory};
 use crate::resize::PendingResize;
@@ -46,7 +46,7 @@ use run::PlanRun;
 /// The input of [`plan`].
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
-    /// The latest known version of the pod, parsed by [`Pod::read`].
+    /// The latest known version of the pod.
     pub pod: &'a Pod,
     /// The observed state on the node.
     pub observed: &'a Observed,
@@ -117,7 +117,7 @@ pub fn plan(input: &Input<'_>) -> Plan {
     }
 
     probes::schedule(&mut run);
-    if input.pod.metadata.deletion_timestamp.is_none() {
+    if input.pod.metadata().deletion_timestamp_opt().is_none() {
         exited::prune(&mut run);
     }
 
@@ -133,7 +133,7 @@ pub fn plan(input: &Input<'_>) -> Plan {
 fn update_history(run: &mut PlanRun<'_>) {
     let input = run.input;
     if run.history.first_seen.is_none() {
-        let reported = api::meta::parse_time(input.pod.stored_status().start_time());
+        let reported = api::meta::parse_time(input.pod.status().start_time());
         run.history.first_seen = Some(reported.unwrap_or(input.now));
         recover_attempts(run);
     }

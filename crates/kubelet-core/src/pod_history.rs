@@ -10,8 +10,8 @@ use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::model::Resources;
 use crate::probe::{ProbeKind, State};
+use crate::resize::Resources;
 use crate::text::later;
 
 /// Delay after a step's first failure. It doubles with each further failure.

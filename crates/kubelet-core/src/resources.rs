@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use api::quantity::Quantity;
-use api_json::Value;
+use api_json::Map;
+use api_views::{Container, Pod, ResourceRequirements};
 use container_types::Resources;
 
-use crate::model::{Container, Pod, Resources as ResourceRequirements};
+use crate::node::ResourceList;
+use crate::pod_spec::{PodContainers, is_sidecar};
 
 pub mod resize;
 pub(crate) mod total;
@@ -69,20 +71,25 @@ impl Qos {
 
 /// Returns a quantity from a resource list, or `None` if it is missing or malformed.
 #[must_use]
-pub fn quantity(list: &BTreeMap<String, Value>, resource: &str) -> Option<Quantity> {
+pub fn quantity(list: &Map, resource: &str) -> Option<Quantity> {
     Quantity::from_json(list.get(resource)?).ok()
 }
 
-fn positive(list: &BTreeMap<String, Value>, resource: &str) -> Option<Quantity> {
+/// Returns the amount of a resource in one of the node's lists, such as its allocatable resources.
+pub(crate) fn node_quantity(list: &ResourceList, resource: &str) -> Option<Quantity> {
+    Quantity::from_json(list.get(resource)?).ok()
+}
+
+fn positive(list: &Map, resource: &str) -> Option<Quantity> {
     quantity(list, resource).filter(|quantity| quantity.nanos() > 0)
 }
 
 /// Returns a pod's QoS class.
 #[must_use]
 pub fn qos(pod: &Pod) -> Qos {
-    let requirements: Vec<&ResourceRequirements> = match &pod.spec.resources {
-        Some(pod_level) if !pod_level.limits.is_empty() || !pod_level.requests.is_empty() => vec![pod_level],
-        _ => pod.regular_containers().map(|container| &container.resources).collect(),
+    let requirements: Vec<&ResourceRequirements> = match pod.spec().resources_opt() {
+        Some(pod_level) if !pod_level.limits().is_empty() || !pod_level.requests().is_empty() => vec![pod_level],
+        _ => pod.regular_containers().map(|container| container.resources()).collect(),
     };
 
     if requirements.iter().copied().all(is_best_effort) {
@@ -95,15 +102,16 @@ pub fn qos(pod: &Pod) -> Qos {
 }
 
 fn is_best_effort(resources: &ResourceRequirements) -> bool {
-    let is_unset = |name| positive(&resources.requests, name).is_none() && positive(&resources.limits, name).is_none();
+    let is_unset =
+        |name| positive(resources.requests(), name).is_none() && positive(resources.limits(), name).is_none();
     QOS_RESOURCES.into_iter().all(is_unset)
 }
 
 fn is_guaranteed(resources: &ResourceRequirements) -> bool {
     QOS_RESOURCES.into_iter().all(|name| {
-        let Some(limit) = positive(&resources.limits, name) else { return false };
+        let Some(limit) = positive(resources.limits(), name) else { return false };
         // The API server defaults a missing request to the limit.
-        positive(&resources.requests, name).is_none_or(|request| request == limit)
+        positive(resources.requests(), name).is_none_or(|request| request == limit)
     })
 }
 
@@ -114,7 +122,7 @@ pub fn memory_limit(pod: &Pod) -> Option<i64> {
         return None;
     }
 
-    let bytes = total::total(pod, |resources| &resources.limits).get("memory")?.value();
+    let bytes = total::total(pod, |resources| resources.limits()).get("memory")?.value();
     (bytes > 0).then_some(bytes)
 }
 
@@ -131,7 +139,7 @@ fn huge_pages<'a>(limits: impl Iterator<Item = (&'a String, Quantity)>) -> BTree
 /// Returns a pod's cgroup: `<root>/pod<uid>`, under `burstable` or `besteffort` for those classes.
 #[must_use]
 pub fn cgroup_parent(root: &Path, pod: &Pod) -> PathBuf {
-    let leaf = format!("pod{}", pod.metadata.uid);
+    let leaf = format!("pod{}", pod.metadata().uid());
     match qos(pod) {
         Qos::Guaranteed => root.join(leaf),
         Qos::Burstable => root.join("burstable").join(leaf),
@@ -142,8 +150,9 @@ pub fn cgroup_parent(root: &Path, pod: &Pod) -> PathBuf {
 /// Returns a container's cgroup settings.
 #[must_use]
 pub fn container_resources(pod: &Pod, container: &Container, memory_capacity: i64, pids_max: Option<i64>) -> Resources {
-    let ResourceRequirements { limits, requests } = &container.resources;
-    let limit = |name| positive(limits, name).or_else(|| positive(&pod.spec.resources.as_ref()?.limits, name));
+    let limits = container.resources().limits();
+    let requests = container.resources().requests();
+    let limit = |name| positive(limits, name).or_else(|| positive(pod.spec().resources().limits(), name));
 
     let cpu_limit = limit("cpu").map(|cpu| cpu.milli_value());
     let cpu_request = positive(requests, "cpu").map(|cpu| cpu.milli_value());
@@ -194,8 +203,8 @@ pub fn qos_cgroups<'a>(root: &Path, cpu_milli: i64, pods: impl Iterator<Item = &
 
 /// Returns a pod's CPU request including overhead.
 fn cpu_request_milli(pod: &Pod) -> i64 {
-    let requested = total::total(pod, |resources| &resources.requests).get("cpu").map_or(0, Quantity::milli_value);
-    let overhead = positive(&pod.spec.overhead, "cpu").map_or(0, |cpu| cpu.milli_value());
+    let requested = total::total(pod, |resources| resources.requests()).get("cpu").map_or(0, Quantity::milli_value);
+    let overhead = positive(pod.spec().overhead(), "cpu").map_or(0, |cpu| cpu.milli_value());
     requested.saturating_add(overhead)
 }
 
@@ -211,7 +220,7 @@ fn shares(milli: i64) -> u64 {
 /// Returns a container's OOM score adjustment. Among Burstable containers, those with larger memory requests are killed
 /// later.
 fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 {
-    let is_node_critical = pod.spec.priority.is_some_and(|priority| priority >= NODE_CRITICAL);
+    let is_node_critical = pod.spec().priority() >= NODE_CRITICAL;
     let score = match qos(pod) {
         _ if is_node_critical => OOM_GUARANTEED,
         Qos::Guaranteed => OOM_GUARANTEED,
@@ -225,12 +234,13 @@ fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 
 fn burstable_score(pod: &Pod, container: &Container, memory_capacity: i64) -> i64 {
     let shared = unrequested_memory_per_container(pod);
     let score = |container: &Container| {
-        score_for_request(memory_request(&container.resources).saturating_add(shared), memory_capacity)
+        score_for_request(memory_request(container.resources()).saturating_add(shared), memory_capacity)
     };
 
     // A sidecar must not be killed before every main container.
-    let is_sidecar = pod.spec.init_containers.iter().any(|init| init.name == container.name && init.is_sidecar());
-    if is_sidecar && let Some(first_killed) = pod.spec.containers.iter().map(score).max() {
+    let runs_as_sidecar =
+        pod.spec().init_containers().iter().any(|init| init.name() == container.name() && is_sidecar(init));
+    if runs_as_sidecar && let Some(first_killed) = pod.spec().containers().iter().map(score).max() {
         return score(container).min(first_killed);
     }
 
@@ -238,15 +248,16 @@ fn burstable_score(pod: &Pod, container: &Container, memory_capacity: i64) -> i6
 }
 
 fn memory_request(resources: &ResourceRequirements) -> i64 {
-    positive(&resources.requests, "memory").map_or(0, |memory| memory.value())
+    positive(resources.requests(), "memory").map_or(0, |memory| memory.value())
 }
 
 /// Returns each container's share of the pod-level memory request that no container requests for itself.
 fn unrequested_memory_per_container(pod: &Pod) -> i64 {
-    let Some(pod_level) = pod.spec.resources.as_ref().map(memory_request).filter(|bytes| *bytes > 0) else { return 0 };
+    let Some(pod_level) = pod.spec().resources_opt().map(memory_request).filter(|bytes| *bytes > 0) else { return 0 };
 
-    let requested = total::of_containers(pod, |resources| &resources.requests).get("memory").map_or(0, Quantity::value);
-    let count = i64::try_from(pod.spec.init_containers.len() + pod.spec.containers.len()).unwrap_or(i64::MAX);
+    let requested =
+        total::of_containers(pod, |resources| resources.requests()).get("memory").map_or(0, Quantity::value);
+    let count = i64::try_from(pod.spec().init_containers().len() + pod.spec().containers().len()).unwrap_or(i64::MAX);
     (pod_level - requested) / count.max(1)
 }
 
@@ -260,15 +271,14 @@ fn score_for_request(request: i64, memory_capacity: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use api_json::json;
+    use api_json::{Value, json};
 
     use super::*;
 
     fn pod(resources: &[Value]) -> Pod {
         let containers =
             resources.iter().enumerate().map(|(at, one)| json!({"name": format!("c{at}"), "resources": one}));
-        Pod::read(&json!({"metadata": {"uid": "u"}, "spec": {"containers": containers.collect::<Vec<_>>()}}).into())
-            .unwrap()
+        Pod::from(json!({"metadata": {"uid": "u"}, "spec": {"containers": containers.collect::<Vec<_>>()}}))
     }
 
     #[test]
@@ -297,7 +307,7 @@ mod tests {
     fn cgroup_settings_match_upstream() {
         let check = |resources: Value, shares: u64, quota: Option<i64>, memory: Option<i64>, oom: i32| {
             let pod = pod(&[resources]);
-            let found = container_resources(&pod, &pod.spec.containers[0], 8 << 30, Some(100));
+            let found = container_resources(&pod, &pod.spec().containers()[0], 8 << 30, Some(100));
             let period = quota.map(|_| 100_000);
             assert_eq!((found.cpu_shares, found.cpu_quota, found.cpu_period), (Some(shares), quota, period));
             assert_eq!((found.memory_bytes_max, found.oom_score_adj), (memory, Some(oom)));
@@ -316,10 +326,8 @@ mod tests {
         let check = |pod_level: Value, expect: [i32; 3]| {
             let memory = |amount: &str| json!({"requests": {"memory": amount}});
             let mut pod = pod(&[memory("1Gi"), memory("2Gi")]);
-            pod.spec
-                .init_containers
-                .push(api_json::from_value(json!({"name": "s", "restartPolicy": "Always"})).unwrap());
-            pod.spec.resources = api_json::from_value(pod_level).unwrap();
+            pod.spec_mut().set_init_containers(json!([{"name": "s", "restartPolicy": "Always"}]));
+            pod.spec_mut().set_resources(pod_level);
             let scores: Vec<i32> = pod.all_containers().map(|(_, one)| oom_score_adj(&pod, one, 10 << 30)).collect();
             assert_eq!(scores, expect);
         };
@@ -351,7 +359,7 @@ mod tests {
         let pages =
             |size: &str, amount: &str| json!({"limits": {"memory": "1Gi", format!("hugepages-{size}"): amount}});
         let pod = pod(&[pages("2Mi", "4Mi"), pages("2Mi", "6Mi"), pages("1Gi", "1Gi"), json!({})]);
-        let of = |at: usize| container_resources(&pod, &pod.spec.containers[at], 8 << 30, None).huge_pages;
+        let of = |at: usize| container_resources(&pod, &pod.spec().containers()[at], 8 << 30, None).huge_pages;
         assert_eq!(of(0), Some([(2 << 20, 4 << 20)].into()));
         assert_eq!(of(3), Some(BTreeMap::new()));
         assert_eq!(pod_resources(&pod).huge_pages, Some([(2 << 20, 10 << 20), (1 << 30, 1 << 30)].into()));
@@ -361,8 +369,8 @@ mod tests {
     fn node_critical_pods_are_oom_killed_last() {
         for (priority, expect) in [(2_000_001_000, -997), (2_000_000_000, 1000)] {
             let mut pod = pod(&[json!({})]);
-            pod.spec.priority = Some(priority);
-            assert_eq!(oom_score_adj(&pod, &pod.spec.containers[0], 1 << 30), expect);
+            pod.spec_mut().set_priority(priority);
+            assert_eq!(oom_score_adj(&pod, &pod.spec().containers()[0], 1 << 30), expect);
         }
     }
 }

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 
 use crate::env::Sources;
 use crate::node::{Disk, Pids};
+use crate::pod_spec::claim_name;
 use crate::volume;
 
 mod cadvisor;
@@ -175,11 +176,11 @@ pub struct ClaimPath {
 #[must_use]
 pub fn claims(sources: &Sources<'_>) -> Vec<ClaimPath> {
     let mut claims = Vec::new();
-    for spec in &sources.pod.spec.volumes {
-        if let Some(name) = spec.claim_name(&sources.pod.metadata.name)
+    for spec in sources.pod.spec().volumes() {
+        if let Some(name) = claim_name(spec, sources.pod.metadata().name())
             && let Some(path) = volume::path(sources, spec)
         {
-            claims.push(ClaimPath { volume: spec.name.clone(), name, path });
+            claims.push(ClaimPath { volume: spec.name().to_owned(), name, path });
         }
     }
 

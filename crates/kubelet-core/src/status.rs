@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use api_json::{Value, json};
 use api_views::{ContainerState, ContainerStatus, PodStatus};
 
-use crate::model::{Kind, without_nulls};
 use crate::node::REJECTED;
 use crate::pod::run::PlanRun;
 use crate::pod::view::View;
+use crate::pod_spec::Kind;
 use crate::resources;
 
 mod conditions;
@@ -33,7 +33,7 @@ pub(crate) fn is_reported_terminal(run: &PlanRun<'_>) -> bool {
 
 /// Returns the last reported phase.
 fn reported_phase(run: &PlanRun<'_>) -> Option<Phase> {
-    let stored = Phase::parse(run.input.pod.stored_status().phase());
+    let stored = Phase::parse(run.input.pod.status().phase());
     let planned = run.history.last_status.as_ref().and_then(|status| Phase::parse(PodStatus::of(status).phase()));
     // A terminal phase from either source is final.
     planned.filter(|phase| phase.is_terminal()).or(stored).or(planned)
@@ -67,15 +67,15 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     let phase = phase(run, &views);
     let pod = run.input.pod;
 
-    let mut status = PodStatus::from(Value::Object(pod.status.as_object().cloned().unwrap_or_default()));
+    let mut status = PodStatus::from(Value::Object(pod.status().as_value().as_object().cloned().unwrap_or_default()));
     status.set_phase(phase.as_str());
     // The API server sets the class, which is immutable.
     if status.qos_class_opt().is_none() {
         status.set_qos_class(resources::qos(pod).as_str());
     }
     status.set_start_time(run.history.first_seen.map(api::meta::time));
-    if pod.metadata.generation > 0 {
-        status.set_observed_generation(pod.metadata.generation);
+    if pod.metadata().generation() > 0 {
+        status.set_observed_generation(pod.metadata().generation());
     }
     set_reason(run, phase, &mut status);
 
@@ -90,7 +90,27 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     // This removes the fields that were cleared by setting them to null.
     let status = without_nulls(status.as_value());
     run.history.last_status = Some(status.clone());
-    (status != without_nulls(&pod.status)).then_some(status)
+    (status != without_nulls(pod.status().as_value())).then_some(status)
+}
+
+/// Removes null fields, which the API treats as absent. Objects without any stay shared.
+fn without_nulls(value: &Value) -> Value {
+    match value {
+        Value::Object(fields) if has_null(value) => {
+            let present = fields.iter().filter(|(_, value)| !value.is_null());
+            Value::Object(present.map(|(key, value)| (key.clone(), without_nulls(value))).collect())
+        }
+        Value::Array(items) => Value::Array(items.iter().map(without_nulls).collect()),
+        other => other.clone(),
+    }
+}
+
+fn has_null(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => fields.values().any(has_null),
+        Value::Array(items) => items.iter().any(has_null),
+        other => other.is_null(),
+    }
 }
 
 fn set_containers_and_conditions(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut PodStatus) {
@@ -153,7 +173,7 @@ fn set_addresses(run: &PlanRun<'_>, status: &mut PodStatus) {
     let input = run.input;
     let host_ips = input.node.addresses.as_slice();
     let pod_ips = match &input.observed.network {
-        _ if input.pod.spec.host_network => host_ips,
+        _ if input.pod.spec().host_network() => host_ips,
         Some(network) if run.sandbox().is_some() => &network.addresses,
         _ => &[],
     };

@@ -123,7 +123,7 @@ pub enum Step {
         /// The new cgroup settings.
         resources: Resources,
         /// The allocation that this step finishes applying. `None` if the step only widens the cgroup.
-        completes: Option<BTreeMap<String, crate::model::Resources>>,
+        completes: Option<BTreeMap<String, crate::resize::Resources>>,
     },
     /// Sends a container its stop signal, kills it at the deadline, and waits for it to exit.
     StopContainer {

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
+use api_views::Pod;
 use jiff::{SignedDuration, Timestamp};
-
-use crate::model::Pod;
 
 /// Formats a pod as `name_namespace(uid)`, as in upstream's messages.
 #[must_use]
 pub fn pod_name(pod: &Pod) -> String {
-    let meta = &pod.metadata;
-    format!("{}_{}({})", meta.name, meta.namespace, meta.uid)
+    let meta = pod.metadata();
+    format!("{}_{}({})", meta.name(), meta.namespace(), meta.uid())
 }
 
 /// Returns the time from `from` to `to`, or zero if that is negative.

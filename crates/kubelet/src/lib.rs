@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use api::kinds::pod::is_terminal;
 use api_json::Value;
-use api_views::{Node, PodStatus};
+use api_views::{Node, Pod, PodStatus};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet_core::event::PodEvent;
-use kubelet_core::model::Pod;
 use kubelet_core::observed::{Network, NodeInfo, References};
 use kubelet_core::pod_history::{PodFailure, PodHistory};
+use kubelet_core::pod_spec::PodContainers;
 use kubelet_core::resize::{self, AdmittedPod, PendingResize};
 use kubelet_core::{Input, Observed, Plan, pod};
 use parking_lot::Mutex;
@@ -96,16 +96,16 @@ impl Kubelet {
         }
 
         let plan = match &object {
-            Some(object) if self.awaits_predecessor(&worker, api_views::Pod::of(object)) => {
+            Some(object) if self.awaits_predecessor(&worker, Pod::of(object)) => {
                 return Ok(Next::After(removed_pods::RECHECK));
             }
-            Some(object) => self.plan(&worker, object).await?,
+            Some(object) => self.plan(&worker, object).await,
             // A missing pod is an orphan only once the pod list has synced.
             None if !self.kubelet.pods.manager.is_authoritative() => return Ok(Next::Done),
             None => self.plan_removed(&worker),
         };
 
-        let next = self.execute(&worker, object.as_deref().map(api_views::Pod::of), plan);
+        let next = self.execute(&worker, object.as_deref().map(Pod::of), plan);
         if object.as_deref().is_none_or(is_terminal) {
             self.retry_deferred(&mut self.deferred.lock(), &uid);
         }
@@ -119,10 +119,9 @@ impl Kubelet {
         workers.entry(uid.clone()).or_insert_with(|| Arc::new(PodWorker::load(uid, &self.kubelet))).clone()
     }
 
-    async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Result<Plan, Error> {
-        let mut pod = self.kubelet.pods.manager.read(object)?;
-        let view = api_views::Pod::of(object);
-        worker.set_pod_ref(view);
+    async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Plan {
+        let mut pod = Pod::of(object).clone();
+        worker.set_pod_ref(&pod);
         self.remember(worker, object);
 
         // Observe afterwards, so that the observation includes the effects of every sequence that has finished.
@@ -130,7 +129,7 @@ impl Kubelet {
         let references = self.kubelet.pods.references.of(&pod);
         let mut observed = self.observe(worker);
         self.observe_images(&pod, &references, &mut observed).await;
-        self.kubelet.plugins.claims.observe(view, &mut observed);
+        self.kubelet.plugins.claims.observe(&pod, &mut observed);
 
         // A new sandbox gets the host's current `resolv.conf` and `hosts`.
         if !observed.sandboxes.iter().any(|sandbox| sandbox.ready) {
@@ -166,11 +165,11 @@ impl Kubelet {
         let mut counters = self.kubelet.counters.lifecycle.lock();
         counters.count_starts(&pod, &results);
         if let Some(status) = &plan.history.last_status {
-            let previous = history.last_status.as_ref().unwrap_or(&pod.status);
-            counters.count_terminations(PodStatus::of(previous), PodStatus::of(status));
+            let previous = history.last_status.as_ref().map_or(pod.status(), PodStatus::of);
+            counters.count_terminations(previous, PodStatus::of(status));
         }
 
-        Ok(plan)
+        plan
     }
 
     /// Runs admission for a pod that is seen for the first time.
@@ -185,7 +184,7 @@ impl Kubelet {
     }
 
     /// Admits a requested resize, or resets `pod` to its allocated resources.
-    fn resize(&self, worker: &PodWorker, pod: &mut Arc<Pod>, history: &PodHistory) -> Option<PendingResize> {
+    fn resize(&self, worker: &PodWorker, pod: &mut Pod, history: &PodHistory) -> Option<PendingResize> {
         let mut deferred = self.deferred.lock();
         if !resize::is_requested(pod, &history.allocated) {
             // A withdrawn resize no longer takes precedence over the others.
@@ -219,7 +218,7 @@ impl Kubelet {
     /// Checks the pod against the node's capacity and constraints.
     fn fits(&self, pod: &Pod) -> Result<(), PodFailure> {
         let node = self.kubelet.node.object.borrow().clone();
-        let others: Vec<Arc<Pod>> = self.others(pod).into_iter().map(|other| other.allocated).collect();
+        let others: Vec<Pod> = self.others(pod).into_iter().map(|other| other.allocated).collect();
 
         let Some(node) = node else { return Ok(()) };
         kubelet_core::node::admit(pod, &others, Node::of(&node))
@@ -227,13 +226,13 @@ impl Kubelet {
 
     /// Returns the other active pods that this node has admitted.
     fn others(&self, pod: &Pod) -> Vec<AdmittedPod> {
-        let others =
-            self.kubelet.pods.manager.running().into_iter().filter(|other| other.metadata.uid != pod.metadata.uid);
-        others.filter_map(|other| self.worker(&other.metadata.uid).admitted(other)).collect()
+        let running = self.kubelet.pods.manager.running().into_iter();
+        let others = running.filter(|other| other.metadata().uid() != pod.metadata().uid());
+        others.filter_map(|other| self.worker(&other.metadata().uid().to_owned()).admitted(other)).collect()
     }
 
     async fn observe_images(&self, pod: &Pod, references: &References, observed: &mut Observed) {
-        let images = pod.all_containers().map(|(_, container)| container.image.clone()).collect();
+        let images = pod.all_containers().map(|(_, container)| container.image().to_owned()).collect();
         observed.images = self.kubelet.runtime.cache.images(images).await;
         self.kubelet.images.records.withhold(pod, references, &mut observed.images);
     }
@@ -267,7 +266,7 @@ impl Kubelet {
         Some(attachment)
     }
 
-    fn execute(&self, worker: &Arc<PodWorker>, object: Option<&api_views::Pod>, plan: Plan) -> Next {
+    fn execute(&self, worker: &Arc<PodWorker>, object: Option<&Pod>, plan: Plan) -> Next {
         self.kubelet.pods.readiness.update(&worker.uid, object, plan.history.last_status.as_ref().map(PodStatus::of));
 
         let status_delay = worker.status_delay(plan.status.as_ref().map(PodStatus::of));
@@ -303,7 +302,7 @@ impl Kubelet {
         }
     }
 
-    fn record_events(&self, pod: &api_views::Pod, events: Vec<PodEvent>) {
+    fn record_events(&self, pod: &Pod, events: Vec<PodEvent>) {
         let namespace = pod.metadata().namespace();
         let name = pod.metadata().name();
 

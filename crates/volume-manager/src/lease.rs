@@ -109,9 +109,9 @@ impl LocalPods {
         let node_info = self.node_info.get();
 
         let mut cgroups = BTreeMap::new();
-        for pod in self.pods.running().iter().filter(|pod| pod.metadata.namespace == volume.namespace) {
+        for pod in self.pods.running().iter().filter(|pod| pod.metadata().namespace() == volume.namespace) {
             if kubelet_core::volume::references(pod).claims.contains(&volume.claim) {
-                cgroups.insert(pod.metadata.uid.clone(), cgroup_parent(&node_info.cgroup_root, pod));
+                cgroups.insert(pod.metadata().uid().to_owned(), cgroup_parent(&node_info.cgroup_root, pod));
             }
         }
 

@@ -8,14 +8,14 @@ use std::path::PathBuf;
 
 use api::gotext::quote;
 use api_json::Value;
-use api_views::{ConfigMap, Secret};
+use api_views::{ConfigMap, Container, EnvFromSource, EnvVarSource, Pod, Secret};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use container_types::Environment;
 
 use crate::event::PodEvent;
-use crate::model::{Container, EnvFrom, EnvVarSource, KeyRef, Pod};
 use crate::observed::{NodeInfo, Reference, References};
+use crate::pod_spec::defaults;
 use crate::text::expand;
 
 mod downward;
@@ -99,28 +99,28 @@ pub struct Sources<'a> {
 pub fn resolve(sources: &Sources<'_>, files: &EnvFiles, container: &Container) -> Result<Resolved, EnvError> {
     let pod = sources.pod;
     let all_services = sources.references.services.as_ref().ok_or_else(|| EnvError::Waiting("services".to_owned()))?;
-    let services = services(all_services, &pod.metadata.namespace, pod.spec.enable_service_links.unwrap_or(true));
+    let services = services(all_services, pod.metadata().namespace(), defaults::enable_service_links(pod));
 
     let mut events = Vec::new();
     let mut variables = Variables::default();
-    for from in &container.env_from {
+    for from in container.env_from() {
         let warning = import(sources, from, &mut variables)?;
         events.extend(warning);
     }
 
-    for variable in &container.env {
-        let value = match &variable.value_from {
-            Some(EnvVarSource { file_key_ref: Some(from), .. }) if variable.value.is_empty() => {
-                file::value(sources, files, from)?
-            }
-            Some(from) if variable.value.is_empty() => lookup(sources, container, from)?,
+    for variable in container.env() {
+        let value = match variable.value_from_opt() {
+            Some(from) if variable.value().is_empty() => match from.file_key_ref_opt() {
+                Some(key_ref) => file::value(sources, files, key_ref)?,
+                None => lookup(sources, container, from)?,
+            },
             _ => {
                 let value_of = |name: &str| variables.get(name).or_else(|| services.get(name).map(String::as_str));
-                Some(expand(&variable.value, value_of))
+                Some(expand(variable.value(), value_of))
             }
         };
         if let Some(value) = value {
-            variables.set(&variable.name, value);
+            variables.set(variable.name(), value);
         }
     }
 
@@ -151,18 +151,22 @@ impl Variables {
 }
 
 /// Imports all keys of a ConfigMap or Secret. Returns a warning if some keys are not valid variable names.
-fn import(sources: &Sources<'_>, from: &EnvFrom, variables: &mut Variables) -> Result<Option<PodEvent>, EnvError> {
-    let (kind, object, data) = if let Some(object) = &from.config_map_ref {
-        ("configMap", object, config_map_data(sources, &object.name, object.optional)?)
-    } else if let Some(object) = &from.secret_ref {
-        ("secret", object, secret_data(sources, &object.name, object.optional)?)
+fn import(
+    sources: &Sources<'_>,
+    from: &EnvFromSource,
+    variables: &mut Variables,
+) -> Result<Option<PodEvent>, EnvError> {
+    let (kind, object, data) = if let Some(object) = from.config_map_ref_opt() {
+        ("configMap", object.name(), config_map_data(sources, object.name(), object.optional())?)
+    } else if let Some(object) = from.secret_ref_opt() {
+        ("secret", object.name(), secret_data(sources, object.name(), object.optional())?)
     } else {
         return Ok(None);
     };
 
     let mut invalid_names = Vec::new();
     for (key, value) in data {
-        let name = format!("{}{key}", from.prefix);
+        let name = format!("{}{key}", from.prefix());
         if api::names::env_var(&name).is_empty() {
             variables.set(&name, value);
         } else {
@@ -177,27 +181,29 @@ fn import(sources: &Sources<'_>, from: &EnvFrom, variables: &mut Variables) -> R
         "Keys [{}] from the EnvFrom {kind} {}/{} were skipped since they are considered invalid environment variable \
          names.",
         invalid_names.join(", "),
-        sources.pod.metadata.namespace,
-        object.name
+        sources.pod.metadata().namespace(),
+        object
     );
     Ok(Some(PodEvent::warning("InvalidEnvironmentVariableNames", message)))
 }
 
 /// Returns the value of a `valueFrom`, or `None` if it is optional and missing.
 fn lookup(sources: &Sources<'_>, container: &Container, from: &EnvVarSource) -> Result<Option<String>, EnvError> {
-    if let Some(field_ref) = &from.field_ref {
-        return field(sources, &field_ref.field_path).map(Some);
+    if let Some(field_ref) = from.field_ref_opt() {
+        return field(sources, field_ref.field_path()).map(Some);
     }
-    if let Some(resource_ref) = &from.resource_field_ref {
+    if let Some(resource_ref) = from.resource_field_ref_opt() {
         return resource(sources, container, resource_ref).map(Some);
     }
-    if let Some(key_ref) = &from.config_map_key_ref {
-        let data = config_map_data(sources, &key_ref.name, key_ref.optional)?;
-        return select_key(sources, "ConfigMap", key_ref, data);
+    if let Some(selector) = from.config_map_key_ref_opt() {
+        let key_ref =
+            KeyRef { kind: "ConfigMap", object: selector.name(), key: selector.key(), optional: selector.optional() };
+        return select_key(sources, &key_ref, config_map_data(sources, key_ref.object, key_ref.optional)?);
     }
-    if let Some(key_ref) = &from.secret_key_ref {
-        let data = secret_data(sources, &key_ref.name, key_ref.optional)?;
-        return select_key(sources, "Secret", key_ref, data);
+    if let Some(selector) = from.secret_key_ref_opt() {
+        let key_ref =
+            KeyRef { kind: "Secret", object: selector.name(), key: selector.key(), optional: selector.optional() };
+        return select_key(sources, &key_ref, secret_data(sources, key_ref.object, key_ref.optional)?);
     }
 
     Ok(Some(String::new()))
@@ -206,16 +212,19 @@ fn lookup(sources: &Sources<'_>, container: &Container, from: &EnvVarSource) -> 
 /// The values of a ConfigMap or Secret, by key. An optional object that is missing has none.
 type Data = BTreeMap<String, String>;
 
-fn select_key(
-    sources: &Sources<'_>,
+/// A reference to a key of a ConfigMap or Secret.
+struct KeyRef<'a> {
     kind: &'static str,
-    key_ref: &KeyRef,
-    mut data: Data,
-) -> Result<Option<String>, EnvError> {
-    let value = data.remove(&key_ref.key);
+    object: &'a str,
+    key: &'a str,
+    optional: bool,
+}
+
+fn select_key(sources: &Sources<'_>, key_ref: &KeyRef<'_>, mut data: Data) -> Result<Option<String>, EnvError> {
+    let value = data.remove(key_ref.key);
     if value.is_none() && !key_ref.optional {
-        let object = format!("{}/{}", sources.pod.metadata.namespace, key_ref.name);
-        return Err(EnvError::KeyNotFound { key: key_ref.key.clone(), kind, object });
+        let object = format!("{}/{}", sources.pod.metadata().namespace(), key_ref.object);
+        return Err(EnvError::KeyNotFound { key: key_ref.key.to_owned(), kind: key_ref.kind, object });
     }
 
     Ok(value)

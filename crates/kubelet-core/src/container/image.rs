@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use api::gotext::quote;
+use api_views::Container;
 use jiff::Timestamp;
 
-use crate::model::Container;
 use crate::observed::Image;
 use crate::pod_history::{Backoff, exponential_delay};
 use crate::text::later;
@@ -53,7 +53,7 @@ pub fn decide(
     backoff: Option<&Backoff>,
     now: Timestamp,
 ) -> Decision {
-    let image = &container.image;
+    let image = container.image();
     if !is_reference(image) {
         return Decision::Wait { reason: "InvalidImageName", message: invalid_name_message(image), until: None };
     }
@@ -97,11 +97,11 @@ fn invalid_name_message(image: &str) -> String {
 
 /// Returns `imagePullPolicy`, or the API server's default if it is unset.
 pub(crate) fn policy(container: &Container) -> &str {
-    if !container.image_pull_policy.is_empty() {
-        return &container.image_pull_policy;
+    if !container.image_pull_policy().is_empty() {
+        return container.image_pull_policy();
     }
 
-    let (name, tag) = split_tag(&container.image);
+    let (name, tag) = split_tag(container.image());
     let is_pinned = name.contains('@') || tag.is_some_and(|tag| tag != "latest");
     if is_pinned { "IfNotPresent" } else { "Always" }
 }
@@ -211,6 +211,8 @@ fn is_component(component: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
+
     use super::*;
 
     #[test]
@@ -235,7 +237,7 @@ mod tests {
     fn follows_pull_policy() {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let check = |image: &str, policy: &str, present: bool, pulled: bool, expect: &str| {
-            let container = Container { image: image.into(), image_pull_policy: policy.into(), ..Container::default() };
+            let container = Container::from(json!({"image": image, "imagePullPolicy": policy}));
             let found = Image::default();
             let text = match decide(&container, present.then_some(&found), pulled, None, now) {
                 Decision::Wait { reason, message, .. } => format!("{reason}: {message}"),
@@ -270,7 +272,7 @@ mod tests {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let found = Image { withheld: true, ..Image::default() };
         let check = |policy: &str, pulled: bool, expect: &str| {
-            let container = Container { image: "a:1".into(), image_pull_policy: policy.into(), ..Container::default() };
+            let container = Container::from(json!({"image": "a:1", "imagePullPolicy": policy}));
             let text = format!("{:?}", decide(&container, Some(&found), pulled, None, now));
             assert!(text.contains(expect), "{policy} {pulled}: {text}");
         };
@@ -292,7 +294,7 @@ mod tests {
             now = until;
         }
         assert_eq!(waits, [10, 20, 40, 80, 160, 300, 300]);
-        let container = Container { image: "a:1".into(), ..Container::default() };
+        let container = Container::from(json!({"image": "a:1"}));
         let message = "Back-off pulling image \"a:1\": ErrImagePull: no".to_owned();
         let expect = Decision::Wait { reason: "ImagePullBackOff", message, until: backoff.until };
         assert_eq!(decide(&container, None, false, Some(&backoff), start), expect);

@@ -2,11 +2,12 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#container-probes>.
 
+use api_views::{Container, Probe};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Container, Probe};
 use crate::pod_history::PodHistory;
+use crate::pod_spec::defaults;
 use crate::step::{Outcome, Step, StepResult};
 use crate::text::{later, seconds};
 
@@ -128,9 +129,9 @@ impl ProbeKind {
     #[must_use]
     pub fn of(self, container: &Container) -> Option<&Probe> {
         match self {
-            Self::Startup => container.startup_probe.as_ref(),
-            Self::Liveness => container.liveness_probe.as_ref(),
-            Self::Readiness => container.readiness_probe.as_ref(),
+            Self::Startup => container.startup_probe_opt(),
+            Self::Liveness => container.liveness_probe_opt(),
+            Self::Readiness => container.readiness_probe_opt(),
         }
     }
 
@@ -162,12 +163,12 @@ impl State {
     /// means that the clock was set back, and is ignored.
     #[must_use]
     pub fn due(&self, kind: ProbeKind, probe: &Probe, started_at: Timestamp, now: Timestamp) -> Timestamp {
-        let period = probe.period_seconds.max(1);
+        let period = defaults::probe_period_seconds(probe);
         let delay = match kind {
-            ProbeKind::Readiness => probe.initial_delay_seconds,
+            ProbeKind::Readiness => probe.initial_delay_seconds(),
             // Upstream's timer starts just before the container, and skips the ticks within the initial delay.
             // Manifests rely on the time until the next tick: an earlier probe would kill slow starters.
-            ProbeKind::Startup | ProbeKind::Liveness => (probe.initial_delay_seconds / period + 1) * period,
+            ProbeKind::Startup | ProbeKind::Liveness => (probe.initial_delay_seconds() / period + 1) * period,
         };
 
         let first = if started_at > now { now } else { later(started_at, seconds(delay)) };
@@ -183,7 +184,7 @@ impl State {
         probe_result: &ProbeResult,
         probed_at: Timestamp,
     ) -> Change {
-        self.next_at = Some(later(probed_at, seconds(probe.period_seconds.max(1))));
+        self.next_at = Some(later(probed_at, seconds(defaults::probe_period_seconds(probe))));
         let succeeded = match probe_result {
             ProbeResult::Success | ProbeResult::Warning(_) => true,
             ProbeResult::Failure(_) => false,
@@ -194,8 +195,9 @@ impl State {
         self.run = if self.run > 0 && self.last == succeeded { self.run.saturating_add(1) } else { 1 };
         self.last = succeeded;
 
-        let threshold = if succeeded { probe.success_threshold } else { probe.failure_threshold };
-        if i64::from(self.run) < threshold.max(1) || self.result == Some(succeeded) {
+        let threshold =
+            if succeeded { defaults::probe_success_threshold(probe) } else { defaults::probe_failure_threshold(probe) };
+        if i64::from(self.run) < threshold || self.result == Some(succeeded) {
             return Change::None;
         }
 
@@ -228,7 +230,7 @@ mod tests {
     use super::*;
 
     fn probe(fields: Value) -> Probe {
-        api_json::from_value(fields).unwrap()
+        fields.into()
     }
 
     /// In `results`, `+` is a success, `-` a failure and `?` an error, one period apart. In `expect`, `.` is no change,
@@ -249,7 +251,7 @@ mod tests {
                 Change::Result => 'r',
                 Change::Restart => 'R',
             });
-            assert_eq!(state.next_at, Some(later(at, seconds(probe.period_seconds))));
+            assert_eq!(state.next_at, Some(later(at, seconds(defaults::probe_period_seconds(&probe)))));
         }
         assert_eq!((found.as_str(), state.result), (expect, result), "{results}");
     }
@@ -285,7 +287,7 @@ mod tests {
     #[test]
     fn exec_probe_expands_literal_variables() {
         let env = json!([{"name": "A", "value": "old"}, {"name": "A", "value": "1"}, {"name": "B", "valueFrom": {}}]);
-        let container: Container = api_json::from_value(json!({"env": env})).unwrap();
+        let container = Container::from(json!({"env": env}));
         let probe = probe(json!({"exec": {"command": ["$(A),$(B),$(date),$$"]}}));
         assert_eq!(check(&probe, &container, None), Check::Exec { command: vec!["1,,$(date),$".into()] });
     }
@@ -333,8 +335,7 @@ mod tests {
 
     #[test]
     fn resolves_named_ports_and_addresses() {
-        let container: Container =
-            api_json::from_value(json!({"ports": [{"name": "web", "containerPort": 8080}]})).unwrap();
+        let container = Container::from(json!({"ports": [{"name": "web", "containerPort": 8080}]}));
         let ip = Some(IpAddr::from([10, 0, 0, 3]));
         let found = check(
             &probe(json!({"httpGet": {"port": "web", "path": "ok", "httpHeaders": [{"name": "Host", "value": "h"}]}})),

@@ -3,12 +3,13 @@
 //! See <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>.
 
 use api::gotext::quote;
-use api_views::PersistentVolume;
-use container_types::{Seccomp, Security};
+use api_json::Value;
+use api_views::{Container, PersistentVolume, Pod, SELinuxOptions, SeccompProfile};
+use container_types::{SeLinuxOptions, Seccomp, Security};
 
-use crate::model::{Container, Pod, Profile};
 use crate::node::app_armor;
 use crate::observed::{Reference, References};
+use crate::pod_spec::strings;
 use crate::text::pod_name;
 
 /// The annotation with which a PersistentVolume adds a group to the pods that use it.
@@ -58,41 +59,51 @@ pub fn resolve(
     image_user: &str,
     default: Seccomp,
 ) -> Result<Security, SecurityError> {
-    let context = &container.security_context;
-    let pod_context = &pod.spec.security_context;
+    let context = container.security_context();
+    let pod_context = pod.spec().security_context();
 
-    let user = context.run_as_user.or(pod_context.run_as_user);
-    let group = context.run_as_group.or(pod_context.run_as_group);
-    if context.run_as_non_root.or(pod_context.run_as_non_root) == Some(true) {
+    let user = context.run_as_user_opt().or(pod_context.run_as_user_opt());
+    let group = context.run_as_group_opt().or(pod_context.run_as_group_opt());
+    if context.run_as_non_root_opt().or(pod_context.run_as_non_root_opt()) == Some(true) {
         verify_non_root(pod, container, user, image_user)?;
     }
 
-    let seccomp = if context.privileged {
+    let seccomp = if context.privileged() {
         Seccomp::Unconfined
     } else {
-        context.seccomp_profile.as_ref().or(pod_context.seccomp_profile.as_ref()).map_or(default, seccomp)
+        context.seccomp_profile_opt().or(pod_context.seccomp_profile_opt()).map_or(default, seccomp)
     };
 
     let id = |id: i64| u32::try_from(id).ok();
+    let supplemental_groups = pod_context.supplemental_groups().iter().filter_map(Value::as_i64);
     Ok(Security {
         user: user.and_then(id),
         group: group.and_then(id),
-        groups: pod_context.supplemental_groups.iter().copied().chain(pod_context.fs_group).filter_map(id).collect(),
-        add_capabilities: context.capabilities.add.clone(),
-        drop_capabilities: context.capabilities.drop.clone(),
-        privileged: context.privileged,
-        unmasked_proc: context.proc_mount.as_deref() == Some("Unmasked"),
-        read_only_root: context.read_only_root_filesystem,
-        no_new_privileges: context.allow_privilege_escalation == Some(false),
-        selinux: context.se_linux_options.as_ref().unwrap_or(&pod_context.se_linux_options).clone(),
-        strict_groups: pod_context.supplemental_groups_policy.as_deref() == Some("Strict"),
+        groups: supplemental_groups.chain(pod_context.fs_group_opt()).filter_map(id).collect(),
+        add_capabilities: strings(context.capabilities().add()),
+        drop_capabilities: strings(context.capabilities().drop()),
+        privileged: context.privileged(),
+        unmasked_proc: context.proc_mount() == "Unmasked",
+        read_only_root: context.read_only_root_filesystem(),
+        no_new_privileges: context.allow_privilege_escalation_opt() == Some(false),
+        selinux: selinux(context.se_linux_options_opt().unwrap_or(pod_context.se_linux_options())),
+        strict_groups: pod_context.supplemental_groups_policy() == "Strict",
         seccomp,
         app_armor: app_armor::profile(pod, container),
     })
 }
 
-fn seccomp(profile: &Profile) -> Seccomp {
-    match (profile.kind.as_str(), &profile.localhost_profile) {
+fn selinux(options: &SELinuxOptions) -> SeLinuxOptions {
+    SeLinuxOptions {
+        user: options.user().to_owned(),
+        role: options.role().to_owned(),
+        kind: options.type_().to_owned(),
+        level: options.level().to_owned(),
+    }
+}
+
+fn seccomp(profile: &SeccompProfile) -> Seccomp {
+    match (profile.type_(), profile.localhost_profile_opt()) {
         ("RuntimeDefault", _) => Seccomp::RuntimeDefault,
         ("Localhost", Some(file)) => Seccomp::Localhost(file.into()),
         _ => Seccomp::Unconfined,
@@ -119,7 +130,7 @@ fn image_uid(image_user: &str) -> Option<u32> {
 
 fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_user: &str) -> Result<(), SecurityError> {
     let pod = quote(&pod_name(pod));
-    let container = container.name.clone();
+    let container = container.name().to_owned();
 
     match (user, image_uid(image_user)) {
         (Some(0), _) => Err(SecurityError::RunAsRoot { pod, container }),
@@ -131,7 +142,7 @@ fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_us
 
 #[cfg(test)]
 mod tests {
-    use api_json::{Value, json};
+    use api_json::json;
 
     use super::*;
 
@@ -140,8 +151,8 @@ mod tests {
             "metadata": {"name": "p", "namespace": "n", "uid": "u"},
             "spec": {"securityContext": pod, "containers": [{"name": "c", "securityContext": own}]},
         });
-        let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
-        let found = resolve(&pod, &pod.spec.containers[0], image_user, Seccomp::Unconfined);
+        let pod = Pod::from(object);
+        let found = resolve(&pod, &pod.spec().containers()[0], image_user, Seccomp::Unconfined);
         let found = found.map(|found| (found.user, found.group));
         assert_eq!(found.map_err(|error| error.to_string()), expect.map_err(str::to_owned));
     }
@@ -159,10 +170,11 @@ mod tests {
         let context = |options: Value| json!({"seLinuxOptions": options});
         let containers = json!([{}, {"securityContext": context(json!({"user": "u"}))}]);
         let spec = json!({"securityContext": context(json!({"type": "spc_t"})), "containers": containers});
-        let pod = Pod::read(&json!({"spec": spec}).into()).unwrap();
+        let pod = Pod::from(json!({"spec": spec}));
 
-        let kind =
-            |index: usize| resolve(&pod, &pod.spec.containers[index], "", Seccomp::Unconfined).unwrap().selinux.kind;
+        let kind = |index: usize| {
+            resolve(&pod, &pod.spec().containers()[index], "", Seccomp::Unconfined).unwrap().selinux.kind
+        };
         assert_eq!([kind(0), kind(1)], ["spc_t", ""]);
     }
 
@@ -197,11 +209,11 @@ mod tests {
     fn container_profile_overrides_pod() {
         let check = |pod: Value, own: Value, expect: Seccomp| {
             let object = json!({"spec": {"securityContext": pod, "containers": [{"securityContext": own}]}});
-            let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
-            let found = |default| resolve(&pod, &pod.spec.containers[0], "", default).unwrap().seccomp;
+            let pod = Pod::from(object);
+            let found = |default| resolve(&pod, &pod.spec().containers()[0], "", default).unwrap().seccomp;
             assert_eq!(found(Seccomp::Unconfined), expect);
-            let names_none = pod.spec.security_context.seccomp_profile.is_none()
-                && pod.spec.containers[0].security_context.seccomp_profile.is_none();
+            let names_none = pod.spec().security_context().seccomp_profile_opt().is_none()
+                && pod.spec().containers()[0].security_context().seccomp_profile_opt().is_none();
             assert_eq!(found(Seccomp::RuntimeDefault), if names_none { Seccomp::RuntimeDefault } else { expect });
         };
         let profile = |kind: &str| json!({"seccompProfile": {"type": kind}});
@@ -222,8 +234,8 @@ mod tests {
                 "readOnlyRootFilesystem": true,
             }}],
         }});
-        let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
-        let found = resolve(&pod, &pod.spec.containers[0], "", Seccomp::Unconfined).unwrap();
+        let pod = Pod::from(object);
+        let found = resolve(&pod, &pod.spec().containers()[0], "", Seccomp::Unconfined).unwrap();
         assert_eq!(found.groups, [1, 2, 3]);
         assert_eq!(
             (found.add_capabilities, found.drop_capabilities),

@@ -6,9 +6,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api_views::{Pod, Volume};
+
 use crate::config::ImageGcPolicy;
-use crate::model::Pod;
 use crate::node::HostInfo;
+use crate::pod_spec::PodContainers;
 
 /// A local image.
 #[derive(Clone, Debug)]
@@ -38,8 +40,10 @@ pub fn removal_order(mut images: Vec<StoredImage>, age_min: Duration) -> Vec<Str
 pub fn named_by<'a>(pods: impl Iterator<Item = &'a Pod>) -> BTreeSet<String> {
     let mut references = BTreeSet::new();
     for pod in pods {
-        references.extend(pod.all_containers().map(|(_, container)| container.image.clone()));
-        references.extend(pod.spec.volumes.iter().filter_map(|volume| Some(volume.image.as_ref()?.reference.clone())));
+        references.extend(pod.all_containers().map(|(_, container)| container.image().to_owned()));
+
+        let image_volumes = pod.spec().volumes().iter().filter_map(Volume::image_opt);
+        references.extend(image_volumes.map(|image| image.reference().to_owned()));
     }
 
     references
@@ -112,7 +116,7 @@ mod tests {
             "containers": [{"name": "app", "image": "b"}],
             "volumes": [{"name": "model", "image": {"reference": "c"}}],
         });
-        let pod = Pod::read(&json!({"spec": spec}).into()).unwrap();
+        let pod = Pod::from(json!({"spec": spec}));
 
         assert_eq!(Vec::from_iter(named_by([&pod].into_iter())), ["a", "b", "c"]);
     }

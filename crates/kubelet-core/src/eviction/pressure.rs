@@ -6,9 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use api_views::{Container, Pod};
+
 use super::{Eviction, GRACE_SECONDS, REASON, Usage, is_critical};
 use crate::eviction_thresholds::{Shortage, Signal, amount};
-use crate::model::{Container, Pod};
 use crate::resources::quantity;
 use crate::resources::total::total;
 
@@ -54,17 +55,17 @@ impl PodUsage {
 #[must_use]
 pub fn next(shortage: &Shortage, pods: &[PodUsage]) -> Option<Eviction> {
     let excess = |usage: &PodUsage| {
-        let requested = total(&usage.pod, |resources| &resources.requests).remove(shortage.resource());
+        let requested = total(&usage.pod, |resources| resources.requests()).remove(shortage.resource());
         usage.used.saturating_sub(requested.map_or(0, |requested| requested.value()))
     };
     let rank = |usage: &&PodUsage| {
-        let priority = usage.pod.spec.priority.unwrap_or_default();
+        let priority = usage.pod.spec().priority();
         let is_within_request = excess(usage) <= 0;
         (is_within_request, priority, Reverse(excess(usage)))
     };
 
     let usage = pods.iter().filter(|usage| !is_critical(&usage.pod)).min_by_key(rank)?;
-    let uid = usage.pod.metadata.uid.clone();
+    let uid = usage.pod.metadata().uid().to_owned();
     Some(Eviction { uid, reason: REASON, message: message(shortage, usage), grace_seconds: GRACE_SECONDS })
 }
 
@@ -81,7 +82,7 @@ fn message(shortage: &Shortage, usage: &PodUsage) -> String {
         return text;
     }
 
-    for container in usage.pod.spec.containers.iter().chain(&usage.pod.spec.init_containers) {
+    for container in usage.pod.spec().containers().iter().chain(usage.pod.spec().init_containers()) {
         text += &consumer(container, usage, resource).unwrap_or_default();
     }
 
@@ -90,13 +91,13 @@ fn message(shortage: &Shortage, usage: &PodUsage) -> String {
 
 /// Returns the part of the message for a container that exceeds its request.
 fn consumer(container: &Container, usage: &PodUsage, resource: &str) -> Option<String> {
-    let used = *usage.containers.get(&container.name)?;
-    let requested = quantity(&container.resources.requests, resource);
+    let used = *usage.containers.get(container.name())?;
+    let requested = quantity(container.resources().requests(), resource);
     if used <= requested.as_ref().map_or(0, |requested| requested.value()) {
         return None;
     }
 
-    let name = &container.name;
+    let name = container.name();
     let used = amount(used);
     let request = requested.as_ref().map_or_else(|| "0".to_owned(), ToString::to_string);
     Some(format!("Container {name} was using {used}, request is {request}, has larger consumption of {resource}. "))
@@ -114,7 +115,7 @@ mod tests {
     fn load(name: &str, priority: i64, requested: &str, used: i64) -> PodUsage {
         let container = json!({"name": "c", "resources": {"requests": {"memory": requested}}});
         let pod = json!({"metadata": {"uid": name}, "spec": {"priority": priority, "containers": [container]}});
-        let pod = Pod::read(api_views::Pod::of(&pod)).expect("a pod");
+        let pod = Pod::from(pod);
         PodUsage { pod, used: used * MIB, containers: BTreeMap::from([("c".to_owned(), used * MIB)]) }
     }
 

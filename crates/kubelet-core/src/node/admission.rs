@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use api::kinds::read;
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::{Operator, Requirement};
-use api_views::{Affinity, Node, NodeSelectorRequirement, NodeSelectorTerm, PodOS, TaintRef, Toleration};
+use api_json::Value;
+use api_views::{Node, NodeSelectorRequirement, NodeSelectorTerm, Pod, TaintRef};
 
 use crate::eviction::{self, is_critical};
-use crate::model::Pod;
 use crate::pod_history::PodFailure;
+use crate::pod_spec::{has_claim_for, is_sidecar};
 use crate::resources::{MILLIS_PER_CPU, NANOS_PER_UNIT, Qos, qos, total};
 
 /// The prefix of a rejected pod's status message. The Event omits it.
@@ -51,11 +51,11 @@ pub fn reason(reason: &str) -> &'static str {
 ///
 /// # Errors
 /// Returns the `status.reason` and `status.message` of the rejected pod.
-pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Result<(), PodFailure> {
+pub fn admit(pod: &Pod, others: &[Pod], node: &Node) -> Result<(), PodFailure> {
     if let Some(failure) = pressure(pod, node) {
         return Err(failure);
     }
-    if !matches!(PodOS::of(&pod.spec.os).name(), "" | "linux") {
+    if !matches!(pod.spec().os().name(), "" | "linux") {
         let message = "Failed to admit pod as the OS field doesn't match node OS";
         return Err(rejection("PodOSNotSupported", message.to_owned()));
     }
@@ -67,7 +67,7 @@ pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Result<(), PodFailu
     if !matches_node(pod, node) {
         return predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector");
     }
-    if !pod.spec.node_name.is_empty() && pod.spec.node_name != node.metadata().name() {
+    if !pod.spec().node_name().is_empty() && pod.spec().node_name() != node.metadata().name() {
         return predicate("NodeName", "node(s) didn't match the requested node name");
     }
     if others.iter().any(|other| have_port_conflict(pod, other)) {
@@ -114,7 +114,7 @@ fn pressure(pod: &Pod, node: &Node) -> Option<PodFailure> {
 
 /// Returns a pod's requests including overhead, in billionths of a unit. Resources from a ResourceClaim are left out.
 fn requests(pod: &Pod) -> BTreeMap<String, i128> {
-    let from_node = total::requests(pod).into_iter().filter(|(name, _)| !pod.has_claim_for(name));
+    let from_node = total::requests(pod).into_iter().filter(|(name, _)| !has_claim_for(pod, name));
     from_node.map(|(name, amount)| (name, amount.nanos())).collect()
 }
 
@@ -146,7 +146,7 @@ impl fmt::Display for InsufficientResource {
 }
 
 /// Returns the first resource that is insufficient for the pod.
-pub(crate) fn insufficient_resource(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<InsufficientResource> {
+pub(crate) fn insufficient_resource(pod: &Pod, others: &[Pod], node: &Node) -> Option<InsufficientResource> {
     let allocatable = node.status().allocatable();
     let capacity = |name: &str| {
         let amount = allocatable.get(name).and_then(|amount| Quantity::from_json(amount).ok());
@@ -158,7 +158,7 @@ pub(crate) fn insufficient_resource(pod: &Pod, others: &[Arc<Pod>], node: &Node)
         return Some(InsufficientResource::from_nanos("pods", NANOS_PER_UNIT, used_pods, capacity("pods")));
     }
 
-    let other_requests: Vec<_> = others.iter().map(|other| requests(other)).collect();
+    let other_requests: Vec<_> = others.iter().map(requests).collect();
     let mut pod_requests = Vec::from_iter(requests(pod));
     pod_requests
         .sort_by_key(|(name, _)| STANDARD_RESOURCES.iter().position(|standard| standard == name).unwrap_or(usize::MAX));
@@ -181,7 +181,7 @@ pub(crate) fn insufficient_resource(pod: &Pod, others: &[Arc<Pod>], node: &Node)
 
 /// A port that a pod occupies on the node.
 struct HostPort<'a> {
-    number: u16,
+    number: i64,
     protocol: &'a str,
     address: &'a str,
 }
@@ -198,13 +198,13 @@ impl HostPort<'_> {
 }
 
 fn host_ports(pod: &Pod) -> impl Iterator<Item = HostPort<'_>> {
-    let sidecars = pod.spec.init_containers.iter().filter(|container| container.is_sidecar());
-    let ports = pod.spec.containers.iter().chain(sidecars).flat_map(|container| &container.ports);
+    let sidecars = pod.spec().init_containers().iter().filter(|container| is_sidecar(container));
+    let ports = pod.spec().containers().iter().chain(sidecars).flat_map(|container| container.ports());
 
-    ports.filter(|port| pod.spec.host_network || port.host_port > 0).map(|port| HostPort {
-        number: if port.host_port > 0 { port.host_port } else { port.container_port },
-        protocol: if port.protocol.is_empty() { "TCP" } else { &port.protocol },
-        address: &port.host_ip,
+    ports.filter(|port| pod.spec().host_network() || port.host_port() > 0).map(|port| HostPort {
+        number: if port.host_port() > 0 { port.host_port() } else { port.container_port() },
+        protocol: if port.protocol().is_empty() { "TCP" } else { port.protocol() },
+        address: port.host_ip(),
     })
 }
 
@@ -214,12 +214,12 @@ fn have_port_conflict(pod: &Pod, other: &Pod) -> bool {
 
 /// Returns whether the node matches `nodeSelector` and the required node affinity.
 fn matches_node(pod: &Pod, node: &Node) -> bool {
-    let has_label = |key: &str, value: &str| meta::label(node.as_value(), key) == Some(value);
-    if !pod.spec.node_selector.iter().all(|(key, value)| has_label(key, value)) {
+    let has_label = |key: &str, value: &Value| meta::label(node.as_value(), key) == value.as_str();
+    if !pod.spec().node_selector().iter().all(|(key, value)| has_label(key, value)) {
         return false;
     }
 
-    let affinity = Affinity::of(&pod.spec.affinity).node_affinity();
+    let affinity = pod.spec().affinity().node_affinity();
     let Some(required) = affinity.required_during_scheduling_ignored_during_execution_opt() else { return true };
     required.node_selector_terms().iter().any(|term| matches_term(term, node))
 }
@@ -253,5 +253,5 @@ fn holds(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
 }
 
 fn is_tolerated(taint: TaintRef<'_>, pod: &Pod) -> bool {
-    Toleration::of_slice(&pod.spec.tolerations).iter().any(|toleration| toleration.tolerates(taint))
+    pod.spec().tolerations().iter().any(|toleration| toleration.tolerates(taint))
 }

@@ -3,11 +3,12 @@
 //! See <https://kubernetes.io/docs/tutorials/security/apparmor/>.
 
 use api::gotext::quote;
+use api_views::{AppArmorProfile, Container, Pod};
 use container_types::AppArmor;
 
 use super::admission::REJECTED;
-use crate::model::{Container, Pod, Profile};
 use crate::pod_history::PodFailure;
+use crate::pod_spec::PodContainers;
 
 /// The profile name for `RuntimeDefault`, which is the one containerd loads for Kubernetes. If containerd has loaded
 /// it, that profile is used.
@@ -23,7 +24,7 @@ const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 #[must_use]
 pub fn profile(pod: &Pod, container: &Container) -> AppArmor {
     match requested(pod, container) {
-        None | Some(Request::RuntimeDefault) if container.security_context.privileged => AppArmor::Unconfined,
+        None | Some(Request::RuntimeDefault) if container.security_context().privileged() => AppArmor::Unconfined,
         None => AppArmor::HostDefault,
         Some(request) => request.name().map_or(AppArmor::Unconfined, |name| AppArmor::Profile(name.to_owned())),
     }
@@ -38,10 +39,10 @@ enum Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    fn of_field(profile: &'a Profile) -> Self {
-        match profile.kind.as_str() {
+    fn of_field(profile: &'a AppArmorProfile) -> Self {
+        match profile.type_() {
             "Unconfined" => Self::Unconfined,
-            "Localhost" => Self::Localhost(profile.localhost_profile.as_deref().unwrap_or_default()),
+            "Localhost" => Self::Localhost(profile.localhost_profile()),
             _ => Self::RuntimeDefault,
         }
     }
@@ -65,16 +66,16 @@ impl<'a> Request<'a> {
 
 /// Returns the container's field, or else its annotation, or else the pod's field.
 fn requested<'a>(pod: &'a Pod, container: &'a Container) -> Option<Request<'a>> {
-    if let Some(profile) = &container.security_context.app_armor_profile {
+    if let Some(profile) = container.security_context().app_armor_profile_opt() {
         return Some(Request::of_field(profile));
     }
 
-    let annotation = pod.metadata.annotations.get(&format!("{ANNOTATION}{}", container.name));
-    if let Some(request) = annotation.and_then(|value| Request::of_annotation(value)) {
+    let annotation = pod.metadata().annotations().get(&format!("{ANNOTATION}{}", container.name()));
+    if let Some(request) = annotation.and_then(|value| Request::of_annotation(value.as_str()?)) {
         return Some(request);
     }
 
-    pod.spec.security_context.app_armor_profile.as_ref().map(Request::of_field)
+    pod.spec().security_context().app_armor_profile_opt().map(Request::of_field)
 }
 
 /// Returns the names of the profiles that a pod asks for.
@@ -123,7 +124,7 @@ mod tests {
 
     fn check(pod: Value, own: Value, loaded: Option<&[&str]>, expect: Option<&str>) {
         let object = json!({"spec": {"securityContext": pod, "containers": [{"securityContext": own}]}});
-        let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
+        let pod = Pod::from(object);
         let loaded: Option<Vec<String>> = loaded.map(|names| names.iter().map(|one| (*one).to_owned()).collect());
         let failure = lacks_default(&pod, loaded.as_deref()).then_some("no parser");
         let found = check_profiles(&pod, loaded.as_deref(), failure).err().map(|rejection| rejection.message);
@@ -158,8 +159,8 @@ mod tests {
                     "containers": [{"name": "c", "securityContext": own}],
                 },
             });
-            let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
-            assert_eq!(profile(&pod, &pod.spec.containers[0]), expect, "{object}");
+            let pod = Pod::of(&object);
+            assert_eq!(profile(pod, &pod.spec().containers()[0]), expect, "{object}");
         };
         let named = |name: &str| AppArmor::Profile(name.to_owned());
         let privileged = || json!({"privileged": true});

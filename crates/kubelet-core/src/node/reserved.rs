@@ -82,7 +82,7 @@ impl Reserved {
 /// Returns the memory limit that the reservation implies for the cgroup of all pods, in bytes.
 #[must_use]
 pub fn pods_memory_limit(host: &HostInfo) -> i64 {
-    let reserved = crate::resources::quantity(&host.reserved, "memory").map_or(0, |amount| amount.value());
+    let reserved = crate::resources::node_quantity(&host.reserved, "memory").map_or(0, |amount| amount.value());
     host.memory_bytes.saturating_sub(reserved)
 }
 

@@ -10,7 +10,7 @@ use api_views::NodeStatus;
 use super::ResourceList;
 use super::host_info::{HostInfo, HugePages};
 use crate::eviction::thresholds::Signal;
-use crate::resources::{MILLIS_PER_CPU, NANOS_PER_UNIT, quantity};
+use crate::resources::{MILLIS_PER_CPU, NANOS_PER_UNIT, node_quantity};
 
 const KIB: i64 = 1_024;
 
@@ -85,7 +85,7 @@ fn bytes(count: i64) -> Quantity {
 /// Returns the allocatable amount, at least zero.
 fn left_for_pods(host: &HostInfo, name: &str, capacity: &Quantity, headroom: Option<&Quantity>) -> Value {
     let mut left = capacity.clone();
-    if let Some(reserved) = quantity(&host.reserved, name) {
+    if let Some(reserved) = node_quantity(&host.reserved, name) {
         left = left.minus(&reserved);
     }
     if let Some(headroom) = headroom {

@@ -6,14 +6,14 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown>.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use api_json::Value;
+use api_views::Pod;
 
 use crate::config::{ConfigError, field};
 use crate::eviction::{CRITICAL, Eviction, is_static};
-use crate::model::{Pod, RestartPolicy};
+use crate::pod_spec::{RestartPolicy, defaults};
 
 /// The `status.reason` of a pod that was terminated by a node shutdown.
 pub const REASON: &str = "Terminated";
@@ -22,9 +22,6 @@ pub const REASON: &str = "Terminated";
 pub(crate) const SUSPENDED: &str = "Suspended";
 
 const MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
-
-/// The default termination grace period, in seconds.
-const GRACE_SECONDS: i64 = 30;
 
 /// The default `shutdownGracePeriod`, which leaves regular pods their usual 30 s. Upstream's default is 0, which kills
 /// pods with the machine; setting 0 does the same here. The shutdown waits only as long as the pods need.
@@ -78,12 +75,12 @@ pub enum Connectivity {
 
 fn effect(pod: &Pod, connectivity: Connectivity) -> Effect {
     // A static pod's controller is its Node.
-    let has_controller = !is_static(pod) && pod.metadata.owner_references.iter().any(|owner| owner.controller);
+    let has_controller = !is_static(pod) && pod.metadata().owner_references().iter().any(|owner| owner.controller());
     if has_controller && connectivity == Connectivity::Connected {
         return Effect::Terminate;
     }
 
-    match pod.spec.restart_policy {
+    match defaults::restart_policy(pod) {
         RestartPolicy::Always => Effect::Suspend,
         RestartPolicy::Never if !is_static(pod) => Effect::Terminate,
         _ => Effect::Ignore,
@@ -175,7 +172,7 @@ impl GracePeriods {
 
     /// Groups pods by period, lowest priority first.
     #[must_use]
-    pub fn groups(&self, pods: &[Arc<Pod>], connectivity: Connectivity) -> Vec<ShutdownGroup> {
+    pub fn groups(&self, pods: &[Pod], connectivity: Connectivity) -> Vec<ShutdownGroup> {
         let mut groups: Vec<ShutdownGroup> =
             self.0.iter().map(|period| ShutdownGroup { within: period.timeout(), pods: Vec::new() }).collect();
 
@@ -186,14 +183,14 @@ impl GracePeriods {
                 Effect::Ignore => continue,
             };
 
-            let priority = pod.spec.priority.unwrap_or_default();
+            let priority = pod.spec().priority();
             // A pod below the lowest priority joins the lowest group.
             let index = self.0.iter().rposition(|period| period.priority <= priority).unwrap_or_default();
             let Some((group, period)) = groups.get_mut(index).zip(self.0.get(index)) else { continue };
 
-            let pod_grace_seconds = pod.spec.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS);
+            let pod_grace_seconds = defaults::grace_period_seconds(pod);
             group.pods.push(Eviction {
-                uid: pod.metadata.uid.clone(),
+                uid: pod.metadata().uid().to_owned(),
                 reason,
                 message: MESSAGE.to_owned(),
                 grace_seconds: pod_grace_seconds.min(period.seconds.into()),
@@ -223,9 +220,9 @@ mod tests {
 
     use super::*;
 
-    fn pod(name: &str, priority: i64, grace: i64) -> Arc<Pod> {
+    fn pod(name: &str, priority: i64, grace: i64) -> Pod {
         let spec = json!({ "priority": priority, "terminationGracePeriodSeconds": grace, "containers": [] });
-        Arc::new(Pod::read(&json!({ "metadata": { "uid": name }, "spec": spec }).into()).expect("a pod"))
+        Pod::from(json!({ "metadata": { "uid": name }, "spec": spec }))
     }
 
     fn periods(fields: &Value) -> GracePeriods {
@@ -277,9 +274,7 @@ mod tests {
             (of_file, [Effect::Suspend, Effect::Ignore, Effect::Ignore]),
         ];
         for (metadata, expect) in cases {
-            let pod = |policy| {
-                Pod::read(&json!({ "metadata": metadata, "spec": { "restartPolicy": policy } }).into()).unwrap()
-            };
+            let pod = |policy| Pod::from(json!({ "metadata": metadata, "spec": { "restartPolicy": policy } }));
             assert_eq!(
                 ["Always", "OnFailure", "Never"].map(|policy| effect(&pod(policy), Connectivity::Connected)),
                 expect,
@@ -318,7 +313,7 @@ mod tests {
     #[test]
     fn cut_off_node_suspends_pods_that_have_a_controller() {
         let pod = json!({ "metadata": { "ownerReferences": [{ "controller": true }] }, "spec": {} });
-        let pods = [Arc::new(Pod::read(api_views::Pod::of(&pod)).unwrap())];
+        let pods = [Pod::from(pod)];
         let suspends = |connectivity| is_suspension(&GracePeriods::default().groups(&pods, connectivity)[0].pods[0]);
 
         assert!(suspends(Connectivity::CutOff));

@@ -4,9 +4,9 @@
 
 use api::gotext::quote;
 use api::safe_sysctls::is_safe;
+use api_views::Pod;
 
 use super::admission::REJECTED;
-use crate::model::Pod;
 use crate::pod_history::PodFailure;
 
 /// Prefixes of namespaced sysctls, with their namespace.
@@ -57,8 +57,8 @@ pub fn dotted(name: &str) -> String {
 /// # Errors
 /// Returns the `status.reason` and `status.message` of the rejected pod.
 pub fn permit(pod: &Pod, allowed: &[String]) -> Result<(), PodFailure> {
-    for sysctl in &pod.spec.security_context.sysctls {
-        permit_one(pod, &sysctl.name, allowed).map_err(|error| PodFailure {
+    for sysctl in pod.spec().security_context().sysctls() {
+        permit_one(pod, sysctl.name(), allowed).map_err(|error| PodFailure {
             reason: "SysctlForbidden".to_owned(),
             message: format!("{REJECTED}forbidden sysctl: {error}"),
         })?;
@@ -75,8 +75,8 @@ fn permit_one(pod: &Pod, name: &str, allowed: &[String]) -> Result<(), Forbidden
     }
 
     match namespace(&name) {
-        Some(namespace @ "net") if pod.spec.host_network => Err(Forbidden::HostNamespace { name, namespace }),
-        Some(namespace @ "ipc") if pod.spec.host_ipc => Err(Forbidden::HostNamespace { name, namespace }),
+        Some(namespace @ "net") if pod.spec().host_network() => Err(Forbidden::HostNamespace { name, namespace }),
+        Some(namespace @ "ipc") if pod.spec().host_ipc() => Err(Forbidden::HostNamespace { name, namespace }),
         _ => Ok(()),
     }
 }
@@ -122,7 +122,7 @@ mod tests {
         let check = |name: &str, host: &str, expect: Option<&str>| {
             let mut spec = json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
             spec[host] = true.into();
-            let pod = Pod::read(&json!({"spec": spec}).into()).unwrap();
+            let pod = Pod::from(json!({"spec": spec}));
             let allowed = ["kernel.msg*".to_owned(), "net.core.somaxconn".to_owned()];
             let found = permit(&pod, &allowed).err().map(|failure| (failure.reason, failure.message));
             let message = |why| format!("Pod was rejected: forbidden sysctl: {why}");

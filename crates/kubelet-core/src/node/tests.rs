@@ -1,12 +1,11 @@
 //! Table-driven tests of admission, capacity, conditions and static pods.
 
 use api_json::json;
-use api_views::{Node, NodeStatus};
+use api_views::{Node, NodeStatus, Pod};
 use jiff::Timestamp;
 
 use super::*;
 use crate::eviction_thresholds::Signal;
-use crate::model::Pod;
 
 fn node() -> Value {
     json!({
@@ -21,7 +20,7 @@ fn pod(spec: Value) -> Pod {
     if spec.get("tolerations").is_none() {
         spec["tolerations"] = json!([{"key": "old", "operator": "Exists"}]);
     }
-    Pod::read(&json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec}).into()).unwrap()
+    Pod::from(json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec}))
 }
 
 fn requesting(cpu: &str, memory: &str) -> Value {
@@ -29,7 +28,7 @@ fn requesting(cpu: &str, memory: &str) -> Value {
 }
 
 fn check(spec: Value, others: &[Value], expect: Result<(), (&str, &str)>) {
-    let others: Vec<_> = others.iter().map(|other| pod(other.clone()).into()).collect();
+    let others: Vec<_> = others.iter().map(|other| pod(other.clone())).collect();
     let found = admit(&pod(spec.clone()), &others, Node::of(&node()));
     let expect = expect.map_err(|(reason, message)| (reason.to_owned(), format!("Pod was rejected: {message}")));
     assert_eq!(found.map_err(|failure| (failure.reason, failure.message)), expect, "{spec}");
@@ -42,7 +41,7 @@ fn admits_extended_resource_from_claim_after_device_plugin_is_removed() {
     let mut pod = pod(json!({"containers": [{"name": "c", "resources": {"requests": {"example.com/gpu": "1"}}}]}));
     assert_eq!(admit(&pod, &[], Node::of(&node)).unwrap_err().reason, "OutOfexample.com/gpu");
     let mapping = json!({"containerName": "c", "resourceName": "example.com/gpu", "requestName": "r"});
-    pod.status = json!({"extendedResourceClaimStatus": {"requestMappings": [mapping]}});
+    pod.set_status(json!({"extendedResourceClaimStatus": {"requestMappings": [mapping]}}));
     assert!(admit(&pod, &[], Node::of(&node)).is_ok());
 }
 

@@ -8,6 +8,7 @@ use super::launch::log_path;
 use super::run::PlanRun;
 use super::view::{AttemptState, View};
 use crate::observed::{Container, ContainerState};
+use crate::pod_spec::PodContainers;
 use crate::step::{SequenceKey, Step, Target};
 use crate::volume;
 
@@ -25,8 +26,8 @@ pub(super) fn read_messages(run: &mut PlanRun<'_>) {
     for view in run.views() {
         let AttemptState::Reading(exit) = view.state else { continue };
         let target = view.target();
-        let file = volume::termination_log(run.input.node, &run.input.pod.metadata.uid, view.name(), target.attempt);
-        let fallback = view.spec.termination_message_policy == "FallbackToLogsOnError" && exit.code != Some(0);
+        let file = volume::termination_log(run.input.node, run.input.pod.metadata().uid(), view.name(), target.attempt);
+        let fallback = view.spec.termination_message_policy() == "FallbackToLogsOnError" && exit.code != Some(0);
         let log = fallback.then(|| log_path(run, view.name(), target.attempt));
 
         let step = Step::ReadTerminationMessage { target, file, bytes_max, log };

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use api::gotext::quote;
+use api_json::Value;
+use api_views::{Container, Pod};
 use container_types::{ContainerId, ContainerSpec, Seccomp};
 use jiff::Timestamp;
 
@@ -16,8 +18,8 @@ use crate::env::file::EnvFiles;
 use crate::env::{self, EnvError};
 use crate::event::PodEvent;
 use crate::image::{self, Decision};
-use crate::model::{Container, Kind, Pod};
 use crate::observed::{Image, Reference, Sandbox};
+use crate::pod_spec::{Kind, strings, target_container_name};
 use crate::resize::applied;
 use crate::security::SecurityError;
 use crate::step::{Hook, Outcome, Prepare, Step, Target};
@@ -131,7 +133,7 @@ fn next_attempt(run: &mut PlanRun<'_>, view: &View<'_>) -> u32 {
 
 /// Returns the pod's IP addresses, which are the node's for host networking.
 pub(super) fn pod_ips(run: &PlanRun<'_>) -> Vec<IpAddr> {
-    if run.input.pod.spec.host_network {
+    if run.input.pod.spec().host_network() {
         return run.input.node.addresses.clone();
     }
 
@@ -139,14 +141,14 @@ pub(super) fn pod_ips(run: &PlanRun<'_>) -> Vec<IpAddr> {
 }
 
 fn post_start(run: &PlanRun<'_>, view: &View<'_>, target: Target) -> Option<Step> {
-    let handler = view.spec.lifecycle.post_start.as_ref()?;
+    let handler = view.spec.lifecycle().post_start_opt()?;
     let action = probe::hook(handler, view.spec, pod_ips(run).first().copied());
     Some(Step::RunHook { target, hook: Hook::PostStart, action, timeout: None })
 }
 
 /// Returns the image if it is usable. Otherwise plans a pull or records why the container is waiting.
 fn image_of<'a>(run: &mut PlanRun<'a>, view: &View<'_>, attempt: u32) -> Option<&'a Image> {
-    let reference = &view.spec.image;
+    let reference = view.spec.image();
     let present = run.input.observed.images.get(reference);
     let pulled = run.container_history(view.name()).pulled_for == Some(attempt);
     let backoff = run.history.images.get(reference);
@@ -174,21 +176,21 @@ fn image_of<'a>(run: &mut PlanRun<'a>, view: &View<'_>, attempt: u32) -> Option<
 /// Returns until when the status keeps showing `ErrImagePull`, if it shows that now.
 fn pull_error_shown_until(run: &PlanRun<'_>, view: &View<'_>) -> Option<Timestamp> {
     let (reason, _) = run.history.containers.get(view.name())?.waiting.as_ref()?;
-    let failed_at = run.history.images.get(&view.spec.image)?.last_at?;
+    let failed_at = run.history.images.get(view.spec.image())?.last_at?;
     let until = later(failed_at, seconds(PULL_ERROR_SECONDS));
 
     (reason == "ErrImagePull" && until > run.input.now).then_some(until)
 }
 
 fn pull(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) {
-    let reference = &view.spec.image;
+    let reference = view.spec.image();
     warn_missing_secrets(run);
     run.event(view.normal("Pulling", format!("Pulling image {}", quote(reference))));
 
-    let secrets =
-        run.input.pod.spec.image_pull_secrets.iter().map(|secret| secret.name.clone()).filter(|name| !name.is_empty());
+    let named = run.input.pod.spec().image_pull_secrets().iter().map(|secret| secret.name().to_owned());
+    let secrets = named.filter(|name| !name.is_empty());
     let step = Step::PullImage {
-        reference: reference.clone(),
+        reference: reference.to_owned(),
         container: view.name().to_owned(),
         attempt,
         secrets: secrets.collect(),
@@ -199,7 +201,7 @@ fn pull(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) {
 
 /// Warns about missing pull secrets in upstream's wording. The pull proceeds without them.
 pub(super) fn warn_missing_secrets(run: &mut PlanRun<'_>) {
-    let named = run.input.pod.spec.image_pull_secrets.iter().map(|secret| secret.name.as_str());
+    let named = run.input.pod.spec().image_pull_secrets().iter().map(|secret| secret.name());
     let is_missing = |name: &&str| matches!(run.input.references.secret(name), Reference::Missing);
     let mut missing: Vec<&str> = named.filter(is_missing).collect();
     missing.sort_unstable();
@@ -220,7 +222,7 @@ fn wait(run: &mut PlanRun<'_>, view: &View<'_>, reason: &'static str, message: S
     }
 
     let cause = match reason {
-        "ImagePullBackOff" => view.normal("BackOff", format!("Back-off pulling image {}", quote(&view.spec.image))),
+        "ImagePullBackOff" => view.normal("BackOff", format!("Back-off pulling image {}", quote(view.spec.image()))),
         "InvalidImageName" => view.warning("InspectFailed", message),
         other => view.warning(other, message),
     };
@@ -265,17 +267,17 @@ fn configure(
 
     let pid_target = pid_target(run, container)?;
     let value_of = |name: &str| env.0.iter().find(|(variable, _)| variable == name).map(|(_, value)| value.as_str());
-    let expanded = |args: &[String]| args.iter().map(|arg| expand(arg, value_of)).collect();
-    let container_dir = node.pods_dir.join(&pod.metadata.uid).join(volume::CONTAINERS).join(&container.name);
+    let expanded = |args: &[Value]| strings(args).iter().map(|arg| expand(arg, value_of)).collect();
+    let container_dir = node.pods_dir.join(pod.metadata().uid()).join(volume::CONTAINERS).join(container.name());
 
     let spec = ContainerSpec {
         sandbox: sandbox.id.clone(),
-        name: container.name.clone(),
+        name: container.name().to_owned(),
         attempt,
         image: image.reference.clone(),
-        command: expanded(&container.command),
-        args: expanded(&container.args),
-        working_dir: Some(PathBuf::from(&container.working_dir)).filter(|dir| !dir.as_os_str().is_empty()),
+        command: expanded(container.command()),
+        args: expanded(container.args()),
+        working_dir: Some(PathBuf::from(container.working_dir())).filter(|dir| !dir.as_os_str().is_empty()),
         mounts: mounts.mounts,
         devices: mounts.devices,
         cdi_devices: Vec::new(),
@@ -286,10 +288,10 @@ fn configure(
         resources: resources::container_resources(pod, container, node.memory_bytes, node.pids_max),
         security,
         pid_target,
-        tty: container.tty,
-        stdin: container.stdin,
-        stdin_once: container.stdin_once,
-        log_path: Some(log_path(run, &container.name, attempt)),
+        tty: container.tty(),
+        stdin: container.stdin(),
+        stdin_once: container.stdin_once(),
+        log_path: Some(log_path(run, container.name(), attempt)),
         log_limits: Some((node.config.container_logs.bytes_max, node.config.container_logs.files_max)),
         labels: labels(pod, view),
         env,
@@ -299,7 +301,7 @@ fn configure(
 
 /// Returns the ID of the container whose PID namespace an ephemeral container joins.
 fn pid_target(run: &PlanRun<'_>, container: &Container) -> Result<Option<ContainerId>, ConfigureError> {
-    let target = container.target_container_name.as_str();
+    let target = target_container_name(container);
     if target.is_empty() {
         return Ok(None);
     }
@@ -318,15 +320,17 @@ fn labels(pod: &Pod, view: &View<'_>) -> BTreeMap<String, String> {
         Kind::Ephemeral => "ephemeral",
     };
 
-    let mut labels =
-        BTreeMap::from([(IMAGE_LABEL.to_owned(), view.spec.image.clone()), ("mesh/kind".to_owned(), kind.to_owned())]);
+    let mut labels = BTreeMap::from([
+        (IMAGE_LABEL.to_owned(), view.spec.image().to_owned()),
+        ("mesh/kind".to_owned(), kind.to_owned()),
+    ]);
     labels.extend(applied::label(pod, view.spec));
     labels
 }
 
 /// Returns the log path of a container attempt.
 pub(super) fn log_path(run: &PlanRun<'_>, container: &str, attempt: u32) -> PathBuf {
-    let meta = &run.input.pod.metadata;
-    let dir = run.input.node.logs_dir.join(format!("{}_{}_{}", meta.namespace, meta.name, meta.uid));
+    let meta = run.input.pod.metadata();
+    let dir = run.input.node.logs_dir.join(format!("{}_{}_{}", meta.namespace(), meta.name(), meta.uid()));
     dir.join(container).join(format!("{attempt}.log"))
 }

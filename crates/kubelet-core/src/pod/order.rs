@@ -6,8 +6,8 @@
 use super::launch::{launch, prefetch_image};
 use super::run::PlanRun;
 use super::view::{AttemptState, View};
-use crate::model::Kind;
 use crate::observed::Sandbox;
+use crate::pod_spec::Kind;
 
 /// Starts the containers that are due in a ready sandbox.
 pub(super) fn advance(run: &mut PlanRun<'_>, sandbox: &Sandbox) {
@@ -33,7 +33,9 @@ pub(super) fn advance(run: &mut PlanRun<'_>, sandbox: &Sandbox) {
 /// Counts a postStart hook that was cut off by a kubelet restart as finished. Upstream does not repeat it either.
 pub(super) fn forget_lost_hooks(run: &mut PlanRun<'_>) {
     for view in run.views() {
-        if view.is_running() && view.spec.lifecycle.post_start.is_some() && !view.awaits_hook(&run.input, &run.history)
+        if view.is_running()
+            && view.spec.lifecycle().post_start_opt().is_some()
+            && !view.awaits_hook(&run.input, &run.history)
         {
             run.container_history(view.name()).started_hook = view.attempt();
         }
@@ -47,7 +49,7 @@ fn current_init(run: &PlanRun<'_>, views: &[View<'_>], sandbox: &Sandbox) -> Opt
     }
 
     // Only the last one that exists matters. Earlier ones may have been pruned, or be sidecars that crashed since.
-    let inits = &views[..run.input.pod.spec.init_containers.len()];
+    let inits = &views[..run.input.pod.spec().init_containers().len()];
     let current = match inits.iter().rposition(|view| view.is_in(sandbox)) {
         Some(last) if is_init_done(run, &inits[last]) => last + 1,
         Some(last) => last,
@@ -72,7 +74,7 @@ fn start_in_order(run: &mut PlanRun<'_>, views: &[&View<'_>], sandbox: &Sandbox)
         } else if !is_held {
             launch(run, view, sandbox);
             is_held = !has_had_turn(run, view, sandbox);
-        } else if views[..index].iter().all(|earlier| earlier.spec.image != view.spec.image) {
+        } else if views[..index].iter().all(|earlier| earlier.spec.image() != view.spec.image()) {
             prefetch_image(run, view);
         }
     }

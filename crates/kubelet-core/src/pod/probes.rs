@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use api_views::Probe;
 use jiff::Timestamp;
 
 use super::launch::pod_ips;
 use super::run::PlanRun;
 use super::stop::{self, StopRequest};
 use super::view::{self, AttemptState, View};
-use crate::model::{Kind, Probe, RestartPolicy};
+use crate::pod_spec::{Kind, PodContainers, RestartPolicy, defaults};
 use crate::probe::{self, Change, ProbeKind, ProbeResult, State};
 use crate::step::{Outcome, SequenceKey, Step, StepResult, Target};
 use crate::text::{between, later, seconds};
@@ -74,7 +75,7 @@ fn stop_unhealthy(run: &mut PlanRun<'_>, view: &View<'_>, kind: ProbeKind, probe
 
     let outlook = if restart { ", will be restarted" } else { "" };
     let cause = format!("Container {} failed {} probe{outlook}", view.name(), kind.as_str().to_lowercase());
-    let grace_seconds = probe.termination_grace_period_seconds;
+    let grace_seconds = probe.termination_grace_period_seconds_opt();
     stop::request(run, view, StopRequest { cause: Some(cause), grace_seconds, restart });
 }
 
@@ -87,8 +88,8 @@ fn active_probe<'a>(run: &PlanRun<'_>, view: &View<'a>, kind: ProbeKind) -> Opti
         return None;
     }
 
-    let is_stopping = view.stopping || run.input.pod.metadata.deletion_timestamp.is_some();
-    let has_started = view.spec.startup_probe.is_none()
+    let is_stopping = view.stopping || run.input.pod.metadata().deletion_timestamp_opt().is_some();
+    let has_started = view.spec.startup_probe_opt().is_none()
         || view::result(&run.history, view.name(), ProbeKind::Startup, view.attempt()?) == Some(true);
     let is_active = match kind {
         ProbeKind::Startup => !has_started && !is_stopping,
@@ -118,13 +119,13 @@ fn schedule_probe(run: &mut PlanRun<'_>, view: &View<'_>, kind: ProbeKind, probe
     }
 
     // An unchanged result does not trigger a new plan, so the probe repeats on its own.
-    let repeat_after = state.is_settled().then(|| seconds(probe.period_seconds.max(1)));
+    let repeat_after = state.is_settled().then(|| seconds(defaults::probe_period_seconds(probe)));
     let key = SequenceKey::Probe(view.name().to_owned(), kind);
     if run.in_flight(&key) {
         return;
     }
 
     let check = probe::check(probe, view.spec, pod_ips(run).first().copied());
-    let timeout = seconds(probe.timeout_seconds.max(1));
+    let timeout = seconds(defaults::probe_timeout_seconds(probe));
     run.repeat(key, vec![Step::Probe { target, probe_kind: kind, check, timeout }], repeat_after);
 }

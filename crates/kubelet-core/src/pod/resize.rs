@@ -138,7 +138,7 @@ fn limits(resources: &container_types::Resources) -> CgroupLimits {
 /// Records the Events for the start and the completion of a resize. Both reset the backoff.
 fn report_progress(run: &mut PlanRun<'_>) {
     let pod = run.input.pod;
-    let resizing = run.history.actuated.is_some().then_some(pod.metadata.generation);
+    let resizing = run.history.actuated.is_some().then_some(pod.metadata().generation());
     if run.history.resizing == resizing {
         return;
     }
@@ -159,7 +159,7 @@ fn report_pending(run: &mut PlanRun<'_>) {
     if let Some(last_status) = &run.history.last_status
         && let Some(reported) = status::reported::condition(PodStatus::of(last_status), "PodResizePending")
         && reported.reason() == pending.reason
-        && reported.observed_generation_opt() == Some(run.input.pod.metadata.generation)
+        && reported.observed_generation_opt() == Some(run.input.pod.metadata().generation())
     {
         return;
     }

@@ -9,9 +9,9 @@ use go_compat::duration;
 use super::run::PlanRun;
 use super::stop::{self, StopRequest};
 use super::view::{AttemptState, IMAGE_LABEL, View, has_other_image, needs_replacement};
-use crate::model::Kind;
 use crate::observed::{Container, ContainerState, Exit};
 use crate::pod_history::{Backoff, exponential_delay};
+use crate::pod_spec::Kind;
 use crate::resize::applied::RESOURCES_LABEL;
 use crate::text::{between, later, pod_name};
 

@@ -11,8 +11,8 @@ use super::exited;
 use super::run::PlanRun;
 use super::stop::{self, StopRequest};
 use super::view::{AttemptState, View};
-use crate::model::Kind;
 use crate::observed::Exit;
+use crate::pod_spec::Kind;
 use crate::status;
 use crate::text::later;
 

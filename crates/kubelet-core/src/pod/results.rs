@@ -10,6 +10,7 @@ use super::stop::{self, StopRequest};
 use super::{probes, resize};
 use crate::event::PodEvent;
 use crate::image;
+use crate::pod_spec::PodContainers;
 use crate::step::{Hook, HookAction, Outcome, START_INTERRUPTED, Step, StepResult, Target};
 use crate::text::between;
 
@@ -189,7 +190,7 @@ pub(super) fn report_image_present(run: &mut PlanRun<'_>, name: &str, attempt: u
     if run.container_history(name).pulled_for != Some(attempt) {
         super::launch::warn_missing_secrets(run);
 
-        let image = quote(&spec.image);
+        let image = quote(spec.image());
         let text = format!("Container image {image} already present on machine and can be accessed by the pod");
         run.event(PodEvent::normal("Pulled", text).for_container(kind, name));
     }

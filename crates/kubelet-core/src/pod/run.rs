@@ -3,15 +3,16 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use api_views::Container;
 use jiff::Timestamp;
 
 use super::view::View;
 use super::{Input, Plan};
 use crate::env::Sources;
 use crate::event::PodEvent;
-use crate::model::Kind;
 use crate::observed::Sandbox;
 use crate::pod_history::{ContainerHistory, PodHistory, RETRY_MAX};
+use crate::pod_spec::{Kind, PodContainers};
 use crate::step::{SequenceKey, Step, StepSequence};
 use crate::text::later;
 
@@ -102,7 +103,7 @@ impl<'a> PlanRun<'a> {
         self.history.containers.entry(container.to_owned()).or_default()
     }
 
-    pub(crate) fn view(&self, kind: Kind, spec: &'a crate::model::Container) -> View<'a> {
+    pub(crate) fn view(&self, kind: Kind, spec: &'a Container) -> View<'a> {
         View::of(&self.input, &self.history, kind, spec)
     }
 
@@ -118,7 +119,7 @@ impl<'a> PlanRun<'a> {
 
     /// Returns whether the pod has its own network or needs none.
     pub(crate) fn has_network(&self) -> bool {
-        self.input.pod.spec.host_network || self.input.observed.network.is_some()
+        self.input.pod.spec().host_network() || self.input.observed.network.is_some()
     }
 
     /// Returns the latest sandbox if containers can run in it.

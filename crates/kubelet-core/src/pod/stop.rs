@@ -2,23 +2,21 @@
 
 use std::time::Duration;
 
+use api_views::Pod;
 use jiff::Timestamp;
 
 use super::launch::pod_ips;
 use super::results::container_backoff_key;
 use super::run::PlanRun;
 use super::view::View;
-use crate::model::{Kind, Pod};
 use crate::pod_history::ContainerStop;
+use crate::pod_spec::{Kind, defaults};
 use crate::probe;
 use crate::step::{Hook, Step};
 use crate::text::{between, later, seconds};
 
 /// Minimum time between the stop signal and SIGKILL.
 pub(super) const GRACE_MIN: Duration = Duration::from_secs(2);
-
-/// The API's default for `terminationGracePeriodSeconds`.
-const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 /// How to stop a container while its pod keeps running.
 #[derive(Debug, Default)]
@@ -33,7 +31,7 @@ pub(super) struct StopRequest {
 
 /// Returns the given grace period, or else the pod's.
 pub(super) fn grace_seconds(pod: &Pod, given: Option<i64>) -> i64 {
-    given.or(pod.spec.termination_grace_period_seconds).unwrap_or(DEFAULT_GRACE_SECONDS)
+    given.unwrap_or_else(|| defaults::grace_period_seconds(pod))
 }
 
 /// Requests a stop of a container's latest attempt. Another request can only bring the deadline forward.
@@ -104,7 +102,7 @@ fn announce(run: &mut PlanRun<'_>, view: &View<'_>, cause: &str) {
 
 /// Returns the preStop hook, if it has yet to finish and there is time for it.
 fn pre_stop(run: &mut PlanRun<'_>, view: &View<'_>, deadline: Timestamp) -> Option<Step> {
-    let handler = view.spec.lifecycle.pre_stop.as_ref()?;
+    let handler = view.spec.lifecycle().pre_stop_opt()?;
     let time_left = between(run.input.now, deadline);
     if time_left.is_zero() || run.container_history(view.name()).hook_done == view.attempt() {
         return None;

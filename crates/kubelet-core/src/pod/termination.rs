@@ -24,9 +24,9 @@ pub(super) fn decide(run: &mut PlanRun<'_>) {
     evict(run);
     enforce_active_deadline(run);
 
-    let metadata = &run.input.pod.metadata;
-    if metadata.deletion_timestamp.is_some() {
-        begin(run, metadata.deletion_grace_period_seconds);
+    let metadata = run.input.pod.metadata();
+    if metadata.deletion_timestamp_opt().is_some() {
+        begin(run, metadata.deletion_grace_period_seconds_opt());
     } else if run.history.failure.is_some() || status::is_finished(run) || sandbox_loss::is_fatal(run) {
         begin(run, None);
     }
@@ -75,7 +75,7 @@ fn evict(run: &mut PlanRun<'_>) {
 fn enforce_active_deadline(run: &mut PlanRun<'_>) {
     const MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
 
-    let Some(limit) = run.input.pod.spec.active_deadline_seconds else { return };
+    let Some(limit) = run.input.pod.spec().active_deadline_seconds_opt() else { return };
     let Some(since) = run.history.first_seen else { return };
     if run.history.ending.is_some() || run.history.failure.is_some() {
         return;
@@ -115,7 +115,7 @@ fn cancel_starts(run: &mut PlanRun<'_>, views: &[View<'_>], ending: &PodTerminat
     let keys: Vec<SequenceKey> = not_running.map(View::key).filter(|key| run.in_flight(key)).collect();
 
     // In a completed pod, the only steps in flight are those that have yet to report a start. Let them finish.
-    let has_completed = run.history.failure.is_none() && run.input.pod.metadata.deletion_timestamp.is_none();
+    let has_completed = run.history.failure.is_none() && run.input.pod.metadata().deletion_timestamp_opt().is_none();
     if !has_completed || ending.deadline <= run.input.now {
         for key in &keys {
             run.urgent(key.clone(), Vec::new(), ending.since);
@@ -143,7 +143,7 @@ fn tear_down(run: &mut PlanRun<'_>) {
 fn teardown_steps(run: &PlanRun<'_>) -> Vec<Step> {
     let observed = run.input.observed;
     let pod = run.input.pod;
-    let deleted = pod.metadata.deletion_timestamp.is_some();
+    let deleted = pod.metadata().deletion_timestamp_opt().is_some();
 
     let ready = observed.sandboxes.iter().filter(|sandbox| sandbox.ready);
     let mut steps: Vec<Step> = ready.map(|sandbox| Step::StopSandbox { id: sandbox.id.clone() }).collect();
@@ -166,7 +166,7 @@ fn teardown_steps(run: &PlanRun<'_>) -> Vec<Step> {
     }
 
     if deleted && steps.is_empty() {
-        steps.push(Step::ConfirmDeletion { uid: pod.metadata.uid.clone() });
+        steps.push(Step::ConfirmDeletion { uid: pod.metadata().uid().to_owned() });
     }
     steps
 }
@@ -175,5 +175,5 @@ fn teardown_steps(run: &PlanRun<'_>) -> Vec<Step> {
 /// space that caused the eviction.
 fn is_eviction_reported(run: &PlanRun<'_>) -> bool {
     let evicted = run.history.failure.as_ref().is_some_and(|failure| failure.reason == eviction::REASON);
-    evicted && run.input.pod.stored_status().phase() == "Failed"
+    evicted && run.input.pod.status().phase() == "Failed"
 }

@@ -1,13 +1,13 @@
 //! Joins a container's spec with its observed state.
 
-use api_views::{ContainerStatus, PodStatus};
+use api_views::{Container, ContainerRestartRule, ContainerStatus, Pod, PodStatus};
 use jiff::Timestamp;
 
 use super::Input;
 use crate::PodHistory;
 use crate::event::PodEvent;
-use crate::model::{Container, Kind, Pod, RestartPolicy, RestartRule};
 use crate::observed::{self, ContainerState, Exit};
+use crate::pod_spec::{Kind, RestartPolicy, defaults, is_sidecar, restart_rule};
 use crate::probe::ProbeKind;
 use crate::resize::applied::{self, ResizeAction};
 use crate::status::reported;
@@ -64,13 +64,13 @@ pub(crate) struct View<'a> {
 
 impl<'a> View<'a> {
     pub(crate) fn of(input: &Input<'a>, history: &PodHistory, kind: Kind, spec: &'a Container) -> Self {
-        let container_history = history.containers.get(&spec.name);
+        let container_history = history.containers.get(spec.name());
         let since = container_history.map_or(0, |history| history.since);
         let attempts = container_history.map_or(0, |history| history.attempts);
 
         // If the latest attempt was removed, an earlier one must not take its place.
         let latest = since.max(attempts.saturating_sub(1));
-        let containers = input.observed.containers.iter().filter(|container| container.name == spec.name);
+        let containers = input.observed.containers.iter().filter(|container| container.name == spec.name());
         let newest = containers
             .clone()
             .filter(|container| container.attempt >= latest)
@@ -97,7 +97,7 @@ impl<'a> View<'a> {
         let stop = container_history.and_then(|history| history.stop.as_ref()).filter(|stop| stop.attempt == attempt);
         let replaced =
             stop.is_some() && newest.is_some_and(|container| needs_replacement(input.pod, history, container, spec));
-        let status = input.history.last_status.as_ref().map_or(input.pod.stored_status(), PodStatus::of);
+        let status = input.history.last_status.as_ref().map_or(input.pod.status(), PodStatus::of);
 
         Self {
             kind,
@@ -105,7 +105,7 @@ impl<'a> View<'a> {
             newest,
             previous,
             state,
-            reported: reported::container(status, kind, &spec.name),
+            reported: reported::container(status, kind, spec.name()),
             stopping: container_history.is_some_and(|history| history.killing_reported == Some(attempt)),
             must_restart: replaced || stop.is_some_and(|stop| stop.restart),
             replaced,
@@ -116,7 +116,7 @@ impl<'a> View<'a> {
 
     /// Returns the key of the sequences that start and stop the container.
     pub(crate) fn key(&self) -> SequenceKey {
-        SequenceKey::Container(self.spec.name.clone())
+        SequenceKey::Container(self.spec.name().to_owned())
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -125,20 +125,20 @@ impl<'a> View<'a> {
 
     /// Returns whether this is an init container that runs to completion.
     pub(crate) fn is_regular_init(&self) -> bool {
-        self.kind == Kind::Init && !self.spec.is_sidecar()
+        self.kind == Kind::Init && !is_sidecar(self.spec)
     }
 
     /// Returns the container's restart policy, or else the pod's.
     pub(crate) fn policy(&self, pod: &Pod) -> RestartPolicy {
-        self.spec.restart_policy.unwrap_or(pod.spec.restart_policy)
+        RestartPolicy::of_container(self.spec).unwrap_or_else(|| defaults::restart_policy(pod))
     }
 
     pub(crate) fn name(&self) -> &'a str {
-        &self.spec.name
+        self.spec.name()
     }
 
     pub(crate) fn is_sidecar(&self) -> bool {
-        self.kind == Kind::Init && self.spec.is_sidecar()
+        self.kind == Kind::Init && is_sidecar(self.spec)
     }
 
     /// Creates an informational Event about the container.
@@ -158,7 +158,7 @@ impl<'a> View<'a> {
 
     pub(crate) fn target(&self) -> Target {
         let id = self.newest.map(|container| container.id.clone());
-        Target { name: self.spec.name.clone(), attempt: self.attempt().unwrap_or_default(), id }
+        Target { name: self.spec.name().to_owned(), attempt: self.attempt().unwrap_or_default(), id }
     }
 
     pub(crate) fn is_in(&self, sandbox: &observed::Sandbox) -> bool {
@@ -209,13 +209,13 @@ impl<'a> View<'a> {
     }
 
     /// Returns the first restart rule that matches `code`.
-    fn rule(&self, code: i32) -> Option<&'a RestartRule> {
-        self.spec.restart_policy_rules.iter().find(|rule| rule.matches(code))
+    fn rule(&self, code: i32) -> Option<&'a ContainerRestartRule> {
+        self.spec.restart_policy_rules().iter().find(|rule| restart_rule::matches(rule, code))
     }
 
     /// Returns whether this exit triggers a restart of all containers.
     pub(crate) fn restarts_all(&self, exit: &Exit) -> bool {
-        self.rule(exit.code.unwrap_or(EXIT_UNOBSERVED)).is_some_and(RestartRule::restarts_all)
+        self.rule(exit.code.unwrap_or(EXIT_UNOBSERVED)).is_some_and(restart_rule::restarts_all)
     }
 
     /// Returns whether an earlier attempt was stopped because another container triggered a restart of all.
@@ -244,7 +244,7 @@ impl<'a> View<'a> {
 
     /// Returns whether the postStart hook is running, or the attempt is being stopped before the hook succeeded.
     pub(crate) fn awaits_hook(&self, input: &Input<'_>, history: &PodHistory) -> bool {
-        if self.spec.lifecycle.post_start.is_none() || self.running_since().is_none() {
+        if self.spec.lifecycle().post_start_opt().is_none() || self.running_since().is_none() {
             return false;
         }
 
@@ -271,13 +271,13 @@ pub(crate) fn needs_replacement(
     spec: &Container,
 ) -> bool {
     has_other_image(container, spec)
-        || (!spec.resize_policy.is_empty()
+        || (!spec.resize_policy().is_empty()
             && applied::action(pod, history, container, spec) == Some(ResizeAction::Restart))
 }
 
 /// Returns whether the spec's image differs from the container's.
 pub(crate) fn has_other_image(container: &observed::Container, spec: &Container) -> bool {
-    container.labels.get(IMAGE_LABEL).is_some_and(|image| *image != spec.image)
+    container.labels.get(IMAGE_LABEL).is_some_and(|image| *image != spec.image())
 }
 
 /// Returns the current result of a probe for an attempt.

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use api::gotext::quote;
+use api_views::Pod;
 
 use super::launch::pod_ips;
 use super::run::PlanRun;
 use super::view::View;
 use crate::event::PodEvent;
-use crate::model::{self, Kind, Pod};
+use crate::pod_spec::{Kind, PodContainers, claim_name, has_generated_files};
 use crate::step::{SequenceKey, Step};
 use crate::volume::{self, EXPANSION_FAILED, Source, Volume, VolumeError};
 
@@ -26,10 +27,10 @@ pub(super) fn reconcile(run: &mut PlanRun<'_>) -> bool {
     let sources = run.sources(&pod_ips);
 
     let mut can_start = true;
-    for spec in &input.pod.spec.volumes {
+    for spec in input.pod.spec().volumes() {
         let planned = volume::plan(&sources, spec, &input.observed.tokens, input.now);
         let may_be_new = may_be_new_local_volume(input.pod, spec, &planned);
-        let is_used = input.pod.all_containers().any(|(_, container)| volume::is_used_by(container, &spec.name));
+        let is_used = input.pod.all_containers().any(|(_, container)| volume::is_used_by(container, spec.name()));
         if !is_used && !may_be_new {
             continue;
         }
@@ -37,9 +38,9 @@ pub(super) fn reconcile(run: &mut PlanRun<'_>) -> bool {
         let is_usable = match planned {
             Ok(volume) => update(run, volume),
             Err(error) => {
-                report_unresolved(run, &spec.name, &error);
+                report_unresolved(run, spec.name(), &error);
                 // Files that were written once stay usable when their source is deleted.
-                spec.has_generated_files() && input.observed.volumes.contains_key(&spec.name)
+                has_generated_files(spec) && input.observed.volumes.contains_key(spec.name())
             }
         };
         if !is_usable && (may_be_new || precedes_sandbox(input.pod, spec)) {
@@ -56,7 +57,7 @@ pub(super) fn refresh_files(run: &mut PlanRun<'_>) {
     let pod_ips = pod_ips(run);
     let sources = run.sources(&pod_ips);
 
-    for spec in input.pod.spec.volumes.iter().filter(|spec| spec.has_generated_files()) {
+    for spec in input.pod.spec().volumes().iter().filter(|spec| has_generated_files(spec)) {
         // A missing source is not reported, because it is often deleted together with the pod.
         if precedes_sandbox(input.pod, spec)
             && let Ok(volume) = volume::plan(&sources, spec, &input.observed.tokens, input.now)
@@ -68,18 +69,18 @@ pub(super) fn refresh_files(run: &mut PlanRun<'_>) {
 
 /// A local volume counts as initialized once a pod that names it has started, and from then on a missing directory means
 /// lost data. The directory is therefore created even if no container mounts it.
-fn may_be_new_local_volume(pod: &Pod, spec: &model::Volume, planned: &Result<Volume, VolumeError>) -> bool {
+fn may_be_new_local_volume(pod: &Pod, spec: &api_views::Volume, planned: &Result<Volume, VolumeError>) -> bool {
     match planned {
         Ok(volume) => matches!(volume.source, Source::Persistent { create: true, .. }),
-        Err(VolumeError::Waiting(_)) => spec.claim_name(&pod.metadata.name).is_some(),
+        Err(VolumeError::Waiting(_)) => claim_name(spec, pod.metadata().name()).is_some(),
         Err(_) => false,
     }
 }
 
 /// Returns whether the whole pod waits for a volume. For any other, only the containers that use it wait.
-fn precedes_sandbox(pod: &Pod, spec: &model::Volume) -> bool {
+fn precedes_sandbox(pod: &Pod, spec: &api_views::Volume) -> bool {
     let mut regular = pod.all_containers().filter(|(kind, _)| *kind != Kind::Ephemeral);
-    spec.image.is_none() && regular.any(|(_, container)| volume::is_used_by(container, &spec.name))
+    spec.image_opt().is_none() && regular.any(|(_, container)| volume::is_used_by(container, spec.name()))
 }
 
 /// Plans a step unless the volume is current. Returns whether containers may use the volume.
@@ -152,17 +153,17 @@ pub(super) fn record_result(run: &mut PlanRun<'_>, volume: &Volume, failure: Opt
 /// Returns whether a container has the volumes that the sandbox did not wait for. Records why if a pull has failed.
 pub(super) fn are_ready_for(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
     let input = run.input;
-    let is_missing = |spec: &&model::Volume| {
-        volume::is_used_by(view.spec, &spec.name)
+    let is_missing = |spec: &&api_views::Volume| {
+        volume::is_used_by(view.spec, spec.name())
             && !precedes_sandbox(input.pod, spec)
-            && !input.observed.volumes.contains_key(&spec.name)
+            && !input.observed.volumes.contains_key(spec.name())
     };
-    let Some(missing) = input.pod.spec.volumes.iter().find(is_missing) else { return true };
+    let Some(missing) = input.pod.spec().volumes().iter().find(is_missing) else { return true };
 
-    if let Some(image) = &missing.image
-        && let Some(backoff) = run.history.step_backoffs.get(&setup_key(&missing.name))
+    if let Some(image) = missing.image_opt()
+        && let Some(backoff) = run.history.step_backoffs.get(&setup_key(missing.name()))
     {
-        let reason = match image.pull_policy.as_str() {
+        let reason = match image.pull_policy() {
             "Never" => "ErrImageNeverPull",
             _ if backoff.failures > 1 => "ImagePullBackOff",
             _ => "ErrImagePull",

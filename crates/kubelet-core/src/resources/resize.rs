@@ -7,20 +7,22 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api::kinds::read::plain;
 use api_json::{Map, Value, json};
-use api_views::{Node, PodCondition};
+use api_views::{Container, Node, Pod, PodCondition};
 use jiff::Timestamp;
 
-use crate::model::{Container, Pod, Resources};
 use crate::node::admission::{InsufficientResource, insufficient_resource};
 use crate::pod_history::PodHistory;
+use crate::pod_spec::PodContainers;
 use crate::resources::{Qos, qos, total};
 use crate::status::reported;
 
 pub(crate) mod applied;
+mod stored;
+
+pub use stored::Resources;
 
 /// A pod's resources by container name. The pod-level resources have the empty name.
 pub type Allocation = BTreeMap<String, Resources>;
@@ -57,9 +59,11 @@ impl PendingResize {
 #[derive(Clone, Debug)]
 pub struct AdmittedPod {
     /// The pod with its desired resources.
-    pub desired: Arc<Pod>,
+    pub desired: Pod,
     /// The pod with its allocated resources.
-    pub allocated: Arc<Pod>,
+    pub allocated: Pod,
+    /// Whether the desired resources differ from the allocated ones.
+    is_resize_requested: bool,
 }
 
 /// The order in which pending resizes are admitted, as upstream. The fields are compared in order, lowest first.
@@ -79,18 +83,15 @@ struct Rank<'a> {
 impl AdmittedPod {
     /// Pairs a pod with its allocation.
     #[must_use]
-    pub fn new(desired: Arc<Pod>, allocation: &Allocation) -> Self {
-        let allocated = if is_requested(&desired, allocation) {
-            Arc::new(with_allocation(&desired, allocation))
-        } else {
-            desired.clone()
-        };
+    pub fn new(desired: Pod, allocation: &Allocation) -> Self {
+        let is_resize_requested = is_requested(&desired, allocation);
+        let allocated = if is_resize_requested { with_allocation(&desired, allocation) } else { desired.clone() };
 
-        Self { desired, allocated }
+        Self { desired, allocated, is_resize_requested }
     }
 
     fn has_pending_resize(&self) -> bool {
-        !Arc::ptr_eq(&self.desired, &self.allocated) && self.desired.metadata.deletion_timestamp.is_none()
+        self.is_resize_requested && self.desired.metadata().deletion_timestamp_opt().is_none()
     }
 
     fn increases_requests(&self) -> bool {
@@ -102,18 +103,18 @@ impl AdmittedPod {
     }
 
     fn rank(&self) -> Rank<'_> {
-        let pod = &*self.desired;
-        let pending = reported::condition(pod.stored_status(), "PodResizePending");
+        let pod = &self.desired;
+        let pending = reported::condition(pod.status(), "PodResizePending");
 
         Rank {
             increases_requests: self.increases_requests(),
-            priority: Reverse(pod.spec.priority.unwrap_or_default()),
+            priority: Reverse(pod.spec().priority()),
             is_guaranteed: Reverse(qos(pod) == Qos::Guaranteed),
             is_new: pending.is_none(),
             pending_since: pending.map(PodCondition::last_transition_time),
-            created_at: pod.metadata.creation_timestamp,
-            name: &pod.metadata.name,
-            uid: &pod.metadata.uid,
+            created_at: api::meta::parse_time(pod.metadata().creation_timestamp()),
+            name: pod.metadata().name(),
+            uid: pod.metadata().uid(),
         }
     }
 }
@@ -126,9 +127,9 @@ pub fn is_requested(pod: &Pod, allocation: &Allocation) -> bool {
     }
 
     let none = Resources::default();
-    let differs = |name: &str, desired: &Resources| !applied::same(allocation.get(name).unwrap_or(&none), desired);
-    pod.regular_containers().any(|container| differs(&container.name, &container.resources))
-        || differs(POD_LEVEL, pod.spec.resources.as_ref().unwrap_or(&none))
+    let differs = |name: &str, desired| !applied::same(allocation.get(name).unwrap_or(&none), &Resources::of(desired));
+    pod.regular_containers().any(|container| differs(container.name(), container.resources()))
+        || differs(POD_LEVEL, pod.spec().resources())
 }
 
 /// Admits a resize if it fits alongside `others` and their pending resizes that take precedence.
@@ -153,12 +154,12 @@ pub fn admit_resize(pod: &AdmittedPod, others: &[AdmittedPod], node: Option<&Nod
 }
 
 /// Returns the other pods as they will be once the resizes that take precedence over `pod`'s have been admitted.
-fn after_earlier_resizes(pod: &AdmittedPod, others: &[AdmittedPod], node: &Node) -> Vec<Arc<Pod>> {
+fn after_earlier_resizes(pod: &AdmittedPod, others: &[AdmittedPod], node: &Node) -> Vec<Pod> {
     let is_ahead = |index: &usize| others[*index].has_pending_resize() && others[*index].rank() < pod.rank();
     let mut ahead: Vec<usize> = (0..others.len()).filter(is_ahead).collect();
     ahead.sort_by_cached_key(|index| others[*index].rank());
 
-    let mut running: Vec<Arc<Pod>> = others.iter().map(|other| other.allocated.clone()).collect();
+    let mut running: Vec<Pod> = others.iter().map(|other| other.allocated.clone()).collect();
     for index in ahead {
         // The other pod must fit alongside the rest, which includes this one.
         running[index] = pod.allocated.clone();
@@ -173,22 +174,33 @@ fn after_earlier_resizes(pod: &AdmittedPod, others: &[AdmittedPod], node: &Node)
 /// Returns the resources in a pod's spec.
 #[must_use]
 pub fn allocation_of(pod: &Pod) -> Allocation {
-    let pod_level = pod.spec.resources.iter().map(|resources| (POD_LEVEL.to_owned(), resources.clone()));
-    let containers = pod.regular_containers().map(|container| (container.name.clone(), container.resources.clone()));
+    let pod_level = pod.spec().resources_opt().map(|resources| (POD_LEVEL.to_owned(), Resources::of(resources)));
+    let containers =
+        pod.regular_containers().map(|container| (container.name().to_owned(), Resources::of(container.resources())));
     containers.chain(pod_level).collect()
 }
 
 /// Returns a copy of the pod with the resources of `allocation`.
 pub(crate) fn with_allocation(pod: &Pod, allocation: &Allocation) -> Pod {
     let mut pod = pod.clone();
-    for container in pod.spec.init_containers.iter_mut().chain(&mut pod.spec.containers) {
-        if let Some(allocated) = allocation.get(&container.name) {
-            container.resources = allocated.clone();
-        }
+    let spec = pod.spec_mut();
+    allocate_containers(spec.init_containers_mut(), allocation);
+    allocate_containers(spec.containers_mut(), allocation);
+
+    match allocation.get(POD_LEVEL) {
+        Some(allocated) => allocated.write_to(spec.resources_mut()),
+        None => spec.set_resources(Value::Null),
     }
 
-    pod.spec.resources = allocation.get(POD_LEVEL).cloned();
     pod
+}
+
+fn allocate_containers(containers: &mut [Container], allocation: &Allocation) {
+    for container in containers {
+        if let Some(allocated) = allocation.get(container.name()) {
+            allocated.write_to(container.resources_mut());
+        }
+    }
 }
 
 /// Records the pod's resources as allocated. If they have changed, a resize starts.
@@ -203,12 +215,13 @@ pub(crate) fn record_allocation(pod: &Pod, history: &mut PodHistory) {
 
 /// Returns a pod's resources in the form used in Events.
 pub(crate) fn summary(pod: &Pod) -> Value {
-    let mut summary = json!({ "containers": pod.spec.containers.iter().map(container_summary).collect::<Vec<_>>() });
-    if !pod.spec.init_containers.is_empty() {
-        summary["initContainers"] = pod.spec.init_containers.iter().map(container_summary).collect();
+    let mut summary =
+        json!({ "containers": pod.spec().containers().iter().map(container_summary).collect::<Vec<_>>() });
+    if !pod.spec().init_containers().is_empty() {
+        summary["initContainers"] = pod.spec().init_containers().iter().map(container_summary).collect();
     }
-    if pod.metadata.generation > 0 {
-        summary["generation"] = pod.metadata.generation.into();
+    if pod.metadata().generation() > 0 {
+        summary["generation"] = pod.metadata().generation().into();
     }
 
     summary
@@ -216,14 +229,14 @@ pub(crate) fn summary(pod: &Pod) -> Value {
 
 fn container_summary(container: &Container) -> Value {
     let mut resources = Map::new();
-    for (field, list) in [("limits", &container.resources.limits), ("requests", &container.resources.requests)] {
+    for (field, list) in [("limits", container.resources().limits()), ("requests", container.resources().requests())] {
         if !list.is_empty() {
             let amounts: Map = list.iter().map(|(name, amount)| (name.clone(), plain(amount).into())).collect();
             resources.insert(field, amounts.into());
         }
     }
 
-    json!({ "name": container.name, "resources": resources })
+    json!({ "name": container.name(), "resources": resources })
 }
 
 #[cfg(test)]
@@ -236,10 +249,7 @@ mod tests {
 
     /// Returns a pod that has been allocated 1 CPU.
     fn admitted(desired: &Value) -> AdmittedPod {
-        AdmittedPod::new(
-            Pod::read(api_views::Pod::of(desired)).unwrap().into(),
-            &allocation_of(&Pod::read(api_views::Pod::of(&object("1"))).unwrap()),
-        )
+        AdmittedPod::new(desired.clone().into(), &allocation_of(&object("1").into()))
     }
 
     /// Admits a resize on a node with 4 CPUs and one other pod.
@@ -264,7 +274,7 @@ mod tests {
     fn added_pod_level_resources_need_admission() {
         let mut pod = object("1");
         pod["spec"]["resources"] = json!({ "requests": { "cpu": "4" } });
-        assert!(admitted(&pod).has_pending_resize() && admitted(&pod).allocated.spec.resources.is_none());
+        assert!(admitted(&pod).has_pending_resize() && admitted(&pod).allocated.spec().resources_opt().is_none());
         assert!(admit(&pod, &object("1")).is_err());
     }
 

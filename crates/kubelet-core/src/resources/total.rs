@@ -5,42 +5,43 @@
 use std::collections::BTreeMap;
 
 use api::quantity::Quantity;
-use api_json::Value;
+use api_json::Map;
+use api_views::{Pod, ResourceRequirements};
 
 use super::{positive, quantity};
-use crate::model::{Pod, Resources as ResourceRequirements};
+use crate::pod_spec::{PodContainers, is_sidecar};
 
 /// Amounts by resource.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
 /// Returns a pod's effective requests or limits, as chosen by `select`, without overhead. Pod-level resources override
 /// the containers' total.
-pub(crate) fn total(pod: &Pod, select: fn(&ResourceRequirements) -> &BTreeMap<String, Value>) -> Amounts {
+pub(crate) fn total(pod: &Pod, select: fn(&ResourceRequirements) -> &Map) -> Amounts {
     let mut sum = of_containers(pod, select);
-    if let Some(pod_level) = &pod.spec.resources {
+    if let Some(pod_level) = pod.spec().resources_opt() {
         sum.extend(amounts(select(pod_level)));
     }
     sum
 }
 
 /// Returns the largest sum of requests or limits over containers that run at the same time.
-pub(super) fn of_containers(pod: &Pod, select: fn(&ResourceRequirements) -> &BTreeMap<String, Value>) -> Amounts {
+pub(super) fn of_containers(pod: &Pod, select: fn(&ResourceRequirements) -> &Map) -> Amounts {
     let mut running = Amounts::new();
-    for container in &pod.spec.containers {
-        add(&mut running, select(&container.resources));
+    for container in pod.spec().containers() {
+        add(&mut running, select(container.resources()));
     }
 
     let mut sidecars = Amounts::new();
     let mut peak = Amounts::new();
-    for container in &pod.spec.init_containers {
-        if container.is_sidecar() {
-            add(&mut running, select(&container.resources));
-            add(&mut sidecars, select(&container.resources));
+    for container in pod.spec().init_containers() {
+        if is_sidecar(container) {
+            add(&mut running, select(container.resources()));
+            add(&mut sidecars, select(container.resources()));
             raise(&mut peak, &sidecars);
         } else {
             // An init container runs alongside the sidecars that started before it.
             let mut concurrent = sidecars.clone();
-            add(&mut concurrent, select(&container.resources));
+            add(&mut concurrent, select(container.resources()));
             raise(&mut peak, &concurrent);
         }
     }
@@ -51,18 +52,18 @@ pub(super) fn of_containers(pod: &Pod, select: fn(&ResourceRequirements) -> &BTr
 
 /// Returns a pod's requests including overhead.
 pub(crate) fn requests(pod: &Pod) -> Amounts {
-    let mut sum = total(pod, |resources| &resources.requests);
-    add(&mut sum, &pod.spec.overhead);
+    let mut sum = total(pod, |resources| resources.requests());
+    add(&mut sum, pod.spec().overhead());
     sum
 }
 
 /// Returns the limits of the pod cgroup including overhead. CPU and memory are limited only if the pod or every
 /// container has a limit.
 pub(crate) fn limits(pod: &Pod) -> Amounts {
-    let mut sum = total(pod, |resources| &resources.limits);
+    let mut sum = total(pod, |resources| resources.limits());
     sum.retain(|name, _| !matches!(name.as_str(), "cpu" | "memory") || is_limited(pod, name));
 
-    for (name, overhead) in amounts(&pod.spec.overhead) {
+    for (name, overhead) in amounts(pod.spec().overhead()) {
         sum.entry(name).and_modify(|limit| *limit = limit.plus(&overhead));
     }
     sum
@@ -70,21 +71,21 @@ pub(crate) fn limits(pod: &Pod) -> Amounts {
 
 /// Returns whether the pod or every container has a limit for a resource.
 pub(super) fn is_limited(pod: &Pod, name: &str) -> bool {
-    let has_limit = |resources: &ResourceRequirements| positive(&resources.limits, name).is_some();
+    let has_limit = |resources: &ResourceRequirements| positive(resources.limits(), name).is_some();
 
-    pod.spec.resources.as_ref().is_some_and(has_limit)
-        || pod.regular_containers().all(|container| has_limit(&container.resources))
+    pod.spec().resources_opt().is_some_and(has_limit)
+        || pod.regular_containers().all(|container| has_limit(container.resources()))
 }
 
 /// Adds a list to a sum.
-pub(crate) fn add(sum: &mut Amounts, list: &BTreeMap<String, Value>) {
+pub(crate) fn add(sum: &mut Amounts, list: &Map) {
     for (name, amount) in amounts(list) {
         let sum = sum.entry(name).or_insert_with(|| amount.minus(&amount));
         *sum = sum.plus(&amount);
     }
 }
 
-fn amounts(list: &BTreeMap<String, Value>) -> impl Iterator<Item = (String, Quantity)> {
+fn amounts(list: &Map) -> impl Iterator<Item = (String, Quantity)> {
     list.keys().filter_map(|name| Some((name.clone(), quantity(list, name)?)))
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use api_views::{ContainerStateTerminated, PodStatus};
+use api_views::{ContainerStateTerminated, Pod, PodStatus};
 
 use super::exposition::Page;
-use crate::model::{Kind, Pod};
+use crate::pod_spec::{Kind, PodContainers, defaults};
 use crate::status::reported;
 use crate::step::{Outcome, Step, StepResult};
 
@@ -61,7 +61,7 @@ impl LifecycleCounters {
         self.pods += 1;
         self.pod_errors += u64::from(failed);
 
-        if pod.spec.host_users == Some(false) {
+        if !defaults::host_users(pod) {
             self.user_namespaced_pods += 1;
             self.user_namespaced_pod_errors += u64::from(failed);
         }
@@ -73,7 +73,7 @@ impl LifecycleCounters {
 
         let Some(code) = error_code else { return };
         *self.container_errors.entry((container_type(kind), code)).or_default() += 1;
-        if pod.spec.host_users == Some(false) {
+        if !defaults::host_users(pod) {
             self.user_namespaced_pod_errors += 1;
         }
     }
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn counts_starts_and_their_errors() {
-        let pod = Pod::read(&json!({"spec": {"hostUsers": false, "initContainers": [{"name": "i"}]}}).into()).unwrap();
+        let pod = Pod::from(json!({"spec": {"hostUsers": false, "initContainers": [{"name": "i"}]}}));
         let at = Timestamp::UNIX_EPOCH;
         let result = |step, outcome| StepResult { step, started_at: at, finished_at: at, outcome };
         let start = || Step::StartContainer(Target { name: "i".into(), ..Target::default() });

@@ -10,6 +10,7 @@ use api_views::{ContainerStatus, PodCondition, PodStatus};
 use super::{Phase, reported};
 use crate::pod::resize;
 use crate::pod::run::PlanRun;
+use crate::pod_spec::{can_restart_all, is_sidecar};
 use crate::{eviction, shutdown};
 
 /// Conditions that are present only during a resize.
@@ -48,14 +49,14 @@ pub(super) fn render(
     let is_managed = |kind: &str| {
         matches!(kind, RESIZE_PENDING | RESIZE_IN_PROGRESS) || computed.iter().any(|condition| condition.kind == kind)
     };
-    let foreign = run.input.pod.stored_status().conditions().iter().filter(|stored| !is_managed(stored.type_()));
+    let foreign = run.input.pod.status().conditions().iter().filter(|stored| !is_managed(stored.type_()));
     computed.iter().map(|condition| timed(run, condition)).chain(foreign.map(PodCondition::to_value)).collect()
 }
 
 /// Returns a condition of the stored or the last computed status, if it had this value.
 fn earlier<'a>(run: &'a PlanRun<'_>, kind: &str, value: &str) -> Option<&'a PodCondition> {
     let computed = run.history.last_status.as_ref().map(PodStatus::of);
-    let statuses = [run.input.pod.stored_status()].into_iter().chain(computed);
+    let statuses = [run.input.pod.status()].into_iter().chain(computed);
     statuses.filter_map(|status| reported::condition(status, kind)).find(|condition| condition.status() == value)
 }
 
@@ -64,7 +65,7 @@ fn timed(run: &PlanRun<'_>, condition: &Condition) -> Value {
     let status = if condition.holds { "True" } else { "False" };
     let unchanged = earlier(run, condition.kind, status).map(PodCondition::as_ref);
 
-    let generation = run.input.pod.metadata.generation;
+    let generation = run.input.pod.metadata().generation();
     let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     json!({
         "type": condition.kind, "status": status,
@@ -106,7 +107,7 @@ fn disrupted(run: &PlanRun<'_>) -> Option<Condition> {
 /// Returns `AllContainersRestarting` for pods that have a `RestartAllContainers` rule.
 fn restarting(run: &PlanRun<'_>, phase: Phase) -> Option<Condition> {
     const KIND: &str = "AllContainersRestarting";
-    if !run.input.pod.can_restart_all() {
+    if !can_restart_all(run.input.pod) {
         return None;
     }
 
@@ -139,8 +140,8 @@ fn initialized(run: &PlanRun<'_>, phase: Phase, inits: &[ContainerStatus], mains
     }
 
     let mut incomplete = Vec::new();
-    for (spec, status) in run.input.pod.spec.init_containers.iter().zip(inits) {
-        let is_done = if spec.is_sidecar() { status.started() } else { status.ready() };
+    for (spec, status) in run.input.pod.spec().init_containers().iter().zip(inits) {
+        let is_done = if is_sidecar(spec) { status.started() } else { status.ready() };
         if !is_done {
             incomplete.push(status.name());
         }
@@ -168,8 +169,8 @@ fn containers_ready(
         _ => {}
     }
 
-    let inits = run.input.pod.spec.init_containers.iter().zip(inits);
-    let sidecars = inits.filter(|(spec, _)| spec.is_sidecar()).map(|(_, status)| status);
+    let inits = run.input.pod.spec().init_containers().iter().zip(inits);
+    let sidecars = inits.filter(|(spec, _)| is_sidecar(spec)).map(|(_, status)| status);
     let all = sidecars.chain(mains);
     let unready: Vec<&str> = all.filter(|status| !status.ready()).map(ContainerStatus::name).collect();
     if unready.is_empty() {
@@ -187,9 +188,9 @@ fn pod_ready(run: &PlanRun<'_>, containers: &Condition) -> Condition {
     }
 
     let mut closed = Vec::new();
-    for gate in &run.input.pod.spec.readiness_gates {
-        let name = quote(&gate.condition_type);
-        match reported::condition(run.input.pod.stored_status(), &gate.condition_type) {
+    for gate in run.input.pod.spec().readiness_gates() {
+        let name = quote(gate.condition_type());
+        match reported::condition(run.input.pod.status(), gate.condition_type()) {
             None => closed.push(format!("corresponding condition of pod readiness gate {name} does not exist.")),
             Some(stored) if stored.status() != "True" => {
                 let status = stored.status();

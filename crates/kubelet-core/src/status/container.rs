@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use api::meta::time;
 use api::quantity::Quantity;
 use api_json::{Value, json};
-use api_views::{ContainerState, ContainerStatus, ResourceHealth, ResourceRequirements, VolumeMountStatus};
+use api_views::{
+    ContainerState, ContainerStatus, ResourceHealth, ResourceRequirements, VolumeMount, VolumeMountStatus,
+};
 
 use super::reported;
 use crate::image;
-use crate::model::{Kind, Resources, RestartPolicy, VolumeMount};
 use crate::observed::{Container, DeviceHealth, Exit, start_error};
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, EXIT_LOST, EXIT_UNOBSERVED, View};
-use crate::resize::applied;
+use crate::pod_spec::{Kind, RestartPolicy, can_restart_all, defaults};
+use crate::resize::{Resources, applied};
 use crate::resources::{NANOS_PER_UNIT, quantity};
 
 /// Returns one container's status. `is_initialized` means that the pod's init containers have completed.
@@ -44,11 +46,11 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, is_initialized: bool) -
 /// again in a new sandbox, but reporting that would get the whole status rejected.
 fn final_state<'a>(run: &PlanRun<'a>, view: &View<'_>) -> Option<&'a ContainerState> {
     let pod = run.input.pod;
-    if pod.spec.restart_policy == RestartPolicy::Always || pod.can_restart_all() {
+    if defaults::restart_policy(pod) == RestartPolicy::Always || can_restart_all(pod) {
         return None;
     }
 
-    let stored = reported::container(pod.stored_status(), view.kind, view.name())?.state();
+    let stored = reported::container(pod.status(), view.kind, view.name())?.state();
     (stored.terminated_opt()?.exit_code() == 0).then_some(stored)
 }
 
@@ -71,12 +73,12 @@ fn details(run: &PlanRun<'_>, view: &View<'_>) -> ContainerStatus {
         set_user(container, &mut status);
         set_resources(view, &mut status);
     } else {
-        status.set_image(&view.spec.image);
+        status.set_image(view.spec.image());
         status.set_image_id("");
     }
 
-    if !view.spec.volume_mounts.is_empty() {
-        let mounts: Vec<_> = view.spec.volume_mounts.iter().map(mount_status).collect();
+    if !view.spec.volume_mounts().is_empty() {
+        let mounts: Vec<_> = view.spec.volume_mounts().iter().map(mount_status).collect();
         status.set_volume_mounts(mounts);
     }
     if let Some(resources) = run.input.observed.devices.get(view.name()) {
@@ -191,7 +193,9 @@ fn waiting(run: &PlanRun<'_>, reason: Option<&(String, String)>) -> Value {
     match reason {
         Some((reason, message)) if message.is_empty() => json!({"waiting": {"reason": reason}}),
         Some((reason, message)) => json!({"waiting": {"reason": reason, "message": message}}),
-        None if run.input.pod.spec.init_containers.is_empty() => json!({"waiting": {"reason": "ContainerCreating"}}),
+        None if run.input.pod.spec().init_containers().is_empty() => {
+            json!({"waiting": {"reason": "ContainerCreating"}})
+        }
         None => json!({"waiting": {"reason": "PodInitializing"}}),
     }
 }
@@ -223,23 +227,23 @@ fn terminated(run: &PlanRun<'_>, container: &Container, exit: &Exit) -> Value {
 
 /// Adds the actual and the allocated resources. A container that is not running reports the allocated ones for both.
 fn set_resources(view: &View<'_>, status: &mut ContainerStatus) {
-    let allocated = &view.spec.resources;
+    let allocated = Resources::of(view.spec.resources());
     let actual = match view.newest {
-        Some(container) if view.is_running() => running_resources(container, allocated),
+        Some(container) if view.is_running() => running_resources(container, &allocated),
         _ => allocated.clone(),
     };
 
     let mut resources = ResourceRequirements::from(json!({}));
     if !actual.limits.is_empty() {
-        resources.set_limits(json!(actual.limits));
+        resources.set_limits(&actual.limits);
     }
     if !actual.requests.is_empty() {
-        resources.set_requests(json!(actual.requests));
+        resources.set_requests(&actual.requests);
     }
     status.set_resources(resources);
 
     if !allocated.requests.is_empty() {
-        status.set_allocated_resources(json!(allocated.requests));
+        status.set_allocated_resources(&allocated.requests);
     }
 }
 
@@ -255,17 +259,17 @@ fn running_resources(container: &Container, allocated: &Resources) -> Resources 
     if nanos % NANOS_PER_UNIT != 0
         && let Ok(bytes) = (nanos / NANOS_PER_UNIT + 1).to_string().parse::<Quantity>()
     {
-        actual.limits.insert("memory".to_owned(), bytes.to_string().into());
+        actual.limits.insert("memory", bytes.to_string().into());
     }
 
     actual
 }
 
 fn mount_status(mount: &VolumeMount) -> VolumeMountStatus {
-    let mut status = VolumeMountStatus::from(json!({"name": mount.name, "mountPath": mount.mount_path}));
-    if mount.read_only {
+    let mut status = VolumeMountStatus::from(json!({"name": mount.name(), "mountPath": mount.mount_path()}));
+    if mount.read_only() {
         // The status has the outcome, so it is never `IfPossible`.
-        let is_recursive = matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
+        let is_recursive = matches!(mount.recursive_read_only(), "Enabled" | "IfPossible");
         status.set_read_only(true);
         status.set_recursive_read_only(if is_recursive { "Enabled" } else { "Disabled" });
     }

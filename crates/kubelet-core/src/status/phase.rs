@@ -2,9 +2,9 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-phase>.
 
-use crate::model::Kind;
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, View};
+use crate::pod_spec::Kind;
 
 /// `status.phase`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

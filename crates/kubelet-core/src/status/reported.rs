@@ -2,7 +2,7 @@
 
 use api_views::{ContainerStateTerminated, ContainerStatus, PodCondition, PodStatus};
 
-use crate::model::Kind;
+use crate::pod_spec::Kind;
 
 pub(crate) fn condition<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a PodCondition> {
     status.conditions().iter().find(|condition| condition.type_() == kind)

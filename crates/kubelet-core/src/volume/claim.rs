@@ -10,14 +10,14 @@ use std::path::Path;
 use api::kinds::persistent_volume_claim::BIND_COMPLETED;
 use api::kinds::storage_class::{HOLD_RESTORING, LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_NODE};
 use api::meta;
-use api_views::{PersistentVolume, PersistentVolumeClaim};
+use api_views::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 
 use super::content::require;
-use super::csi::{storage_bytes, strings};
+use super::csi::storage_bytes;
 use super::location::{self, Location, is_on_root_mismatch};
 use super::{ClaimError, CsiVolume, Export, HostCheck, Source, VolumeError};
 use crate::env::Sources;
-use crate::model::{NfsSource, Pod, Volume};
+use crate::pod_spec::{PodContainers, strings};
 
 /// The annotation with which a volume of the built-in driver keeps its owners and modes, as a host path does.
 pub const IGNORE_FS_GROUP: &str = "local.mesh.dev/ignore-fs-group";
@@ -26,9 +26,9 @@ pub(super) fn locate(sources: &Sources<'_>, spec: &Volume, claim_name: &str) -> 
     let claim = require(sources.references.claim(claim_name), "persistentvolumeclaim", claim_name)?;
     let claim = PersistentVolumeClaim::of(claim);
     let volume = bound_volume(sources, spec, claim)?;
-    check_mode(sources.pod, &spec.name, is_block(volume))?;
+    check_mode(sources.pod, spec.name(), is_block(volume))?;
 
-    let read_only = spec.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only);
+    let read_only = spec.persistent_volume_claim().read_only();
     let mut location = match volume.spec().csi().driver() {
         "" | LOCAL if is_block(volume) => block_device(volume)?,
         "" => in_tree(sources, spec, volume, read_only)?,
@@ -45,14 +45,14 @@ fn bound_volume<'a>(
     spec: &Volume,
     claim: &PersistentVolumeClaim,
 ) -> Result<&'a PersistentVolume, VolumeError> {
-    let pod = &sources.pod.metadata;
-    let key = format!("{}/{}", pod.namespace, claim.metadata().name());
+    let pod = sources.pod.metadata();
+    let key = format!("{}/{}", pod.namespace(), claim.metadata().name());
     let failed = |cause| Err(VolumeError::Claim { claim: key.clone(), cause });
 
     let controller = claim.metadata().owner_references().iter().find(|owner| owner.controller());
-    let is_owned = controller.is_some_and(|owner| owner.uid() == pod.uid);
-    if spec.ephemeral.is_some() && !is_owned {
-        return failed(ClaimError::NotOwned { claim: key.clone(), pod: format!("{}/{}", pod.namespace, pod.name) });
+    let is_owned = controller.is_some_and(|owner| owner.uid() == pod.uid());
+    if spec.ephemeral_opt().is_some() && !is_owned {
+        return failed(ClaimError::NotOwned { claim: key.clone(), pod: format!("{}/{}", pod.namespace(), pod.name()) });
     }
 
     let name = claim.spec().volume_name();
@@ -75,10 +75,10 @@ fn is_block(volume: &PersistentVolume) -> bool {
 /// Rejects a block volume that is mounted, and a file system that is used as a device.
 fn check_mode(pod: &Pod, name: &str, is_block: bool) -> Result<(), VolumeError> {
     for (_, container) in pod.all_containers() {
-        if is_block && container.volume_mounts.iter().any(|mount| mount.name == name) {
+        if is_block && container.volume_mounts().iter().any(|mount| mount.name() == name) {
             return Err(VolumeError::BlockAsMount(name.to_owned()));
         }
-        if !is_block && container.volume_devices.iter().any(|device| device.name == name) {
+        if !is_block && container.volume_devices().iter().any(|device| device.name() == name) {
             return Err(VolumeError::FilesystemAsDevice(name.to_owned()));
         }
     }
@@ -107,9 +107,7 @@ fn in_tree(
     let name = volume.metadata().name();
 
     if let Some(nfs) = volume.spec().nfs_opt() {
-        let read_only = read_only || nfs.read_only();
-        let source = NfsSource { server: nfs.server().to_owned(), path: nfs.path().to_owned(), read_only };
-        let location = location::nfs(sources, spec, &source, strings(volume.spec().mount_options()));
+        let location = location::nfs(sources, spec, nfs, read_only, strings(volume.spec().mount_options()));
         return Ok(Location { export: Some(Export::directory("nfs", name)), ..location });
     }
 

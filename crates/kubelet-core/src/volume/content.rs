@@ -4,28 +4,37 @@ use std::collections::BTreeMap;
 
 use api::gotext::quote;
 use api_json::{Map, Value};
-use api_views::{ConfigMap, Secret};
+use api_views::{ConfigMap, Container, DownwardAPIVolumeFile, KeyToPath, Secret};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Content, File, VolumeError};
 use crate::env::{self, EnvError, Sources};
-use crate::model::{ConfigMapSource, Container, DownwardItem, KeyToPath, SecretSource};
 use crate::observed::Reference;
-
-pub(super) const DEFAULT_MODE: u32 = 0o644;
+use crate::pod_spec::defaults;
 
 /// The values of a ConfigMap or Secret, by key.
 type Data = BTreeMap<String, Vec<u8>>;
 
+/// The part of a ConfigMap or Secret that a volume or a projection asks for.
+#[derive(Clone, Copy)]
+pub(super) struct Selection<'a> {
+    /// The object's name.
+    pub(super) name: &'a str,
+    /// The keys to include. Empty means all.
+    pub(super) items: &'a [KeyToPath],
+    /// Whether the object or a key may be missing.
+    pub(super) optional: bool,
+}
+
 pub(super) fn config_map(
     sources: &Sources<'_>,
-    spec: &ConfigMapSource,
-    mode: Option<u32>,
+    spec: Selection<'_>,
+    mode: Option<i64>,
 ) -> Result<Vec<File>, VolumeError> {
-    let config_map = match sources.references.config_map(&spec.name) {
+    let config_map = match sources.references.config_map(spec.name) {
         Reference::Missing if spec.optional => return Ok(Vec::new()),
-        reference => ConfigMap::of(require(reference, "configmap", &spec.name)?),
+        reference => ConfigMap::of(require(reference, "configmap", spec.name)?),
     };
 
     let mut data = decode(config_map.binary_data());
@@ -33,30 +42,31 @@ pub(super) fn config_map(
         data.insert(key.clone(), value.as_str().unwrap_or_default().into());
     }
 
-    select(data, &spec.items, mode, spec.optional).map_err(|item| VolumeError::ConfigMapKeyNotFound(item.key.clone()))
+    select(data, spec.items, mode, spec.optional)
+        .map_err(|item| VolumeError::ConfigMapKeyNotFound(item.key().to_owned()))
 }
 
-pub(super) fn secret(sources: &Sources<'_>, spec: &SecretSource, mode: Option<u32>) -> Result<Vec<File>, VolumeError> {
-    let secret = match sources.references.secret(&spec.secret_name) {
+pub(super) fn secret(sources: &Sources<'_>, spec: Selection<'_>, mode: Option<i64>) -> Result<Vec<File>, VolumeError> {
+    let secret = match sources.references.secret(spec.name) {
         Reference::Missing if spec.optional => return Ok(Vec::new()),
-        reference => Secret::of(require(reference, "secret", &spec.secret_name)?),
+        reference => Secret::of(require(reference, "secret", spec.name)?),
     };
 
-    select(decode(secret.data()), &spec.items, mode, spec.optional)
-        .map_err(|item| VolumeError::SecretKeyNotFound(item.key.clone()))
+    select(decode(secret.data()), spec.items, mode, spec.optional)
+        .map_err(|item| VolumeError::SecretKeyNotFound(item.key().to_owned()))
 }
 
 pub(super) fn downward(
     sources: &Sources<'_>,
-    items: &[DownwardItem],
-    mode: Option<u32>,
+    items: &[DownwardAPIVolumeFile],
+    mode: Option<i64>,
 ) -> Result<Vec<File>, VolumeError> {
     let mut files = Vec::new();
 
     for item in items {
-        let text = match (&item.field_ref, &item.resource_field_ref) {
-            (Some(field), _) => env::field(sources, &field.field_path),
-            (None, Some(resource)) => env::resource(sources, &Container::default(), resource),
+        let text = match (item.field_ref_opt(), item.resource_field_ref_opt()) {
+            (Some(field), _) => env::field(sources, field.field_path()),
+            (None, Some(resource)) => env::resource(sources, Container::of(&Value::Null), resource),
             (None, None) => Ok(String::new()),
         };
         let text = text.map_err(|error| match error {
@@ -64,7 +74,7 @@ pub(super) fn downward(
             error => VolumeError::DownwardApi(error),
         })?;
 
-        files.push(file(item.path.clone(), item.mode.or(mode), text.into_bytes()));
+        files.push(file(item.path().to_owned(), item.mode_opt().or(mode), text.into_bytes()));
     }
 
     Ok(files)
@@ -99,15 +109,15 @@ fn decode(encoded: &Map) -> Data {
 }
 
 /// Maps the selected keys to files, or all keys if none is selected. Fails with the first item whose key is missing.
-fn select(data: Data, items: &[KeyToPath], mode: Option<u32>, optional: bool) -> Result<Vec<File>, &KeyToPath> {
+fn select(data: Data, items: &[KeyToPath], mode: Option<i64>, optional: bool) -> Result<Vec<File>, &KeyToPath> {
     if items.is_empty() {
         return Ok(data.into_iter().map(|(key, bytes)| file(key, mode, bytes)).collect());
     }
 
     let mut files = Vec::new();
     for item in items {
-        match data.get(&item.key) {
-            Some(bytes) => files.push(file(item.path.clone(), item.mode.or(mode), bytes.clone())),
+        match data.get(item.key()) {
+            Some(bytes) => files.push(file(item.path().to_owned(), item.mode_opt().or(mode), bytes.clone())),
             None if optional => {}
             None => return Err(item),
         }
@@ -116,6 +126,6 @@ fn select(data: Data, items: &[KeyToPath], mode: Option<u32>, optional: bool) ->
     Ok(files)
 }
 
-fn file(path: String, mode: Option<u32>, bytes: Vec<u8>) -> File {
-    File { path, mode: mode.unwrap_or(DEFAULT_MODE), owner: None, content: Content::Bytes(bytes) }
+fn file(path: String, mode: Option<i64>, bytes: Vec<u8>) -> File {
+    File { path, mode: defaults::file_mode(mode), owner: None, content: Content::Bytes(bytes) }
 }

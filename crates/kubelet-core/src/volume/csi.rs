@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use api::condition;
 use api::quantity::Quantity;
 use api_json::{Map, Value};
-use api_views::{PersistentVolume, PersistentVolumeClaim, SecretReference};
+use api_views::{CSIVolumeSource, PersistentVolume, PersistentVolumeClaim, SecretReference};
 
-use crate::model::CsiSource;
+use crate::pod_spec::{string_map, strings};
 
 /// A volume that a CSI driver mounts. Driver-wide settings are read from the CSIDriver object at mount time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -78,16 +78,16 @@ impl CsiVolume {
     }
 
     /// Describes an inline volume.
-    pub(super) fn inline(name: &str, source: &CsiSource, namespace: &str) -> Self {
-        let secret = source.node_publish_secret_ref.as_ref().filter(|secret| !secret.name.is_empty());
+    pub(super) fn inline(name: &str, source: &CSIVolumeSource, namespace: &str) -> Self {
+        let secret = source.node_publish_secret_ref_opt().filter(|secret| !secret.name().is_empty());
         Self {
-            driver: source.driver.clone(),
+            driver: source.driver().to_owned(),
             name: name.to_owned(),
-            read_only: source.read_only,
-            fs_type: source.fs_type.clone(),
-            attributes: source.volume_attributes.clone(),
+            read_only: source.read_only(),
+            fs_type: source.fs_type().to_owned(),
+            attributes: string_map(source.volume_attributes()),
             secrets: Secrets {
-                publish: secret.map(|secret| (namespace.to_owned(), secret.name.clone())),
+                publish: secret.map(|secret| (namespace.to_owned(), secret.name().to_owned())),
                 ..Secrets::default()
             },
             ..Self::default()
@@ -98,7 +98,6 @@ impl CsiVolume {
     pub(super) fn of(volume: &PersistentVolume, claim: &PersistentVolumeClaim, read_only: bool) -> Self {
         let spec = volume.spec();
         let csi = spec.csi();
-        let attributes = csi.volume_attributes().iter();
         let secret = |secret: &SecretReference| (secret.namespace().to_owned(), secret.name().to_owned());
 
         Self {
@@ -107,7 +106,7 @@ impl CsiVolume {
             name: volume.metadata().name().to_owned(),
             read_only,
             fs_type: csi.fs_type().to_owned(),
-            attributes: attributes.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.into()))).collect(),
+            attributes: string_map(csi.volume_attributes()),
             access_modes: strings(spec.access_modes()),
             options: strings(spec.mount_options()),
             is_device: spec.volume_mode() == "Block",
@@ -152,8 +151,4 @@ fn expansion(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option
 
 pub(super) fn storage_bytes(resources: &Map) -> Option<i64> {
     Some(Quantity::from_json(resources.get("storage")?).ok()?.value())
-}
-
-pub(super) fn strings(list: &[Value]) -> Vec<String> {
-    list.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }

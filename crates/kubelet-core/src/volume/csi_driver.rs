@@ -4,11 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use api_views::CSIDriver;
+use api_views::{CSIDriver, Pod};
 
 use super::CsiVolume;
-use super::csi::strings;
-use crate::model::Pod;
+use crate::pod_spec::strings;
 
 /// A driver does not support a volume's lifecycle mode. The message matches upstream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -106,10 +105,10 @@ impl CsiDriverSpec {
         }
 
         let attributes = [
-            ("pod.name", pod.metadata.name.clone()),
-            ("pod.namespace", pod.metadata.namespace.clone()),
-            ("pod.uid", pod.metadata.uid.clone()),
-            ("serviceAccount.name", pod.spec.service_account_name.clone()),
+            ("pod.name", pod.metadata().name().to_owned()),
+            ("pod.namespace", pod.metadata().namespace().to_owned()),
+            ("pod.uid", pod.metadata().uid().to_owned()),
+            ("serviceAccount.name", pod.spec().service_account_name().to_owned()),
             ("ephemeral", volume.is_ephemeral().to_string()),
         ];
         attributes.into_iter().map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value)).collect()
@@ -187,7 +186,7 @@ mod tests {
     #[test]
     fn passes_pod_info_on_mount() {
         let metadata = json!({ "name": "p", "namespace": "n", "uid": "u" });
-        let pod = Pod::read(&json!({ "metadata": metadata, "spec": { "serviceAccountName": "sa" } }).into()).unwrap();
+        let pod = Pod::from(json!({ "metadata": metadata, "spec": { "serviceAccountName": "sa" } }));
         let info = driver_spec(json!({ "podInfoOnMount": true })).pod_info(&pod, &CsiVolume::default());
         assert_eq!(info["csi.storage.k8s.io/ephemeral"], "true");
         assert_eq!(info["csi.storage.k8s.io/serviceAccount.name"], "sa");

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 
 use api::quantity::Quantity;
+use api_views::{EmptyDirVolumeSource, Pod};
 
 use super::{Medium, MediumError, VolumeError};
 use crate::env::Sources;
-use crate::model::{EmptyDir, Pod};
-use crate::resources::{memory_limit, quantity};
+use crate::pod_spec::{PodContainers, size_limit};
+use crate::resources::{memory_limit, node_quantity};
 
-pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDir) -> Result<Medium, VolumeError> {
-    let failed = |cause| Err(VolumeError::Medium { medium: spec.medium.clone(), cause });
+pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDirVolumeSource) -> Result<Medium, VolumeError> {
+    let failed = |cause| Err(VolumeError::Medium { medium: spec.medium().to_owned(), cause });
 
-    let named_size = match spec.medium.as_str() {
+    let named_size = match spec.medium() {
         "" => return Ok(Medium::Disk),
-        "Memory" => return Ok(memory(sources, spec.limit().map(|limit| limit.value()))),
+        "Memory" => return Ok(memory(sources, size_limit(spec).map(|limit| limit.value()))),
         "HugePages" => None,
         other => match other.strip_prefix("HugePages-").and_then(parse_size) {
             Some(size) => Some(size),
@@ -34,15 +35,15 @@ pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDir) -> Result<Medium, V
 
 /// A tmpfs counts toward its writers' memory, so the pod's limit and the node's allocatable memory also bound its size.
 pub(super) fn memory(sources: &Sources<'_>, size_limit: Option<i64>) -> Medium {
-    let allocatable = quantity(&sources.node.allocatable, "memory").map(|memory| memory.value());
+    let allocatable = node_quantity(&sources.node.allocatable, "memory").map(|memory| memory.value());
     let bounds = [size_limit, memory_limit(sources.pod), allocatable];
 
     Medium::Memory { size_bytes_max: bounds.into_iter().flatten().filter(|bytes| *bytes > 0).min() }
 }
 
 fn requested_page_sizes(pod: &Pod) -> BTreeSet<u64> {
-    let resources = pod.all_containers().map(|(_, container)| &container.resources).chain(&pod.spec.resources);
-    let names = resources.flat_map(|resources| resources.requests.keys());
+    let resources = pod.all_containers().map(|(_, container)| container.resources()).chain(pod.spec().resources_opt());
+    let names = resources.flat_map(|resources| resources.requests().keys());
 
     names.filter_map(|name| parse_size(name.strip_prefix("hugepages-")?)).collect()
 }

@@ -4,8 +4,10 @@
 
 use std::net::IpAddr;
 
-use crate::model::Pod;
+use api_views::Pod;
+
 use crate::observed::NodeInfo;
+use crate::pod_spec::strings;
 
 /// Maximum length of a hostname.
 const HOSTNAME_MAX: usize = 63;
@@ -13,44 +15,44 @@ const HOSTNAME_MAX: usize = 63;
 /// Returns a pod's hostname.
 #[must_use]
 pub fn hostname(pod: &Pod, node: &NodeInfo) -> String {
-    let spec = &pod.spec;
-    if let Some(name) = &spec.hostname_override {
-        return name.clone();
+    let spec = pod.spec();
+    if let Some(name) = spec.hostname_override_opt() {
+        return name.to_owned();
     }
-    if spec.host_network {
+    if spec.host_network() {
         return node.hostname.clone();
     }
 
-    let full = if spec.hostname.is_empty() { &pod.metadata.name } else { &spec.hostname };
+    let full = if spec.hostname().is_empty() { pod.metadata().name() } else { spec.hostname() };
     let truncated: String = full.chars().take(HOSTNAME_MAX).collect();
     let name = truncated.trim_end_matches(['-', '.']);
 
     let domain = domain(pod, node);
-    if spec.set_hostname_as_fqdn && !domain.is_empty() { format!("{name}.{domain}") } else { name.to_owned() }
+    if spec.set_hostname_as_fqdn() && !domain.is_empty() { format!("{name}.{domain}") } else { name.to_owned() }
 }
 
 /// Returns the domain of a pod with its own network, which may be empty.
 fn domain(pod: &Pod, node: &NodeInfo) -> String {
-    if pod.spec.subdomain.is_empty() || pod.spec.hostname_override.is_some() {
+    if pod.spec().subdomain().is_empty() || pod.spec().hostname_override_opt().is_some() {
         return String::new();
     }
 
-    format!("{}.{}.svc.{}", pod.spec.subdomain, pod.metadata.namespace, node.cluster_domain)
+    format!("{}.{}.svc.{}", pod.spec().subdomain(), pod.metadata().namespace(), node.cluster_domain)
 }
 
 /// Returns the contents of `/etc/hosts`.
 #[must_use]
 pub fn hosts(pod: &Pod, pod_ips: &[IpAddr], node: &NodeInfo) -> String {
-    let mut text = if pod.spec.host_network {
+    let mut text = if pod.spec().host_network() {
         format!("# Kubernetes-managed hosts file (host network).\n{}", node.hosts)
     } else {
         pod_network_hosts(pod, pod_ips, node)
     };
 
-    if !pod.spec.host_aliases.is_empty() {
+    if !pod.spec().host_aliases().is_empty() {
         text.push_str("\n# Entries added by HostAliases.\n");
-        for alias in &pod.spec.host_aliases {
-            text.push_str(&format!("{}\t{}\n", alias.ip, alias.hostnames.join("\t")));
+        for alias in pod.spec().host_aliases() {
+            text.push_str(&format!("{}\t{}\n", alias.ip(), strings(alias.hostnames()).join("\t")));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::model;
+use api_views::Volume;
 
 /// How a volume appears to node agents. Paths are relative to `/var/lib/kubelet/pods/<uid>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,21 +30,21 @@ impl Export {
     }
 
     /// Returns the export of a volume whose contents are in the pod's own directory.
-    pub(super) fn inline(spec: &model::Volume) -> Option<Self> {
-        let plugin = if spec.empty_dir.is_some() {
+    pub(super) fn inline(spec: &Volume) -> Option<Self> {
+        let plugin = if spec.empty_dir_opt().is_some() {
             "empty-dir"
-        } else if spec.config_map.is_some() {
+        } else if spec.config_map_opt().is_some() {
             "configmap"
-        } else if spec.secret.is_some() {
+        } else if spec.secret_opt().is_some() {
             "secret"
-        } else if spec.downward_api.is_some() {
+        } else if spec.downward_api_opt().is_some() {
             "downward-api"
-        } else if spec.projected.is_some() {
+        } else if spec.projected_opt().is_some() {
             "projected"
         } else {
             return None;
         };
 
-        Some(Self::directory(plugin, &spec.name))
+        Some(Self::directory(plugin, spec.name()))
     }
 }

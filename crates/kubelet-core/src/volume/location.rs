@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use api_views::{NFSVolumeSource, Volume};
+
 use super::{CsiVolume, Export, HostCheck, Source, VolumeError, claim};
 use crate::env::Sources;
-use crate::model::{NfsSource, Volume};
+use crate::pod_spec::claim_name;
 
 /// The directory for image volumes inside a pod's directory. It is separate so that they can be released without the
 /// pod spec.
@@ -32,33 +34,33 @@ pub fn path(sources: &Sources<'_>, spec: &Volume) -> Option<PathBuf> {
 }
 
 pub(super) fn locate(sources: &Sources<'_>, spec: &Volume) -> Result<Location, VolumeError> {
-    let metadata = &sources.pod.metadata;
+    let metadata = sources.pod.metadata();
 
-    if let Some(claim_name) = spec.claim_name(&metadata.name) {
+    if let Some(claim_name) = claim_name(spec, metadata.name()) {
         return claim::locate(sources, spec, &claim_name);
     }
-    if let Some(source) = &spec.csi {
-        return Ok(csi(sources, CsiVolume::inline(&spec.name, source, &metadata.namespace)));
+    if let Some(source) = spec.csi_opt() {
+        return Ok(csi(sources, CsiVolume::inline(spec.name(), source, metadata.namespace())));
     }
-    if let Some(source) = &spec.nfs {
-        return Ok(nfs(sources, spec, source, Vec::new()));
+    if let Some(source) = spec.nfs_opt() {
+        return Ok(nfs(sources, spec, source, false, Vec::new()));
     }
-    if let Some(source) = &spec.host_path {
-        return Ok(host_path(sources, &source.path, &source.kind));
+    if let Some(source) = spec.host_path_opt() {
+        return Ok(host_path(sources, source.path(), source.type_()));
     }
 
-    let parent = if spec.image.is_some() { IMAGES } else { VOLUMES };
+    let parent = if spec.image_opt().is_some() { IMAGES } else { VOLUMES };
     Ok(Location {
-        path: pod_dir(sources).join(parent).join(&spec.name),
+        path: pod_dir(sources).join(parent).join(spec.name()),
         // Generated files are read-only, because the next refresh would undo any write.
-        read_only: spec.empty_dir.is_none(),
+        read_only: spec.empty_dir_opt().is_none(),
         export: Export::inline(spec),
         ..Location::default()
     })
 }
 
 pub(super) fn pod_dir(sources: &Sources<'_>) -> PathBuf {
-    sources.node.pods_dir.join(&sources.pod.metadata.uid)
+    sources.node.pods_dir.join(sources.pod.metadata().uid())
 }
 
 pub(super) fn host_path(sources: &Sources<'_>, path: &str, kind: &str) -> Location {
@@ -78,20 +80,29 @@ pub(super) fn host_path(sources: &Sources<'_>, path: &str, kind: &str) -> Locati
     Location { path, source: Some(Source::Host { check }), ..Location::default() }
 }
 
-pub(super) fn nfs(sources: &Sources<'_>, spec: &Volume, source: &NfsSource, mut options: Vec<String>) -> Location {
-    if source.read_only {
+/// Locates an NFS export. `read_only` is set if the pod's reference to the claim asks for it.
+pub(super) fn nfs(
+    sources: &Sources<'_>,
+    spec: &Volume,
+    source: &NFSVolumeSource,
+    read_only: bool,
+    mut options: Vec<String>,
+) -> Location {
+    let read_only = read_only || source.read_only();
+    if read_only {
         options.push("ro".to_owned());
     }
 
-    let NfsSource { server, path, .. } = source;
+    let server = source.server();
+    let path = source.path();
     let needs_brackets = server.contains(':') && !server.starts_with('[');
     let from = if needs_brackets { format!("[{server}]:{path}") } else { format!("{server}:{path}") };
 
     Location {
-        path: pod_dir(sources).join(VOLUMES).join(&spec.name),
+        path: pod_dir(sources).join(VOLUMES).join(spec.name()),
         source: Some(Source::Nfs { from, options }),
-        read_only: source.read_only,
-        export: Some(Export::directory("nfs", &spec.name)),
+        read_only,
+        export: Some(Export::directory("nfs", spec.name())),
         ..Location::default()
     }
 }
@@ -100,7 +111,7 @@ pub(super) fn csi(sources: &Sources<'_>, mut volume: CsiVolume) -> Location {
     volume.on_root_mismatch = is_on_root_mismatch(sources);
 
     Location {
-        path: sources.node.root.target(&sources.pod.metadata.uid, &volume.name, volume.is_device),
+        path: sources.node.root.target(sources.pod.metadata().uid(), &volume.name, volume.is_device),
         read_only: volume.read_only,
         // The driver mounts a file system where agents expect it.
         export: volume.is_device.then(|| Export::device("csi", &volume.name)),
@@ -110,5 +121,5 @@ pub(super) fn csi(sources: &Sources<'_>, mut volume: CsiVolume) -> Location {
 }
 
 pub(super) fn is_on_root_mismatch(sources: &Sources<'_>) -> bool {
-    sources.pod.spec.security_context.fs_group_change_policy.as_deref() == Some("OnRootMismatch")
+    sources.pod.spec().security_context().fs_group_change_policy() == "OnRootMismatch"
 }

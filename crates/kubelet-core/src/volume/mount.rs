@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use api::gotext::quote;
+use api_views::{Container, Volume, VolumeMount};
 use container_types::{Environment, HostDevice, Mount, Propagation, container_path};
 
 use super::etc_files::{hostname, hosts};
@@ -14,8 +15,8 @@ use super::resolv_conf::ResolvConf;
 use super::{Export, HostCheck, Source, VolumeError};
 use crate::env::Sources;
 use crate::event::PodEvent;
-use crate::model::{Container, Volume, VolumeMount};
 use crate::observed::NodeInfo;
+use crate::pod_spec::has_generated_files;
 use crate::step::Prepare;
 use crate::text::expand;
 
@@ -80,7 +81,7 @@ pub(crate) fn termination_log(node: &NodeInfo, uid: &str, container: &str, attem
 pub(crate) fn mounts(sources: &Sources<'_>, container: NewContainer<'_>) -> Result<Mounts, MountError> {
     let mut mounts = Mounts::default();
 
-    for (index, spec) in container.spec.volume_mounts.iter().enumerate() {
+    for (index, spec) in container.spec.volume_mounts().iter().enumerate() {
         mounts.add_volume(sources, container, index, spec)?;
     }
     mounts.add_devices(sources, container.spec)?;
@@ -92,14 +93,14 @@ pub(crate) fn mounts(sources: &Sources<'_>, container: NewContainer<'_>) -> Resu
 }
 
 fn find_volume<'a>(sources: &Sources<'a>, name: &str) -> Result<&'a Volume, MountError> {
-    let volume = sources.pod.spec.volumes.iter().find(|volume| volume.name == name);
+    let volume = sources.pod.spec().volumes().iter().find(|volume| volume.name() == name);
     volume.ok_or_else(|| MountError::UnknownVolume(name.to_owned()))
 }
 
 /// Returns whether a volume's files get the pod's SELinux label. Files that belong to the host or a server keep theirs.
 fn needs_label(volume: &Volume, location: &Location) -> bool {
     match location.source {
-        None => volume.image.is_none(),
+        None => volume.image_opt().is_none(),
         Some(Source::Persistent { .. } | Source::Csi(_)) => !location.read_only,
         Some(_) => false,
     }
@@ -123,7 +124,7 @@ impl Mounts {
         index: usize,
         spec: &VolumeMount,
     ) -> Result<(), MountError> {
-        let volume = find_volume(sources, &spec.name)?;
+        let volume = find_volume(sources, spec.name())?;
         let location = locate(sources, volume)?;
         let mut source = location.path.clone();
 
@@ -133,10 +134,13 @@ impl Mounts {
         }
 
         if let Some(path) = sub_path(spec, container.env)? {
-            let name = &container.spec.name;
-            let pin = pod_dir(sources).join(SUB_PATHS).join(&spec.name).join(name).join(index.to_string());
-            let error_message =
-                format!("failed to prepare subPath for volumeMount {} of container {}", quote(&spec.name), quote(name));
+            let name = container.spec.name();
+            let pin = pod_dir(sources).join(SUB_PATHS).join(spec.name()).join(name).join(index.to_string());
+            let error_message = format!(
+                "failed to prepare subPath for volumeMount {} of container {}",
+                quote(spec.name()),
+                quote(name)
+            );
 
             self.prepare.push(Prepare::SubPath { root: source, path, pin: pin.clone(), error_message });
             source = pin;
@@ -144,17 +148,16 @@ impl Mounts {
 
         self.mounts.push(Mount {
             source,
-            target: container_path(&spec.mount_path),
-            read_only: spec.read_only || location.read_only,
-            recursive_read_only: spec.read_only
-                && matches!(spec.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible")),
+            target: container_path(spec.mount_path()),
+            read_only: spec.read_only() || location.read_only,
+            recursive_read_only: spec.read_only() && matches!(spec.recursive_read_only(), "Enabled" | "IfPossible"),
             relabel: needs_label(volume, &location),
             persistent: location.source.is_some(),
             // The runtime has already mapped an image's file owners for the pod.
-            idmapped: volume.image.is_some(),
-            propagation: match spec.mount_propagation.as_deref() {
-                Some("HostToContainer") => Propagation::FromHost,
-                Some("Bidirectional") => Propagation::Both,
+            idmapped: volume.image_opt().is_some(),
+            propagation: match spec.mount_propagation() {
+                "HostToContainer" => Propagation::FromHost,
+                "Bidirectional" => Propagation::Both,
                 _ => Propagation::Private,
             },
             ..Mount::default()
@@ -163,17 +166,17 @@ impl Mounts {
     }
 
     fn add_devices(&mut self, sources: &Sources<'_>, container: &Container) -> Result<(), MountError> {
-        for spec in &container.volume_devices {
-            let Location { path, read_only, export, .. } = locate(sources, find_volume(sources, &spec.name)?)?;
+        for spec in container.volume_devices() {
+            let Location { path, read_only, export, .. } = locate(sources, find_volume(sources, spec.name())?)?;
             if !matches!(export, Some(Export::Device(_))) {
-                return Err(MountError::NotDevice(spec.name.clone()));
+                return Err(MountError::NotDevice(spec.name().to_owned()));
             }
-            if Path::new(&spec.device_path).is_relative() {
-                return Err(MountError::RelativeDevicePath(spec.device_path.clone()));
+            if Path::new(spec.device_path()).is_relative() {
+                return Err(MountError::RelativeDevicePath(spec.device_path().to_owned()));
             }
 
             let access = if read_only { "r" } else { "rwm" }.to_owned();
-            self.devices.push(HostDevice { source: path, target: container_path(&spec.device_path), access });
+            self.devices.push(HostDevice { source: path, target: container_path(spec.device_path()), access });
         }
 
         Ok(())
@@ -206,20 +209,25 @@ impl Mounts {
             text,
             mode: ETC_FILE_MODE,
             overwrite: container.is_first_in_sandbox,
-            read_only: container.spec.security_context.read_only_root_filesystem,
+            read_only: container.spec.security_context().read_only_root_filesystem(),
         };
         self.add_file(sandbox_file("resolv.conf", "/etc/resolv.conf", resolv_conf.to_string()));
         self.add_file(sandbox_file("hostname", "/etc/hostname", format!("{}\n", hostname(pod, node))));
     }
 
     fn add_termination_log(&mut self, sources: &Sources<'_>, container: NewContainer<'_>) {
-        let target = match container.spec.termination_message_path.as_str() {
+        let target = match container.spec.termination_message_path() {
             "" => "/dev/termination-log",
             path => path,
         };
 
         self.add_file(GeneratedFile {
-            source: termination_log(sources.node, &sources.pod.metadata.uid, &container.spec.name, container.attempt),
+            source: termination_log(
+                sources.node,
+                sources.pod.metadata().uid(),
+                container.spec.name(),
+                container.attempt,
+            ),
             target,
             text: String::new(),
             mode: TERMINATION_LOG_MODE,
@@ -246,9 +254,9 @@ impl Mounts {
 
         for inner in &self.mounts {
             let Some((index, path)) = enclosing(&targets, &inner.target) else { continue };
-            let Some(outer) = container.volume_mounts.get(index) else { continue };
+            let Some(outer) = container.volume_mounts().get(index) else { continue };
 
-            if find_volume(sources, &outer.name)?.has_generated_files() {
+            if has_generated_files(find_volume(sources, outer.name())?) {
                 let root = self.mounts[index].source.clone();
                 self.prepare.push(Prepare::MountPoint { root, path: path.to_owned(), source: inner.source.clone() });
             }
@@ -260,7 +268,7 @@ impl Mounts {
 
 /// Returns `subPath`, or `subPathExpr` with the container's variables expanded.
 fn sub_path(spec: &VolumeMount, env: &Environment) -> Result<Option<PathBuf>, MountError> {
-    let path = match (spec.sub_path.as_str(), spec.sub_path_expr.as_str()) {
+    let path = match (spec.sub_path(), spec.sub_path_expr()) {
         ("", "") => return Ok(None),
         (path, "") => PathBuf::from(path),
         (_, expression) => PathBuf::from(expand_strictly(expression, env)?),

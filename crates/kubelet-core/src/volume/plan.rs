@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use api_views::{Container, ProjectedVolumeSource};
 use jiff::Timestamp;
 
+use super::content::Selection;
 use super::location::locate;
 use super::{Content, File, Medium, Source, Volume, VolumeError, content, empty_dir, nesting, token};
 use crate::env::Sources;
-use crate::model::{self, Container, Projected};
 use crate::observed::Token;
 use crate::text::fingerprint;
 
@@ -17,7 +18,7 @@ use crate::text::fingerprint;
 /// Fails if an object that the volume needs is unknown or missing, or if this node cannot provide the volume.
 pub fn plan(
     sources: &Sources<'_>,
-    spec: &model::Volume,
+    spec: &api_views::Volume,
     tokens: &BTreeMap<String, Token>,
     now: Timestamp,
 ) -> Result<Volume, VolumeError> {
@@ -36,10 +37,10 @@ pub fn plan(
         Source::Persistent { .. } => !location.read_only && !location.ignores_fs_group,
         Source::Empty { .. } | Source::Files { .. } | Source::Csi(_) => true,
     };
-    let fs_group = if takes_group { sources.pod.spec.security_context.fs_group } else { None };
+    let fs_group = if takes_group { sources.pod.spec().security_context().fs_group_opt() } else { None };
 
     Ok(Volume {
-        name: spec.name.clone(),
+        name: spec.name().to_owned(),
         path: location.path,
         source,
         fs_group: fs_group.and_then(|id| u32::try_from(id).ok()),
@@ -49,61 +50,71 @@ pub fn plan(
 
 /// Returns whether a container mounts a volume, uses it as a device or reads an env file from it.
 pub(crate) fn is_used_by(container: &Container, volume: &str) -> bool {
-    let mut env_files = container.env.iter().filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());
+    let mut env_files = container.env().iter().filter_map(|variable| variable.value_from().file_key_ref_opt());
 
-    container.volume_mounts.iter().any(|mount| mount.name == volume)
-        || container.volume_devices.iter().any(|device| device.name == volume)
-        || env_files.any(|file| file.volume_name == volume)
+    container.volume_mounts().iter().any(|mount| mount.name() == volume)
+        || container.volume_devices().iter().any(|device| device.name() == volume)
+        || env_files.any(|file| file.volume_name() == volume)
 }
 
-fn inline_source(sources: &Sources<'_>, spec: &model::Volume) -> Result<Source, VolumeError> {
-    if let Some(empty_dir) = &spec.empty_dir {
+fn inline_source(sources: &Sources<'_>, spec: &api_views::Volume) -> Result<Source, VolumeError> {
+    if let Some(empty_dir) = spec.empty_dir_opt() {
         return Ok(Source::Empty { medium: empty_dir::medium(sources, empty_dir)? });
     }
 
-    if let Some(image) = &spec.image {
-        let secrets = sources.pod.spec.image_pull_secrets.iter().map(|secret| secret.name.clone());
+    if let Some(image) = spec.image_opt() {
+        let secrets = sources.pod.spec().image_pull_secrets().iter().map(|secret| secret.name().to_owned());
         return Ok(Source::Image {
-            reference: image.reference.clone(),
-            policy: image.pull_policy.clone(),
+            reference: image.reference().to_owned(),
+            policy: image.pull_policy().to_owned(),
             secrets: secrets.filter(|name| !name.is_empty()).collect(),
         });
     }
 
-    let files = if let Some(config_map) = &spec.config_map {
-        content::config_map(sources, config_map, config_map.default_mode)?
-    } else if let Some(secret) = &spec.secret {
-        content::secret(sources, secret, secret.default_mode)?
-    } else if let Some(downward) = &spec.downward_api {
-        content::downward(sources, &downward.items, downward.default_mode)?
-    } else if let Some(projected) = &spec.projected {
-        projected_files(sources, &spec.name, projected)?
+    let files = if let Some(config_map) = spec.config_map_opt() {
+        let selection =
+            Selection { name: config_map.name(), items: config_map.items(), optional: config_map.optional() };
+        content::config_map(sources, selection, config_map.default_mode_opt())?
+    } else if let Some(secret) = spec.secret_opt() {
+        let selection = Selection { name: secret.secret_name(), items: secret.items(), optional: secret.optional() };
+        content::secret(sources, selection, secret.default_mode_opt())?
+    } else if let Some(downward) = spec.downward_api_opt() {
+        content::downward(sources, downward.items(), downward.default_mode_opt())?
+    } else if let Some(projected) = spec.projected_opt() {
+        projected_files(sources, spec.name(), projected)?
     } else {
         return Err(VolumeError::NoDriver);
     };
 
     Ok(Source::Files {
         files: content::normalize(files),
-        medium: if spec.config_map.is_some() { Medium::Disk } else { empty_dir::memory(sources, None) },
-        mount_points: nesting::mount_points(sources.pod, &spec.name),
+        medium: if spec.config_map_opt().is_some() { Medium::Disk } else { empty_dir::memory(sources, None) },
+        mount_points: nesting::mount_points(sources.pod, spec.name()),
     })
 }
 
-fn projected_files(sources: &Sources<'_>, volume: &str, spec: &Projected) -> Result<Vec<File>, VolumeError> {
-    let mode = spec.default_mode;
+fn projected_files(
+    sources: &Sources<'_>,
+    volume: &str,
+    spec: &ProjectedVolumeSource,
+) -> Result<Vec<File>, VolumeError> {
+    let mode = spec.default_mode_opt();
 
     let mut files = Vec::new();
-    for projection in &spec.sources {
-        if let Some(config_map) = &projection.config_map {
-            files.extend(content::config_map(sources, config_map, mode)?);
+    for projection in spec.sources() {
+        if let Some(config_map) = projection.config_map_opt() {
+            let selection =
+                Selection { name: config_map.name(), items: config_map.items(), optional: config_map.optional() };
+            files.extend(content::config_map(sources, selection, mode)?);
         }
-        if let Some(secret) = &projection.secret {
-            files.extend(content::secret(sources, secret, mode)?);
+        if let Some(secret) = projection.secret_opt() {
+            let selection = Selection { name: secret.name(), items: secret.items(), optional: secret.optional() };
+            files.extend(content::secret(sources, selection, mode)?);
         }
-        if let Some(downward) = &projection.downward_api {
-            files.extend(content::downward(sources, &downward.items, mode)?);
+        if let Some(downward) = projection.downward_api_opt() {
+            files.extend(content::downward(sources, downward.items(), mode)?);
         }
-        if let Some(token) = &projection.service_account_token {
+        if let Some(token) = projection.service_account_token_opt() {
             files.push(token::file(sources.pod, volume, token, mode));
         }
     }

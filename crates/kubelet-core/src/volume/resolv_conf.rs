@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::model::Pod;
+use api_views::Pod;
+
 use crate::observed::NodeInfo;
+use crate::pod_spec::strings;
 
 /// Maximum number of name servers that the C library reads.
 const NAMESERVERS_MAX: usize = 3;
@@ -50,23 +52,23 @@ impl ResolvConf {
 
     /// Merges a pod's `dnsPolicy` with its `dnsConfig`.
     pub(super) fn of(pod: &Pod, node: &NodeInfo) -> Self {
-        let spec = &pod.spec;
+        let spec = pod.spec();
         let host = Self::parse(&node.resolv_conf);
-        let mut config = match spec.dns_policy.as_str() {
+        let mut config = match spec.dns_policy() {
             "None" => Self::default(),
             "Default" => host,
             _ if node.cluster_dns.is_empty() => host,
-            policy if spec.host_network && policy != "ClusterFirstWithHostNet" => host,
-            _ => Self::cluster_first(&pod.metadata.namespace, node, host),
+            policy if spec.host_network() && policy != "ClusterFirstWithHostNet" => host,
+            _ => Self::cluster_first(pod.metadata().namespace(), node, host),
         };
 
-        if let Some(custom) = &spec.dns_config {
-            config.nameservers.extend_from_slice(&custom.nameservers);
-            config.searches.extend_from_slice(&custom.searches);
-            for option in &custom.options {
-                config.set_option(match option.value.as_deref() {
-                    None | Some("") => option.name.clone(),
-                    Some(value) => format!("{}:{value}", option.name),
+        if let Some(custom) = spec.dns_config_opt() {
+            config.nameservers.extend(strings(custom.nameservers()));
+            config.searches.extend(strings(custom.searches()));
+            for option in custom.options() {
+                config.set_option(match option.value() {
+                    "" => option.name().to_owned(),
+                    value => format!("{}:{value}", option.name()),
                 });
             }
         }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use api_json::{Value, json};
+use api_views::Pod;
 
 use super::*;
 use crate::env::Sources;
-use crate::model::Pod;
 use crate::observed::{NodeInfo, Reference, References, Token};
 
 mod mounts;
@@ -26,10 +26,7 @@ fn node() -> NodeInfo {
 }
 
 fn pod(spec: Value) -> Pod {
-    Pod::read(
-        &json!({"metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"a": "b"}}, "spec": spec}).into(),
-    )
-    .unwrap()
+    Pod::from(json!({"metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"a": "b"}}, "spec": spec}))
 }
 
 fn references() -> References {
@@ -50,7 +47,7 @@ fn plan_with(spec: Value, references: &References, tokens: &BTreeMap<String, Tok
     let sources = Sources { pod: &pod, pod_ips: &[], references, node: &node() };
     let now = "2026-01-01T00:00:00Z".parse().unwrap();
 
-    plan(&sources, &pod.spec.volumes[0], tokens, now).map_err(|error| error.to_string())
+    plan(&sources, &pod.spec().volumes()[0], tokens, now).map_err(|error| error.to_string())
 }
 
 fn plan_of(spec: Value) -> Result<Volume, String> {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api_views::{Pod, ServiceAccountTokenProjection};
 use jiff::Timestamp;
 
-use super::content::DEFAULT_MODE;
 use super::{Content, File, Source, TokenRequest, Volume};
-use crate::model::{Kind, Pod, TokenSource};
 use crate::observed::Token;
+use crate::pod_spec::{Kind, PodContainers, defaults};
 use crate::text::{between, later, seconds};
 
 /// A token is renewed after this percentage of its lifetime.
@@ -42,24 +42,24 @@ pub(crate) fn refresh_at(token: &Token, request: &TokenRequest) -> Timestamp {
     later(token.issued_at, (lifetime * RENEWAL_PERCENT / 100).clamp(AGE_MIN, AGE_MAX))
 }
 
-pub(super) fn file(pod: &Pod, volume: &str, spec: &TokenSource, mode: Option<u32>) -> File {
-    let service_account = match pod.spec.service_account_name.as_str() {
+pub(super) fn file(pod: &Pod, volume: &str, spec: &ServiceAccountTokenProjection, mode: Option<i64>) -> File {
+    let service_account = match pod.spec().service_account_name() {
         "" => "default",
         name => name,
     };
     let request = TokenRequest {
-        key: format!("{volume}/{}", spec.path),
+        key: format!("{volume}/{}", spec.path()),
         service_account: service_account.to_owned(),
-        audience: Some(spec.audience.clone()).filter(|audience| !audience.is_empty()),
-        expiration_seconds: spec.expiration_seconds.unwrap_or(DEFAULT_LIFETIME_SECONDS),
+        audience: Some(spec.audience().to_owned()).filter(|audience| !audience.is_empty()),
+        expiration_seconds: spec.expiration_seconds_opt().unwrap_or(DEFAULT_LIFETIME_SECONDS),
         renew: false,
     };
 
     let owner = sole_user(pod);
-    let is_private = owner.is_some() || pod.spec.security_context.fs_group.is_some();
-    let mode = if is_private { PRIVATE_MODE } else { mode.unwrap_or(DEFAULT_MODE) };
+    let is_private = owner.is_some() || pod.spec().security_context().fs_group_opt().is_some();
+    let mode = if is_private { PRIVATE_MODE } else { defaults::file_mode(mode) };
 
-    File { path: spec.path.clone(), mode, owner, content: Content::Token(request) }
+    File { path: spec.path().to_owned(), mode, owner, content: Content::Token(request) }
 }
 
 /// Sets [`TokenRequest::renew`] for the tokens that are due.
@@ -75,9 +75,9 @@ pub(super) fn mark_due(files: &mut [File], tokens: &BTreeMap<String, Token>, now
 
 /// Returns the UID if all containers run as the same user. Debugging a pod does not change its token's owner.
 fn sole_user(pod: &Pod) -> Option<u32> {
-    let default = pod.spec.security_context.run_as_user;
+    let default = pod.spec().security_context().run_as_user_opt();
     let regular = pod.all_containers().filter(|(kind, _)| *kind != Kind::Ephemeral);
-    let mut users = regular.map(|(_, container)| container.security_context.run_as_user.or(default));
+    let mut users = regular.map(|(_, container)| container.security_context().run_as_user_opt().or(default));
 
     let first = users.next()??;
     if users.any(|user| user != Some(first)) {

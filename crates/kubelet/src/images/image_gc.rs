@@ -108,7 +108,7 @@ impl ImageGc {
     }
 
     fn named_by_pods(&self) -> BTreeSet<String> {
-        images::named_by(self.handles.pods.running().iter().map(Arc::as_ref))
+        images::named_by(self.handles.pods.running().iter())
     }
 
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {

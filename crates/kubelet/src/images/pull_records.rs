@@ -13,13 +13,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use api_views::Secret;
+use api_views::{Pod, Secret};
 use container_runtime::pushed::{Digest, is_pushed};
 use container_runtime::{LayerFetcher, PullError};
 use futures::future::BoxFuture;
 use host_fs::atomic;
 use kubelet_core::image::repository;
-use kubelet_core::model::Pod;
 use kubelet_core::observed::{Image, Reference, References};
 use net_cluster::seal::SealKey;
 use parking_lot::Mutex;
@@ -253,8 +252,8 @@ impl PullRecords {
 /// Returns the credentials for an image from the pod's cached pull Secrets.
 fn cached_logins(pod: &Pod, references: &References, reference: &str) -> Vec<Login> {
     let mut logins = Vec::new();
-    for name in &pod.spec.image_pull_secrets {
-        if let Reference::Found(secret) = references.secret(&name.name) {
+    for secret_ref in pod.spec().image_pull_secrets() {
+        if let Reference::Found(secret) = references.secret(secret_ref.name()) {
             // The pull reports an invalid Secret.
             logins.extend(logins_of(Secret::of(secret), reference).unwrap_or_default());
         }

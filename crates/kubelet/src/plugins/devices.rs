@@ -14,10 +14,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
+use api_views::{Container, Pod};
 use container_runtime::ContainerSpec;
 use kubelet_core::Observed;
-use kubelet_core::model::{Container, Pod};
 use kubelet_core::observed::{self, ContainerState, DeviceHealth};
+use kubelet_core::pod_spec::{PodContainers, has_claim_for, is_sidecar};
 use kubelet_core::resources::quantity;
 use parking_lot::RwLock;
 use plugin::Plugin;
@@ -185,7 +186,7 @@ impl DeviceManager {
     ) -> Result<(), AllocationError> {
         let Some((_, container)) = pod.container(&spec.name) else { return Ok(()) };
         let mut requested = self.requested(container);
-        requested.retain(|(resource, _)| !pod.has_claim_for(resource));
+        requested.retain(|(resource, _)| !has_claim_for(pod, resource));
         if requested.is_empty() {
             return Ok(());
         }
@@ -209,7 +210,7 @@ impl DeviceManager {
         }
 
         spec.labels.insert(LABEL.to_owned(), serde_json::to_string(&allocation).unwrap_or_default());
-        pending.insert((pod.metadata.uid.clone(), spec.name.clone()), allocation);
+        pending.insert((pod.metadata().uid().to_owned(), spec.name.clone()), allocation);
         Ok(())
     }
 
@@ -217,7 +218,7 @@ impl DeviceManager {
     fn requested(&self, container: &Container) -> Vec<(String, usize)> {
         let mut requested = Vec::new();
         for resource in self.offered.read().keys() {
-            if let Some(limit) = quantity(&container.resources.limits, resource)
+            if let Some(limit) = quantity(container.resources().limits(), resource)
                 && let Ok(count) = usize::try_from(limit.value())
                 && count > 0
             {
@@ -231,7 +232,7 @@ impl DeviceManager {
 
 /// Returns whether later containers of the pod may reuse a container's devices. A sidecar that has exited restarts.
 fn has_released_devices(pod: &Pod, container: &str, state: &ContainerState) -> bool {
-    let runs_once = pod.spec.init_containers.iter().any(|init| init.name == container && !init.is_sidecar());
+    let runs_once = pod.spec().init_containers().iter().any(|init| init.name() == container && !is_sidecar(init));
     runs_once && matches!(state, ContainerState::Exited(_))
 }
 
@@ -286,7 +287,7 @@ impl NodeAllocations {
 
         for uid in running {
             for (container, allocation) in with_allocations(&containers_of(cache, uid)) {
-                if *uid == pod.metadata.uid {
+                if *uid == pod.metadata().uid() {
                     let is_released = has_released_devices(pod, &container.name, &container.state);
                     node.containers.insert(container.name.clone(), ContainerAllocation { allocation, is_released });
                 } else {
@@ -296,7 +297,7 @@ impl NodeAllocations {
         }
 
         for ((uid, container), allocation) in pending.clone() {
-            if uid == pod.metadata.uid {
+            if uid == pod.metadata().uid() {
                 node.containers.entry(container).or_insert(ContainerAllocation { allocation, is_released: false });
             } else {
                 node.other_pods.push(allocation);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use api_views::Pod;
 use hyper::body::Incoming;
-use kubelet_core::model;
+use kubelet_core::pod_spec::is_sidecar;
 use prost::Message;
 use tonic::Status;
 use tracing::warn;
@@ -143,7 +143,7 @@ async fn call(handles: Handles, request: hyper::Request<Incoming>) -> hyper::Res
 /// Returns the resources of all pods that are not in a terminal phase.
 fn list(handles: &Handles) -> ListResponse {
     let running = handles.pods.running_uids().into_iter().filter_map(|uid| handles.pods.desired(&uid));
-    ListResponse { pods: running.filter_map(|pod| describe_pod(handles, Pod::of(&pod))).collect() }
+    ListResponse { pods: running.map(|pod| describe_pod(handles, Pod::of(&pod))).collect() }
 }
 
 fn allocatable(handles: &Handles) -> AllocatableResponse {
@@ -153,28 +153,31 @@ fn allocatable(handles: &Handles) -> AllocatableResponse {
 fn get(handles: &Handles, request: &GetRequest) -> Result<GetResponse, Status> {
     let object = handles.pods.get(&request.namespace, &request.name);
 
-    match object.and_then(|pod| describe_pod(handles, Pod::of(&pod))) {
+    match object.map(|pod| describe_pod(handles, Pod::of(&pod))) {
         Some(resources) => Ok(GetResponse { pod: Some(resources) }),
         None => Err(Status::unknown(format!("pod {} in namespace {} not found", request.name, request.namespace))),
     }
 }
 
-fn describe_pod(handles: &Handles, object: &Pod) -> Option<PodResources> {
-    let pod = model::Pod::read(object).ok()?;
-    let mut allocations = devices::of_pod(&handles.cache, &pod.metadata.uid);
-    let sidecars = pod.spec.init_containers.iter().filter(|container| container.is_sidecar());
+fn describe_pod(handles: &Handles, pod: &Pod) -> PodResources {
+    let mut allocations = devices::of_pod(&handles.cache, pod.metadata().uid());
+    let sidecars = pod.spec().init_containers().iter().filter(|container| is_sidecar(container));
 
     let mut containers = Vec::new();
-    for container in sidecars.chain(&pod.spec.containers) {
-        let name = &container.name;
+    for container in sidecars.chain(pod.spec().containers()) {
+        let name = container.name();
         containers.push(ContainerResources {
-            name: name.clone(),
+            name: name.to_owned(),
             devices: describe_devices(allocations.remove(name).unwrap_or_default()),
-            claims: handles.claims.of_container(object, name).into_iter().map(describe_claim).collect(),
+            claims: handles.claims.of_container(pod, name).into_iter().map(describe_claim).collect(),
         });
     }
 
-    Some(PodResources { name: pod.metadata.name, namespace: pod.metadata.namespace, containers })
+    PodResources {
+        name: pod.metadata().name().to_owned(),
+        namespace: pod.metadata().namespace().to_owned(),
+        containers,
+    }
 }
 
 fn describe_claim(claim: Record) -> ClaimedDevices {

@@ -12,7 +12,6 @@ use api::meta;
 use api_client::{Informer, Key};
 use api_json::Value;
 use api_views::Pod;
-use kubelet_core::model;
 use kubelet_core::node::{is_mirror, is_mirror_of};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -20,18 +19,11 @@ use tokio::sync::watch;
 use crate::Uid;
 use crate::pods::pod_store::PodStore;
 
-/// Maximum number of cached parsed pods. The cache is cleared when it is full. This is far more than a node runs.
-const PARSED_MAX: usize = 1024;
+/// Maximum number of pods in the index by UID, which is cleared when it is full. This is far more than a node runs.
+const INDEXED_MAX: usize = 1024;
 
 /// Static pods, by namespace and name.
 pub type StaticPods = BTreeMap<Key, Arc<Value>>;
-
-/// An object and its parsed form.
-#[derive(Debug)]
-struct ParsedPod {
-    object: Arc<Value>,
-    pod: Arc<model::Pod>,
-}
 
 /// Identifies one version of an API object.
 #[derive(Debug)]
@@ -51,8 +43,8 @@ impl ObjectVersion {
 pub struct PodManager {
     bound: Informer,
     static_pods: watch::Sender<Arc<StaticPods>>,
-    /// The last parsed version of each pod by UID, so that syncs and periodic scans do not parse them again.
-    parsed: Mutex<BTreeMap<Uid, ParsedPod>>,
+    /// The namespace and name of each pod that was looked up by UID, so that a sync does not scan all pods.
+    keys: Mutex<BTreeMap<Uid, Key>>,
     /// Stands in for the informer until that has synced.
     last_known: Arc<PodStore>,
     /// Set when the node is leaving the cluster. All of its pods then count as deleted.
@@ -87,7 +79,7 @@ impl PodManager {
         Self {
             bound,
             static_pods: watch::Sender::default(),
-            parsed: Mutex::default(),
+            keys: Mutex::default(),
             last_known,
             leaving: AtomicBool::new(false),
         }
@@ -125,15 +117,27 @@ impl PodManager {
 
     /// Returns a pod by UID. It scans all pods only if this one is new or deleted.
     pub fn by_uid(&self, uid: &str) -> Option<Arc<Value>> {
-        let parsed = self.parsed.lock().get(uid).map(|parsed| parsed.pod.clone());
-        if let Some(parsed) = parsed
-            && let Some(pod) = self.get(&parsed.metadata.namespace, &parsed.metadata.name)
+        let key = self.keys.lock().get(uid).cloned();
+        if let Some((namespace, name)) = key
+            && let Some(pod) = self.get(&namespace, &name)
             && meta::uid(&pod) == uid
         {
             return Some(pod);
         }
 
-        self.scan_for(uid)
+        let pod = self.scan_for(uid)?;
+        self.index(Pod::of(&pod));
+        Some(pod)
+    }
+
+    fn index(&self, pod: &Pod) {
+        let metadata = pod.metadata();
+
+        let mut keys = self.keys.lock();
+        if keys.len() >= INDEXED_MAX {
+            keys.clear();
+        }
+        keys.insert(metadata.uid().to_owned(), (metadata.namespace().to_owned(), metadata.name().to_owned()));
     }
 
     fn scan_for(&self, uid: &str) -> Option<Arc<Value>> {
@@ -174,12 +178,12 @@ impl PodManager {
     }
 
     /// Returns the pods that are not in a terminal phase, including checkpointed ones until the pod list has synced.
-    pub fn running(&self) -> Vec<Arc<model::Pod>> {
+    pub fn running(&self) -> Vec<Pod> {
         let checkpointed = if self.synced() { Vec::new() } else { self.last_known.pods() };
 
         let mut pods = self.list();
         pods.extend(checkpointed.into_iter().filter(|pod| self.by_uid(meta::uid(pod)).is_none()));
-        pods.iter().filter(|pod| !is_terminal(pod)).filter_map(|pod| self.read(pod).ok()).collect()
+        pods.into_iter().filter(|pod| !is_terminal(pod)).map(Pod::from).collect()
     }
 
     /// Returns the UIDs of the pods that are in a terminal phase.
@@ -188,34 +192,12 @@ impl PodManager {
     }
 
     pub(crate) fn running_uids(&self) -> BTreeSet<Uid> {
-        self.running().iter().map(|pod| pod.metadata.uid.clone()).collect()
+        self.running().iter().map(|pod| pod.metadata().uid().to_owned()).collect()
     }
 
-    /// Parses a pod object, using the cache.
-    ///
-    /// # Errors
-    /// Fails if the object is not a valid Pod.
-    pub fn read(&self, object: &Arc<Value>) -> Result<Arc<model::Pod>, serde_json::Error> {
-        let uid = meta::uid(object);
-        if let Some(parsed) = self.parsed.lock().get(uid)
-            && Arc::ptr_eq(&parsed.object, object)
-        {
-            return Ok(parsed.pod.clone());
-        }
-
-        let pod = Arc::new(model::Pod::read(Pod::of(object))?);
-
-        let mut cache = self.parsed.lock();
-        if cache.len() >= PARSED_MAX {
-            cache.clear();
-        }
-        cache.insert(uid.to_owned(), ParsedPod { object: object.clone(), pod: pod.clone() });
-        Ok(pod)
-    }
-
-    /// Drops the parsed form of a deleted pod.
+    /// Removes a deleted pod from the index by UID.
     pub fn forget(&self, uid: &str) {
-        self.parsed.lock().remove(uid);
+        self.keys.lock().remove(uid);
     }
 
     /// Returns whether there is a pod list, from the API or from the checkpoint.

@@ -10,9 +10,8 @@ use api::meta;
 use api_common::ApiError;
 use api_common::client::PatchType;
 use api_json::{Value, json};
-use api_views::PodStatus;
+use api_views::{Pod, PodStatus};
 use container_runtime::PodRef;
-use kubelet_core::model::Pod;
 use kubelet_core::observed::{Network, Token, Volumes};
 use kubelet_core::probe::is_unchanged_success;
 use kubelet_core::resize::{self, AdmittedPod};
@@ -111,7 +110,7 @@ impl PodWorker {
     }
 
     /// Records the pod's namespace and name.
-    pub fn set_pod_ref(&self, object: &api_views::Pod) {
+    pub fn set_pod_ref(&self, object: &Pod) {
         let metadata = object.metadata();
         let pod = PodRef {
             uid: self.uid.clone(),
@@ -127,7 +126,7 @@ impl PodWorker {
     }
 
     /// Returns the pod with its allocated resources, or `None` if it has never been planned.
-    pub fn admitted(&self, pod: Arc<Pod>) -> Option<AdmittedPod> {
+    pub fn admitted(&self, pod: Pod) -> Option<AdmittedPod> {
         let history = &self.inner.lock().history;
         history.first_seen.map(|_| AdmittedPod::new(pod, &history.allocated))
     }
@@ -253,7 +252,7 @@ impl PodWorker {
     }
 
     /// Writes a status unless a write is in progress. The end of a write triggers another sync.
-    pub fn write_status(self: Arc<Self>, kubelet: Arc<KubeletContext>, object: &api_views::Pod, status: PodStatus) {
+    pub fn write_status(self: Arc<Self>, kubelet: Arc<KubeletContext>, object: &Pod, status: PodStatus) {
         // A static pod without a mirror pod is synced again when the mirror appears.
         let Some(version) = kubelet.pods.manager.api_identity(object) else { return };
 

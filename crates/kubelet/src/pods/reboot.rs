@@ -119,10 +119,10 @@ pub(crate) async fn keep_checkpoint(handles: Handles) {
 
 fn save(handles: &Handles) -> io::Result<()> {
     let pods = handles.pods.list();
-    let parsed: Vec<_> = pods.iter().filter_map(|pod| handles.pods.read(pod).ok()).collect();
+    let views: Vec<Pod> = pods.iter().cloned().map(Pod::from).collect();
     let active = pods.iter().filter(|pod| needs_address(Pod::of(pod))).map(|pod| meta::uid(pod).to_owned()).collect();
 
-    handles.last_known.save(pods, handles.references.objects(&parsed))?;
+    handles.last_known.save(pods, handles.references.objects(&views))?;
 
     // Only now can no reboot bring back the other pods.
     if let Some(ipam) = handles.network.ipam() {

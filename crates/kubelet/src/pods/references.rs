@@ -13,8 +13,7 @@ use api::kinds::secret::SECRET;
 use api::meta;
 use api_client::{Api, Informer};
 use api_json::{Value, json};
-use api_views::PersistentVolumeClaim;
-use kubelet_core::model::Pod;
+use api_views::{PersistentVolumeClaim, Pod};
 use kubelet_core::observed::{Reference, References};
 use kubelet_core::volume;
 use parking_lot::Mutex;
@@ -106,25 +105,25 @@ impl ReferenceCache {
         let references = self.resolve(pod, |kind, key| {
             self.ensure_watch(kind, key, pod);
             used.insert(key.clone());
-            self.lookup(kind, key, &pod.metadata.uid)
+            self.lookup(kind, key, pod.metadata().uid())
         });
 
-        self.drop_unused(&pod.metadata.uid, used);
+        self.drop_unused(pod.metadata().uid(), used);
         References { services: self.services_of(pod), ..references }
     }
 
     /// Calls `lookup` for each object that a pod references, except Services.
     fn resolve(&self, pod: &Pod, mut lookup: impl FnMut(&'static Kind, &WatchKey) -> Reference) -> References {
         let needs = volume::references(pod);
-        let namespace = &pod.metadata.namespace;
+        let namespace = pod.metadata().namespace();
         let mut fetch = |kind: &'static Kind, namespace: &str, names: &BTreeSet<String>| -> BTreeMap<_, _> {
-            let key = |name: &str| WatchKey::new(kind, namespace, name, &pod.metadata.uid);
+            let key = |name: &str| WatchKey::new(kind, namespace, name, pod.metadata().uid());
             names.iter().map(|name| (name.clone(), lookup(kind, &key(name)))).collect()
         };
 
         // Plans do not need the class, but the step that starts the sandbox does.
-        if !pod.spec.runtime_class_name.is_empty() {
-            fetch(&RUNTIME_CLASS, "", &BTreeSet::from([pod.spec.runtime_class_name.clone()]));
+        if !pod.spec().runtime_class_name().is_empty() {
+            fetch(&RUNTIME_CLASS, "", &BTreeSet::from([pod.spec().runtime_class_name().to_owned()]));
         }
 
         let config_maps = fetch(&CONFIG_MAP, namespace, &needs.config_maps);
@@ -154,12 +153,12 @@ impl ReferenceCache {
 
     /// Returns what the checkpoint must hold for `pods` to start. An object that has not been fetched since this process
     /// started is carried over.
-    pub fn objects(&self, pods: &[Arc<Pod>]) -> Vec<Arc<Value>> {
-        let mut objects = self.services_in(&pods.iter().map(|pod| pod.metadata.namespace.as_str()).collect());
+    pub fn objects(&self, pods: &[Pod]) -> Vec<Arc<Value>> {
+        let mut objects = self.services_in(&pods.iter().map(|pod| pod.metadata().namespace()).collect());
 
         for pod in pods {
             self.resolve(pod, |kind, key| {
-                let reference = self.lookup(kind, key, &pod.metadata.uid);
+                let reference = self.lookup(kind, key, pod.metadata().uid());
                 match &reference {
                     Reference::Found(object) => objects.push(object.clone()),
                     Reference::Missing => objects.push(absence(kind, key)),
@@ -180,13 +179,13 @@ impl ReferenceCache {
     /// Returns a pod's Services. The checkpoint has only those of checkpointed pods, so a newer pod waits for the
     /// informer to sync.
     fn services_of(&self, pod: &Pod) -> Option<Vec<Arc<Value>>> {
-        let cannot_wait = self.old.contains(&pod.metadata.uid) || pod.metadata.resource_version.is_empty();
+        let cannot_wait = self.old.contains(pod.metadata().uid()) || pod.metadata().resource_version().is_empty();
         let are_known = self.services.synced() || (cannot_wait && self.last_known.is_loaded());
         if !are_known {
             return None;
         }
 
-        Some(self.services_in(&BTreeSet::from([pod.metadata.namespace.as_str()])))
+        Some(self.services_in(&BTreeSet::from([pod.metadata().namespace()])))
     }
 
     /// Returns the Services in these namespaces, plus `default/kubernetes`.
@@ -211,7 +210,7 @@ impl ReferenceCache {
     fn ensure_watch(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) {
         let mut followed = self.followed.lock();
         let watch = followed.entry(key.clone()).or_insert_with(|| self.follow(kind, key, pod));
-        watch.users.lock().insert(pod.metadata.uid.clone());
+        watch.users.lock().insert(pod.metadata().uid().to_owned());
     }
 
     /// Reads an object from its watch, or from the checkpoint until the watch has synced.
@@ -240,7 +239,7 @@ impl ReferenceCache {
     fn follow(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) -> ObjectWatch {
         let selector = format!("metadata.name={}", key.name);
         let parameters = [("fieldSelector", selector.as_str())];
-        let since = if key.pod.is_some() { pod.metadata.resource_version.parse().ok() } else { None };
+        let since = if key.pod.is_some() { pod.metadata().resource_version().parse().ok() } else { None };
         let informer = Informer::start_from(self.api.clone(), kind, &key.namespace, &parameters, since);
 
         let users = Arc::new(Mutex::new(BTreeSet::new()));

@@ -76,10 +76,10 @@ impl Kubelet {
         if let Some(seen) = worker.mark_removed()
             && !self.kubelet.pods.manager.is_leaving()
             && has_running_container(&observed)
-            && let Ok(pod) = self.kubelet.pods.manager.read(&seen.object)
         {
+            let pod = Pod::of(&seen.object);
             let input = Input {
-                pod: &pod,
+                pod,
                 observed: &observed,
                 history: &history,
                 results: &results,
@@ -96,7 +96,7 @@ impl Kubelet {
             let grace_seconds = if seen.is_static { None } else { Some(0) };
             let mut plan = pod::plan_removed(&input, grace_seconds);
             for event in plan.events.drain(..) {
-                self.kubelet.recorder.pod(Pod::of(&seen.object), event);
+                self.kubelet.recorder.pod(pod, event);
             }
             return plan;
         }

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_views::Pod;
 use container_runtime::ContainerRuntime;
 use futures::future::BoxFuture;
 use kubelet_core::eviction::{self, Candidate, Eviction, Input, Measurements};
-use kubelet_core::model::Pod;
 use kubelet_core::stats::LifecycleCounters;
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
@@ -111,15 +111,15 @@ impl EvictionManager {
         Ok(self.relieve_pressure().await)
     }
 
-    fn forget_terminated(&self, running: &[Arc<Pod>]) {
-        let is_running = |uid: &Uid| running.iter().any(|pod| pod.metadata.uid == *uid);
+    fn forget_terminated(&self, running: &[Pod]) {
+        let is_running = |uid: &Uid| running.iter().any(|pod| pod.metadata().uid() == *uid);
 
         self.handles.evictions.lock().retain(|uid, _| is_running(uid));
         self.due.lock().retain(|uid, _| is_running(uid));
     }
 
     /// Evicts the pods that exceed their ephemeral storage limits.
-    async fn enforce_storage_limits(&self, running: &[Arc<Pod>]) {
+    async fn enforce_storage_limits(&self, running: &[Pod]) {
         let run_started = Instant::now();
         let mut measured = Vec::new();
 
@@ -132,9 +132,11 @@ impl EvictionManager {
             match self.disk_usage(pod, &required, Unit::Bytes).await {
                 Ok(disk) => measured.push((pod, disk)),
                 // The pod is retried later and must not block the others.
-                Err(error) => debug!(pod = pod.metadata.name, %error, "cannot measure the pod's disk usage"),
+                Err(error) => debug!(pod = pod.metadata().name(), %error, "cannot measure the pod's disk usage"),
             }
-            self.due.lock().insert(pod.metadata.uid.clone(), Instant::now() + started.elapsed() * COOLDOWN_FACTOR);
+
+            let due_at = Instant::now() + started.elapsed() * COOLDOWN_FACTOR;
+            self.due.lock().insert(pod.metadata().uid().to_owned(), due_at);
         }
 
         let candidates: Vec<_> = measured.iter().map(|(pod, disk)| Candidate { pod, usage: &disk.usage }).collect();
@@ -145,9 +147,9 @@ impl EvictionManager {
     }
 
     /// Returns the running pods with limits that are due, with what to measure, longest overdue first.
-    fn due_measurements<'a>(&self, running: &'a [Arc<Pod>]) -> Vec<(&'a Pod, Measurements)> {
+    fn due_measurements<'a>(&self, running: &'a [Pod]) -> Vec<(&'a Pod, Measurements)> {
         let due = self.due.lock();
-        let due_at = |pod: &Pod| due.get(&pod.metadata.uid).copied();
+        let due_at = |pod: &Pod| due.get(pod.metadata().uid()).copied();
         let now = Instant::now();
 
         let mut measurements = Vec::new();
@@ -155,7 +157,7 @@ impl EvictionManager {
             let required = eviction::required_measurements(pod);
             let has_limits = required != Measurements::default();
             if has_limits && due_at(pod).is_none_or(|at| at <= now) {
-                measurements.push((pod.as_ref(), required));
+                measurements.push((pod, required));
             }
         }
 

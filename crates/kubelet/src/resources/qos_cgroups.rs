@@ -69,7 +69,7 @@ pub(crate) async fn run(handles: Handles) {
 fn desired_cgroups(pods: &PodManager, node_info: &NodeInfo, host: &HostInfo, memory_limit: Option<i64>) -> Cgroups {
     let root = &node_info.cgroup_root;
     let cpu_milli = host.cpu_milli.saturating_sub(node_info.config.reserved.cpu_milli);
-    let mut cgroups = resources::qos_cgroups(root, cpu_milli, pods.running().iter().map(Arc::as_ref));
+    let mut cgroups = resources::qos_cgroups(root, cpu_milli, pods.running().iter());
 
     // Several nodes on one machine share the root's ancestors, so those get no limit.
     for (cgroup, settings) in &mut cgroups {

@@ -9,7 +9,6 @@ use api::meta;
 use container_runtime::{ContainerRuntime, ContainerState};
 use jiff::Timestamp;
 use kubelet_core::env::Sources;
-use kubelet_core::model;
 use kubelet_core::resources::cgroup_parent;
 use kubelet_core::stats::{self, Claim, ClaimPath, Container, LifecycleCounters, NodeStats, Pod, Usage};
 use parking_lot::Mutex;
@@ -144,9 +143,7 @@ impl StatsCollector {
         let mut pods = Vec::new();
         for object in self.pods.list() {
             let Some(containers) = running.remove(meta::uid(&object)) else { continue };
-            if let Ok(pod) = self.pods.read(&object) {
-                pods.push(self.pod(&pod, containers).await);
-            }
+            pods.push(self.pod(api_views::Pod::of(&object), containers).await);
         }
         self.add_usage(&mut pods).await;
 
@@ -185,13 +182,13 @@ impl StatsCollector {
     }
 
     /// Collects a pod's stats, except for cgroup usage.
-    async fn pod(&self, pod: &model::Pod, running: Vec<RunningContainer>) -> Pod {
+    async fn pod(&self, pod: &api_views::Pod, running: Vec<RunningContainer>) -> Pod {
         let cgroup = cgroup_parent(&self.node_info.get().cgroup_root, pod);
         let started_at = running.iter().map(|container| container.started_at).min().unwrap_or_default();
 
         // The containers share a network namespace, so any of them shows the pod's interfaces.
         let devices = match running.first() {
-            Some(container) if !pod.spec.host_network => host_info::devices(&container.pid.to_string()),
+            Some(container) if !pod.spec().host_network() => host_info::devices(&container.pid.to_string()),
             _ => Vec::new(),
         };
 
@@ -206,9 +203,9 @@ impl StatsCollector {
         let containers = containers.collect();
 
         Pod {
-            namespace: pod.metadata.namespace.clone(),
-            name: pod.metadata.name.clone(),
-            uid: pod.metadata.uid.clone(),
+            namespace: pod.metadata().namespace().to_owned(),
+            name: pod.metadata().name().to_owned(),
+            uid: pod.metadata().uid().to_owned(),
             usage: Usage::default(),
             cgroup: cgroup.display().to_string(),
             claims: self.claims(pod).await,
@@ -241,7 +238,7 @@ impl StatsCollector {
         }
     }
 
-    async fn claims(&self, pod: &model::Pod) -> Vec<Claim> {
+    async fn claims(&self, pod: &api_views::Pod) -> Vec<Claim> {
         let references = self.references.of(pod);
         let node = self.node_info.get();
         let mounted = stats::claims(&Sources { pod, pod_ips: &[], references: &references, node: &node });

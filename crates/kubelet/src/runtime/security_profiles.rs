@@ -9,8 +9,8 @@ use std::process::Stdio;
 use std::sync::Once;
 use std::time::Duration;
 
+use api_views::Pod;
 use container_runtime::{AppArmor, Seccomp};
-use kubelet_core::model::Pod;
 use kubelet_core::node::app_armor;
 use kubelet_core::pod_history::PodFailure;
 use kubelet_core::root_dir::Root;

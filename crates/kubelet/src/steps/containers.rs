@@ -5,7 +5,6 @@ use std::path::Path;
 use api::kinds::runtime_class::RUNTIME_CLASS;
 use api_views::{Pod, RuntimeClass};
 use container_runtime::{ContainerId, ContainerSpec, Propagation, Resources, RuntimeError, SandboxSpec};
-use kubelet_core::model;
 use kubelet_core::step::Target;
 use tracing::warn;
 
@@ -84,10 +83,10 @@ impl StepExecutor<'_> {
     async fn add_devices(&self, spec: &mut ContainerSpec) -> Result<(), StepError> {
         let KubeletContext { pods, runtime, plugins, .. } = self.kubelet.as_ref();
         let Some(object) = pods.manager.desired(&self.worker.uid) else { return Ok(()) };
-        let Ok(pod) = model::Pod::read(Pod::of(&object)) else { return Ok(()) };
+        let pod = Pod::of(&object);
 
-        plugins.devices.allocate(&pods.manager, &runtime.cache, &pod, spec).await?;
-        plugins.claims.apply_devices(Pod::of(&object), spec)?;
+        plugins.devices.allocate(&pods.manager, &runtime.cache, pod, spec).await?;
+        plugins.claims.apply_devices(pod, spec)?;
         Ok(())
     }
 

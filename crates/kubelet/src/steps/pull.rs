@@ -8,8 +8,9 @@ use api::kinds::service_account::SERVICE_ACCOUNT;
 use api_views::{Pod, Secret, ServiceAccount};
 use container_runtime::pushed::is_pushed;
 use container_runtime::{Credentials, PullError};
+use kubelet_core::eviction;
 use kubelet_core::observed::{Image, Observed};
-use kubelet_core::{eviction, model};
+use kubelet_core::pod_spec::PodContainers;
 use tracing::warn;
 
 use super::{StepError, StepExecutor};
@@ -57,14 +58,14 @@ impl StepExecutor<'_> {
         (image.digest == latest.image_digest).then(|| image.into())
     }
 
-    fn pulling_pod(&self) -> Option<Arc<model::Pod>> {
-        self.kubelet.pods.manager.read(&self.kubelet.pod(&self.worker.uid)?).ok()
+    fn pulling_pod(&self) -> Option<Pod> {
+        self.kubelet.pod(&self.worker.uid).map(Pod::from)
     }
 
     fn accepts_local_image(&self, container: &str) -> bool {
         let Some(pod) = self.pulling_pod() else { return false };
 
-        pod.container(container).is_some_and(|(_, spec)| spec.image_pull_policy == "IfNotPresent")
+        pod.container(container).is_some_and(|(_, spec)| spec.image_pull_policy() == "IfNotPresent")
     }
 
     /// Returns whether the pod may use a local image without contacting its registry.

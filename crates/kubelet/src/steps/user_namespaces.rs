@@ -2,7 +2,7 @@
 
 use api_views::Pod;
 use container_runtime::UserNamespaceSpec;
-use kubelet_core::model;
+use kubelet_core::pod_spec::defaults;
 
 use super::{StepError, StepExecutor};
 use crate::volumes::mounts::blocking;
@@ -10,8 +10,8 @@ use crate::volumes::mounts::blocking;
 impl StepExecutor<'_> {
     /// Returns the pod's user namespace, or `None` if it uses the host's.
     pub(super) async fn users(&self) -> Result<Option<UserNamespaceSpec>, StepError> {
-        let pod = self.kubelet.pod(&self.worker.uid).and_then(|pod| model::Pod::read(Pod::of(&pod)).ok());
-        if pod.is_none_or(|pod| pod.spec.host_users != Some(false)) {
+        let pod = self.kubelet.pod(&self.worker.uid);
+        if pod.is_none_or(|pod| defaults::host_users(Pod::of(&pod))) {
             return Ok(None);
         }
         if let Some(reason) = &self.kubelet.runtime.features().await?.userns_error {

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 use api::kinds::storage_class::{LOCAL, LOCAL_GENERATION};
 use api::meta;
-use api_views::PersistentVolume;
+use api_views::{PersistentVolume, Pod};
 use futures::future::BoxFuture;
-use kubelet_core::model::Pod;
 use kubelet_core::observed::{NodeInfo, Reference, References};
 use kubelet_core::resources::cgroup_parent;
 
@@ -57,7 +56,7 @@ impl VolumeUser {
             return None;
         }
 
-        Some(Self { uid: pod.metadata.uid.clone(), cgroup: cgroup_parent(&node.cgroup_root, pod), volumes })
+        Some(Self { uid: pod.metadata().uid().to_owned(), cgroup: cgroup_parent(&node.cgroup_root, pod), volumes })
     }
 }
 

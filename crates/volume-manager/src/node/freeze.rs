@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use api_views::Pod;
 use container_runtime::freezer::{self, Frozen};
 use kubelet_core::resources::cgroup_parent;
 use tracing::debug;
@@ -45,9 +46,9 @@ impl Freezer<'_> {
     /// Returns the freezer directory of each pod that has one, by UID.
     fn cgroups(&self, kubelet: &KubeletHandles) -> io::Result<BTreeMap<String, PathBuf>> {
         let mut cgroups = BTreeMap::new();
-        for pod in self.worker.pods(kubelet).iter().filter_map(|pod| kubelet.pods.read(pod).ok()) {
+        for pod in self.worker.pods(kubelet).into_iter().map(Pod::from) {
             let directory = freezer::directory(&cgroup_parent(&kubelet.node_info.get().cgroup_root, &pod))?;
-            cgroups.extend(directory.map(|directory| (pod.metadata.uid.clone(), directory)));
+            cgroups.extend(directory.map(|directory| (pod.metadata().uid().to_owned(), directory)));
         }
         Ok(cgroups)
     }

@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::Lines;
 
+use api_views::{Container, FileKeySelector};
+
 use super::{EnvError, Sources};
-use crate::model::{Container, FileKeyRef};
 use crate::volume;
 
 /// Maximum line length in bytes, as upstream.
@@ -53,8 +54,8 @@ impl std::fmt::Debug for EnvFiles {
 
 /// Returns the files that a container's variables reference.
 pub fn referenced_files(sources: &Sources<'_>, container: &Container) -> Vec<EnvFile> {
-    let indirect = container.env.iter().filter(|variable| variable.value.is_empty());
-    let refs = indirect.filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());
+    let indirect = container.env().iter().filter(|variable| variable.value().is_empty());
+    let refs = indirect.filter_map(|variable| variable.value_from().file_key_ref_opt());
 
     let mut files: Vec<EnvFile> = refs.filter_map(|key_ref| file(sources, key_ref)).collect();
     files.sort_unstable();
@@ -62,32 +63,36 @@ pub fn referenced_files(sources: &Sources<'_>, container: &Container) -> Vec<Env
     files
 }
 
-fn file(sources: &Sources<'_>, from: &FileKeyRef) -> Option<EnvFile> {
-    let volume = sources.pod.spec.volumes.iter().find(|volume| volume.name == from.volume_name)?;
-    Some(EnvFile { root: volume::path(sources, volume)?, path: from.path.clone() })
+fn file(sources: &Sources<'_>, from: &FileKeySelector) -> Option<EnvFile> {
+    let volume = sources.pod.spec().volumes().iter().find(|volume| volume.name() == from.volume_name())?;
+    Some(EnvFile { root: volume::path(sources, volume)?, path: from.path().to_owned() })
 }
 
 /// Returns a variable's value, or `None` if it is optional and missing. The error messages match upstream.
-pub(super) fn value(sources: &Sources<'_>, files: &EnvFiles, from: &FileKeyRef) -> Result<Option<String>, EnvError> {
-    let file = file(sources, from).ok_or_else(|| EnvError::VolumeNotFound(from.volume_name.clone()))?;
+pub(super) fn value(
+    sources: &Sources<'_>,
+    files: &EnvFiles,
+    from: &FileKeySelector,
+) -> Result<Option<String>, EnvError> {
+    let file = file(sources, from).ok_or_else(|| EnvError::VolumeNotFound(from.volume_name().to_owned()))?;
     let text = match files.0.get(&file) {
         None => return Err(EnvError::Waiting(file.path)),
         // Upstream's code fails here, which contradicts its API documentation of `optional`.
-        Some(FileText::Missing) if from.optional => return Ok(None),
+        Some(FileText::Missing) if from.optional() => return Ok(None),
         Some(FileText::Missing | FileText::Unreadable) => return Err(EnvError::UnreadableFile),
         Some(FileText::Read(text)) => text,
     };
 
-    let value = parse(text, &from.key).map_err(|Malformed| EnvError::UnreadableFile)?;
+    let value = parse(text, from.key()).map_err(|Malformed| EnvError::UnreadableFile)?;
     if !value.is_empty() {
         return Ok(Some(value));
     }
-    if from.optional {
+    if from.optional() {
         return Ok(None);
     }
 
     let path = file.root.join(file.path.trim_start_matches('/'));
-    Err(EnvError::FileKeyNotFound { key: from.key.clone(), path })
+    Err(EnvError::FileKeyNotFound { key: from.key().to_owned(), path })
 }
 
 /// The file has a syntax error in the part that was parsed.

@@ -40,7 +40,7 @@ fn check(container: Value, expect: Result<&[(&str, &str)], &str>) -> Vec<PodEven
         "metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"app": "x"}},
         "spec": {"nodeName": "n1", "containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]},
     });
-    let pod = Pod::read(api_views::Pod::of(&pod)).unwrap();
+    let pod = Pod::from(pod);
     let node = NodeInfo {
         addresses: vec![[192, 0, 2, 1].into()],
         pods_dir: "/pods".into(),
@@ -49,7 +49,7 @@ fn check(container: Value, expect: Result<&[(&str, &str)], &str>) -> Vec<PodEven
     };
     let references = references();
     let sources = Sources { pod: &pod, pod_ips: &[[10, 0, 0, 2].into()], references: &references, node: &node };
-    let found = resolve(&sources, &files(), &pod.spec.containers[0]);
+    let found = resolve(&sources, &files(), &pod.spec().containers()[0]);
     match (found, expect) {
         (Ok((found, events)), Ok(expect)) => {
             for (name, value) in expect {
@@ -174,11 +174,12 @@ fn service_variables_match_upstream() {
 fn missing_limit_defaults_to_pod_level_limit() {
     let check = |own: Value, pod_level: Value, expect: &str| {
         let spec = json!({"resources": {"limits": pod_level}, "containers": [{"resources": {"limits": own}}]});
-        let (pod, references) = (Pod::read(&json!({"spec": spec}).into()).unwrap(), references());
+        let pod = Pod::from(json!({"spec": spec}));
+        let references = references();
         let node = NodeInfo { allocatable: BTreeMap::from([("cpu".into(), json!("4"))]), ..NodeInfo::default() };
         let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
-        let from = api_json::from_value(json!({"resource": "limits.cpu"})).unwrap();
-        assert_eq!(resource(&sources, &pod.spec.containers[0], &from).unwrap(), expect);
+        let from = json!({"resource": "limits.cpu"}).into();
+        assert_eq!(resource(&sources, &pod.spec().containers()[0], &from).unwrap(), expect);
     };
     check(json!({"cpu": "1"}), json!({"cpu": "2"}), "1");
     check(json!({}), json!({"cpu": "2"}), "2");

@@ -4,28 +4,29 @@ use std::net::IpAddr;
 
 use api::gotext::quote;
 use api_json::Value;
+use api_views::{Container, HTTPGetAction, LifecycleHandler, Probe};
 
 use super::{Check, HttpCheck};
-use crate::model::{Container, HttpGet, LifecycleHandler, Probe};
+use crate::pod_spec::{port_number, strings};
 use crate::step::HookAction;
 use crate::text::{expand, seconds};
 
 /// Returns a probe's resolved action.
 #[must_use]
 pub fn check(probe: &Probe, container: &Container, pod_ip: Option<IpAddr>) -> Check {
-    if let Some(exec) = &probe.exec {
+    if let Some(exec) = probe.exec_opt() {
         // As upstream, only literal values are known here. A variable with `valueFrom` expands to nothing.
-        let literal = |name: &str| container.env.iter().rfind(|var| var.name == name).map(|var| var.value.as_str());
-        Check::Exec { command: exec.command.iter().map(|word| expand(word, literal)).collect() }
-    } else if let Some(get) = &probe.http_get {
+        let literal = |name: &str| container.env().iter().rfind(|var| var.name() == name).map(|var| var.value());
+        Check::Exec { command: strings(exec.command()).iter().map(|word| expand(word, literal)).collect() }
+    } else if let Some(get) = probe.http_get_opt() {
         http(get, container, pod_ip, "kube-probe/1.36")
-    } else if let Some(tcp) = &probe.tcp_socket {
-        let Some(port) = container.port(&tcp.port) else { return invalid_port(&tcp.port) };
-        let Some(host) = host(&tcp.host, pod_ip) else { return no_pod_ip() };
+    } else if let Some(tcp) = probe.tcp_socket_opt() {
+        let Some(port) = resolve_port(container, tcp.port()) else { return invalid_port(tcp.port()) };
+        let Some(host) = host(tcp.host(), pod_ip) else { return no_pod_ip() };
         Check::Tcp { host, port }
-    } else if let Some(grpc) = &probe.grpc {
+    } else if let Some(grpc) = probe.grpc_opt() {
         let Some(ip) = pod_ip else { return no_pod_ip() };
-        Check::Grpc { host: ip.to_string(), port: grpc.port, service: grpc.service.clone().unwrap_or_default() }
+        Check::Grpc { host: ip.to_string(), port: port_number(grpc.port()), service: grpc.service().to_owned() }
     } else {
         Check::Impossible { message: "missing probe handler".to_owned() }
     }
@@ -34,24 +35,24 @@ pub fn check(probe: &Probe, container: &Container, pod_ip: Option<IpAddr>) -> Ch
 /// Returns a hook's resolved action.
 #[must_use]
 pub fn hook(handler: &LifecycleHandler, container: &Container, pod_ip: Option<IpAddr>) -> HookAction {
-    if let Some(exec) = &handler.exec {
-        HookAction::Check(Check::Exec { command: exec.command.clone() })
-    } else if let Some(get) = &handler.http_get {
+    if let Some(exec) = handler.exec_opt() {
+        HookAction::Check(Check::Exec { command: strings(exec.command()) })
+    } else if let Some(get) = handler.http_get_opt() {
         HookAction::Check(http(get, container, pod_ip, "kube-lifecycle/1.36"))
-    } else if let Some(sleep) = &handler.sleep {
-        HookAction::Sleep(seconds(sleep.seconds))
+    } else if let Some(sleep) = handler.sleep_opt() {
+        HookAction::Sleep(seconds(sleep.seconds()))
     } else {
         let message = "invalid handler: neither exec, httpGet nor sleep".to_owned();
         HookAction::Check(Check::Impossible { message })
     }
 }
 
-fn http(get: &HttpGet, container: &Container, pod_ip: Option<IpAddr>, agent: &str) -> Check {
-    let Some(port) = container.port(&get.port) else { return invalid_port(&get.port) };
-    let Some(host) = host(&get.host, pod_ip) else { return no_pod_ip() };
+fn http(get: &HTTPGetAction, container: &Container, pod_ip: Option<IpAddr>, agent: &str) -> Check {
+    let Some(port) = resolve_port(container, get.port()) else { return invalid_port(get.port()) };
+    let Some(host) = host(get.host(), pod_ip) else { return no_pod_ip() };
 
     let mut headers: Vec<(String, String)> =
-        get.http_headers.iter().map(|header| (header.name.clone(), header.value.clone())).collect();
+        get.http_headers().iter().map(|header| (header.name().to_owned(), header.value().to_owned())).collect();
     for (name, value) in [("User-Agent", agent), ("Accept", "*/*")] {
         if !headers.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(name)) {
             headers.push((name.to_owned(), value.to_owned()));
@@ -63,7 +64,20 @@ fn http(get: &HttpGet, container: &Container, pod_ip: Option<IpAddr>, agent: &st
         !(value.is_empty() && ["user-agent", "accept"].contains(&name.to_lowercase().as_str()))
     });
 
-    Check::Http(HttpCheck { tls: get.scheme == "HTTPS", host, port, path: get.path.clone(), headers })
+    Check::Http(HttpCheck { tls: get.scheme() == "HTTPS", host, port, path: get.path().to_owned(), headers })
+}
+
+/// Resolves a port given by number or name.
+fn resolve_port(container: &Container, port: &Value) -> Option<u16> {
+    match port {
+        Value::Number(number) => number.as_u64().and_then(|port| u16::try_from(port).ok()),
+        Value::String(name) => {
+            let named = container.ports().iter().find(|port| port.name() == name);
+            let number = named.map(|port| port_number(port.container_port()));
+            number.or_else(|| name.parse().ok()).filter(|port| *port > 0)
+        }
+        _ => None,
+    }
 }
 
 fn host(given: &str, pod_ip: Option<IpAddr>) -> Option<String> {

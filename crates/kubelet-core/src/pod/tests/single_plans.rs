@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use api_views::Pod;
+
 use super::world::container_key;
 use super::*;
-use crate::model::Pod;
 use crate::observed::ContainerState;
 use crate::pod::{plan, plan_orphan};
 use crate::step::Hook;
@@ -12,7 +13,7 @@ use crate::{Input, Outcome, PodHistory, SequenceKey, Step, StepResult, StepSeque
 
 /// Computes one plan for `world` with the given sequences in flight and results.
 fn once(world: &World, history: &PodHistory, in_flight: &[SequenceKey], results: &[StepResult]) -> crate::Plan {
-    let pod = Pod::read(api_views::Pod::of(world.object.as_ref().unwrap())).unwrap();
+    let pod = Pod::from(world.object.as_ref().unwrap().clone());
     let in_flight: BTreeSet<SequenceKey> = in_flight.iter().cloned().collect();
     plan(&Input {
         pod: &pod,

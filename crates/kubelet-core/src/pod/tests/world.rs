@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use api::field::Errors;
 use api::kinds::pod::POD;
 use api_json::{Value, json};
+use api_views::Pod;
 use jiff::Timestamp;
 
 use crate::eviction::Eviction;
-use crate::model::Pod;
 use crate::observed::{Container, ContainerState, Exit, NodeInfo, Reference, References};
 use crate::pod::{plan, plan_removed};
 use crate::pod_history::PodFailure;
@@ -242,7 +242,7 @@ impl World {
             "the pod does not converge: {:#?}",
             &self.steps[self.steps.len().saturating_sub(20)..]
         );
-        let pod = Pod::read(api_views::Pod::of(self.object.as_ref().expect("the pod exists"))).unwrap();
+        let pod = Pod::from(self.object.as_ref().expect("the pod exists").clone());
         let results = std::mem::take(&mut self.results);
         let in_flight: BTreeSet<SequenceKey> = self.flights.iter().map(|flight| flight.key.clone()).collect();
         let input = Input {

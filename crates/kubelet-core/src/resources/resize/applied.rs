@@ -1,12 +1,10 @@
 //! The resources that a container was created with or last resized to. A label on the container records them.
 
-use std::collections::BTreeMap;
-
-use api_json::Value;
+use api_json::Map;
+use api_views::{Container, Pod};
 use serde::{Deserialize, Serialize};
 
-use super::{POD_LEVEL, RESIZABLE};
-use crate::model::{Container, Pod, Resources};
+use super::{POD_LEVEL, RESIZABLE, Resources};
 use crate::observed;
 use crate::pod_history::PodHistory;
 use crate::resources::quantity;
@@ -17,8 +15,6 @@ pub(crate) const RESOURCES_LABEL: &str = "mesh/resources";
 /// Maximum size of that label, so that all labels together stay under 4 KiB.
 const RESOURCES_LABEL_MAX: usize = 2_048;
 
-type ResourceList = BTreeMap<String, Value>;
-
 /// The value of [`RESOURCES_LABEL`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -26,7 +22,7 @@ struct AppliedResources {
     #[serde(flatten)]
     container: Resources,
     /// The pod-level limits, which apply where the container has none. Earlier releases did not record them.
-    pod_limits: Option<ResourceList>,
+    pod_limits: Option<Map>,
 }
 
 /// How a container gets its allocated resources.
@@ -38,8 +34,8 @@ pub(crate) enum ResizeAction {
 
 /// Returns the label that records a container's resources.
 pub(crate) fn label(pod: &Pod, spec: &Container) -> Option<(String, String)> {
-    let pod_limits = pod.spec.resources.as_ref().map(|pod_level| pod_level.limits.clone()).unwrap_or_default();
-    let applied = AppliedResources { container: spec.resources.clone(), pod_limits: Some(pod_limits) };
+    let pod_limits = pod.spec().resources().limits().clone();
+    let applied = AppliedResources { container: Resources::of(spec.resources()), pod_limits: Some(pod_limits) };
 
     let text = serde_json::to_string(&applied).ok().filter(|text| text.len() <= RESOURCES_LABEL_MAX)?;
     Some((RESOURCES_LABEL.to_owned(), text))
@@ -64,11 +60,12 @@ pub(crate) fn action(
     let applied = read(container)?;
     let actuated = history.actuated.as_ref().unwrap_or(&history.allocated).get(POD_LEVEL);
     let applied_pod_limits = applied.pod_limits.as_ref().or(actuated.map(|pod_level| &pod_level.limits));
-    let pod_limits = pod.spec.resources.as_ref().map(|pod_level| &pod_level.limits);
+    let pod_limits = Some(pod.spec().resources().limits());
+    let desired = Resources::of(spec.resources());
 
     let mut action = None;
     for name in RESIZABLE {
-        if amounts(&applied.container, applied_pod_limits, name) == amounts(&spec.resources, pod_limits, name) {
+        if amounts(&applied.container, applied_pod_limits, name) == amounts(&desired, pod_limits, name) {
             continue;
         }
         if requires_restart(spec, name) {
@@ -78,7 +75,7 @@ pub(crate) fn action(
     }
 
     // A new limit that equals the inherited one changes only the label.
-    if !same(&applied.container, &spec.resources) {
+    if !same(&applied.container, &desired) {
         return Some(ResizeAction::InPlace);
     }
 
@@ -86,8 +83,8 @@ pub(crate) fn action(
 }
 
 fn requires_restart(spec: &Container, resource: &str) -> bool {
-    let mut policies = spec.resize_policy.iter();
-    policies.any(|policy| policy.resource_name == resource && policy.restart_policy == "RestartContainer")
+    let mut policies = spec.resize_policy().iter();
+    policies.any(|policy| policy.resource_name() == resource && policy.restart_policy() == "RestartContainer")
 }
 
 /// Returns whether the CPU and memory amounts are equal, regardless of notation.
@@ -102,7 +99,7 @@ struct Amounts {
     limit: Option<i128>,
 }
 
-fn amounts(resources: &Resources, pod_limits: Option<&ResourceList>, name: &str) -> Amounts {
-    let nanos = |list: &ResourceList| quantity(list, name).map(|amount| amount.nanos()).filter(|nanos| *nanos > 0);
+fn amounts(resources: &Resources, pod_limits: Option<&Map>, name: &str) -> Amounts {
+    let nanos = |list: &Map| quantity(list, name).map(|amount| amount.nanos()).filter(|nanos| *nanos > 0);
     Amounts { request: nanos(&resources.requests), limit: nanos(&resources.limits).or_else(|| nanos(pod_limits?)) }
 }

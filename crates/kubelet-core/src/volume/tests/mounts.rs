@@ -23,7 +23,10 @@ fn mounts_of(pod: &Pod) -> Result<Mounts, MountError> {
     let env = Environment(variables.map(|(name, value)| (name.into(), value.into())).into());
     let sources = Sources { pod, pod_ips: &[], references: &references(), node: &node() };
 
-    mounts(&sources, NewContainer { spec: &pod.spec.containers[0], attempt: 3, env: &env, is_first_in_sandbox: false })
+    mounts(
+        &sources,
+        NewContainer { spec: &pod.spec().containers()[0], attempt: 3, env: &env, is_first_in_sandbox: false },
+    )
 }
 
 #[test]

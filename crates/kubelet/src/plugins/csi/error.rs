@@ -25,8 +25,6 @@ pub(crate) enum OperationError {
     #[error("UnmountVolume.TearDown failed for volume {volume:?} : {cause}")]
     TearDown { volume: String, cause: CsiError },
     #[error(transparent)]
-    InvalidPod(#[from] serde_json::Error),
-    #[error(transparent)]
     Panic(#[from] JoinError),
 }
 
@@ -37,8 +35,6 @@ pub(crate) enum CsiError {
     NotNeeded,
     #[error("the pod is gone")]
     PodGone,
-    #[error(transparent)]
-    InvalidPod(#[from] serde_json::Error),
 
     #[error("kubernetes.io/csi: mounter.SetUpAt failed to get CSI client: {0}")]
     NoDriverToMount(DriverNotFound),

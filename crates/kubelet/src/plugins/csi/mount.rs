@@ -12,11 +12,10 @@ use api::kinds::secret::SECRET;
 use api_client::Api;
 use api_common::ApiError;
 use api_json::json;
-use api_views::{CSIDriver, Secret};
+use api_views::{CSIDriver, Pod, Secret};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use container_runtime::PodRef;
-use kubelet_core::model::Pod;
 use kubelet_core::volume::{CsiDriverSpec, CsiVolume, Expansion, TokenRequest, Volume};
 use tracing::Instrument;
 
@@ -271,11 +270,11 @@ impl Mounting {
         let mut secrets = self.secrets(self.csi_volume.secrets.publish.as_ref(), "NodePublishSecretRef").await?;
 
         let object = self.csi.handles.pods.desired(&self.pod.uid).ok_or(CsiError::PodGone)?;
-        let pod = Pod::read(api_views::Pod::of(&object))?;
-        attributes.extend(self.driver_spec.pod_info(&pod, &self.csi_volume));
+        let pod = Pod::of(&object);
+        attributes.extend(self.driver_spec.pod_info(pod, &self.csi_volume));
 
         if !self.driver_spec.tokens.is_empty() {
-            let tokens = self.tokens(&pod).await?;
+            let tokens = self.tokens(pod).await?;
             if self.driver_spec.has_secret_tokens {
                 secrets.insert(TOKENS_KEY.to_owned(), tokens);
             } else {
@@ -359,7 +358,7 @@ impl Mounting {
         for (audience, seconds) in &self.driver_spec.tokens {
             let request = TokenRequest {
                 key: String::new(),
-                service_account: pod.spec.service_account_name.clone(),
+                service_account: pod.spec().service_account_name().to_owned(),
                 audience: Some(audience.clone()).filter(|audience| !audience.is_empty()),
                 expiration_seconds: seconds.unwrap_or(TOKEN_SECONDS),
                 renew: true,

@@ -11,7 +11,6 @@ use api_views::Pod;
 use container_runtime::PodRef;
 use kubelet_core::env::Sources;
 use kubelet_core::event::PodEvent;
-use kubelet_core::model;
 use kubelet_core::volume::{self, Source};
 use tokio::time::sleep;
 
@@ -63,18 +62,21 @@ fn due(csi: &Csi) -> Vec<VolumeKey> {
 async fn republish(handles: &Handles, key: &VolumeKey) -> Result<(), OperationError> {
     let csi = &handles.csi;
     let Some(object) = csi.handles.pods.desired(&key.pod) else { return Ok(()) };
-    let pod = model::Pod::read(Pod::of(&object))?;
-    if pod.metadata.deletion_timestamp.is_some() {
+    let pod = Pod::of(&object);
+    if pod.metadata().deletion_timestamp_opt().is_some() {
         return Ok(());
     }
 
-    let references = handles.references.of(&pod);
+    let references = handles.references.of(pod);
     let node = handles.node_info.get();
-    let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
-    let pod_ref =
-        PodRef { uid: key.pod.clone(), namespace: pod.metadata.namespace.clone(), name: pod.metadata.name.clone() };
+    let sources = Sources { pod, pod_ips: &[], references: &references, node: &node };
+    let pod_ref = PodRef {
+        uid: key.pod.clone(),
+        namespace: pod.metadata().namespace().to_owned(),
+        name: pod.metadata().name().to_owned(),
+    };
 
-    for spec in &pod.spec.volumes {
+    for spec in pod.spec().volumes() {
         if let Ok(volume) = volume::plan(&sources, spec, &BTreeMap::new(), clock::now())
             && let Source::Csi(csi_volume) = &volume.source
             && csi_volume.name == key.volume

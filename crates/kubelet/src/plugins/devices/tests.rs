@@ -131,7 +131,7 @@ fn only_a_finished_init_container_releases_its_devices() {
             "containers": [{ "name": "main" }],
         },
     });
-    let pod = Pod::read(&pod.into()).unwrap();
+    let pod = Pod::from(pod);
     let time = jiff::Timestamp::UNIX_EPOCH;
     let exit = observed::Exit { code: Some(0), oom_killed: false, started_at: time, finished_at: time, message: None };
     let exited = ContainerState::Exited(exit);

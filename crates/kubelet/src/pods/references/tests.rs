@@ -36,7 +36,7 @@ async fn new_pod_waits_for_claims_and_old_pod_uses_checkpoint() {
     let services = Informer::start(unreachable_api.clone(), &api::kinds::service::SERVICE, "", &[]);
     let watched = ReferenceCache::new(unreachable_api, services, last_known, PodQueue::default());
     let lookup = |uid: &str| {
-        let found = watched.of(&api_json::from_value(pod(uid)).unwrap());
+        let found = watched.of(&pod(uid).into());
         [found.config_maps.get("m"), found.claims.get("c"), found.volumes.get("w")]
             .map(|one| one.map(|one| matches!(one, Reference::Found(_))))
     };
@@ -66,13 +66,11 @@ async fn checkpoints_only_services_that_local_pods_need() {
     };
     let (online, pods) = (watched(cluster.local_api()), vec![Arc::new(pod("old"))]);
     online.services().wait_synced().await;
-    last_known
-        .save(pods.clone(), online.objects(&[Arc::new(Pod::read(api_views::Pod::of(&pods[0])).unwrap())]))
-        .unwrap();
+    last_known.save(pods.clone(), online.objects(&[Pod::from(pods[0].clone())])).unwrap();
     assert_eq!(["n", "n2"].map(|name| last_known.object("Service", name, name).is_some()), [true, false]);
     let offline = watched(FakeVoters::new(vec![None]).api());
     let knows = |uid| {
-        let services = offline.of(&api_json::from_value(pod(uid)).unwrap()).services?;
+        let services = offline.of(&pod(uid).into()).services?;
         Some(services.iter().any(|service| meta::name(service) == "n"))
     };
     assert_eq!([knows("old"), knows("new")], [Some(true), None]);
@@ -86,7 +84,7 @@ async fn a_watch_ends_with_its_last_pod() {
     let services = Informer::start(api.clone(), &api::kinds::service::SERVICE, "", &[]);
     let cache = ReferenceCache::new(api, services, last_known, PodQueue::default());
     for uid in ["a", "b", "a"] {
-        cache.of(&api_json::from_value(pod(uid)).unwrap());
+        cache.of(&pod(uid).into());
     }
     // The pods share the ConfigMap's watch, and each has one for the claim.
     for (released, watches) in [("unknown", 3), ("a", 2), ("b", 0)] {
@@ -100,7 +98,7 @@ async fn a_watch_ends_with_its_last_pod() {
 async fn checkpoint_keeps_unfetched_objects_and_known_absences() {
     let mut object = pod("old");
     object["spec"]["runtimeClassName"] = json!("boxed");
-    let parsed = Arc::new(Pod::read(api_views::Pod::of(&object)).unwrap());
+    let view = Pod::from(object.clone());
     let saved = vec![
         Arc::new(json!({ "kind": "RuntimeClass", "metadata": { "name": "boxed" } })),
         Arc::new(json!({ "kind": "AbsentConfigMap", "metadata": { "namespace": "n", "name": "m" } })),
@@ -114,7 +112,7 @@ async fn checkpoint_keeps_unfetched_objects_and_known_absences() {
     let services = Informer::start(api.clone(), &api::kinds::service::SERVICE, "", &[]);
     let cache = ReferenceCache::new(api, services, last_known, PodQueue::default());
 
-    assert!(matches!(cache.of(&parsed).config_maps["m"], Reference::Missing));
+    assert!(matches!(cache.of(&view).config_maps["m"], Reference::Missing));
     assert!(cache.cached(&RUNTIME_CLASS, "", "boxed").is_some());
-    assert_eq!(cache.objects(&[parsed]), saved);
+    assert_eq!(cache.objects(&[view]), saved);
 }

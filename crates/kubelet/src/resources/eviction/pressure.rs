@@ -119,7 +119,7 @@ impl EvictionManager {
         // If the API does not show the last eviction, nothing may replace the next pod either, so it must be worth it.
         let unreported = self.unreported_evictions();
         if !unreported.is_empty() {
-            usages.retain(|usage| !unreported.contains(&usage.pod.metadata.uid) && usage.is_significant(shortage));
+            usages.retain(|usage| !unreported.contains(usage.pod.metadata().uid()) && usage.is_significant(shortage));
         }
 
         // Measuring the pods takes time, in which the shortage may have ended.

@@ -5,13 +5,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use api_views::Pod;
 use container_runtime::log::log_path;
 use container_runtime::{CgroupUsage, ContainerId, PodRef};
 use kubelet_core::Observed;
 use kubelet_core::eviction::pressure::PodUsage;
 use kubelet_core::eviction::{self, Measurements, Usage};
 use kubelet_core::eviction_thresholds::Signal;
-use kubelet_core::model::Pod;
 use kubelet_core::resources::cgroup_parent;
 use supervisor::Error;
 use tokio::time::Instant;
@@ -52,7 +52,6 @@ impl EvictionManager {
         let mut usages = Vec::new();
 
         for pod in self.handles.pods.running() {
-            let pod = Pod::clone(&pod);
             usages.push(match signal {
                 Signal::Memory => self.cgroup_usage(pod, |usage| usage.working_set).await,
                 Signal::Pids => self.cgroup_usage(pod, |usage| usage.pids).await,
@@ -69,7 +68,7 @@ impl EvictionManager {
 
     async fn cgroup_usage(&self, pod: Pod, counter: fn(&CgroupUsage) -> i64) -> PodUsage {
         let cgroup = cgroup_parent(&self.handles.node_info.get().cgroup_root, &pod);
-        let containers = self.latest_containers(&pod.metadata.uid);
+        let containers = self.latest_containers(pod.metadata().uid());
 
         let cgroups = containers.values().map(|id| cgroup.join(id.as_str())).chain([cgroup.clone()]).collect();
         let usages = self.handles.runtime.usage(cgroups).await.unwrap_or_default();
@@ -94,8 +93,8 @@ impl EvictionManager {
     }
 
     async fn pod_paths(&self, pod: &Pod, required: &Measurements) -> Result<PodPaths, Error> {
-        let metadata = &pod.metadata;
-        let dir = self.handles.paths.pods.join(&metadata.uid);
+        let metadata = pod.metadata();
+        let dir = self.handles.paths.pods.join(metadata.uid());
         let volumes = required.volumes.iter().map(|name| (name.clone(), dir.join("volumes").join(name)));
 
         let mut paths = PodPaths { volumes: volumes.collect(), pod: dir, containers: Vec::new() };
@@ -103,9 +102,12 @@ impl EvictionManager {
             return Ok(paths);
         }
 
-        let pod_ref =
-            PodRef { uid: metadata.uid.clone(), namespace: metadata.namespace.clone(), name: metadata.name.clone() };
-        for (name, id) in self.latest_containers(&metadata.uid) {
+        let pod_ref = PodRef {
+            uid: metadata.uid().to_owned(),
+            namespace: metadata.namespace().to_owned(),
+            name: metadata.name().to_owned(),
+        };
+        for (name, id) in self.latest_containers(metadata.uid()) {
             let writable_layer = self.handles.runtime.writable_layer(&id).await?;
             let first_log = log_path(&self.handles.paths.logs, &pod_ref, &name, 0);
             let logs = first_log.parent().map(Path::to_owned).unwrap_or_default();
