@@ -101,10 +101,10 @@ pub enum HandlerError {
     /// One of containerd's configuration files is not valid TOML.
     #[error("cannot parse {0}")]
     Config(PathBuf),
-    /// One of containerd's configuration files exists, but cannot be read.
+    /// One of containerd's configuration files, or a directory of its imports, exists but cannot be read.
     #[error("cannot read {path}: {reason}")]
     UnreadableConfig {
-        /// The file.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's error message.
         reason: String,

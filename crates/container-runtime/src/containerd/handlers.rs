@@ -8,8 +8,8 @@
 mod installed;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use containerd_client::services::v1::container::Runtime;
 pub(super) use installed::InstalledHandlers;
@@ -171,7 +171,7 @@ fn read(config: &Path) -> Result<Vec<DocumentMut>, HandlerError> {
     {
         let text = read_file(path)?;
         let document: DocumentMut = text.parse().map_err(|_| HandlerError::Config(path.clone()))?;
-        files.extend(imports(&document, config));
+        files.extend(imports(&document, config)?);
         documents.push(document);
     }
 
@@ -239,28 +239,35 @@ fn texts(list: Option<&Item>) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the imported files. The last path component may be a pattern such as `*.toml`.
-fn imports(document: &DocumentMut, config: &Path) -> Vec<PathBuf> {
+fn imports(document: &DocumentMut, config: &Path) -> Result<Vec<PathBuf>, HandlerError> {
     let config_dir = config.parent().unwrap_or(Path::new("/"));
 
     let mut files = Vec::new();
     for import in texts(document.get("imports")) {
         let path = config_dir.join(import);
         match path.file_name().and_then(|name| name.to_str()?.strip_prefix('*')) {
-            Some(suffix) => files.extend(files_ending_in(path.parent().unwrap_or(config_dir), suffix)),
+            Some(suffix) => files.extend(files_ending_in(path.parent().unwrap_or(config_dir), suffix)?),
             None => files.push(path),
         }
     }
 
-    files
+    Ok(files)
 }
 
-fn files_ending_in(dir: &Path, suffix: &str) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+/// Lists a directory of imports. As in [`read_file`], a missing one counts as empty, and any other failure is an error.
+fn files_ending_in(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>, HandlerError> {
+    let unreadable =
+        |error: io::Error| HandlerError::UnreadableConfig { path: dir.to_owned(), reason: error.to_string() };
+    let Some(entries) = host_fs::if_exists(fs::read_dir(dir)).map_err(unreadable)? else { return Ok(Vec::new()) };
 
-    let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    let mut files = Vec::new();
+    for entry in entries {
+        files.push(entry.map_err(unreadable)?.path());
+    }
+
     files.retain(|path| path.to_string_lossy().ends_with(suffix));
     files.sort();
-    files
+    Ok(files)
 }
 
 #[cfg(test)]

@@ -89,6 +89,22 @@ fn pods_without_runtime_class_get_the_default_runtime() {
 }
 
 #[test]
+fn unreadable_import_directory_is_an_error() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = dir.path().join("config.toml");
+    fs::write(&config, "imports = ['conf.d/*.toml']").expect("writes");
+    assert!(enable_selinux(&config).is_ok(), "a missing directory counts as empty");
+
+    // Root can list a directory of any mode, so a link to itself stands in for an unreadable directory.
+    let imports = dir.path().join("conf.d");
+    std::os::unix::fs::symlink(&imports, &imports).expect("a link");
+    let cause = fs::read_dir(&imports).expect_err("the link is a loop");
+
+    let expected = format!("cannot read {}: {cause}", imports.display());
+    assert_eq!(enable_selinux(&config).expect_err("is unreadable").to_string(), expected);
+}
+
+#[test]
 fn unreadable_configuration_is_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("config.toml");
