@@ -1,4 +1,4 @@
-//! The metrics ports of the scheduler and the controllers. A voter opens each while its Service exists. See ADR 103.
+//! The metrics ports of the scheduler and the controllers. A voter opens each while its Service exists. See ADR 049.
 //!
 //! As upstream, a client needs `get` on the non-resource URL, and the health checks are public.
 

@@ -1,7 +1,7 @@
 //! Serves cluster DNS on the DNS addresses that every node has on `lo`. `dns::Zone` computes the responses. Other names
 //! are forwarded to the host's name servers (resolv.conf(5)).
 //!
-//! The server leaves port 53 to other programs. The Services table redirects the queries to it (ADR 161).
+//! The server leaves port 53 to other programs. The Services table redirects the queries to it (ADR 144).
 
 mod handover;
 mod metrics;

@@ -1,4 +1,4 @@
-//! Keeps DNS working while one data plane replaces another, if one of them listens on port 53 itself (ADR 161).
+//! Keeps DNS working while one data plane replaces another, if one of them listens on port 53 itself (ADR 144).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

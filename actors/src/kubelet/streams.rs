@@ -1,6 +1,6 @@
 //! Gives the API server access to the logs, exec and port forwarding of pods on any node.
 //!
-//! The local runtime serves this node's pods (`LocalStreams`). Other nodes' pods are requested over `mesh/rpc/1`
+//! The local runtime serves this node's pods (`LocalStreams`). Other nodes' pods are requested over `mesh/rpc/2`
 //! (`remote`) and handled there by `serve`. Only voters may make these calls, because they have authorized the user.
 
 mod remote;

@@ -1,6 +1,6 @@
 //! Custom resources: compiles a CustomResourceDefinition into an ordinary [`Kind`].
 //!
-//! Compiled versions are interned by content and never freed, so a kind is a `&'static` reference everywhere (ADR 047).
+//! Compiled versions are interned by content and never freed, so a kind is a `&'static` reference everywhere (ADR 109).
 //! See <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
 
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! Leader heartbeats and election timing, replacing openraft's timer. See ADR 084.
+//! Leader heartbeats and election timing, replacing openraft's timer. See ADR 094.
 //!
 //! openraft's leader sends each follower ten acknowledged heartbeats per second, which was half of an idle voter's
 //! work. Here the leader sends unacknowledged heartbeat datagrams, plus one heartbeat RPC per second. The RPC responses

@@ -1,4 +1,4 @@
-//! Answers "is my application up?" with one verdict for each workload (ADR 159).
+//! Answers "is my application up?" with one verdict for each workload (ADR 140).
 //!
 //! Verdicts reach chat rooms and logs. Their messages are therefore built from names and numbers, and never quote the
 //! output of a container, a probe, a registry or an admission webhook.

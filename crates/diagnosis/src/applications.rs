@@ -1,4 +1,4 @@
-//! Provides the verdict of each workload on every node (ADR 159). `controllers::verdict` makes the decisions.
+//! Provides the verdict of each workload on every node (ADR 140). `controllers::verdict` makes the decisions.
 //!
 //! Each node checks the listeners of its own pods. Each voter evaluates its own copy of the state, so no quorum is
 //! needed. Other members query a voter when they need the result.

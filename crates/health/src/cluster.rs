@@ -138,7 +138,7 @@ fn of_store(store: &Store, counts: &Counts) -> Vec<Problem> {
     problems.into_iter().map(|problem| problem.on(CLUSTER)).collect()
 }
 
-/// Returns the members whose own API requests fail while the cluster works (ADR 093).
+/// Returns the members whose own API requests fail while the cluster works (ADR 158).
 fn without_api_access(members: &Members) -> Vec<Problem> {
     let peers = members.peers.load();
     let marked = members.liveness.api_access.marked.borrow().clone();

@@ -1,4 +1,4 @@
-//! Distributes image blobs between members (ADR 105). `layers` shares the layers of public images within a site.
+//! Distributes image blobs between members (ADR 027). `layers` shares the layers of public images within a site.
 //! `push` accepts images through the API, `replication` keeps their blobs on every voter, and `pull` fetches them.
 
 mod blobs;

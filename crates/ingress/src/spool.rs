@@ -1,4 +1,4 @@
-//! Receives a request's whole body before its backend is contacted (ADR 163).
+//! Receives a request's whole body before its backend is contacted (ADR 143).
 //!
 //! The backend then gets a `Content-Length`, without which WSGI and FastCGI applications read an empty body. It also
 //! never waits for a slow client, and never sees an aborted upload.

@@ -243,7 +243,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Returns the defaults for a node whose disk mostly holds other data, such as a laptop's (ADR 152).
+    /// Returns the defaults for a node whose disk mostly holds other data, such as a laptop's (ADR 164).
     #[must_use]
     pub fn for_shared_disk() -> Self {
         Self {

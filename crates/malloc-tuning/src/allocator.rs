@@ -1,4 +1,4 @@
-//! The global allocator: the C library's in a small process, and mimalloc for the small blocks of a large one (ADR 111).
+//! The global allocator: the C library's in a small process, and mimalloc for the small blocks of a large one (ADR 062).
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Keeps this node reachable when its IP address, or any other member's, changes (ADR 092).
+//! Keeps this node reachable when its IP address, or any other member's, changes (ADR 134).
 //!
 //! `select` decides which addresses this node has, [`record`] writes them into its member record, and `search` finds
 //! the other members while their records are out of date. The Node, certificates, overlay and Services follow the record.

@@ -1,4 +1,4 @@
-//! Detects a node that the voters can reach but that cannot use the API (ADR 093).
+//! Detects a node that the voters can reach but that cannot use the API (ADR 158).
 //!
 //! Such a node cannot write its own Ready condition, and its heartbeats say that it is alive. So it reports the failure
 //! to the voters directly, and the node lifecycle controller treats it like a node whose control process is down. Probing

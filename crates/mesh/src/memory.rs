@@ -19,7 +19,7 @@ const LARGE_KIB: u64 = 48 << 10;
 /// The interval between checks of the process's size.
 const SIZE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Switches to mimalloc once the process is large (ADR 111).
+/// Switches to mimalloc once the process is large (ADR 062).
 pub(crate) async fn switch_allocator_when_large() {
     let mut cpu_time = Duration::ZERO;
     loop {

@@ -1,4 +1,4 @@
-//! Decides when and where local volumes are backed up, moved, restored and deleted (ADRs 108, 114 and 153).
+//! Decides when and where local volumes are backed up, moved, restored and deleted (ADRs 108 and 153).
 //!
 //! Each volume has a [`Record`] in the replicated state. [`Cluster::next`] derives one [`Step`] for it, and
 //! [`Cluster::apply`] folds a task's result back in. Any step may be repeated or abandoned, so a new leader continues

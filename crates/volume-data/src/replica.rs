@@ -1,4 +1,4 @@
-//! Keeps a ready copy of a group of volumes on another node (ADR 154).
+//! Keeps a ready copy of a group of volumes on another node (ADR 153).
 //!
 //! A round brings the replicas from one capture of the whole group to the next. Whenever either side stops, [`recover`]
 //! leads to one of the two.

@@ -1,4 +1,4 @@
-//! Deletes the data of local volumes, `<dataDir>/volumes/<handle>`, once their claims are gone (ADR 035).
+//! Deletes the data of local volumes, `<dataDir>/volumes/<handle>`, once their claims are gone (ADR 108).
 //!
 //! The data first goes to the node's trash. Only voters may send the request, because only they run the controllers.
 

@@ -1,4 +1,4 @@
-//! Runs the tasks of `volume-core` on a node's disk, with the tools of `volume-data` (ADR 114).
+//! Runs the tasks of `volume-core` on a node's disk, with the tools of `volume-data` (ADR 108).
 //!
 //! Everything here blocks. Pods, the network and the repositories' encoding are behind [`Host`], so the model test in
 //! `tests/model` runs this code and the planner together.

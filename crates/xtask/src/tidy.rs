@@ -4,6 +4,7 @@
 //! [`layers`] checks dependencies between crates, [`sources`] the source files, and [`paths`] the object fields that
 //! the code reads. Each [`Rule`] has a check, a reason and a suggested fix.
 
+mod citations;
 mod cycles;
 mod layers;
 mod paths;
@@ -59,7 +60,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let sources = sources::read(&workspace.root)?;
     let mut errors = 0;
 
-    for rule in [layers::RULES, unused::RULES, sources::RULES, paths::RULES, cycles::RULES].into_iter().flatten() {
+    let groups = [layers::RULES, unused::RULES, sources::RULES, paths::RULES, cycles::RULES, citations::RULES];
+    for rule in groups.into_iter().flatten() {
         let found = (rule.find)(workspace, &sources);
         if found.is_empty() {
             continue;

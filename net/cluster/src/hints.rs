@@ -1,4 +1,4 @@
-//! Address hints: where a member may be when its recorded address does not answer (ADR 092).
+//! Address hints: where a member may be when its recorded address does not answer (ADR 134).
 //!
 //! Changing a member's record needs a quorum, and the quorum may depend on that change. Hints break the cycle. A hint is
 //! only ever dialed: the handshake proves the member's key, so a wrong hint costs one failed connection attempt.

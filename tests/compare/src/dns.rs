@@ -1,6 +1,6 @@
 //! Sends the same queries to Mesh's DNS server and to CoreDNS (the reference), and prints every difference.
 //!
-//! Run it with `cargo xtask compare --dns PROGRAM`. It restarts itself on a node that has no route out (ADR 161).
+//! Run it with `cargo xtask compare --dns PROGRAM`. It restarts itself on a node that has no route out (ADR 144).
 
 mod aspects;
 mod client;

@@ -1,6 +1,6 @@
 //! Sends the same requests to Mesh's ingress and to nginx or Traefik (the references), and prints every difference.
 //!
-//! Run it with `cargo xtask compare --ingress`. It restarts itself on a node that has no route out (ADR 128).
+//! Run it with `cargo xtask compare --ingress`. It restarts itself on a node that has no route out (ADR 099).
 
 mod api;
 mod backend;

@@ -1,7 +1,7 @@
 //! Runs the same pods on a Mesh node and on upstream's kubelet (the reference), and prints every difference.
 //!
 //! Run it with `cargo xtask compare --kubelet PROGRAM`. This process writes the cases to a directory, and starts a copy
-//! of itself on each node. The copies write their observations beside the cases (ADR 119).
+//! of itself on each node. The copies write their observations beside the cases (ADR 099).
 
 mod case;
 mod diff;

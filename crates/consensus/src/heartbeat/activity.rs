@@ -1,6 +1,6 @@
 //! Tracks whether any request is waiting for the leader.
 //!
-//! An idle leader sends fewer heartbeats, and its failure is detected later. See ADR 084.
+//! An idle leader sends fewer heartbeats, and its failure is detected later. See ADR 094.
 
 use std::time::Duration;
 

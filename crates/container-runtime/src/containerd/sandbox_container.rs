@@ -1,5 +1,5 @@
 //! The sandbox container for shims that run their own kernel or VM, such as gVisor and Kata. Its task starts the kernel
-//! in which the pod's containers later run. See ADR 059.
+//! in which the pod's containers later run. See ADR 110.
 
 use std::fs;
 use std::io::Write;

@@ -1,5 +1,5 @@
 //! Maintains the headless Services through which Prometheus finds the scheduler, the controllers and DNS, which do not
-//! run in pods. See ADR 103.
+//! run in pods. See ADR 049.
 //!
 //! The Services are created while the Prometheus Operator's ServiceMonitor CRD exists, and users can create them
 //! without it. Nodes open a component's metrics port only while its Service exists.

@@ -1,7 +1,7 @@
 //! Hands an object's annotations to their readers, and decides what follows from one that is invalid or unsupported.
 //!
 //! If such an annotation affects routing or access, the Ingress is blocked and its paths respond with 503. Any other has
-//! no effect. Both are reported (ADR 127).
+//! no effect. Both are reported (ADR 126).
 
 mod catalog;
 mod unknown;

@@ -1,4 +1,4 @@
-//! Probes members' API addresses the way a client does: TCP, TLS, then `GET /readyz` (ADR 093).
+//! Probes members' API addresses the way a client does: TCP, TLS, then `GET /readyz` (ADR 158).
 //!
 //! `/readyz` succeeds only after a linearizable read, so a success shows that the address is right, that the member serves
 //! or relays the API, and that the server behind it has a quorum.

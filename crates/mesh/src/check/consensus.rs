@@ -204,7 +204,7 @@ fn clock(diagnostics: &Diagnostics) -> Option<CheckResult> {
 }
 
 fn certificates(diagnostics: &Diagnostics) -> Option<CheckResult> {
-    // Only voters hold the CAs. Members ignore validity dates between each other (ADR 011).
+    // Only voters hold the CAs. Members ignore validity dates between each other (ADR 117).
     let Some((name, end)) = diagnostics.certificates.iter().min_by_key(|(_, end)| *end) else {
         return ok("this node has no certificate that needs manual renewal".to_owned());
     };

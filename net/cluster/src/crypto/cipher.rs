@@ -1,4 +1,4 @@
-//! Encrypts datagrams that are sent alongside QUIC. See ADR 060 for the rationale.
+//! Encrypts datagrams that are sent alongside QUIC. See ADR 145 for the rationale.
 //!
 //! Keys are exported from the peers' QUIC connection (RFC 8446 §7.5), so only its two ends have them. A datagram
 //! consists of an authenticated 12-byte header, the packet and a 16-byte tag. Each direction of a connection has its own

@@ -1,4 +1,4 @@
-//! Heartbeat datagrams between members. See ADR 084 for the rationale.
+//! Heartbeat datagrams between members. See ADR 094 for the rationale.
 //!
 //! A heartbeat is a few unacknowledged bytes, encrypted with a key that a QUIC connection exports. It takes one packet,
 //! whereas a stream frame and its response take three or four.

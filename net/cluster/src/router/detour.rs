@@ -1,4 +1,4 @@
-//! Detours: two members that normally use plain UDP, and have lost each other, talk through a third (ADR 157).
+//! Detours: two members that normally use plain UDP, and have lost each other, talk through a third (ADR 104).
 //!
 //! The layer above reports a peer that does not respond. The router then asks a few members whether they reach it, and
 //! brings the link up through those that do. While the link has no direct path, it carries the datagrams to and from the

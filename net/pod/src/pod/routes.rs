@@ -20,7 +20,7 @@ pub(super) const HOST_MAC: Mac = [0xee; 6];
 /// No interface has this address. The pod has a permanent neighbour entry for it.
 const GATEWAY_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1));
 
-/// The TCP congestion control that pods use towards pods and Services. See ADR 086.
+/// The TCP congestion control that pods use towards pods and Services. See ADR 145.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Congestion {
     /// The kernel's name of the algorithm, or `None` for the host's default.

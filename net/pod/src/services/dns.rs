@@ -1,4 +1,4 @@
-//! The rules for the cluster DNS addresses, whose port 53 is redirected to the node's server (ADR 161).
+//! The rules for the cluster DNS addresses, whose port 53 is redirected to the node's server (ADR 144).
 
 use std::net::IpAddr;
 
