@@ -401,7 +401,6 @@ const OURS: &[(&str, &[&str])] = &[
     ("bench", &["cluster", "testkit"]),
     ("compare", &["cluster", "testkit", "tls-compat"]),
     ("fuzz", &["*"]),
-    ("conformance", &["*"]),
 ];
 
 /// The crates that every crate may depend on.
