@@ -172,8 +172,8 @@ impl Kind {
             Self::Index { operand: left, index: right, .. }
             | Self::Binary(_, left, right)
             | Self::Bind { value: left, body: right, .. } => [left, right].into_iter().for_each(visit),
-            Self::Logic { operands: all, .. } | Self::Call { arguments: all, .. } => all.iter().for_each(visit),
-            Self::Conditional(all) => all.iter().for_each(visit),
+            Self::Logic { operands, .. } | Self::Call { arguments: operands, .. } => operands.iter().for_each(visit),
+            Self::Conditional(parts) => parts.iter().for_each(visit),
             Self::List { items, .. } => items.iter().map(|item| &item.value).for_each(visit),
             Self::Map { entries, .. } => entries.iter().flat_map(|(key, entry)| [key, &entry.value]).for_each(visit),
             Self::Comprehension(parts) => [&parts.range, &parts.body].into_iter().chain(&parts.filter).for_each(visit),
@@ -202,10 +202,10 @@ impl CompileError {
     pub(crate) fn render(&self, source: &str) -> String {
         let before = source.get(..self.at).unwrap_or(source);
         let start = before.rfind('\n').map_or(0, |end| end + 1);
-        let number = before.matches('\n').count() + 1;
+        let line_number = before.matches('\n').count() + 1;
         let column = before[start..].chars().count();
 
-        let head = format!("ERROR: <input>:{number}:{}: {}", column + 1, self.message);
+        let head = format!("ERROR: <input>:{line_number}:{}: {}", column + 1, self.message);
         let line = source[start..].split('\n').next().unwrap_or_default();
         if line.len() > RENDERED_MAX {
             return head;

@@ -73,6 +73,8 @@ impl Authorizer {
     }
 }
 
+/// Calls a method of the authorizer library. `check` asks for a decision. The other methods of an authorizer return a
+/// copy of it with more of the request filled in.
 pub(crate) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     let (authorizer, rest) = match (name, arguments) {
         ("allowed", [Value::Decision(decision)]) => return Ok(Value::Bool(decision.allowed)),

@@ -99,6 +99,7 @@ fn undeclared(name: &str) -> String {
 }
 
 impl<'r, 'a> Checker<'r, 'a> {
+    /// Records a type error, and returns the type that stands in for the faulty expression.
     fn report(&mut self, at: usize, message: String) -> Type<'a> {
         if self.errors.len() < CompileError::COUNT_MAX {
             self.errors.push(CompileError::new(at, message));
@@ -106,6 +107,7 @@ impl<'r, 'a> Checker<'r, 'a> {
         Type::Error
     }
 
+    /// Infers and records the type of an expression. Errors are collected in `self.errors`.
     fn check(&mut self, expr: &'r Expr) -> Type<'a> {
         let ty = match &*expr.kind {
             Kind::Literal(Value::Type(name)) if name.starts_with("kubernetes.") => {
@@ -152,22 +154,23 @@ impl<'r, 'a> Checker<'r, 'a> {
         self.member(at, &operand, field, mode)
     }
 
+    /// The type of `operand.field`. A selection from an optional is itself optional.
     fn member(&mut self, at: usize, operand: &Type<'a>, field: &str, mode: Selection) -> Type<'a> {
         let (operand, was_optional) =
             if let Type::Optional(inner) = operand { (&**inner, true) } else { (operand, false) };
-        let found = match operand {
+        let field_type = match operand {
             Type::Map(_, value) => Some(Type::clone(value)),
             Type::Object(object) => object.field(field),
             Type::Named(name) if !name.starts_with("net.") => field_of_named(name, field),
             _ if self.is_dyn(operand) => Some(Type::Any),
             _ => Some(self.report(at, format!("type '{operand}' does not support field selection"))),
         };
-        let found = found.unwrap_or_else(|| self.report(at, format!("undefined field '{field:.200}'")));
+        let field_type = field_type.unwrap_or_else(|| self.report(at, format!("undefined field '{field:.200}'")));
 
         match mode {
             Selection::Presence => Type::Bool,
-            Selection::Plain if !was_optional => found,
-            _ => Type::optional(found),
+            Selection::Plain if !was_optional => field_type,
+            _ => Type::optional(field_type),
         }
     }
 
@@ -199,17 +202,18 @@ impl<'r, 'a> Checker<'r, 'a> {
     /// Finds the overloads that accept the arguments. The result is `dyn` if their results differ.
     fn apply(&mut self, expr: &Expr, name: &str, is_method: bool, arguments: &[Type<'a>]) -> Type<'a> {
         let is_available = name != "jsonpatch.escapeKey" || self.extension == Extension::Mutation;
-        let Some(all) = OVERLOADS.get(name).filter(|_| is_available) else {
+        let Some(overloads) = OVERLOADS.get(name).filter(|_| is_available) else {
             return self.report(expr.at, undeclared(name));
         };
 
         let bindings = &mut self.annotations.bindings;
         let mut matching = Vec::new();
         let mut result = None;
-        for overload in all
+        for overload in overloads
             .iter()
             .filter(|overload| overload.is_method == is_method && overload.parameters.len() == arguments.len())
         {
+            // Each attempt gets fresh type variables for the `A` and `B` of the signature.
             let mut variables = [None, None];
             let mut instantiate = |ty| instantiate(ty, &mut variables, bindings);
             let parameters: Vec<_> = overload.parameters.iter().map(&mut instantiate).collect();
@@ -286,6 +290,7 @@ impl<'r, 'a> Checker<'r, 'a> {
         Type::map(self.or_unknown(keys), self.or_unknown(values))
     }
 
+    /// Checks the fields of a message literal such as `JSONPatch{op: "add"}`. Only mutations may build one.
     fn message(&mut self, at: usize, name: &Name, entries: &'r [(Expr, Element)]) -> Type<'a> {
         if self.extension != Extension::Mutation {
             return self.report(at, undeclared(name));
@@ -305,6 +310,7 @@ impl<'r, 'a> Checker<'r, 'a> {
         message
     }
 
+    /// The type of `cel.bind`, `optMap` or `optFlatMap`, each of which gives `value` a name inside `body`.
     fn bind(&mut self, expr: &Expr, name: &'r str, [value, body]: [&'r Expr; 2], mode: Binding) -> Type<'a> {
         let mut value = self.check(value);
         if mode != Binding::Plain {
@@ -339,7 +345,7 @@ impl<'r, 'a> Checker<'r, 'a> {
         self.fold(expr, parts, [range, first, body], filter)
     }
 
-    /// Returns the type of the first variable.
+    /// Brings a comprehension's variables into scope, and returns the type of the first. The caller removes them.
     fn declare_loop_variables(&mut self, parts: &'r Comprehension, range: &Type<'a>) -> Type<'a> {
         let (first, second) = match range {
             Type::List(item) if parts.second.is_some() => (Type::Int, Type::clone(item)),
@@ -406,6 +412,7 @@ fn instantiate<'a>(ty: &Type<'a>, variables: &mut [Option<Type<'a>>; 2], binding
     }
 }
 
+/// The type of a field of a type that has no schema here, or `None` if it has no such field.
 fn field_of_named(name: &str, field: &str) -> Option<Type<'static>> {
     match (name, field) {
         (AUTHORIZER, "requestResource") => Some(overloads::parse("authorization.ResourceCheck")),

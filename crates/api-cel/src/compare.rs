@@ -19,23 +19,25 @@ pub(crate) fn equal(meter: &Meter<'_>, left: &Value, right: &Value) -> Outcome<b
     equal_prepaid(meter, left, right)
 }
 
+/// Compares two values whose comparison [`equal`] has already charged for. Lists that are sets or maps are equal in any
+/// order.
 fn equal_prepaid(meter: &Meter<'_>, left: &Value, right: &Value) -> Outcome<bool> {
     Ok(match (left, right) {
         (Value::List(left), Value::List(right)) | (Value::Optional(left), Value::Optional(right)) => {
             left.items.len() == right.items.len()
-                && (pairwise(meter, left.items.iter().zip(&right.items))?
+                && (all_pairs_equal(meter, left.items.iter().zip(&right.items))?
                     || keyed_list::contains_all(meter, equal, left, right)?)
         }
         (Value::Map(left), Value::Map(right)) => {
             let pairs = left.entries.iter().zip(&right.entries);
             left.entries.len() == right.entries.len()
-                && pairwise(meter, pairs.flat_map(|(left, right)| [(&left.0, &right.0), (&left.1, &right.1)]))?
+                && all_pairs_equal(meter, pairs.flat_map(|(left, right)| [(&left.0, &right.0), (&left.1, &right.1)]))?
         }
         _ => equal_scalars(left, right),
     })
 }
 
-fn pairwise<'a>(meter: &Meter<'_>, pairs: impl Iterator<Item = (&'a Value, &'a Value)>) -> Outcome<bool> {
+fn all_pairs_equal<'a>(meter: &Meter<'_>, pairs: impl Iterator<Item = (&'a Value, &'a Value)>) -> Outcome<bool> {
     for (left, right) in pairs {
         if !equal_prepaid(meter, left, right)? {
             return Ok(false);

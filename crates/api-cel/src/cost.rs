@@ -15,6 +15,9 @@ pub(crate) const MESSAGE: u64 = 40;
 /// The cost of an authorization check: an expression can make two.
 pub(crate) const AUTHORIZATION: u64 = 350_000;
 
+const IPV4_BYTES: usize = 4;
+const IPV6_BYTES: usize = 16;
+
 pub(crate) fn sum<const N: usize>(costs: [u64; N]) -> u64 {
     costs.into_iter().fold(0, u64::saturating_add)
 }
@@ -53,7 +56,8 @@ fn size_up_to(value: &Value, limit: usize) -> u64 {
         Value::List(list) => list.items.len(),
         Value::Map(map) => map.entries.len(),
         Value::Optional(inner) => return inner.items.first().map_or(1, |value| size_up_to(value, limit)),
-        Value::Ip(address) => 4 + 12 * usize::from(address.is_ipv6()),
+        Value::Ip(address) if address.is_ipv6() => IPV6_BYTES,
+        Value::Ip(_) => IPV4_BYTES,
         Value::Cidr(_, bits) => bits.div_ceil(8).into(),
         _ => 1,
     }) as u64
@@ -63,7 +67,8 @@ fn size(value: &Value) -> u64 {
     size_up_to(value, usize::MAX)
 }
 
-/// The cost of a binary operator. Computing it takes no longer than the cost or the operator's work pays for.
+/// The cost of a binary operator. A comparison counts the code points of a string only up to the weight of the smaller
+/// operand, so that comparing a long string with a short one stays cheap.
 pub(crate) fn of_operator(operator: Operator, left: &Value, right: &Value) -> u64 {
     use Operator::{Add, Equal, Greater, GreaterOrEqual, In, Less, LessOrEqual, NotEqual};
     match (operator, left, right) {
@@ -80,6 +85,8 @@ pub(crate) fn of_operator(operator: Operator, left: &Value, right: &Value) -> u6
 }
 
 /// The cost of a call that has returned `result`, or has failed. The receiver is the first argument.
+///
+/// The factors are upstream's.
 pub(crate) fn of_call(meter: &Meter<'_>, name: &str, arguments: &[Value], result: Option<&Value>) -> Outcome<u64> {
     let returned = || result.map_or(1, size);
     let parsing = |other: &Value| if let Value::String(_) = other { traversal(size(other)) } else { 0 };
@@ -95,9 +102,9 @@ pub(crate) fn of_call(meter: &Meter<'_>, name: &str, arguments: &[Value], result
         ("contains", [text, part]) => traversal(size(text)).saturating_mul(traversal(size(part))),
         ("matches" | "find" | "findAll", [text, pattern, ..]) => search(size(text), size(pattern)),
         ("validate", [Value::Format(format), text]) => search(size(text), format.pattern_size),
-        ("isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf", [all, ..]) => {
-            meter.charge(all.weight() / 128)?;
-            deep_traversal(all)
+        ("isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf", [receiver, ..]) => {
+            meter.charge(receiver.weight() / 128)?;
+            deep_traversal(receiver)
         }
         ("sets.contains" | "sets.intersects", [left, right]) => 1 + size(left) * size(right),
         ("sets.equivalent", [left, right]) => 1 + 2 * size(left) * size(right),
@@ -119,6 +126,7 @@ pub(crate) fn of_sort(count: usize, first: Option<&Value>) -> u64 {
     sum([((count * count) as f64 * factor) as u64, 1, LIST])
 }
 
+/// The cost of reading a value with all its items. Unlike [`traversal`], it counts bytes and rounds down.
 fn deep_traversal(value: &Value) -> u64 {
     match value {
         Value::String(_) | Value::Bytes(_) => (value.text_len() as f64 * 0.1) as u64,

@@ -199,6 +199,7 @@ impl Datum {
     }
 }
 
+/// Converts a CEL value to JSON. Fails for a key that is not a string, and for a type that JSON lacks.
 fn json(value: &Value) -> Result<Json, String> {
     Ok(match value {
         Value::Null => Json::Null,

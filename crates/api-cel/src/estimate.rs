@@ -131,6 +131,7 @@ impl<'r> Estimator<'r, '_> {
         node
     }
 
+    /// Estimates a read of a variable. A local one has the sizes of its declaration, and any other starts a new path.
     fn variable(&self, name: &'r Name) -> Node<'r> {
         match self.locals.iter().rev().find(|(known, _)| *known == name) {
             Some((_, local)) => Box::new(Estimate { cost: 1, size: None, fallback: local.size, ..*local.clone() }),
@@ -154,6 +155,7 @@ impl<'r> Estimator<'r, '_> {
         selected
     }
 
+    /// Estimates `operand[index]`. The size of the item is known only if neither the operand nor the index is optional.
     fn index(&mut self, expr: &Expr, [operand, index]: [&'r Expr; 2], optional: bool) -> Node<'r> {
         let base = self.estimate(operand);
         let index = self.estimate(index);
@@ -202,9 +204,10 @@ impl<'r> Estimator<'r, '_> {
     fn apply(&self, expr: &Expr, name: &str, arguments: &[&Expr], nodes: &[Estimate<'r>]) -> Node<'r> {
         let is_method = matches!(*expr.kind, Kind::Call { is_method: true, .. });
         let call = calls::Call { name, is_method, arguments, nodes, annotations: self.annotations, sizes: self.sizes };
-        let each = || self.annotations.overloads_of(expr).iter().map(|overload| call.estimate(&overload.parameters));
+        let overload_estimates =
+            || self.annotations.overloads_of(expr).iter().map(|overload| call.estimate(&overload.parameters));
 
-        let call_cost = each().map(|(cost, _)| cost).max().unwrap_or(1);
+        let call_cost = overload_estimates().map(|(cost, _)| cost).max().unwrap_or(1);
         let entries = match nodes {
             [only] if name == "dyn" => only.entries,
             [left, right] if name == Operator::Add.name() => Entries::union(left.entries, right.entries),
@@ -212,7 +215,7 @@ impl<'r> Estimator<'r, '_> {
         };
 
         let cost = nodes.iter().fold(call_cost, |cost, argument| sum([cost, argument.cost]));
-        node(cost, each().filter_map(|(_, size)| size).reduce(Size::union), entries)
+        node(cost, overload_estimates().filter_map(|(_, size)| size).reduce(Size::union), entries)
     }
 
     /// Adds the cost of an element to `cost`, and its size to `sizes`.
@@ -234,18 +237,20 @@ impl<'r> Estimator<'r, '_> {
         node(cost, Some(Size::exactly(items.len() as u64)), Some(entries))
     }
 
-    fn map(&mut self, all: &'r [(Expr, Element)], mut cost: u64) -> Node<'r> {
+    /// Estimates a map or message literal. `cost` starts as the cost of creating an empty one.
+    fn map(&mut self, elements: &'r [(Expr, Element)], mut cost: u64) -> Node<'r> {
         let mut keys = None;
         let mut values = None;
-        for (key, element) in all {
+        for (key, element) in elements {
             self.element(key, &mut cost, &mut keys);
             self.element(&element.value, &mut cost, &mut values);
         }
 
         let [key, value] = [keys, values].map(|size| size.unwrap_or(Size::exactly(0)));
-        node(cost, Some(Size::exactly(all.len() as u64)), Some(Entries { is_list: false, key, value }))
+        node(cost, Some(Size::exactly(elements.len() as u64)), Some(Entries { is_list: false, key, value }))
     }
 
+    /// Estimates `cel.bind`, `optMap` or `optFlatMap`. The constants are the cost of what upstream expands them to.
     fn bind(&mut self, name: &'r Name, [value, body]: [&'r Expr; 2], mode: Binding) -> Node<'r> {
         let value = self.measured(value);
         let value_cost = value.cost;
@@ -276,6 +281,7 @@ impl<'r> Estimator<'r, '_> {
         self.fold(expr, parts, range, &body)
     }
 
+    /// Brings a comprehension's variables into scope, with the paths and sizes of the range's keys and items.
     fn declare_loop_variables(&mut self, parts: &'r Comprehension, range: &Estimate<'r>) {
         let is_list = range
             .entries
@@ -288,6 +294,8 @@ impl<'r> Estimator<'r, '_> {
         self.locals.extend(parts.second.as_ref().map(|name| (name, value())));
     }
 
+    /// Estimates a whole comprehension from its range and one iteration of its body. The constants are the cost of the
+    /// loop that upstream expands each macro to.
     fn fold(&self, expr: &Expr, parts: &Comprehension, mut range: Node<'r>, body: &Estimate<'r>) -> Node<'r> {
         let count = self.measure(&parts.range, &mut range);
         let (fixed_cost, cost_per_item) = match parts.fold {

@@ -65,13 +65,15 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    /// Looks a name up among the local variables, then the caller's, then the type names. A variable that holds an
+    /// error fails when it is read.
     fn variable(&self, name: &Name, cost: u64) -> Outcome {
         self.meter.add_cost(cost)?;
         let local = self.locals.iter().rev().find(|(known, _)| Arc::ptr_eq(known, name)).map(|(_, value)| value);
-        let given = || self.variables.iter().rev().find(|(known, _)| *known == &**name).map(|(_, datum)| &datum.0);
+        let supplied = || self.variables.iter().rev().find(|(known, _)| *known == &**name).map(|(_, datum)| &datum.0);
         let of_type = || TYPE_NAMES.iter().find(|known| **known == &**name).map(|name| Value::Type(name));
 
-        match local.or_else(given).cloned().or_else(of_type) {
+        match local.or_else(supplied).cloned().or_else(of_type) {
             Some(Value::Error(message)) => Err(Error::Failed(message)),
             found => found.ok_or_else(|| format!("no such attribute(s): {name:.100}").into()),
         }
@@ -115,6 +117,7 @@ impl<'a> Evaluator<'a> {
         operators::negate(&self.eval(operand)?)
     }
 
+    /// Evaluates both operands, left first, and applies the operator.
     fn binary(&mut self, operator: Operator, left: &'a Expr, right: &'a Expr) -> Outcome {
         // Comparisons charge for themselves, but not if an operand fails first.
         match self.eval(left).and_then(|left| Ok([left, self.eval(right)?])) {
@@ -123,6 +126,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    /// Applies a binary operator to the `values` of its `operands`, and charges for it.
     fn apply(&self, operator: Operator, operands: [&Expr; 2], mut values: [Value; 2]) -> Outcome {
         // The sum of an empty list is the zero of its item type. Types are unknown here, but the other operand has the same one.
         for (at, operand) in operands.into_iter().enumerate() {
@@ -171,6 +175,7 @@ impl<'a> Evaluator<'a> {
         self.attribute(branch, 0)
     }
 
+    /// Evaluates the arguments in order and calls the function.
     fn call(&mut self, name: &str, function: Option<&Function>, arguments: &'a [Expr], is_constant: bool) -> Outcome {
         self.meter.charge(1 + arguments.len() as u64 / 4)?;
 
@@ -191,6 +196,8 @@ impl<'a> Evaluator<'a> {
         self.invoke(name, function, &values, is_constant)
     }
 
+    /// Calls a function with evaluated arguments, and then adds its cost, which can depend on the result. A constant
+    /// call is free.
     fn invoke(&self, name: &str, function: Option<&Function>, arguments: &[Value], is_constant: bool) -> Outcome {
         let result = library::call(self.meter, name, function, arguments);
         if self.has_dyn_variables && name == "sort" {
@@ -202,6 +209,7 @@ impl<'a> Evaluator<'a> {
         result
     }
 
+    /// Evaluates an element of a list or map literal. Returns `None` for an optional element, `?x`, that has no value.
     fn element(&mut self, element: &'a Element) -> Outcome<Option<Value>> {
         match (self.eval(&element.value)?, element.optional) {
             (value, false) => Ok(Some(value)),
@@ -236,10 +244,12 @@ impl<'a> Evaluator<'a> {
         build_map(self.meter, entries, true)
     }
 
+    /// Evaluates `body` with `name` bound to `value`. For `optMap` and `optFlatMap`, `value` is an optional: its
+    /// content is bound, and an empty one is returned as it is.
     fn bind(&mut self, name: &'a Name, value: &'a Expr, body: &'a Expr, mode: Binding) -> Outcome {
         self.meter.charge(2)?;
 
-        let before = self.meter.cost_left();
+        let cost_left_before = self.meter.cost_left();
         let value = match (self.eval(value), mode) {
             // The error counts only if the body reads the variable.
             (Err(Error::Failed(message)), Binding::Plain) => Value::Error(message),
@@ -249,7 +259,8 @@ impl<'a> Evaluator<'a> {
                     return self.meter.add_cost(2).map(|()| Value::Optional(inner));
                 };
                 // Upstream evaluates the receiver twice.
-                self.meter.add_cost(before - self.meter.cost_left() + 2 + u64::from(mode == Binding::OptMap))?;
+                self.meter
+                    .add_cost(cost_left_before - self.meter.cost_left() + 2 + u64::from(mode == Binding::OptMap))?;
                 value.clone()
             }
             (other, _) => return other.and(Err(Error::NoOverload)),
@@ -262,6 +273,7 @@ impl<'a> Evaluator<'a> {
         if mode == Binding::OptMap { within_depth(Value::optional(Some(result?))) } else { result }
     }
 
+    /// Charges the fixed cost of the loop that upstream expands the macro to, evaluates the range and iterates over it.
     fn comprehension(&mut self, parts: &'a Comprehension) -> Outcome {
         self.meter.charge(2)?;
         self.meter.add_cost(match parts.fold {
@@ -274,6 +286,7 @@ impl<'a> Evaluator<'a> {
         self.iterate(parts, &range)
     }
 
+    /// Runs a comprehension over an evaluated range. `all` and `exists` stop at the first item that decides them.
     fn iterate(&mut self, parts: &'a Comprehension, range: &Value) -> Outcome {
         let mut accumulator = Accumulator::default();
         let outer = self.locals.len();
@@ -334,6 +347,7 @@ impl Accumulator {
         first: Value,
         result: Outcome<Option<Value>>,
     ) -> Outcome<bool> {
+        // `Ok(None)` means that the filter rejected the item.
         let Some(result) = result.transpose() else { return Ok(false) };
 
         let fold = parts.fold;
@@ -349,6 +363,7 @@ impl Accumulator {
         match (fold, result) {
             (_, Err(Error::Cost)) => return Err(Error::Cost),
             (Fold::All | Fold::Exists, Ok(Value::Bool(is))) => return Ok(is == (fold == Fold::Exists)),
+            // The error is the result only if no later item decides it.
             (Fold::All | Fold::Exists, other) => _ = self.error.get_or_insert(other.err().unwrap_or(Error::NoOverload)),
             (_, Err(error)) => return Err(error),
             (Fold::ExistsOne, Ok(Value::Bool(is))) => self.matches += usize::from(is),

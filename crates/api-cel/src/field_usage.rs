@@ -28,6 +28,7 @@ impl FieldUsage {
         if self.whole { Some(self) } else { self.fields.get(&*key(field)) }
     }
 
+    /// Marks each chain of selections that starts at one of `variables`, such as `self.a.b`, as read in whole.
     fn record(&mut self, tree: &Expr, variables: &[&str]) {
         let mut base = tree;
         let mut path = Vec::new();
@@ -38,7 +39,8 @@ impl FieldUsage {
 
         match &*base.kind {
             Kind::Ident(name) if variables.contains(&&**name) => {
-                path.into_iter().rev().fold(self, |usage, field| usage.fields.entry(field).or_default()).whole = true;
+                let selected = path.into_iter().rev().fold(self, |usage, field| usage.fields.entry(field).or_default());
+                selected.whole = true;
             }
             other => other.for_each_child(&mut |child| self.record(child, variables)),
         }

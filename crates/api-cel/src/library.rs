@@ -79,6 +79,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS.get(name)
 }
 
+/// Tries each implementation of a function until one accepts the arguments. `function` is `None` for an unknown name.
 pub(crate) fn call(meter: &Meter<'_>, name: &str, function: Option<&Function>, arguments: &[Value]) -> Outcome {
     let function = function.ok_or_else(|| format!("undeclared reference to '{name:.100}'"))?;
     if !function.is_cheap {

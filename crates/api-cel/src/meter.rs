@@ -110,6 +110,8 @@ impl Steps {
     }
 
     /// Runs with a meter that allows at most `limit` units of this budget.
+    ///
+    /// The budget has two counters, real work and upstream's cost. Both are reduced by what `run` used.
     pub(crate) fn metered<T>(&self, limit: u64, run: impl FnOnce(&Meter<'_>) -> Outcome<T>) -> Result<T, String> {
         let work = self.left().min(limit);
         let cost = self.cost_left().min(limit);

@@ -29,7 +29,8 @@ fn unwrap_optional(operand: &Value) -> (&Value, bool) {
     }
 }
 
-fn found(value: Option<&Value>, optional: bool, missing: impl FnOnce() -> String) -> Outcome {
+/// Turns a lookup into a result. An absent value is an empty optional if `optional`, and otherwise the error `missing`.
+fn lookup_result(value: Option<&Value>, optional: bool, missing: impl FnOnce() -> String) -> Outcome {
     match value {
         Some(Value::Error(message)) => Err(Error::Failed(message.clone())),
         value if optional => Ok(Value::optional(value.cloned())),
@@ -53,7 +54,7 @@ pub(crate) fn select(meter: &Meter<'_>, operand: &Value, field: &str, mode: Sele
 
     let optional = was_optional || mode == Selection::Optional;
     meter.charge(optional.into())?;
-    found(value, optional, || format!("no such key: {field:.100}"))
+    lookup_result(value, optional, || format!("no such key: {field:.100}"))
 }
 
 pub(crate) fn index(meter: &Meter<'_>, operand: &Value, index: &Value, optional: bool) -> Outcome {
@@ -66,11 +67,11 @@ pub(crate) fn index(meter: &Meter<'_>, operand: &Value, index: &Value, optional:
             let unsupported = || format!("unsupported index type '{}' in list", index.type_name());
             let at = compare::double(index).filter(|at| at.fract() == 0.0).ok_or_else(unsupported)?;
             let item = list.items.get(at as usize).filter(|_| at >= 0.0);
-            found(item, optional, || format!("index out of bounds: {}", describe_key(index)))
+            lookup_result(item, optional, || format!("index out of bounds: {}", describe_key(index)))
         }
         Value::Map(map) => {
             charge_lookup(meter, map, index.text_len())?;
-            found(map.get(index), optional, || format!("no such key: {}", describe_key(index)))
+            lookup_result(map.get(index), optional, || format!("no such key: {}", describe_key(index)))
         }
         _ if optional => Ok(Value::optional(None)),
         _ => Err(format!("no such key: {}", describe_key(index)).into()),
@@ -108,6 +109,8 @@ pub(crate) fn contains(meter: &Meter<'_>, container: &Value, needle: &Value) -> 
     }
 }
 
+/// Applies `+`, `-`, `*`, `/` or `%`. Integers are computed in 128 bits and then checked against the range of their
+/// type.
 fn arithmetic(meter: &Meter<'_>, operator: Operator, left: &Value, right: &Value) -> Outcome {
     use Operator::{Add, Divide, Multiply, Subtract};
     meter.charge(1)?;
@@ -119,6 +122,7 @@ fn arithmetic(meter: &Meter<'_>, operator: Operator, left: &Value, right: &Value
             Subtract => Ok(left - right),
             Multiply => Ok(left.checked_mul(right).ok_or(OVERFLOW)?),
             Divide => Ok(left.checked_div(right).ok_or("division by zero")?),
+            // What is left is `%`. It counts as an overflow wherever the 64-bit division would be one.
             _ if left == i64::MIN.into() && right == -1 => Err(OVERFLOW.into()),
             _ => Ok(left.checked_rem(right).ok_or("modulus by zero")?),
         }

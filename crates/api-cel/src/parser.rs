@@ -58,6 +58,7 @@ pub(crate) fn parse(source: &str) -> Parsed<(Expr, BTreeSet<Name>)> {
     }
 }
 
+/// Builds an expression, with its height and whether it is constant. Fails if the tree gets too high.
 fn node(at: usize, kind: Kind) -> Parsed {
     let mut height = 1;
     let mut is_constant = match &kind {
@@ -167,9 +168,12 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Parses operands joined by binary operators whose precedence is at least `lowest`. They associate to the left.
     fn binary(&mut self, lowest: u8) -> Parsed {
         let mut left = self.unary()?;
-        while let Some((_, operator, level)) = OPERATORS.iter().find(|one| one.2 >= lowest && self.sees(one.0)) {
+        while let Some((_, operator, level)) =
+            OPERATORS.iter().find(|&&(symbol, _, level)| level >= lowest && self.sees(symbol))
+        {
             let at = self.at();
             self.next += 1;
             left = node(at, Kind::Binary(*operator, left, self.binary(level + 1)?))?;
@@ -253,6 +257,7 @@ impl<'a> Parser<'a> {
         node(at, Kind::Ident(name))
     }
 
+    /// Parses one suffix of `operand`: an index, the fields of a message, a method call or a selection.
     fn postfix(&mut self, operand: Expr) -> Parsed {
         let at = self.at();
         if self.eat("[") {
@@ -338,6 +343,7 @@ impl<'a> Parser<'a> {
     }
 }
 
+/// Builds a list. If all items are literals, its value is computed now, once.
 fn list(at: usize, items: Vec<Element>) -> Parsed {
     let constant = |item: &Element| match &*item.value.kind {
         Kind::Literal(value) if !item.optional => Some(value.clone()),
@@ -347,6 +353,7 @@ fn list(at: usize, items: Vec<Element>) -> Parsed {
     node(at, Kind::List { items, value: constants.map(Value::list) })
 }
 
+/// Builds a selection, or a type literal if `operand.field` spells a qualified type name such as `net.IP`.
 fn select(at: usize, operand: Expr, field: &str, optional: bool) -> Parsed {
     let is_qualified_type = |name: &&&str| {
         let parts = name.rsplit_once('.').filter(|(_, last)| *last == field && operand.height <= 2);
@@ -361,6 +368,8 @@ fn select(at: usize, operand: Expr, field: &str, optional: bool) -> Parsed {
     node(at, Kind::Select { operand, field: field.into(), mode })
 }
 
+/// Builds a call or expands a macro. In `sets.contains(a, b)`, what looks like a receiver is part of the function's
+/// name. A real receiver becomes the first argument.
 fn call(at: usize, name: &str, receiver: Option<Expr>, mut arguments: Vec<Expr>) -> Parsed {
     let qualified = match receiver.as_ref().map(|receiver| &*receiver.kind) {
         Some(Kind::Ident(prefix)) => Some(format!("{prefix}.{name}")),

@@ -12,8 +12,17 @@ use crate::types::{Fields, Type};
 /// Maximum size of a request, in bytes. It limits the size of a value whose schema has no limit.
 const REQUEST_BYTES: u64 = 3 << 20;
 
+/// Bytes of an empty string, list or object in JSON: two quotes or brackets.
+const EMPTY_BYTES: u64 = 2;
+
+/// Bytes that a field adds to its name and value: two quotes, a colon and a comma.
+const FIELD_PUNCTUATION_BYTES: u64 = 4;
+
+/// Bytes that upstream counts for a map entry besides its value: a quoted key, a colon and a comma.
+const ENTRY_OVERHEAD_BYTES: u64 = 6;
+
 /// Bytes between the quotes or brackets of a value that fills a request.
-const CONTENT_BYTES: u64 = REQUEST_BYTES - 2;
+const CONTENT_BYTES: u64 = REQUEST_BYTES - EMPTY_BYTES;
 
 /// A schema as CEL sees it.
 #[derive(Debug)]
@@ -47,6 +56,8 @@ impl SchemaType {
             return Some(scalar(Type::Any, max_bytes.unwrap_or(CONTENT_BYTES), 1));
         }
 
+        // The smallest sizes are those of `true`, `0`, `"2006-01-02T15:04:05"`, `"2006-01-02"` and `"0"`. The largest
+        // sizes of times and durations are upstream's.
         Some(match (schema["type"].as_str()?, schema["format"].as_str().unwrap_or_default()) {
             ("boolean", _) => scalar(Type::Bool, 0, 4),
             ("integer", _) => scalar(Type::Int, 0, 1),
@@ -54,28 +65,32 @@ impl SchemaType {
             ("string", "date-time") => scalar(Type::Time, 32, 21),
             ("string", "date") => scalar(Type::Time, 12, 12),
             ("string", "duration") => scalar(Type::Duration, 32, 3),
-            ("string", "byte") => scalar(Type::Bytes, limit("maxLength", 1), 2),
+            ("string", "byte") => scalar(Type::Bytes, limit("maxLength", 1), EMPTY_BYTES),
             ("string", _) => {
                 let allowed = schema["enum"].as_array().into_iter().flatten();
-                let longest = allowed.map(|one| one.as_str().map_or(0, str::len) as u64).max();
-                scalar(Type::Text, max_bytes.or(longest).unwrap_or(CONTENT_BYTES), 2)
+                let longest = allowed.map(|value| value.as_str().map_or(0, str::len) as u64).max();
+                scalar(Type::Text, max_bytes.or(longest).unwrap_or(CONTENT_BYTES), EMPTY_BYTES)
             }
             ("array", _) => {
                 // Each item is followed by a comma.
                 let item = Self::of(&schema["items"], false)?;
-                Self { max_size: limit("maxItems", item.min_bytes + 1), min_bytes: 2, shape: Shape::List(item.into()) }
+                Self {
+                    max_size: limit("maxItems", item.min_bytes + 1),
+                    min_bytes: EMPTY_BYTES,
+                    shape: Shape::List(item.into()),
+                }
             }
             ("object", _) if schema["additionalProperties"].is_object() => {
-                // Each entry has a quoted key, a colon and a comma.
                 let value = Self::of(&schema["additionalProperties"], false)?;
-                let max_size = limit("maxProperties", value.min_bytes + 6);
-                Self { max_size, min_bytes: 2, shape: Shape::Map(value.into()) }
+                let max_size = limit("maxProperties", value.min_bytes + ENTRY_OVERHEAD_BYTES);
+                Self { max_size, min_bytes: EMPTY_BYTES, shape: Shape::Map(value.into()) }
             }
             ("object", _) => Self::object(schema, is_resource || schema["x-kubernetes-embedded-resource"] == true),
             _ => return None,
         })
     }
 
+    /// Reads an object with named properties. Properties without a type are left out.
     fn object(schema: &Value, is_resource: bool) -> Self {
         let required: BTreeSet<&str> =
             schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -83,7 +98,8 @@ impl SchemaType {
         let mut properties: BTreeMap<&str, &Value> =
             declared.map(|(name, property)| (name.as_str(), property)).collect();
 
-        // Limits on these fields count only if the schema declares all of them.
+        // Every resource has these standard fields. Unless the schema declares all of them, plain definitions
+        // without size limits replace those that it does declare.
         let is_declared = |path: &&str| schema.pointer(&format!("/properties/{path}/type")).is_some();
         let standard = ["apiVersion", "kind", "metadata/properties/name", "metadata/properties/generateName"];
         let implied = (is_resource && !standard.iter().all(is_declared)).then(|| {
@@ -94,12 +110,12 @@ impl SchemaType {
         properties.extend(implied.iter().flatten().map(|(name, property)| (*name, property)));
 
         let mut fields = BTreeMap::new();
-        let mut min_bytes = 2;
+        // The shortest object has only the required fields that have no default.
+        let mut min_bytes = EMPTY_BYTES;
         for (name, property) in properties {
             let Some(field) = Self::of(property, false) else { continue };
             if required.contains(name) && property["default"].is_null() {
-                // Two quotes, a colon and a comma.
-                min_bytes += name.len() as u64 + field.min_bytes + 4;
+                min_bytes += name.len() as u64 + field.min_bytes + FIELD_PUNCTUATION_BYTES;
             }
             fields.insert(names::escaped(name), field);
         }

@@ -129,6 +129,8 @@ impl Map {
         self.search(|known| compare::keys(known, key))
     }
 
+    /// Looks up a string key. If it is absent, `self.lookup` decides whether to try its escaped form or return a
+    /// default.
     pub(crate) fn field(&self, name: &str) -> Option<&Value> {
         let find = |name: &str| {
             // Strings sort after all other keys.

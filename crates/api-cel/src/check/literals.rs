@@ -29,7 +29,8 @@ pub(super) fn validate(tree: &Expr, annotations: &Annotations<'_>) -> Vec<Compil
 }
 
 impl<'a> Validator<'_, 'a> {
-    /// The arguments of `format` may have mixed types.
+    /// Validates the literals in an expression. Lists and maps must have one item type, except in the arguments of
+    /// `format`.
     fn visit(&mut self, expr: &Expr, is_in_format: bool) {
         if self.errors.len() >= CompileError::COUNT_MAX {
             return;
@@ -49,6 +50,8 @@ impl<'a> Validator<'_, 'a> {
         expr.kind.for_each_child(&mut |child| self.visit(child, is_in_format));
     }
 
+    /// Reports the first element whose type differs from that of the first. The flag marks an optional element, `?x`,
+    /// which counts as the type inside it.
     fn same_type<'e>(&mut self, elements: impl Iterator<Item = (&'e Expr, bool)>) {
         let mut types = elements.map(|(expr, is_optional)| match self.annotations.type_of(expr) {
             Type::Optional(inner) if is_optional => (expr.at, Type::clone(&inner)),
@@ -61,6 +64,7 @@ impl<'a> Validator<'_, 'a> {
         }
     }
 
+    /// Validates the literal arguments of `duration`, `timestamp`, `matches` and `format`.
     fn call(&mut self, at: usize, name: &str, is_method: bool, arguments: &[Expr]) {
         let (argument, is_valid) = match (name, arguments) {
             ("duration", [text]) => (text, text.as_text().is_none_or(|text| library::parse_duration(text).is_some())),
@@ -88,6 +92,7 @@ impl<'a> Validator<'_, 'a> {
         }
     }
 
+    /// Checks that a format string has one clause for each value, and that each clause can print its value.
     fn format(&self, at: usize, template: &str, values: &[Element]) -> Result<(), CompileError> {
         let mut rest = template;
         let mut count = 0;
@@ -107,6 +112,7 @@ impl<'a> Validator<'_, 'a> {
         Ok(())
     }
 
+    /// Checks that the verb can print the value and, for a list or map literal, everything in it.
     fn format_argument(&self, verb: char, value: &Expr) -> Result<(), CompileError> {
         let ty: Type<'a> = self.annotations.type_of(value);
         let name = ty.full_name();
@@ -142,6 +148,7 @@ impl Checked<'_, '_> {
     }
 }
 
+/// Evaluates the conversions of constants and validates literal patterns. Leaves the first error in `outcome`.
 fn visit_constants(meter: &Meter<'_>, expr: &Expr, outcome: &mut Result<(), String>) {
     if let Kind::Call { name, arguments, is_method, .. } = &*expr.kind
         && outcome.is_ok()

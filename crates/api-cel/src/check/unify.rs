@@ -16,7 +16,7 @@ pub(crate) struct Bindings<'a> {
 }
 
 /// Counts one visited part. Returns false if there were too many.
-fn visit(parts_left: &mut u32) -> bool {
+fn count_part(parts_left: &mut u32) -> bool {
     *parts_left = parts_left.saturating_sub(1);
     *parts_left > 0
 }
@@ -37,9 +37,10 @@ impl<'a> Bindings<'a> {
         self.substitute(ty, true, &mut { PARTS_MAX }).unwrap_or_else(|| ty.clone())
     }
 
-    /// Returns `None` if nothing changes, so that the type stays shared.
+    /// Replaces the bound variables in a type and, if `is_final`, the unbound ones with `dyn`. Returns `None` if
+    /// nothing changes, so that the type stays shared.
     fn substitute(&self, ty: &Type<'a>, is_final: bool, parts_left: &mut u32) -> Option<Type<'a>> {
-        if !visit(parts_left) {
+        if !count_part(parts_left) {
             return Some(Type::Any);
         }
 
@@ -68,9 +69,10 @@ impl<'a> Bindings<'a> {
         fits
     }
 
+    /// Whether two types are compatible. Binds variables on the way, which `unify` undoes on failure.
     fn fits(&mut self, given: &Type<'a>, expected: &Type<'a>, parts_left: &mut u32) -> bool {
         match (given, expected) {
-            _ if !visit(parts_left) || given == expected => true,
+            _ if !count_part(parts_left) || given == expected => true,
             (other, Type::Variable(index)) | (Type::Variable(index), other) => self.bind(*index, other, parts_left),
             (Type::Any | Type::Error, _) | (_, Type::Any | Type::Error) | (Type::Meta(_), Type::Meta(_)) => true,
             (Type::Null, other) | (other, Type::Null) => {
@@ -83,9 +85,12 @@ impl<'a> Bindings<'a> {
         }
     }
 
+    /// Binds a variable to `ty`, or to the more general of `ty` and its current type. Returns false if the two
+    /// conflict.
     fn bind(&mut self, index: usize, ty: &Type<'a>, parts_left: &mut u32) -> bool {
         let is_recursive = |this: &Self, ty: &Type<'a>| this.contains(ty, index, &mut { PARTS_MAX });
         let new = match self.types[index].clone() {
+            // A variable cannot stand for a type that contains it, but it does fit itself.
             None if is_recursive(self, ty) => return self.resolve(ty) == Type::Variable(index),
             None => ty.clone(),
             Some(known) if self.fits(ty, &known, parts_left) => more_general(ty, &known).clone(),
@@ -100,7 +105,7 @@ impl<'a> Bindings<'a> {
 
     fn contains(&self, ty: &Type<'a>, variable: usize, parts_left: &mut u32) -> bool {
         match ty {
-            _ if !visit(parts_left) => false,
+            _ if !count_part(parts_left) => false,
             Type::Variable(index) if *index == variable => true,
             Type::Variable(index) => self.types[*index].iter().any(|known| self.contains(known, variable, parts_left)),
             _ => ty.parameters().any(|part| self.contains(part, variable, parts_left)),
@@ -113,6 +118,7 @@ pub(super) fn more_general<'t, 'a>(one: &'t Type<'a>, other: &'t Type<'a>) -> &'
     if covers(one, other) { one } else { other }
 }
 
+/// Whether `general` is the same as `specific`, or has `dyn` or a variable wherever they differ.
 fn covers<'a>(general: &Type<'a>, specific: &Type<'a>) -> bool {
     match general {
         Type::Any | Type::Variable(_) => true,

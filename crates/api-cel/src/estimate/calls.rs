@@ -30,6 +30,7 @@ impl<'a> Call<'_, '_, 'a> {
         if let Kind::Literal(Value::Int(number)) = &*self.arguments.get(at)?.kind { Some(*number) } else { None }
     }
 
+    /// The argument at `at` if it is an integer literal, with a negative one as zero. Otherwise `default`.
     fn count(&self, at: usize, default: u64) -> u64 {
         self.integer(at).map_or(default, |number| number.try_into().unwrap_or(0))
     }
@@ -45,7 +46,8 @@ impl<'a> Call<'_, '_, 'a> {
         self.with_size(parameters).map_or_else(|| (self.cost(parameters), None), |(cost, size)| (cost, Some(size)))
     }
 
-    /// The functions for which the size of the result is known.
+    /// The cost and the size of the result, or `None` for a function whose result has no known size. `first` and
+    /// `second` are the sizes of the arguments. The formulas and their factors are upstream's.
     fn with_size(&self, parameters: &[Type<'_>]) -> Option<(u64, Size)> {
         let first = self.size(0);
         let second = self.size(1);
@@ -87,6 +89,8 @@ impl<'a> Call<'_, '_, 'a> {
         })
     }
 
+    /// The cost of a function whose result has no known size. `first` and `second` are the largest sizes of the
+    /// arguments. The formulas and their constants are upstream's.
     fn cost(&self, parameters: &[Type<'_>]) -> u64 {
         let first = self.size(0).max;
         let second = self.size(1).max;
@@ -135,8 +139,10 @@ impl<'a> Call<'_, '_, 'a> {
     }
 }
 
+/// The largest size of a text after each occurrence of `replaced` has become `replacement`.
 fn replaced_size(text: u64, replaced: Size, replacement: u64) -> u64 {
     match replaced.min {
+        // The empty string occurs before each character and at the end.
         0 => sum([sum([text, 1]).saturating_mul(replacement), text]),
         shortest if replacement <= shortest => text,
         shortest => text.div_ceil(shortest).saturating_mul(replacement),

@@ -18,6 +18,7 @@ pub(super) struct Path<'r> {
 const STEPS_MAX: usize = 128;
 
 impl<'r> Path<'r> {
+    /// Appends a step as Go's `append` does: in the shared storage if it has room, and otherwise in a copy.
     pub(super) fn child(&self, step: &'r str) -> Self {
         if self.len > STEPS_MAX {
             return self.clone();

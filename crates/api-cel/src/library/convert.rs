@@ -29,6 +29,7 @@ pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
         ("double", Int(number)) => Double(*number as f64),
         ("double", Uint(number)) => Double(*number as f64),
         ("double", Text(text)) => {
+            // Rust parses a number that is too large as infinity. Only `inf` and `infinity` may give that.
             let overflows = |number: &f64| number.is_infinite() && !text.contains(['i', 'I']);
             Double(text.parse().ok().filter(|number| !overflows(number)).ok_or_else(failed)?)
         }

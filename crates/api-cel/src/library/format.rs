@@ -66,6 +66,7 @@ pub(crate) fn check_type(verb: char, name: &str) -> Result<(), String> {
     }
 }
 
+/// Implements `template.format(values)`.
 pub(super) fn call(meter: &Meter<'_>, _: &str, arguments: &[Value]) -> Outcome {
     let [Value::String(template), Value::List(values)] = arguments else { return Err(Error::NoOverload) };
 
@@ -90,6 +91,7 @@ pub(super) fn call(meter: &Meter<'_>, _: &str, arguments: &[Value]) -> Outcome {
 }
 
 impl Clause {
+    /// Formats one value according to this clause.
     fn print(&self, meter: &Meter<'_>, value: &Value) -> Outcome<String> {
         let hex = |bytes: &[u8]| {
             let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -126,6 +128,7 @@ impl Clause {
         Ok(if self.verb == 'X' { text.to_ascii_uppercase() } else { text })
     }
 
+    /// Formats a number for `%f` or `%e`.
     fn print_double(&self, value: &Value) -> Outcome<String> {
         let number = match value {
             Value::String(text) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => text.parse().ok(),
@@ -153,7 +156,10 @@ fn with_thousands_separators(digits: &str) -> String {
     let point = digits.find('.').unwrap_or(digits.len());
     let mut out = String::new();
     for (at, digit) in digits.char_indices() {
-        out.extend((at > 0 && at < point && (point - at).is_multiple_of(3)).then_some(',').into_iter().chain([digit]));
+        if at > 0 && at < point && (point - at).is_multiple_of(3) {
+            out.push(',');
+        }
+        out.push(digit);
     }
     out
 }

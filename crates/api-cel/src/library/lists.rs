@@ -32,11 +32,16 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
             let from_end = position(meter, list.items.iter().rev(), needle)?;
             from_end.map_or(Int(-1), |from_end| Value::count(list.items.len() - 1 - from_end))
         }
-        ("sets.contains", [List(all), List(part)]) => Bool(!any(meter, &part.items, &all.items, false)?),
-        ("sets.intersects", [List(left), List(right)]) => Bool(any(meter, &left.items, &right.items, true)?),
-        ("sets.equivalent", [List(left), List(right)]) => {
-            Bool(!any(meter, &left.items, &right.items, false)? && !any(meter, &right.items, &left.items, false)?)
+        ("sets.contains", [List(all), List(part)]) => {
+            Bool(!any_with_membership(meter, &part.items, &all.items, false)?)
         }
+        ("sets.intersects", [List(left), List(right)]) => {
+            Bool(any_with_membership(meter, &left.items, &right.items, true)?)
+        }
+        ("sets.equivalent", [List(left), List(right)]) => Bool(
+            !any_with_membership(meter, &left.items, &right.items, false)?
+                && !any_with_membership(meter, &right.items, &left.items, false)?,
+        ),
         ("lists.range", [Int(count)]) => {
             meter.charge(2 + u64::try_from(*count).unwrap_or(0))?;
             Value::list((0..*count).map(Int).collect())
@@ -117,7 +122,7 @@ fn is_zero(value: &Value) -> bool {
 }
 
 /// Whether any of `items` is a member of `set` (if `is_member`), or is not one (otherwise).
-fn any(meter: &Meter<'_>, items: &[Value], set: &[Value], is_member: bool) -> Outcome<bool> {
+fn any_with_membership(meter: &Meter<'_>, items: &[Value], set: &[Value], is_member: bool) -> Outcome<bool> {
     for item in items {
         meter.charge(set.is_empty().into())?;
         if position(meter, set, item)?.is_some() == is_member {
@@ -127,6 +132,7 @@ fn any(meter: &Meter<'_>, items: &[Value], set: &[Value], is_member: bool) -> Ou
     Ok(false)
 }
 
+/// The first largest item if `is_max`, and otherwise the first smallest. Fails if there are no items.
 pub(super) fn extreme(meter: &Meter<'_>, items: &[Value], is_max: bool) -> Outcome {
     let (mut best, others) =
         items.split_first().ok_or(if is_max { "max called on empty list" } else { "min called on empty list" })?;

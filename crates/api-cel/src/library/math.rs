@@ -34,6 +34,7 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
     })
 }
 
+/// Applies the bit operation `name` to `bits` and to the operand in `rest`, if it takes one.
 fn bitwise(name: &str, bits: u64, rest: &[Value]) -> Outcome<u64> {
     let other = match rest {
         [] if name == "bitNot" => return Ok(!bits),

@@ -57,6 +57,7 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
         ("validate", [Value::Format(format), Value::String(text)]) => {
             meter.charge(8)?;
             let problems = (format.validate)(text);
+            // `validate` returns an empty optional if the text is valid.
             let list = (!problems.is_empty()).then(|| texts(meter, problems.iter().map(String::as_str)));
             Ok(Value::optional(list.transpose()?))
         }
@@ -99,6 +100,7 @@ fn dns_1035_label(text: &str) -> Vec<String> {
     failed([(text.len() <= 63, "must be no more than 63 characters"), (is_valid, DNS_1035)])
 }
 
+/// Returns what is wrong with a qualified name, `[prefix/]name`. The list is empty if it is valid.
 fn qualified_name(text: &str) -> Vec<String> {
     let (prefix, name) = match text.split_once('/') {
         None => (Vec::new(), text),

@@ -10,6 +10,7 @@ pub(super) const FUNCTIONS: &str = "cidr containsCIDR containsIP family ip ip.is
     masked prefixLength";
 
 pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
+    // A name without the suffix `v4` or `v6` accepts both families.
     let is_of_family = |address: IpAddr| !name.ends_with(if address.is_ipv4() { "v6" } else { "v4" });
     Ok(match (name, arguments) {
         ("ip", [Cidr(address, _)]) => Ip(*address),
@@ -25,6 +26,7 @@ pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
         ("isLoopback", [Ip(address)]) => Bool(address.is_loopback()),
         ("isLinkLocalUnicast", [Ip(address)]) => Bool(is_link_local(*address)),
         ("isLinkLocalMulticast", [Ip(IpAddr::V4(address))]) => Bool(matches!(address.octets(), [224, 0, 0, _])),
+        // Multicast (`ff`) with any flags and link-local scope (`2`).
         ("isLinkLocalMulticast", [Ip(IpAddr::V6(address))]) => Bool(address.segments()[0] & 0xff0f == 0xff02),
         ("isGlobalUnicast", [Ip(address)]) => {
             let is_special = address.is_unspecified() || address.is_loopback() || *address == Ipv4Addr::BROADCAST;
@@ -67,6 +69,7 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     text.parse().ok().filter(|address: &IpAddr| address.to_canonical() == *address)
 }
 
+/// Parses a CIDR into its address and prefix length. The length may have neither a sign nor leading zeros.
 fn parse_range(text: &str) -> Option<(IpAddr, u8)> {
     let (address, length) = text.split_once('/')?;
     let address = parse_address(address)?;

@@ -63,6 +63,7 @@ impl Quantity {
 
         let binary = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"].iter().position(|known| *known == suffix);
         let decimal = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"].iter().position(|known| *known == suffix);
+        // The suffix multiplies the number by `factor * 10^power`. Decimal suffixes start at 10^-9.
         let (factor, power) = match (binary, decimal) {
             (Some(at), _) => (1_i128 << (10 * (at + 1)), 0),
             (_, Some(at)) => (1, 3 * at as i64 - 9),
@@ -70,6 +71,7 @@ impl Quantity {
         };
 
         let whole_digits = whole.trim_start_matches('0').len().max(1);
+        // Upstream holds the quantity as a 64-bit integer only if it has few enough digits. See `scale`.
         let integer_scale = match binary {
             Some(at) => (fraction.is_empty() && whole_digits + 3 * (at + 1) <= 14).then_some(0),
             None => (whole_digits + fraction.len() <= 18).then_some(power - fraction.len() as i64),
@@ -79,6 +81,7 @@ impl Quantity {
         let digits = digits.trim_start_matches('0');
         // With a binary suffix, fewer digits leave room for its factor.
         let significant = &digits[..digits.len().min(if binary.is_some() { DIGITS_MAX - 17 } else { DIGITS_MAX })];
+        // From here on, the amount in nanos is `mantissa * 10^power`.
         let power = power + 9 + (digits.len() - significant.len()) as i64 - fraction.len() as i64;
 
         let mantissa = significant.parse::<i128>().unwrap_or(0) * factor;

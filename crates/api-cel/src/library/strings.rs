@@ -94,6 +94,7 @@ fn index(text: &str, offset: Option<usize>) -> Value {
     offset.map_or(Int(-1), |offset| Value::count(text[..offset].chars().count()))
 }
 
+/// The first `limit` matches of a pattern.
 fn find_all<'a>(meter: &Meter<'_>, text: &'a str, pattern: &str, limit: usize) -> Outcome<Vec<&'a str>> {
     let compiled = meter.regex(pattern)?;
     let mut matches = compiled.regex.find_iter(text);
@@ -111,6 +112,8 @@ fn find_all<'a>(meter: &Meter<'_>, text: &'a str, pattern: &str, limit: usize) -
     Ok(found)
 }
 
+/// Splits a text into at most `limit` parts, of which the last holds the rest. An empty separator splits between
+/// characters.
 fn split(meter: &Meter<'_>, text: &str, separator: &str, limit: usize) -> Outcome {
     if !separator.is_empty() {
         return texts(meter, text.splitn(limit, separator));

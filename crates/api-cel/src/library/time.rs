@@ -38,6 +38,8 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
     })
 }
 
+/// Implements the getter `name` of a timestamp, given the result of `Timestamp::local`. Except in `getDate`, months and
+/// days count from zero.
 fn field(name: &str, (year, time): (i64, DateTime)) -> Outcome {
     Ok(Value::Int(match name {
         "getFullYear" => year,
@@ -64,6 +66,7 @@ fn time_zone(meter: &Meter<'_>, name: &str) -> Outcome<TimeZone> {
     zone.ok_or_else(|| format!("unknown time zone {name:.100}").into())
 }
 
+/// Parses a fixed offset such as `-08:00`, or UTC. Returns `None` for anything else, such as the name of a zone.
 fn offset(zone: &str) -> Option<Offset> {
     if matches!(zone, "UTC" | "") {
         return Some(Offset::UTC);
@@ -96,7 +99,10 @@ pub(crate) fn parse_schema_duration(text: &str) -> Option<i64> {
             rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit());
             let count: i64 = number[..number.len() - rest.len()].parse().ok()?;
             let word = rest.trim_start().split(|letter: char| !letter.is_alphabetic()).next()?.to_lowercase();
-            if let Some((.., unit)) = UNITS.iter().find(|one| one.0.contains(&&*word) || word.starts_with(one.1)) {
+            if let Some((.., unit)) = UNITS
+                .iter()
+                .find(|(abbreviations, prefix, _)| abbreviations.contains(&&*word) || word.starts_with(*prefix))
+            {
                 total = Some(total.unwrap_or(0).checked_add(count.checked_mul(*unit)?)?);
             }
         }

@@ -28,12 +28,15 @@ pub(crate) struct Timestamp {
 impl Timestamp {
     /// Parses RFC 3339 as Go does.
     pub(crate) fn parse(text: &str) -> Option<Self> {
+        // A `0` in a layout stands for any digit.
         let fits = |text: &str, layout: &str| {
-            let fits = |(byte, expected): (u8, u8)| byte == expected || (expected == b'0' && byte.is_ascii_digit());
-            text.len() == layout.len() && text.bytes().zip(layout.bytes()).all(fits)
+            let byte_fits =
+                |(byte, expected): (u8, u8)| byte == expected || (expected == b'0' && byte.is_ascii_digit());
+            text.len() == layout.len() && text.bytes().zip(layout.bytes()).all(byte_fits)
         };
 
-        let (clock, rest) = text.split_at_checked(19).filter(|(clock, _)| fits(clock, "0000-00-00T00:00:00"))?;
+        let layout = "0000-00-00T00:00:00";
+        let (clock, rest) = text.split_at_checked(layout.len()).filter(|(clock, _)| fits(clock, layout))?;
         let zone = rest.strip_prefix(['.', ',']).map_or(rest, |rest| rest.trim_start_matches(char::is_numeric));
         let fraction = &rest[..rest.len() - zone.len()];
 
@@ -69,7 +72,8 @@ impl Timestamp {
         (self.seconds, self.subsecond_nanos) == (FIRST, 0)
     }
 
-    /// The year, and the rest of the local time. The year of the latter can be 400 too low.
+    /// The year and the local time in `zone`, or at the timestamp's own offset for `None`. Use the first for the year:
+    /// the one in the `DateTime` can be 400 too low.
     pub(super) fn local(self, zone: Option<&TimeZone>) -> (i64, DateTime) {
         // Near the end of the range, compute 400 years earlier, where the calendar is the same and jiff can represent
         // it.

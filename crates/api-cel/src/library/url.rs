@@ -61,6 +61,7 @@ fn parse(text: &str) -> Option<Parts<'_>> {
     text.split_once('#').map_or(Some(parts), |(before, _)| parse_request_uri(before))
 }
 
+/// Splits an absolute URL or an absolute path into its parts. Returns `None` if it is invalid.
 fn parse_request_uri(text: &str) -> Option<Parts<'_>> {
     if text.bytes().any(|byte| byte.is_ascii_control()) {
         return None;
@@ -87,7 +88,7 @@ fn parse_request_uri(text: &str) -> Option<Parts<'_>> {
 
     let is_valid_name = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
         Some(address) => address.split("%25").next()?.parse::<Ipv6Addr>().is_ok(),
-        // Only bytes outside ASCII may be escaped.
+        // Only `%` itself (`%25`) and bytes outside ASCII (from `%80`) may be escaped.
         None => !name.contains(['[', ':']) && name.split('%').skip(1).all(|code| code >= "8" || code.starts_with("25")),
     };
 

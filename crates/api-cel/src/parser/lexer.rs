@@ -21,15 +21,15 @@ pub(super) enum Token<'a> {
 
 /// The tokens with their byte offsets. The last one is [`Token::End`].
 pub(super) fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, CompileError> {
-    let mut all = Vec::new();
+    let mut tokens = Vec::new();
     let mut rest = source;
     loop {
         rest = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
         let at = source.len() - rest.len();
 
         if rest.is_empty() {
-            all.push((at, Token::End));
-            return Ok(all);
+            tokens.push((at, Token::End));
+            return Ok(tokens);
         }
         if rest.starts_with("//") {
             rest = &rest[rest.find('\n').unwrap_or(rest.len())..];
@@ -37,7 +37,7 @@ pub(super) fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, CompileErr
         }
 
         let (token, length) = token(rest).map_err(|why| CompileError::new(at, format!("Syntax error: {why}")))?;
-        all.push((at, token));
+        tokens.push((at, token));
         rest = &rest[length..];
     }
 }
@@ -69,15 +69,16 @@ fn token(text: &str) -> Result<(Token<'_>, usize), String> {
     Ok((token, length))
 }
 
+/// The number that starts `text` and its length in bytes, or `None` if it is malformed or out of range.
 fn number(text: &str) -> Option<(Token<'_>, usize)> {
     let bytes = text.as_bytes();
     let digits =
         |from: usize, radix: u32| bytes.iter().skip(from).take_while(|byte| char::from(**byte).is_digit(radix)).count();
 
     let (start, radix) = if text.starts_with("0x") || text.starts_with("0X") { (2, 16) } else { (0, 10) };
-    let whole = start + digits(start, radix);
+    let integer_end = start + digits(start, radix);
 
-    let mut end = whole;
+    let mut end = integer_end;
     if radix == 10 && bytes.get(end) == Some(&b'.') && digits(end + 1, 10) > 0 {
         end += 1 + digits(end + 1, 10);
     }
@@ -86,7 +87,7 @@ fn number(text: &str) -> Option<(Token<'_>, usize)> {
         end = exponent + digits(exponent, 10);
     }
 
-    if end > whole {
+    if end > integer_end {
         let number = text[..end].parse().ok().filter(|number: &f64| number.is_finite())?;
         return Some((Token::Literal(Value::Double(number)), end));
     }
@@ -128,6 +129,7 @@ fn string(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Value, usize), St
 
 /// Decodes the escape sequence after a backslash, and returns the text that follows it.
 fn escape<'a>(text: &'a str, is_bytes: bool, content: &mut Vec<u8>) -> Option<&'a str> {
+    // The digits of the code are `text[start..end]`.
     let (start, end, radix) = match *text.as_bytes().first()? {
         b'x' | b'X' => (1, 3, 16),
         b'u' if !is_bytes => (1, 5, 16),

@@ -50,6 +50,7 @@ impl Macro {
                 Kind::Bind { name: variable(&name)?, value, body, mode }
             }
             Self::Filter => {
+                // `range.filter(x, condition)` is `range.map(x, condition, x)`, so the variable is also the body.
                 let body = next()?;
                 let filter = next().ok();
                 let range = first;
@@ -60,6 +61,7 @@ impl Macro {
                 let range = first;
                 let first = variable(&next()?)?;
                 let second = if two_variables { Some(variable(&next()?)?) } else { None };
+                // If two arguments are left, the first is a filter. `Err` only means that there is no second one.
                 let (body, filter) = match (next()?, next()) {
                     (filter, Ok(body)) => (body, Some(filter)),
                     (body, Err(_)) => (body, None),

@@ -43,6 +43,8 @@ fn shared() -> MutexGuard<'static, Cache> {
 }
 
 impl Cache {
+    /// Returns a compiled pattern from this cache, from the process-wide one, or by compiling it. A hit in the
+    /// process-wide cache is charged like compiling, so that the charge does not depend on other requests.
     pub(crate) fn get_or_compile(&mut self, meter: &Meter<'_>, pattern: &str) -> Outcome<Arc<Compiled>> {
         meter.charge(pattern.len() as u64 / 64)?;
         if let Some(compiled) = self.patterns.get(pattern) {
@@ -68,6 +70,7 @@ impl Cache {
         Ok(compiled)
     }
 
+    /// Adds a pattern. A full cache is emptied first.
     fn insert(&mut self, pattern: &str, compiled: &Arc<Compiled>) {
         if self.patterns.len() >= COUNT_MAX || self.bytes + compiled.size > BYTES_MAX {
             *self = Self::default();

@@ -46,6 +46,8 @@ impl Class {
         class
     }
 
+    /// The class in the syntax of the `regex` crate. That has no `[]` or `[^]`, so those are written with the full
+    /// range.
     pub(super) fn syntax(&self) -> String {
         match (self.members.is_empty(), self.is_negated) {
             (true, false) => r"[^\x00-\x{10FFFF}]".to_owned(),
@@ -85,8 +87,9 @@ impl Class {
         Err(error("expression too large", whole))
     }
 
+    /// Adds the code points from `low` to `high`, and updates the estimates of size and cost.
     fn add_range(&mut self, low: u32, high: u32) {
-        // Go accepts surrogates, which no text contains.
+        // Go accepts surrogates (U+D800 to U+DFFF), which no text contains. A bound among them moves to their edge.
         let low = if char::from_u32(low).is_some() { low } else { 0xE000 };
         let high = if char::from_u32(high).is_some() { high } else { 0xD7FF };
         if low <= high {
@@ -101,6 +104,8 @@ impl Class {
         }
     }
 
+    /// Adds a predefined ASCII class, given in the syntax of the `regex` crate, and updates the estimates of size and
+    /// cost.
     fn add_set(&mut self, syntax: &str, is_negated: bool) {
         self.members.push_str(syntax);
         self.ranges_size += if is_negated { WIDE_SIZE } else { 32 };
@@ -142,6 +147,7 @@ impl Class {
         Ok(true)
     }
 
+    /// Consumes and adds a Unicode class: `\pL`, `\p{Greek}` or `\p{^Greek}`. `is_negated` is true for `\P`.
     fn add_unicode(&mut self, rest: &mut &str, is_negated: bool) -> Result<(), String> {
         let whole = *rest;
         let after = &rest[2..];
@@ -152,6 +158,7 @@ impl Class {
         let name = name.strip_prefix('^').unwrap_or(name);
         let is_large = LARGE_CLASSES.contains(&name);
 
+        // The property is `sc` for a script and `gc` for a general category.
         let is_known = |property: &str| {
             name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_')
                 && regex_syntax::parse(&format!(r"\p{{{property}={name}}}")).is_ok()

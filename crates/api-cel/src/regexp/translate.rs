@@ -58,6 +58,8 @@ struct Translator<'a> {
     class_cost: u64,
 }
 
+/// Translates a pattern from Go's syntax to that of the `regex` crate, and estimates its compiled size and cost. Fails
+/// if it is invalid, or if the size in bytes exceeds `size_max`.
 pub(crate) fn translate(pattern: &str, keeps_captures: bool, size_max: u64) -> Result<Translation, String> {
     let too_large = || error("expression too large", pattern);
     if pattern.len() > PATTERN_MAX {
@@ -115,7 +117,9 @@ impl<'a> Translator<'a> {
         }
     }
 
+    /// Translates the next token of `self.rest`. `pattern` is the whole pattern, for error messages.
     fn step(&mut self, pattern: &str) -> Result<(), String> {
+        // Go's syntax, its translation, and the estimated compiled size.
         const SIMPLE: &[(&str, &str, u64)] = &[
             ("^", "^", ASCII_SIZE),
             ("$", "$", ASCII_SIZE),
@@ -159,6 +163,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
+    /// Consumes a repetition operator of `length` bytes, and multiplies the estimates of the item before it.
     fn repeat(&mut self, min: u64, max: Option<u64>, length: usize) -> Result<(), String> {
         let is_lazy = self.rest[length..].starts_with('?');
         let (operator, rest) = self.rest.split_at(length + usize::from(is_lazy));
@@ -185,6 +190,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
+    /// Translates the start of a group, or a `(?flags)`, which opens none.
     fn open_group(&mut self) -> Result<(), String> {
         let whole = self.rest;
         self.start_item(None);
