@@ -182,14 +182,17 @@ impl Map {
         self.set(key.as_ref(), value)
     }
 
+    /// Sets a field and returns its previous value. A vector that is full becomes a tree.
     fn set(&mut self, key: &str, value: Value) -> Option<Value> {
-        let all = self.fields_mut();
-        match all {
+        let storage = self.fields_mut();
+        match storage {
             Fields::Tree(fields) => return fields.insert(Key::new(key), value),
             Fields::Vector(fields) => match search(fields, key) {
                 Ok(at) => return Some(mem::replace(&mut fields[at].1, value)),
                 Err(at) if fields.len() < VECTOR_MAX => fields.insert(at, (Key::new(key), value)),
-                Err(_) => *all = Fields::Tree(mem::take(fields).into_iter().chain([(Key::new(key), value)]).collect()),
+                Err(_) => {
+                    *storage = Fields::Tree(mem::take(fields).into_iter().chain([(Key::new(key), value)]).collect())
+                }
             },
         }
         None

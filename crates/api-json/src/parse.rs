@@ -107,6 +107,7 @@ impl<'de> Visitor<'de> for &mut Builder {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        // All open lists share `self.items` as a stack. The items of this one are those from `start` on.
         let start = self.items.len();
         while let Some(item) = items.next_element_seed(&mut *self)? {
             self.items.push(item);
@@ -115,6 +116,7 @@ impl<'de> Visitor<'de> for &mut Builder {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
+        // All open objects share `self.fields` as a stack. The fields of this one are those from `start` on.
         let start = self.fields.len();
         while let Some(key) = fields.next_key()? {
             let value = fields.next_value_seed(&mut *self)?;
