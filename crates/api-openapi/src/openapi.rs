@@ -170,6 +170,7 @@ fn paths(resources: &[Resource], dialect: Dialect) -> Map {
     resources.iter().flat_map(|resource| operations::paths(resource, dialect)).collect()
 }
 
+/// The schemas of the resources, of their subresources and lists, and of every type that those refer to, by type name.
 fn definitions(resources: &[Resource], dialect: Dialect) -> Map {
     let own = resources.iter().map(|resource| (resource.group, resource.version, resource.kind));
     let bodies = resources.iter().flat_map(|resource| resource.subresources.iter().map(|sub| sub.body));

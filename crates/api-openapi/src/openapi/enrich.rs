@@ -52,6 +52,7 @@ pub(super) fn definition(name: &str, schema: &mut Value, dialect: Dialect) {
     }
 }
 
+/// Adds what the type table knows to a type's schema: required fields, defaults and the `x-kubernetes-*` extensions.
 fn fields(ty: &Type, schema: &mut Map, dialect: Dialect) {
     let required: Vec<&str> = ty.fields.iter().filter(|field| field.required).map(|field| field.name).collect();
     if required.is_empty() {
@@ -76,7 +77,9 @@ fn fields(ty: &Type, schema: &mut Map, dialect: Dialect) {
     }
 }
 
+/// Adds a field's default and its list, map and patch extensions to its schema.
 fn add_extensions(field: &Field, property: &mut Value) {
+    // An atomic type is marked in its own schema, so a field of that type needs no mark.
     let own_atomic = field.atomic && field.shape.object().is_none_or(|ty| !ty.atomic);
     let (list_type, keys): (Option<&str>, &[&str]) = match &field.list {
         ListKind::Unmarked => (None, &[]),

@@ -55,6 +55,7 @@ pub(super) fn v3(document: &Value) -> Vec<u8> {
     object(&v3::DOCUMENT, document)
 }
 
+/// Encodes a JSON object as the protobuf message that `table` describes.
 fn message(table: &Message, object: &Map) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, number, form) in table.fields {
@@ -72,6 +73,7 @@ fn message(table: &Message, object: &Map) -> Vec<u8> {
     out
 }
 
+/// Appends a JSON value as the protobuf field `number`, in the given form.
 fn field(out: &mut Vec<u8>, number: u32, form: &Form, value: &Value) {
     match form {
         Text => bytes(out, number, text(value)),
@@ -106,6 +108,8 @@ fn field(out: &mut Vec<u8>, number: u32, form: &Form, value: &Value) {
     }
 }
 
+/// Encodes a value as a message. If it may be a reference instead, the result is a `oneof`: the message is field 1, and
+/// a reference is field 2, with its target in field 1.
 fn object(table: &Message, value: &Value) -> Vec<u8> {
     let message = || value.as_object().map(|object| message(table, object)).unwrap_or_default();
     match value.get("$ref").filter(|_| table.or_reference) {
@@ -119,6 +123,7 @@ fn object(table: &Message, value: &Value) -> Vec<u8> {
 fn scalar(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::Number(number) => {
+            // A tag is `field << 3 | wire type`. The number is field 1, of type 1 (64 bits).
             let mut out = vec![1 << 3 | 1];
             out.extend(number.as_f64()?.to_le_bytes());
             Some(out)
@@ -138,6 +143,7 @@ fn wrapped(within: &[u32], inner: Vec<u8>) -> Vec<u8> {
     })
 }
 
+/// Encodes a named value: `name` = 1, `value` = 2.
 fn pair(name: &str, value: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(name.len() + value.len() + 8);
     bytes(&mut out, 1, name.as_bytes());

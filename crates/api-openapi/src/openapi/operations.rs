@@ -88,11 +88,13 @@ pub(super) fn paths(resource: &Resource, dialect: Dialect) -> Vec<(String, Value
         paths.push((format!("{collection}/{{name}}/{}", sub.name), part.operations(ON_SUBRESOURCE, sub.verbs)));
     }
 
+    // Drop the paths that have no operation.
     paths.retain(|(_, item)| item.as_object().is_some_and(|item| item.keys().any(|key| key != "parameters")));
     paths
 }
 
 impl Endpoint<'_> {
+    /// Builds a path item with an operation for each of the `known` verbs that is `served`.
     fn operations(&self, known: &[Verb], served: &[&str]) -> Value {
         let served = known.iter().filter(|verb| served.contains(&verb.verb));
         let mut item: Map = served.map(|verb| (verb.method.to_owned(), self.operation(verb))).collect();
