@@ -104,6 +104,7 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map) -> usize {
     split
 }
 
+/// Writes an empty `resourceVersion` field, and returns the offset between its quotes.
 fn write_version(out: &mut Vec<u8>) -> usize {
     separate(out);
     out.extend_from_slice(b"\"resourceVersion\":\"");
@@ -213,6 +214,7 @@ pub fn fields(kind: &Kind, object: &Value) -> Pairs {
     pairs
 }
 
+/// Returns the object's index entries as sorted pairs of index name and value.
 fn indexes(kind: &'static Kind, object: &Value) -> Pairs {
     let values = |index: &'static api::kinds::Index| {
         (index.values)(object).into_iter().map(move |value| (Arc::from(index.name), value.into()))

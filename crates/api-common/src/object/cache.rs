@@ -48,6 +48,8 @@ impl Shard {
         latest.or_else(|| self.retired.iter_mut().rfind(|entry| *entry.key == *key && entry.body.equals(body)))
     }
 
+    /// Moves a key's latest entry to the queue of earlier revisions, which drops its oldest when full. A large entry is
+    /// dropped at once.
     fn retire(&mut self, key: &str) {
         if let Some(entry) = self.latest.remove(key).filter(|entry| entry.body.rendered_bound() <= RETIRED_BYTES_MAX) {
             if self.retired.len() == RETIRED_MAX {
@@ -75,7 +77,8 @@ pub(super) fn get(key: &str, body: &Body, revision: Revision) -> Option<Value> {
     if entry.revision != Some(revision) {
         meta::set_resource_version(&mut entry.object, revision.0.to_string());
         // Keep the store's copy of the bytes, so that there is only one.
-        (entry.body, entry.revision) = (body.clone(), Some(revision));
+        entry.body = body.clone();
+        entry.revision = Some(revision);
     }
     Some(entry.object.clone())
 }
