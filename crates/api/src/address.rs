@@ -102,6 +102,7 @@ fn is_link_local(address: IpAddr) -> bool {
 fn is_link_local_multicast(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(four) => four.octets()[..3] == [224, 0, 0],
+        // Multicast (`ff`) with any flags and link-local scope (`2`).
         IpAddr::V6(six) => first_segment(six) & 0xff0f == 0xff02,
     }
 }

@@ -52,17 +52,17 @@ pub fn apply(
     let before = live.map(managed::without_entries).unwrap_or_else(|| json!({}));
     let (own_entries, others): (Vec<Entry>, Vec<Entry>) =
         entries.into_iter().partition(|entry| entry.is_of(writer, Operation::Apply));
-    let last = own_entries.into_iter().next();
+    let previous_entry = own_entries.into_iter().next();
 
-    let stated = fields_of(config, node).without_fields(writer.ignored);
+    let applied_fields = fields_of(config, node).without_fields(writer.ignored);
     let mut after = merge::merge(Some(&before), Some(config), node).unwrap_or_else(|| json!({}));
-    if let Some(last) = &last {
-        after = prune(&after, &last.fields, &stated, &others, node);
+    if let Some(previous_entry) = &previous_entry {
+        after = prune(&after, &previous_entry.fields, &applied_fields, &others, node);
     }
 
     let others = resolve_conflicts(&before, &after, ty, others, writer, force)?;
     client_side::record(&mut after, config, writer);
-    finish(live, before, after, stated, last, others, writer)
+    finish(live, before, after, applied_fields, previous_entry, others, writer)
 }
 
 /// Removes the fields that were in the previous configuration, are not in this one, and have no other owner.
@@ -82,6 +82,7 @@ fn with_parents(set: &Set, node: Node) -> Set {
     set.map_members(&|path| declared(path, node))
 }
 
+/// Returns whether a path ends at a field that its type declares, as opposed to a map entry or a list item.
 fn declared(path: &[&str], node: Node) -> bool {
     let mut at = node;
     let mut declared = false;
@@ -128,6 +129,8 @@ fn resolve_conflicts(
     Ok(remaining.filter(|entry| !entry.fields.is_empty()).collect())
 }
 
+/// Writes `managedFields` into the merged object `after`: the `others`, and an entry that gives the `stated` fields to
+/// the writer. `last` is the writer's previous entry.
 fn finish(
     live: Option<&Value>,
     before: Value,
@@ -188,6 +191,7 @@ fn conflict_status(conflicts: &[(&Entry, Set)]) -> Status {
     Status::apply_conflict(causes, message)
 }
 
+/// Names an entry's manager for a conflict message.
 fn describe(entry: &Entry) -> String {
     let mut manager = format!("{:?}", entry.manager);
     if !entry.subresource.is_empty() {

@@ -79,14 +79,14 @@ pub fn check_lists(new: &Value, old: Option<&Value>, errors: &mut Errors) {
 /// A stored object that is over the limit can still be updated if it gets no deeper. If [`parse_stored`] may have cut
 /// it, an update would lose the deepest levels, so it is allowed only during deletion, to remove finalizers.
 pub fn check_depth(new: &Value, old: Option<&Value>, errors: &mut Errors) {
-    let found = depth(new);
+    let new_depth = depth(new);
     let is_no_worse = |old: &Value| {
-        let before = depth(old);
-        found <= before && (before < CUT_DEPTH || crate::meta::is_being_deleted(old))
+        let old_depth = depth(old);
+        new_depth <= old_depth && (old_depth < CUT_DEPTH || crate::meta::is_being_deleted(old))
     };
 
-    if found > DEPTH_MAX && !old.is_some_and(is_no_worse) {
-        let why = format!("may be nested at most {DEPTH_MAX} levels deep, including managedFields; found {found}");
+    if new_depth > DEPTH_MAX && !old.is_some_and(is_no_worse) {
+        let why = format!("may be nested at most {DEPTH_MAX} levels deep, including managedFields; found {new_depth}");
         errors.forbidden(&Path::new(""), why);
     }
 }
@@ -117,6 +117,8 @@ fn cut(json: &[u8]) -> Vec<u8> {
             _ => {}
         }
 
+        // `before` and `level` are the depths on either side of this byte. The bracket that first goes too deep becomes
+        // `null`, and everything up to its closing bracket is dropped.
         if before.max(level) <= CUT_DEPTH {
             output.push(byte);
         } else if before == CUT_DEPTH {

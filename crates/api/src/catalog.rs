@@ -100,7 +100,7 @@ impl Catalog {
 
         let mut seen = Vec::new();
         self.kinds().filter(is_storage_version).chain(hidden.filter(move |kind| {
-            let is_first = !seen.iter().any(|one| std::ptr::eq(*one, *kind));
+            let is_first = !seen.iter().any(|earlier| std::ptr::eq(*earlier, *kind));
             seen.push(*kind);
             is_first
         }))
@@ -121,6 +121,8 @@ impl Catalog {
 
 /// Returns a sort key for version priority: `v2`, `v1`, `v1beta2`, `v1beta1`, `v1alpha1`, then all others. See
 /// <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definition-versioning/#version-priority>.
+///
+/// The key is the stage (3 for stable, 2 for beta, 1 for alpha), the major number and the number after the stage.
 pub(crate) fn rank(version: &str) -> (u8, u64, u64) {
     let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('0'));
     let Some(rest) = version.strip_prefix('v') else { return (0, 0, 0) };

@@ -84,6 +84,8 @@ pub fn stored(definition: &Value) -> Option<&'static Kind> {
     Some(interned(definition, stored, None))
 }
 
+/// Returns the kind for one version of a CRD. Kinds are never freed, so each distinct one is compiled only once.
+/// `stored` is the kind of the storage version, or `None` if this is that version.
 fn interned(definition: &Value, version: &Value, stored: Option<&'static Kind>) -> &'static Kind {
     static INTERNED: LazyLock<Mutex<HashMap<&'static str, &'static Kind>>> = LazyLock::new(Mutex::default);
     let spec = &definition["spec"];
@@ -118,6 +120,7 @@ fn leak_slice<T>(all: Vec<T>) -> &'static [T] {
     Box::leak(all.into_boxed_slice())
 }
 
+/// Builds and leaks the kind for one version of a CRD. `stored` is as in [`interned`], and `source` is its key there.
 fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, source: &'static str) -> &'static Kind {
     let spec = &definition["spec"];
     let names = &definition["status"]["acceptedNames"];
@@ -239,6 +242,7 @@ fn field_of(owner: &str, name: &'static str, schema: &Schema) -> Field {
     Field { default, ..Field::custom(name, shape(&path, schema), schema.list.clone(), schema.atomic) }
 }
 
+/// Converts a schema to a shape. `path` becomes the name of the type if the schema has properties.
 fn shape(path: &str, schema: &Schema) -> Shape {
     let leak = |shape: Shape| -> &'static Shape { Box::leak(Box::new(shape)) };
     match schema.json_type {
@@ -296,6 +300,8 @@ impl Kind {
 
     /// Prunes and defaults a stored custom resource against the current CRD. As upstream, defaults come from the
     /// storage version. An object converted by a webhook is already in this version.
+    ///
+    /// `stored` is the kind of the storage version, or `None` if this is that version.
     pub(crate) fn normalize_stored(&self, object: &mut Value, stored: Option<&Self>) {
         let is_converted = stored.is_some() && text(object, "/apiVersion") == self.api_version();
         let written = stored.unwrap_or(self);
@@ -327,6 +333,7 @@ impl Kind {
 
     /// Validates an object. `old` is the stored object on update. Common metadata is validated elsewhere.
     pub fn validate(&self, object: &Value, old: Option<&Value>, errors: &mut Errors) {
+        // If a kind names the parts that it validates, an update that changes none of them needs no validation.
         let is_same = |old: &Value, part: &&str| object.pointer(part) == old.pointer(part);
         let validated = self.hooks.validated_parts;
         if old.is_some_and(|old| !validated.is_empty() && validated.iter().all(|part| is_same(old, part))) {

@@ -31,6 +31,7 @@ fn fill(value: &Value, node: Node) -> Option<Value> {
     }
 }
 
+/// Returns the object with its defaults and with rounded quantities, or `None` if that changes nothing.
 fn fill_object(map: &Map, node: Node) -> Option<Map> {
     let ty = node.ty();
     if ty.is_some_and(|ty| Pass::Defaulted.is_done(map, ty)) {

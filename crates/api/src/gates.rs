@@ -38,12 +38,15 @@ pub fn drop_disabled(kind: &Kind, object: &mut Value, old: Option<&Value>) {
 
     let mut old = old.cloned().unwrap_or_default();
     for (owner, field) in DISABLED {
+        // Removing the field from a copy of the old object shows whether that uses it.
         if !remove(&mut old, ty, owner, field) {
             remove(object, ty, owner, field);
         }
     }
 }
 
+/// Returns whether any field outside `metadata` has the name of a disabled field. Objects without one are marked, so
+/// that they are not searched again.
 fn has_disabled_name(value: &Value) -> bool {
     let is_disabled = |name: &str| DISABLED.iter().any(|(_, field)| *field == name);
     match value {
@@ -75,6 +78,7 @@ fn remove(object: &mut Value, ty: &'static Type, owner: &str, field: &str) -> bo
     found
 }
 
+/// Like [`remove`], for a value that may also be a list or map of objects.
 fn remove_within(value: &mut Value, shape: Shape, owner: &str, field: &str) -> bool {
     let (element, children): (_, Vec<&mut Value>) = match (shape, value) {
         (Shape::Ref(id), value) => return remove(value, id.get(), owner, field),

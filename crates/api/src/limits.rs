@@ -92,10 +92,10 @@ pub fn check(range: &Value, pod: &Value) -> Result<(), String> {
         }
     }
 
-    summary(&violations)
+    violations_to_result(&violations)
 }
 
-fn summary(violations: &[String]) -> Result<(), String> {
+fn violations_to_result(violations: &[String]) -> Result<(), String> {
     match violations {
         [] => Ok(()),
         [one] => Err(one.clone()),
@@ -129,13 +129,14 @@ pub fn check_claim(range: &Value, claim: &Value) -> Result<(), String> {
         }
     }
 
-    summary(&violations)
+    violations_to_result(&violations)
 }
 
 fn named<'a>(object: &'a Value, pointer: &str) -> Amounts<'a> {
     entries(object, pointer).filter_map(|(name, amount)| Some((name, Quantity::from_json(amount).ok()?))).collect()
 }
 
+/// Checks the requests and limits of a container or pod against one item of a range.
 fn check_item(item: &Value, requests: &Amounts<'_>, limits: &Amounts<'_>, violations: &mut Vec<String>) {
     let kind = text(item, "/type");
     for (name, minimum) in named(item, "/min") {
@@ -164,6 +165,7 @@ fn check_item(item: &Value, requests: &Amounts<'_>, limits: &Amounts<'_>, violat
 }
 
 // Divide exactly as upstream does, because the digits appear in the message.
+/// Returns the violation of `maxLimitRequestRatio` for one resource, if any. A missing or zero amount is one too.
 fn ratio(
     name: &str,
     kind: &str,

@@ -111,6 +111,7 @@ pub fn decode(object: &Value) -> Option<Vec<Entry>> {
     meta::managed_fields(object).iter().map(decode_entry).collect()
 }
 
+/// Parses one entry of `managedFields`. Returns `None` if its operation or its field set is invalid.
 fn decode_entry(entry: &Value) -> Option<Entry> {
     let text = |field: &str| entry.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     let operation = match text("operation").as_str() {
@@ -199,7 +200,7 @@ pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: 
     let (mut own_entries, others): (Vec<Entry>, Vec<Entry>) =
         entries.drain(..).partition(|entry| entry.is_of(writer, Operation::Update));
     let mut retained: Vec<Entry> = others.into_iter().map(|entry| disown(entry, &touched, &changes.removed)).collect();
-    retained.extend(own(own_entries.pop(), &touched, &changes.removed, writer));
+    retained.extend(updated_entry(own_entries.pop(), &touched, &changes.removed, writer));
     retained.retain(|entry| !entry.fields.is_empty());
 
     meta::set(new, "managedFields", encode(cap(retained)));
@@ -244,7 +245,9 @@ fn disown(mut entry: Entry, touched: &Set, removed: &Set) -> Entry {
     entry
 }
 
-fn own(own_entry: Option<Entry>, touched: &Set, removed: &Set, writer: &Writer<'_>) -> Option<Entry> {
+/// Returns the writer's entry after an update: it gains the `touched` fields and loses the `removed` ones. `None` if
+/// the writer had no entry and gains nothing.
+fn updated_entry(own_entry: Option<Entry>, touched: &Set, removed: &Set, writer: &Writer<'_>) -> Option<Entry> {
     let before = own_entry.as_ref().map(|entry| entry.fields.clone()).unwrap_or_default();
     let fields = owned(&before.difference(removed).union(touched).without_fields(writer.ignored));
 

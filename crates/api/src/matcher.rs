@@ -110,6 +110,8 @@ impl Regexes {
         self.compile(pattern, pattern.to_owned())
     }
 
+    /// Compiles `source`, or returns it from the cache. `pattern` is what the user wrote. Tries growing size limits,
+    /// and charges each attempt to the budget.
     fn compile(&mut self, pattern: &str, source: String) -> Result<Arc<Regex>, MatcherError> {
         if pattern.len() > VALUE_BYTES_MAX {
             return Err(MatcherError::LimitExceeded(format!("{VALUE_BYTES_MAX} bytes in a regular expression")));

@@ -97,6 +97,7 @@ impl Size {
         }
     }
 
+    /// Measures an object. The result is cached in a 16-bit note on the map if it fits, with the depth in the low bits.
     fn of_object(map: &Map) -> Self {
         let note = usize::from(map.note(SIZE));
         let depths = 1 << Self::DEPTH_BITS;
@@ -115,6 +116,7 @@ impl Size {
         size
     }
 
+    /// The size of a list or object with these children.
     fn around<'a>(children: impl Iterator<Item = &'a Value>) -> Self {
         children.map(Self::of).fold(Self { depth: 1, list_objects: 0 }, |sum, child| Self {
             depth: sum.depth.max(child.depth + 1),

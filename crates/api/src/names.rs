@@ -74,6 +74,7 @@ pub fn wildcard_dns1123_subdomain(name: &str) -> Vec<String> {
     errors
 }
 
+/// Validates a DNS subdomain. `unit` is the word for its length in the message.
 fn subdomain(name: &str, unit: &str) -> Vec<String> {
     let mut errors = too_long(name, SUBDOMAIN_MAX, unit);
     if !is_subdomain(name) {

@@ -51,6 +51,7 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
     let mut copied = 0;
     let mut budget = Budget::new();
     for operation in patch.0 {
+        // A `test` that only asserts that a field is absent has passed, and there is nothing to apply.
         if !quirk::tests_absence(&result, &operation) {
             let operation = quirk::allow_missing(&result, quirk::resolve_negative_indexes(&result, operation));
             budget.charge(cost(&result, &operation)).map_err(too_costly)?;

@@ -206,6 +206,7 @@ fn keeps_text(digits: &str, number: i128, format: Format, exponent: i32, fractio
     }
 }
 
+/// Splits a quantity into its sign, its digits before and after the point, and its suffix.
 fn split(text: &str) -> Result<Parts<'_>, QuantityError> {
     if text.is_empty() || text.len() > TEXT_MAX {
         return Err(QuantityError::Format);
@@ -235,6 +236,7 @@ fn take_digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
+/// Returns the format that a suffix stands for, and its exponent: of 2 for a binary suffix, and otherwise of 10.
 fn interpret(suffix: &str) -> Result<(Format, i32), QuantityError> {
     if let Some((_, exponent)) = DECIMAL.iter().find(|(known, _)| *known == suffix) {
         return Ok((Format::DecimalSi, *exponent));
@@ -274,6 +276,7 @@ fn binary(number: i128, exponent: i32, scale: i32) -> Result<i128, QuantityError
     }
 }
 
+/// Writes an amount with the largest power of 1000 that divides it, as a suffix (`5k`) or as an exponent (`5e3`).
 fn write_decimal(nanos: i128, exponent_form: bool, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if nanos == 0 {
         return f.write_str("0");

@@ -205,6 +205,7 @@ fn requested(claim: &Value) -> Option<Quantity> {
     })
 }
 
+/// Adds a Service's count, load balancer and node ports.
 fn of_service(service: &Value, used: &mut Amounts) {
     used.insert("services".into(), number(1));
     let ports = items(service, "/spec/ports");
@@ -308,15 +309,16 @@ fn difference(now: Amounts, before: &Amounts, hard: &Amounts) -> Amounts {
     increase.filter(|(_, amount)| amount.nanos() > 0).collect()
 }
 
+/// Fails with upstream's message if the increase would take any resource over its hard limit. `name` is the quota's.
 fn fits(name: &str, increase: &Amounts, used: &Amounts, hard: &Amounts) -> Result<(), String> {
-    let over = |(name, increase): &(&String, &Quantity)| used[*name].plus(increase) > hard[*name];
-    let exceeded: Vec<&String> = increase.iter().filter(over).map(|(name, _)| name).collect();
+    let over = |(resource, added): &(&String, &Quantity)| used[*resource].plus(added) > hard[*resource];
+    let exceeded: Vec<&String> = increase.iter().filter(over).map(|(resource, _)| resource).collect();
     if exceeded.is_empty() {
         return Ok(());
     }
 
     let message = |amounts: &Amounts| {
-        let pairs = exceeded.iter().map(|name| format!("{name}={}", amounts[*name]));
+        let pairs = exceeded.iter().map(|resource| format!("{resource}={}", amounts[*resource]));
         pairs.collect::<Vec<_>>().join(",")
     };
     Err(format!(

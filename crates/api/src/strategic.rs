@@ -54,6 +54,8 @@ pub fn merge(original: Object, patch: Object, ty: &'static Type) -> Result<Objec
     merge_object(original, patch, Node::root(ty), &mut Budget::new())
 }
 
+/// Applies a patch to an object: first the directives about the whole object, then ordered lists, then the other
+/// fields.
 fn merge_object(
     mut original: Object,
     mut patch: Object,
@@ -98,6 +100,8 @@ fn unknown_directive(directive: &Value, map: &Object) -> StrategicError {
     StrategicError::Other(format!("unknown patch type: {directive} in map: {}", print(map)))
 }
 
+/// Applies the patch of one field. Null removes the field, objects and mergeable lists are merged, and anything else is
+/// replaced.
 fn merge_field(
     original: &mut Object,
     key: String,
@@ -141,6 +145,7 @@ fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), Strategi
     Ok(())
 }
 
+/// Applies a `$deleteFromPrimitiveList` directive.
 fn delete_from(original: &mut Object, field: &str, to_delete: &Value) -> Result<(), StrategicError> {
     match (original.get_mut(field), to_delete) {
         (None, _) | (_, Value::Null) => {}
@@ -208,6 +213,7 @@ fn check_order(patch: &[Value], order: &[Value], key: Option<&str>) -> Result<()
     Ok(())
 }
 
+/// Merges two lists: scalars as a set, and objects by their merge key. Fails if the lists mix the two.
 fn merge_list(
     original: Vec<Value>,
     patch: Vec<Value>,
@@ -241,6 +247,7 @@ fn merge_scalars(original: Vec<Value>, patch: Vec<Value>) -> Vec<Value> {
     arrange(merged, &positions(&patch, None), &positions(&original, None), None).unwrap_or_default()
 }
 
+/// Merges each item of the patch into the item with the same `key`, or appends it, and then restores the order.
 fn merge_keyed(
     original: Vec<Value>,
     patch: Vec<Value>,
@@ -359,6 +366,8 @@ fn identity<'a>(item: &'a Value, key: Option<&str>) -> Result<&'a Value, Strateg
 }
 
 /// Removes nulls and directives from a patch value that has no counterpart in the object.
+///
+/// Returns `None` if the value is itself a `$patch` directive.
 fn cleaned(value: Value) -> Option<Value> {
     match value {
         Value::Object(map) if map.contains_key(PATCH) => None,

@@ -173,6 +173,8 @@ impl Walk<'_> {
         Ok(())
     }
 
+    /// Conforms an object to its type: drops unknown and omitted fields, and normalizes the others. Returns `None` if
+    /// nothing changes.
     fn object(&mut self, map: &Map, ty: &'static Type, parent: Option<&Place<'_>>) -> Result<Option<Map>, DecodeError> {
         if Pass::Conformed.is_done(map, ty) {
             return Ok(None);
@@ -203,6 +205,8 @@ impl Walk<'_> {
         Ok((!result.is_same(map)).then_some(result))
     }
 
+    /// Returns whether a field with this value is dropped. With `keeps_zeros`, most empty values stay, because they ask
+    /// to clear the field.
     fn is_omitted(&self, ty: &'static Type, field: &Field, value: &Value) -> bool {
         // An empty name, UID or resource version is not a request to clear it.
         let can_clear =
@@ -215,6 +219,7 @@ impl Walk<'_> {
         }
     }
 
+    /// Checks a value against its shape and returns its normalized form, or `None` if it has that already.
     fn value(&mut self, value: &Value, shape: Shape, place: &Place<'_>) -> Result<Option<Value>, DecodeError> {
         let text = match (shape, value) {
             (Shape::Ref(id), Value::Object(map)) => {
@@ -236,6 +241,7 @@ impl Walk<'_> {
         Ok((*value != text).then(|| text.into()))
     }
 
+    /// Conforms each value of a map. Returns `None` if nothing changes.
     fn map(&mut self, map: &Map, element: Shape, place: &Place<'_>) -> Result<Option<Value>, DecodeError> {
         let mut result = map.clone();
         for (key, value) in map {
@@ -291,6 +297,8 @@ impl Walk<'_> {
     }
 }
 
+/// Returns whether a value has the JSON type of a shape. Always false for the shapes that `Walk::value` converts
+/// itself.
 fn fits(shape: Shape, value: &Value) -> bool {
     let int32 = |value: &Value| value.as_i64().is_some_and(|number| i32::try_from(number).is_ok());
     match shape {

@@ -79,6 +79,7 @@ struct Converter<'t> {
 }
 
 impl Converter<'_> {
+    /// Converts the node at index `at` to JSON.
     fn value(&mut self, at: usize, expected: Expected) -> Result<Value, String> {
         self.depth += 1;
         self.count(at)?;
@@ -121,6 +122,7 @@ impl Converter<'_> {
         }
     }
 
+    /// Runs `then` to expand the alias at index `alias`. Fails if that alias is already being expanded.
     fn follow<T>(
         &mut self,
         alias: usize,
@@ -167,6 +169,7 @@ impl Converter<'_> {
         }
     }
 
+    /// Adds the entries of one mapping that a merge key, `<<`, names directly or by an alias.
     fn merge_one(&mut self, map: &mut Map, at: usize, expected: Expected) -> Result<(), String> {
         self.depth += 1;
         self.count(at)?;

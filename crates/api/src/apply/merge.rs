@@ -107,6 +107,7 @@ pub(super) fn find_ambiguous_item(config: &Value, node: Node) -> Option<(String,
             let mut seen = BTreeSet::new();
             let has_keys = matches!(node.kind, Kind::Set(_) | Kind::Keyed(..));
             items.iter().enumerate().find_map(|(index, item)| {
+                // The name starts with `i:` if the item is identified only by its index.
                 let name = element(item, index, node);
                 let (below, why) = if item.is_null() && matches!(node.kind, Kind::Keyed(..)) {
                     (String::new(), "associative list with keys may not have a null element")

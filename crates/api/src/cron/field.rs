@@ -47,6 +47,8 @@ impl Field {
 }
 
 /// Parses `*`, a number or a range, with an optional step.
+///
+/// The result has bit `n` set for each matching number `n`, and `STAR` if the field is a wildcard with a step of 1.
 fn bits(text: &str, bounds: &Bounds) -> Result<u64, String> {
     let parts: Vec<&str> = text.split('/').collect();
     let ends: Vec<&str> = parts[0].split('-').collect();

@@ -109,6 +109,7 @@ fn is_date(text: &str) -> bool {
     has_layout(text, "0000-00-00") && text.parse::<jiff::civil::Date>().is_ok()
 }
 
+/// Accepts a date, `T`, a time with an optional fraction, and a zone: `2006-01-02T15:04:05.5+07:00`.
 fn is_date_time(text: &str) -> bool {
     let Some((date, rest)) = text.split_once(['T', 't']) else { return false };
     let Some((time, rest)) = rest.split_at_checked(8).filter(|(time, _)| has_layout(time, "00:00:00")) else {
@@ -183,6 +184,7 @@ fn ungrouped(text: &str) -> String {
     text.replace(|c: char| c == '-' || c.is_ascii_whitespace(), "")
 }
 
+/// Accepts ten digits, of which the last may be `X` for 10, whose sum weighted by position is a multiple of 11.
 fn is_isbn10(text: &str) -> bool {
     let isbn = ungrouped(text);
     let weighted = isbn.chars().zip(1..).map(|(c, weight)| c.to_digit(10).unwrap_or(10) * weight);
@@ -206,14 +208,16 @@ fn is_rgb_color(text: &str) -> bool {
 /// Returns a UUID's version digit, and whether it has the standard variant. Each hyphen is optional.
 fn uuid_version(text: &str) -> Option<(u8, bool)> {
     let mut rest = text;
-    let mut first = [0; 5];
+    let mut first_digits = [0; 5];
     for (index, length) in [8, 4, 4, 4, 12].into_iter().enumerate() {
         let unread = rest.strip_prefix('-').filter(|_| index > 0).unwrap_or(rest);
         let (group, after) = unread.split_at_checked(length).filter(|(group, _)| is_hex(group))?;
-        (rest, first[index]) = (after, group.as_bytes()[0]);
+        rest = after;
+        first_digits[index] = group.as_bytes()[0];
     }
 
-    rest.is_empty().then(|| (first[2], b"89abAB".contains(&first[3])))
+    // The third group starts with the version, and the fourth with the variant.
+    rest.is_empty().then(|| (first_digits[2], b"89abAB".contains(&first_digits[3])))
 }
 
 #[cfg(test)]

@@ -76,6 +76,7 @@ pub(super) fn status(kind: &'static str, type_name: &'static str) -> Subresource
     }
 }
 
+/// Turns `new` into the stored object with the status of the request.
 fn only_status(new: &mut Value, old: &Value) {
     let status = new.get("status").cloned();
     // Of the request's metadata, only the field ownership and the update's precondition are kept.

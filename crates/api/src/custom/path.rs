@@ -30,6 +30,7 @@ impl JsonPath {
         steps(text.trim()).map(Self).unwrap_or_else(|| Self(vec![Step::Field(String::new()), Step::All]))
     }
 
+    /// Returns every value that the path selects.
     fn all<'a>(&self, object: &'a Value) -> Vec<&'a Value> {
         let mut found = vec![object];
         for step in &self.0 {
@@ -62,6 +63,7 @@ impl JsonPath {
 }
 
 impl Step {
+    /// Returns the values that this step selects from one value.
     fn take<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         let items = || value.as_array().map_or(&[][..], Vec::as_slice);
         match self {
@@ -80,6 +82,7 @@ impl Step {
     }
 }
 
+/// Parses a JSONPath such as `.a[0].b`. Returns `None` if it is malformed or unsupported.
 fn steps(mut rest: &str) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     while !rest.is_empty() {
@@ -135,6 +138,7 @@ fn closing(text: &str) -> Option<usize> {
     None
 }
 
+/// Parses the text between brackets: `*`, a filter `?(@.a==b)`, an index or a field name.
 fn bracket(inside: &str) -> Option<Step> {
     let unquoted = |text: &str| {
         let text = text.trim();

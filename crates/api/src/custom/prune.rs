@@ -119,6 +119,8 @@ pub(super) fn default(value: &mut Value, schema: &Schema) -> usize {
     added
 }
 
+/// Removes the nulls that the schema does not allow, and fills in defaults, recursively. `added` counts the bytes of
+/// the defaults, and no more are added once it reaches [`DEFAULTS_MAX`].
 fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) {
     match value {
         Value::Object(fields) => {

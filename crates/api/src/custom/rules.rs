@@ -25,6 +25,8 @@ const NOT_CHECKED: &str = "some validation rules were not checked because the ob
 const BLOCKING: &[Kind] = &[Kind::NotSupported, Kind::Required, Kind::TooLong, Kind::TooMany, Kind::TypeInvalid];
 
 /// Evaluates all rules for an object that is about to be stored. `old` is the stored object.
+///
+/// No rule runs if `errors` already has an error of a blocking kind. One error then says so.
 pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors: &mut Errors) {
     if !schema.has_rules {
         return;
@@ -60,7 +62,8 @@ impl<'a> Versions<'a> {
     }
 }
 
-/// Breaks if a rule has reported a cost limit.
+/// Evaluates the rules of a value and of everything in it. `at` is `None` for the whole object. Breaks if a rule has
+/// reported a cost limit.
 fn walk(
     versions: Versions<'_>,
     schema: &Schema,
@@ -75,6 +78,8 @@ fn walk(
 
     if let Some(validations) = schema.validations.as_deref() {
         let old = old.filter(|old| !old.is_null());
+        // A transition rule compares with `oldSelf`, so it needs an old value unless that is optional. Any other rule
+        // runs only if the value has changed.
         let is_due = |validation: &&Validation| {
             if validation.is_transition() { old.is_some() || validation.is_optional() } else { !is_unchanged }
         };

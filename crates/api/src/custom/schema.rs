@@ -115,6 +115,7 @@ impl Schema {
         self.rules.as_deref().unwrap_or(&NONE)
     }
 
+    /// Parses an OpenAPI schema, and precomputes which properties have defaults and whether any part has CEL rules.
     pub(super) fn read(raw: &Value) -> Self {
         let boxed = |field: &str| raw.get(field).filter(|one| one.is_object()).map(|one| Box::new(Self::read(one)));
         let properties = raw.get("properties").and_then(Value::as_object).into_iter().flatten();

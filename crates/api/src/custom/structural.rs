@@ -54,7 +54,7 @@ const NOT_NESTED: &[(&str, &str)] = &[
 /// Checks the schema of a version. Checking its defaults is charged to `steps`.
 pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut Errors) {
     let before = errors.0.len();
-    level(schema, Level::Root, at, errors);
+    check_structure(schema, Level::Root, at, errors);
     defaults(schema, None, at, steps, errors);
     if errors.0.len() == before {
         // CEL rules can be type-checked only against a valid schema.
@@ -62,7 +62,9 @@ pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut E
     }
 }
 
-fn level(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
+/// Checks that a schema and all schemas below it are structural. `position` says whether it is the root, a field or a
+/// list item.
+fn check_structure(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
     let kind = text(schema, "/type");
     let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
 
@@ -77,13 +79,13 @@ fn level(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
     match schema.get("items") {
         None if kind == "array" => errors.required(&at.child("items"), "must be specified"),
         Some(Value::Array(_)) => errors.forbidden(&at.child("items"), "items must be a schema object and not an array"),
-        Some(items) => level(items, Level::Item, &at.child("items"), errors),
+        Some(items) => check_structure(items, Level::Item, &at.child("items"), errors),
         None => {}
     }
 
     let properties = schema.get("properties").and_then(Value::as_object);
     for (name, property) in properties.into_iter().flatten() {
-        level(property, Level::Field, &at.child("properties").key(name), errors);
+        check_structure(property, Level::Field, &at.child("properties").key(name), errors);
     }
 
     if let Some(additional) = schema.get("additionalProperties") {
@@ -95,7 +97,7 @@ fn level(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
             errors.forbidden(&path, "additionalProperties and properties are mutual exclusive");
         }
         if additional.is_object() {
-            level(additional, Level::Field, &path, errors);
+            check_structure(additional, Level::Field, &path, errors);
         }
     }
 
@@ -253,6 +255,7 @@ fn is_int_or_string(schema: &Value, outside: &Value) -> bool {
     is_true(outside, "/x-kubernetes-int-or-string") && schema["anyOf"] == Value::from(types.to_vec())
 }
 
+/// Checks one schema under `allOf`, `anyOf`, `oneOf` or `not`. `outside` is the ordinary schema of the same value.
 fn nested(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Errors) {
     let is_set = |value: &Value| !matches!(value, Value::Null | Value::Bool(false)) && value != "";
     for (name, why) in NOT_NESTED {

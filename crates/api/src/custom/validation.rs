@@ -142,6 +142,7 @@ impl Validation {
                 "'{why}': call arguments did not match a supported operator, function or macro signature for rule: {name}"
             )),
             Err(why) => fail(format!("{why} evaluating rule: {name}")),
+            // The rule does not hold. If its message expression fails, other than on cost, the plain message is used.
             Ok(_) => {
                 match self.message_expression.as_ref().map(|(rule, source)| (rule.evaluate(&variables, steps), source))
                 {

@@ -72,6 +72,8 @@ fn cost(value: &Value, schema: &Schema) -> u64 {
     1 + own as u64 + schema.rules().cost
 }
 
+/// Checks a value and everything in it against a schema. Skips what equals `old`, and stops once the budget or the list
+/// of errors is exhausted.
 fn walk(
     value: &Value,
     old: Option<&Value>,
@@ -142,6 +144,7 @@ pub(super) struct OldItems<'a> {
 }
 
 impl<'a> OldItems<'a> {
+    /// Indexes the items of a stored list by their keys. The index is empty unless the list has the type `map`.
     pub(super) fn new(old: Option<&'a Value>, list: &'a ListKind) -> Self {
         let (ListKind::Map(keys), Some(Value::Array(old))) = (list, old) else {
             return Self { keys: &[], items: HashMap::new() };
@@ -222,58 +225,11 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
         errors.not_supported(at, value.clone(), &allowed.iter().map(String::as_str).collect::<Vec<_>>());
     }
 
-    let mut report = |detail: String| errors.invalid(at, value.clone(), format!("{at} in body {detail}"));
     match value {
         Value::Number(number) => {
-            let number = number.as_f64().unwrap_or_default();
-            match rules.maximum {
-                Some((maximum, true)) if number >= maximum => report(format!("should be less than {maximum}")),
-                Some((maximum, false)) if number > maximum => {
-                    report(format!("should be less than or equal to {maximum}"))
-                }
-                _ => {}
-            }
-            match rules.minimum {
-                Some((minimum, true)) if number <= minimum => report(format!("should be greater than {minimum}")),
-                Some((minimum, false)) if number < minimum => {
-                    report(format!("should be greater than or equal to {minimum}"));
-                }
-                _ => {}
-            }
-
-            if let Some(of) = rules.multiple_of.filter(|of| !is_multiple(number, *of)) {
-                report(format!("should be a multiple of {of}"));
-            }
-
-            let fits = (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number);
-            if !fits && schema.json_type == JsonType::Integer && rules.format == "int32" {
-                let why = format!("Checked value must be of type integer with format int32 in {at}");
-                errors.invalid(&Path::new("<nil>"), "", why);
-            }
+            check_number(value, number.as_f64().unwrap_or_default(), schema, at, errors);
         }
-        Value::String(text) => {
-            let length = text.chars().count();
-            if rules.min_size.is_some_and(|shortest| length < shortest) {
-                report(format!("should be at least {} chars long", rules.min_size.unwrap_or_default()));
-            }
-
-            if let Some(pattern) = &rules.pattern {
-                match steps.is_match(pattern, text) {
-                    Ok(false) => report(format!("should match '{pattern}'")),
-                    Err(why) if !steps.is_exhausted() => report(format!("should match '{pattern}', but {why}")),
-                    // `check` reports an exhausted budget.
-                    _ => {}
-                }
-            }
-
-            if !formats::is_valid(text, &rules.format) {
-                let why = format!("{at} in body must be of type {}: {}", rules.format, gotext::quote(text));
-                errors.type_invalid(at, value.clone(), why);
-            }
-            if let Some(longest) = rules.max_size.filter(|longest| length > *longest) {
-                errors.too_long(at, longest);
-            }
-        }
+        Value::String(text) => check_string(value, text, schema, at, steps, errors),
         Value::Array(items) => size(items.len(), "items", schema, at, value, errors),
         Value::Object(fields) => size(fields.len(), "properties", schema, at, value, errors),
         _ => {}
@@ -287,6 +243,65 @@ fn is_multiple(number: f64, of: f64) -> bool {
     (quotient - quotient.round()).abs() <= tolerance
 }
 
+/// Checks the bounds, `multipleOf` and format of `value`, which holds `number`.
+fn check_number(value: &Value, number: f64, schema: &Schema, at: &Path<'_>, errors: &mut Errors) {
+    let rules = schema.rules();
+    let mut report = |detail: String| errors.invalid(at, value.clone(), format!("{at} in body {detail}"));
+
+    // The flag of a bound is true if it is exclusive.
+    match rules.maximum {
+        Some((maximum, true)) if number >= maximum => report(format!("should be less than {maximum}")),
+        Some((maximum, false)) if number > maximum => report(format!("should be less than or equal to {maximum}")),
+        _ => {}
+    }
+    match rules.minimum {
+        Some((minimum, true)) if number <= minimum => report(format!("should be greater than {minimum}")),
+        Some((minimum, false)) if number < minimum => {
+            report(format!("should be greater than or equal to {minimum}"));
+        }
+        _ => {}
+    }
+
+    if let Some(of) = rules.multiple_of.filter(|of| !is_multiple(number, *of)) {
+        report(format!("should be a multiple of {of}"));
+    }
+
+    let fits = (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number);
+    if !fits && schema.json_type == JsonType::Integer && rules.format == "int32" {
+        let why = format!("Checked value must be of type integer with format int32 in {at}");
+        errors.invalid(&Path::new("<nil>"), "", why);
+    }
+}
+
+/// Checks the length, pattern and format of `value`, which holds `text`.
+fn check_string(value: &Value, text: &str, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: &mut Errors) {
+    let rules = schema.rules();
+    let mut report = |detail: String| errors.invalid(at, value.clone(), format!("{at} in body {detail}"));
+
+    let length = text.chars().count();
+    if rules.min_size.is_some_and(|shortest| length < shortest) {
+        report(format!("should be at least {} chars long", rules.min_size.unwrap_or_default()));
+    }
+
+    if let Some(pattern) = &rules.pattern {
+        match steps.is_match(pattern, text) {
+            Ok(false) => report(format!("should match '{pattern}'")),
+            Err(why) if !steps.is_exhausted() => report(format!("should match '{pattern}', but {why}")),
+            // `check` reports an exhausted budget.
+            _ => {}
+        }
+    }
+
+    if !formats::is_valid(text, &rules.format) {
+        let why = format!("{at} in body must be of type {}: {}", rules.format, gotext::quote(text));
+        errors.type_invalid(at, value.clone(), why);
+    }
+    if let Some(longest) = rules.max_size.filter(|longest| length > *longest) {
+        errors.too_long(at, longest);
+    }
+}
+
+/// Checks the number of items or properties against the schema's limits. `what` names them in the message.
 fn size(count: usize, what: &str, schema: &Schema, at: &Path<'_>, value: &Value, errors: &mut Errors) {
     if let Some(longest) = schema.rules().max_size.filter(|longest| count > *longest) {
         errors.too_many(at, count, longest);

@@ -152,7 +152,8 @@ fn validate_status(api_service: &Value, errors: &mut Errors) {
     }
 }
 
-fn remote(service: &Value, contradicts: bool, errors: &mut Errors) {
+/// Validates `spec.service` of an APIService that is served by another server.
+fn remote(service: &Value, skips_verify_despite_bundle: bool, errors: &mut Errors) {
     let path = SPEC.child("service");
     for field in ["namespace", "name"] {
         if service.get(field).and_then(Value::as_str).is_none_or(str::is_empty) {
@@ -161,7 +162,7 @@ fn remote(service: &Value, contradicts: bool, errors: &mut Errors) {
     }
 
     check_number(count(service, "/port"), &path.child("port"), errors);
-    if contradicts {
+    if skips_verify_despite_bundle {
         errors.invalid(&SPEC.child("insecureSkipTLSVerify"), true, "may not be true if caBundle is present");
     }
 }

@@ -49,6 +49,7 @@ fn validate(object: &Value, errors: &mut Errors) {
     }
 }
 
+/// Validates the keys of the map `field`, which must not also occur in the map `other`.
 fn check_keys(object: &Value, field: &str, other: &str, errors: &mut Errors) {
     let path = Path::new(field);
     for (key, _) in entries(object, &format!("/{field}")) {

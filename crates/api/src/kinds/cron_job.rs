@@ -140,6 +140,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     spec(new, Some(old), errors);
 }
 
+/// Validates the spec. On update, `old` is the stored object, and an unchanged time zone is not checked again.
 fn spec(object: &Value, old: Option<&Value>, errors: &mut Errors) {
     schedule(object, old, errors);
     not_negative(object, &SPEC, "startingDeadlineSeconds", errors);
@@ -161,6 +162,7 @@ fn spec(object: &Value, old: Option<&Value>, errors: &mut Errors) {
     }
 }
 
+/// Validates the schedule. It may name a time zone with `TZ` or `CRON_TZ` only if the stored schedule already does.
 fn schedule(object: &Value, old: Option<&Value>, errors: &mut Errors) {
     let path = SPEC.child("schedule");
     let schedule = text(object, "/spec/schedule");

@@ -129,6 +129,7 @@ fn record_stored_version(new: &mut Value) {
     }
 }
 
+/// Prepares a status update: restores the spec, and refills `storedVersions` if the client left it empty.
 fn only_status(new: &mut Value, old: &Value) {
     super::read::carry_over(new, old, "spec");
     if items(new, "/status/storedVersions").is_empty() {

@@ -188,6 +188,7 @@ fn validate_rolling(rolling: &Value, errors: &mut Errors) {
     }
 }
 
+/// Validates an update. `part` is the subresource that is written.
 fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     if part != "status" {
         return workload::validate_selector_unchanged(new, old, errors);

@@ -169,6 +169,7 @@ fn validate_rolling(rolling: &Value, errors: &mut Errors) {
     percent::validate_at_most_100(unavailable, &at.child("maxUnavailable"), errors);
 }
 
+/// Validates an update. `part` is the subresource that is written.
 fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     if part != "status" {
         return workload::validate_selector_unchanged(new, old, errors);

@@ -104,6 +104,7 @@ fn endpoints(slice: &Value) -> String {
     summarize(addresses.filter_map(Value::as_str).map(str::to_owned))
 }
 
+/// Formats a Table cell: the first few entries and the number of the others.
 fn summarize(mut all: impl Iterator<Item = String>) -> String {
     let shown: Vec<String> = all.by_ref().take(SHOWN).collect();
     match (shown.is_empty(), all.count()) {

@@ -70,6 +70,7 @@ fn addresses(endpoints: &Value) -> String {
     if all.len() > SHOWN { format!("{shown} + {} more...", all.len() - SHOWN) } else { shown }
 }
 
+/// Returns each combination of a ready address and a port as `host:port`, or the bare addresses if there are no ports.
 fn subset(subset: &Value) -> Vec<String> {
     let addresses: Vec<&str> = items(subset, "/addresses").iter().map(|address| text(address, "/ip")).collect();
     let ports = items(subset, "/ports");

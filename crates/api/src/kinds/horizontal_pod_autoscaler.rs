@@ -150,10 +150,11 @@ fn target(spec: &Value, status: Option<&Value>) -> String {
 
     let desired = &spec[field]["target"];
     let current = status.map(|status| &status[field]["current"]);
-    let of = |value: Option<&Value>, name: &str| value.and_then(|value| value.get(name)).map(plain);
+    let amount_in = |value: Option<&Value>, name: &str| value.and_then(|value| value.get(name)).map(plain);
     // Matches `resource` and `containerResource`.
     let is_resource = field.ends_with("esource");
-    let (name, unit, suffix) = match (of(Some(desired), "averageValue").is_some(), is_resource) {
+    // The field that holds the amounts, their unit, and the text that follows the pair.
+    let (name, unit, suffix) = match (amount_in(Some(desired), "averageValue").is_some(), is_resource) {
         (true, true) => ("averageValue", "", ""),
         (true, false) => ("averageValue", "", if *field == "pods" { "" } else { " (avg)" }),
         (false, true) => ("averageUtilization", "%", ""),
@@ -162,8 +163,11 @@ fn target(spec: &Value, status: Option<&Value>) -> String {
 
     let with_unit =
         |value: Option<String>, none: &str| value.map_or_else(|| none.to_owned(), |value| format!("{value}{unit}"));
-    let pair =
-        format!("{}/{}{suffix}", with_unit(of(current, name), UNKNOWN), with_unit(of(Some(desired), name), "<auto>"));
+    let pair = format!(
+        "{}/{}{suffix}",
+        with_unit(amount_in(current, name), UNKNOWN),
+        with_unit(amount_in(Some(desired), name), "<auto>")
+    );
     if is_resource { format!("{}: {pair}", text(&spec[field], "/name")) } else { pair }
 }
 
@@ -190,7 +194,7 @@ fn default(autoscaler: &mut Value) {
         return;
     };
     let policy = |policy_type: &str, value: i64| json!({ "type": policy_type, "value": value, "periodSeconds": 15 });
-    let mut fill = |direction: &str, policies: Value, window: Option<i64>| {
+    let mut default_rules = |direction: &str, policies: Value, window: Option<i64>| {
         let Some(rules) = child(behavior, direction) else { return };
         let mut set = |field: &str, value: Value| _ = rules.entry(field).or_insert(value);
         set("selectPolicy", "Max".into());
@@ -198,8 +202,8 @@ fn default(autoscaler: &mut Value) {
         window.into_iter().for_each(|window| set("stabilizationWindowSeconds", window.into()));
     };
 
-    fill("scaleUp", json!([policy("Pods", 4), policy("Percent", 100)]), Some(0));
-    fill("scaleDown", json!([policy("Percent", 100)]), None);
+    default_rules("scaleUp", json!([policy("Pods", 4), policy("Percent", 100)]), Some(0));
+    default_rules("scaleDown", json!([policy("Percent", 100)]), None);
 }
 
 /// Builds a CPU utilization metric.

@@ -69,6 +69,7 @@ const ADDRESS_SHOWN: usize = 16;
 /// Formats hosts as kubectl does: the first three and the number of further rules.
 fn hosts(ingress: &Value) -> String {
     let rules = items(ingress, "/spec/rules");
+    // Each host is paired with the number of rules up to and including its own.
     let named = rules.iter().enumerate().map(|(index, rule)| (index + 1, text(rule, "/host")));
     let shown: Vec<(usize, &str)> = named.filter(|(_, host)| !host.is_empty()).take(HOSTS_SHOWN).collect();
     let list = shown.iter().map(|(_, host)| *host).collect::<Vec<_>>().join(",");
@@ -85,7 +86,7 @@ fn address(ingress: &Value) -> String {
     let all = addresses(ingress).join(",");
     match all.char_indices().nth(ADDRESS_SHOWN) {
         None => all,
-        Some(_) => format!("{}...", all.chars().take(ADDRESS_SHOWN - 3).collect::<String>()),
+        Some(_) => format!("{}...", all.chars().take(ADDRESS_SHOWN - "...".len()).collect::<String>()),
     }
 }
 

@@ -58,6 +58,7 @@ fn default(range: &mut Value) {
     }
 }
 
+/// Adds the amounts at the pointer `from` to the field `part` of an item, except those that it has already.
 fn fill(item: &mut Value, part: &str, from: &str) {
     let known: Vec<(String, Value)> = entries(item, from).map(|(name, amount)| (name.into(), amount.clone())).collect();
     let amounts = child(item, part);
@@ -100,6 +101,7 @@ fn check_type(kind: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates the resource names in an item whose type is `kind`, and the fields that this type forbids or requires.
 fn names(kind: &str, item: &Value, path: &Path<'_>, errors: &mut Errors) {
     let check: NameCheck = match kind {
         "Pod" | "Container" => resources::container_name,
@@ -139,8 +141,10 @@ const ORDER: [(&str, &str, &str, &str, &str, &str); 6] = [
     ("default", "default value", "max", "max value", "default", "max"),
 ];
 
+/// Checks that an item's bounds and defaults for the resource `name` are consistent with each other.
 fn amounts(item: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     let amount = |part: &str| item.get(part)?.get(name).and_then(|amount| Quantity::from_json(amount).ok());
+    // `low` must not exceed `high`. The error is reported at the field `blamed`, with the amount in `shown`.
     for (low, low_label, high, high_label, blamed, shown) in ORDER {
         let (Some(lower), Some(upper)) = (amount(low), amount(high)) else { continue };
         if lower > upper {

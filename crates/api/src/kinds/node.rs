@@ -153,7 +153,7 @@ fn or_unknown(value: &str) -> Value {
     if value.is_empty() { UNKNOWN } else { value }.into()
 }
 
-/// Fills in `podCIDR` from `podCIDRs`, or the reverse.
+/// Fills in `podCIDR` from `podCIDRs` or the reverse, and defaults `allocatable` to the capacity.
 fn default(node: &mut Value) {
     if let (Some(capacity), None) = (node.pointer("/status/capacity"), node.pointer("/status/allocatable")) {
         node["status"]["allocatable"] = capacity.clone();

@@ -122,6 +122,7 @@ pub fn claims_of_pod<'a>(pod: &'a Value) -> impl Iterator<Item = &'a str> {
     pod_claims.filter_map(move |entry| name(entry).or_else(|| name(generated.get(text(entry, "/name")).copied()?)))
 }
 
+/// Rejects any change to the spec, apart from differences in how earlier releases stored it.
 fn keep_spec(new: &Value, old: &Value, errors: &mut Errors) {
     let [after, before] = [new, old].map(|object| {
         let mut spec = object["spec"].clone();

@@ -60,6 +60,8 @@ const STATUS: Subresource = Subresource {
 };
 
 /// Formats a usage cell: `pods: 1/3, requests.cpu: 100m/1`.
+///
+/// It shows the `limits.*` resources if `limits`, and otherwise all others.
 fn uses(quota: &Value, limits: bool) -> Value {
     let own = entries(quota, "/status/hard").filter(|(name, _)| name.starts_with("limits.") == limits);
     let mut cells: Vec<String> = own

@@ -123,6 +123,7 @@ fn validate(slice: &Value, errors: &mut Errors) {
 fn devices(spec: &Value, errors: &mut Errors) {
     let path = SPEC.child("devices");
     let all = items(spec, "/devices");
+    // A slice may hold fewer devices if any of them has taints or consumes counters.
     let is_rich = |entry: &Value| !items(entry, "/taints").is_empty() || !items(entry, "/consumesCounters").is_empty();
     let max_devices = DEVICES_MAX[usize::from(all.iter().any(is_rich))];
     let per_device = spec["perDeviceNodeSelection"] == true;

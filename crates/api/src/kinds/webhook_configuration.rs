@@ -151,6 +151,7 @@ fn validate(object: &Value, errors: &mut Errors) {
     }
 }
 
+/// Validates one webhook.
 fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
     let name = text(webhook, "/name");
     let problems = names::dns1123_subdomain(name);

@@ -169,6 +169,7 @@ impl Set {
         self.map_below(&[], rule)
     }
 
+    /// Returns a copy in which each path for which `rule` holds is also a member. `parents` is the path to this set.
     fn map_below(&self, parents: &[&str], rule: &dyn Fn(&[&str]) -> bool) -> Self {
         let mut mapped = Self::new();
         let mut path = parents.to_vec();
@@ -196,6 +197,7 @@ impl Set {
         paths
     }
 
+    /// Appends the formatted members to `paths`, those of this level first, until it has `limit` of them.
     fn collect_paths(&self, prefix: &str, limit: usize, paths: &mut Vec<String>) {
         let path = |element: &str| format!("{prefix}{}", crate::bounds::abbreviate(&format_element(element)));
         let members = self.0.keys().filter(|element| self.has(element)).take(limit - paths.len());
@@ -240,6 +242,7 @@ impl Set {
         Some(Self(fields.clone()))
     }
 
+    /// Parses FieldsV1 and normalizes its path elements. Returns `None` if it is malformed or deeper than `depth`.
     fn read(fields: &Map, depth: usize) -> Option<Self> {
         let mut set = Self::new();
         for (element, below) in fields.iter().filter(|(element, _)| *element != SELF) {

@@ -38,6 +38,7 @@ pub fn fields_of(value: &Value, node: Node) -> Set {
     collect(value, node).below
 }
 
+/// Returns the fields that a value sets. A scalar or atomic value is a member itself, with nothing below it.
 fn collect(value: &Value, node: Node) -> Entry {
     crate::bounds::count_read();
     let mut below = Set::new();
@@ -87,6 +88,7 @@ impl Delta {
     }
 }
 
+/// Returns the fields that were added, modified and removed between two versions of a value. `None` is an absent value.
 fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) -> Delta {
     crate::bounds::count_read();
     let mut delta = Delta::default();
@@ -107,6 +109,7 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
             let mut element = String::new();
             for (name, old, new) in kept.chain(added.map(|(name, new)| (name, None, Some(new)))) {
                 if old != new {
+                    // Within an object that exists, an absent field counts as its implicit value.
                     let side = |map: Option<&Map>, value: Option<&'a Value>| {
                         map.and_then(|_| value.or_else(|| node.implicit_value(name)))
                     };
@@ -122,10 +125,12 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
         _ => delta.modified.member = old.is_some() && new.is_some(),
     }
 
-    (delta.added.member, delta.removed.member) = (old.is_none(), new.is_none());
+    delta.added.member = old.is_none();
+    delta.removed.member = new.is_none();
     delta
 }
 
+/// Pairs the items of two sets or keyed lists by identity, and adds their differences to `delta`.
 fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Node, delta: &mut Delta) {
     let before = group(items(old), node);
     let after = group(items(new), node);

@@ -80,6 +80,7 @@ fn keep_bytes(secret: &[u8], object: &mut Map) -> Result<(), DecodeError> {
     const STRING_DATA: u32 = 4;
     for field in Reader::new(secret) {
         let (STRING_DATA, entry) = field? else { continue };
+        // Field 2 of a map entry is its value.
         let bytes = part(&entry, 2)?.map_or(Ok(&[][..]), |value| value.bytes())?;
         if str::from_utf8(bytes).is_err() {
             let (key, value) = map_entry(Shape::Bytes, false, entry.bytes()?, DEPTH)?;
@@ -90,6 +91,7 @@ fn keep_bytes(secret: &[u8], object: &mut Map) -> Result<(), DecodeError> {
     Ok(())
 }
 
+/// Decodes the envelope's type: `apiVersion` = 1, `kind` = 2.
 fn type_meta(bytes: &[u8]) -> Result<(String, String), DecodeError> {
     let mut api_version = String::new();
     let mut kind = String::new();
@@ -117,7 +119,7 @@ fn fill(ty: &'static Type, via: &[u32], bytes: &[u8], depth: usize, object: &mut
     for part in Reader::new(bytes) {
         let (number, value) = part?;
         if let Some(field) = ty.fields.iter().find(|field| field.number == Some(number) && *field.via == *via) {
-            take(field, &value, depth, object)?;
+            decode_field(field, &value, depth, object)?;
             continue;
         }
 
@@ -131,7 +133,9 @@ fn fill(ty: &'static Type, via: &[u32], bytes: &[u8], depth: usize, object: &mut
     Ok(())
 }
 
-fn take(field: &Field, value: &wire::Value<'_>, depth: usize, object: &mut Map) -> Result<(), DecodeError> {
+/// Decodes one occurrence of a field into `object`. A repeated field adds to its list or map, and a value that Go would
+/// omit is left out.
+fn decode_field(field: &Field, value: &wire::Value<'_>, depth: usize, object: &mut Map) -> Result<(), DecodeError> {
     match field.shape {
         Shape::List(element) if field.wrapped => {
             object.insert(field.name, list_message(*element, value.bytes()?, depth)?);
@@ -184,6 +188,7 @@ fn list_message(element: Shape, bytes: &[u8], depth: usize) -> Result<Value, Dec
     Ok(list.into())
 }
 
+/// Decodes one entry of a map: `key` = 1, `value` = 2.
 fn map_entry(element: Shape, wrapped: bool, bytes: &[u8], depth: usize) -> Result<(String, Value), DecodeError> {
     // An omitted key or value is empty.
     let mut key = String::new();
@@ -203,6 +208,7 @@ fn map_entry(element: Shape, wrapped: bool, bytes: &[u8], depth: usize) -> Resul
     Ok((key, value))
 }
 
+/// Decodes a value that is neither a list nor a map.
 fn single(shape: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Value, DecodeError> {
     Ok(match shape {
         Shape::String => value.text()?.into(),

@@ -48,6 +48,7 @@ fn write(out: &mut Writer, ty: &'static Type, object: &Map) {
     embedded.enter(out, &[]);
 }
 
+/// Encodes the value of one field. A map is a repeated message with `key` = 1 and `value` = 2.
 fn content(out: &mut Writer, field: &Field, number: u32, value: &Value) {
     match (field.shape, value) {
         (Shape::List(element), Value::Array(items)) if field.wrapped => list_message(out, number, *element, items),
@@ -78,6 +79,7 @@ fn list_message(out: &mut Writer, number: u32, element: Shape, items: &[Value]) 
     out.close(start);
 }
 
+/// Encodes a value that is neither a list nor a map. Writes nothing if it does not have the expected shape.
 fn single(out: &mut Writer, shape: Shape, number: u32, value: &Value) {
     match (shape, value) {
         (Shape::String, Value::String(text)) => out.bytes(number, text.as_bytes()),

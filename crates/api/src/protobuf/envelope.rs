@@ -60,6 +60,7 @@ fn metadata(name: &str, value: &Value) -> Vec<u8> {
 pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     let mut out = Writer::appending(MAGIC.to_vec());
 
+    // The envelope has `typeMeta` = 1 and `raw` = 2. `typeMeta` has `apiVersion` = 1 and `kind` = 2.
     let meta = out.open(1);
     out.bytes(1, api_version.as_bytes());
     out.bytes(2, kind.as_bytes());
@@ -97,6 +98,7 @@ pub fn frame(event: &str, parts: &[&[u8]]) -> Vec<u8> {
 
     let mut out = Writer::appending(vec![0; FRAME_HEAD]);
     out.bytes(1, event.as_bytes());
+    // `object` consists of a one-byte tag, the length and the content of its only field.
     out.head(2, 1 + wire::varint_len(length) + length);
     out.head(1, length);
 

@@ -56,6 +56,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
+    /// Consumes one field and returns its number and value, or `None` if it is malformed.
     fn field(&mut self) -> Option<(u32, Value<'a>)> {
         let tag = varint(&mut self.rest)?;
         // The low three bits are the wire type: varint, 64 bits, length-delimited or 32 bits.
@@ -106,6 +107,8 @@ pub(super) fn packed(mut bytes: &[u8]) -> Result<Vec<u64>, DecodeError> {
     Ok(numbers)
 }
 
+/// Consumes a varint: seven bits a byte, lowest first, with the high bit set on all bytes but the last. Returns `None`
+/// if it is truncated or too long.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..VARINT_BITS).step_by(7) {

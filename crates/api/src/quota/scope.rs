@@ -62,6 +62,7 @@ pub fn in_scope(quota: &Value, kind: &Kind, object: &Value) -> bool {
     plain.all(fits) && selected.all(fits)
 }
 
+/// Returns whether a pod matches one scope of a quota.
 fn pod_in(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
     let has_deadline =
         pod.pointer("/spec/activeDeadlineSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds >= 0);
@@ -91,6 +92,7 @@ fn claim_in(claim: &Value, operator: &str, values: &[Value]) -> bool {
     }
 }
 
+/// Returns whether a class name satisfies a scope's operator and values. An empty name means that there is no class.
 fn class_in(scope: &str, class: &str, operator: &str, values: &[Value]) -> bool {
     let operator = match operator {
         "In" => Operator::In,
@@ -106,6 +108,7 @@ fn class_in(scope: &str, class: &str, operator: &str, values: &[Value]) -> bool 
     Requirement { key: scope.into(), operator, values }.holds(class)
 }
 
+/// Returns whether any affinity or anti-affinity term of a pod names namespaces or has a namespace selector.
 fn crosses_namespaces(pod: &Value) -> bool {
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

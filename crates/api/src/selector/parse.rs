@@ -137,6 +137,7 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Parses the value after `=`, `!=`, `<` or `>`. A missing one is the empty value.
     fn exact_value(&mut self) -> Result<String, SelectorError> {
         match self.peek() {
             Token::End | Token::Symbol(",") => return Ok(String::new()),

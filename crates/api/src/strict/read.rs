@@ -88,7 +88,8 @@ struct ParseState {
 }
 
 impl ParseState {
-    /// Records the field at the current path. `again` means that it is a duplicate.
+    /// Records a warning if the field at the current path is unknown or a duplicate. Nothing inside an unknown field is
+    /// reported.
     fn field(&mut self, is_duplicate: bool) {
         if self.within.is_some() || (!is_duplicate && self.unknown.is_empty()) || self.path_bytes > PATH_BYTES_MAX {
             return;

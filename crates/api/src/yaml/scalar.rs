@@ -72,6 +72,7 @@ impl Resolved<'_> {
     }
 }
 
+/// Infers the type of an unquoted scalar by the rules of YAML 1.1, in which `yes` and `off` are booleans.
 fn resolve(text: &str) -> Resolved<'_> {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Resolved::Null,

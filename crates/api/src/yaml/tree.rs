@@ -102,6 +102,8 @@ impl<'t> TreeBuilder<'t> {
         self.open.push((at, None));
     }
 
+    /// Adds a node to the innermost open collection and returns its index. In a mapping, nodes alternate between key
+    /// and value.
     fn add(&mut self, node: Node<'t>, line: usize, anchor: usize) -> usize {
         let at = self.tree.nodes.len();
         self.tree.nodes.push((node, line));

@@ -46,6 +46,7 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
     super::check_names(&definition["status"]["acceptedNames"], &Path::new("status").child("acceptedNames"), errors);
 }
 
+/// Validates a version's `deprecationWarning`.
 fn deprecation_warning(version: &Value, at: &Path<'_>, errors: &mut Errors) {
     let Some(warning) = version["deprecationWarning"].as_str() else { return };
     let why = match warning.len() {
@@ -83,6 +84,7 @@ fn columns(version: &Value, at: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Checks the `x-kubernetes-*` extensions and `$schema` of a schema, and of all schemas below it.
 fn schema(value: &Value, at: &Path<'_>, errors: &mut Errors) {
     const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
     const MAP_TYPE: &str = "x-kubernetes-map-type";

@@ -31,18 +31,21 @@ pub(super) fn check_all(versions: &[Value], errors: &mut Errors) {
             errors.invalid(&own.child("name"), text(version, "/name"), problems.join(","));
         }
 
-        let mut part = |field: &str, check: fn(&Value, &Path<'_>, &mut Errors)| match alike(field) {
+        // A field that is identical in all versions is checked once, and reported under `spec`.
+        let mut check_field = |field: &str, check: fn(&Value, &Path<'_>, &mut Errors)| match alike(field) {
             true if index > 0 => {}
             true => check(version, &SPEC, errors),
             false => check(version, &own, errors),
         };
-        part("subresources", scale);
-        part("additionalPrinterColumns", columns);
-        part("selectableFields", selectable);
+        check_field("subresources", scale);
+        check_field("additionalPrinterColumns", columns);
+        check_field("selectableFields", selectable);
         schema(version, &own, alike("schema").then_some(index), &steps, errors);
     }
 }
 
+/// Validates a version's schema, whose parent is at `own`. If all versions have the same schema, `shared` is this
+/// version's index, and only the first is checked, under `spec.validation`.
 fn schema(version: &Value, own: &Path<'_>, shared: Option<usize>, steps: &Steps, errors: &mut Errors) {
     let own = own.child("schema");
     let common = SPEC.child("validation");
@@ -54,6 +57,7 @@ fn schema(version: &Value, own: &Path<'_>, shared: Option<usize>, steps: &Steps,
     }
 }
 
+/// Validates the JSON paths of a version's scale subresource.
 fn scale(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(scale) = version.pointer("/subresources/scale") else { return };
     let path = path.child("subresources");
@@ -107,6 +111,7 @@ fn columns(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates a version's `selectableFields`.
 fn selectable(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     const KINDS: &[&str] = &["boolean", "integer", "string"];
     let all = items(version, "/selectableFields");

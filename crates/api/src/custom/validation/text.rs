@@ -37,6 +37,7 @@ impl Total {
         }
 
         self.sum = self.sum.saturating_add(cost);
+        // Remember the four most expensive expressions among those that take at least 1% of the total limit.
         if cost >= TOTAL_MAX / 100 {
             self.highest.push((cost, path.to_string()));
             self.highest.sort_by_key(|(cost, _)| std::cmp::Reverse(*cost));
@@ -66,12 +67,13 @@ pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Error
     }
 }
 
+/// Checks the CEL rules of a schema and of all schemas below it, and adds their estimated costs to `total`.
 fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, total: &mut Total, errors: &mut Errors) {
-    let all = items(schema, "/x-kubernetes-validations");
-    if !all.is_empty() {
+    let validations = items(schema, "/x-kubernetes-validations");
+    if !validations.is_empty() {
         let parent = at.child("x-kubernetes-validations");
         let this = SchemaType::of(schema, is_root);
-        for (index, entry) in all.iter().enumerate() {
+        for (index, entry) in validations.iter().enumerate() {
             check_messages(entry, schema, &parent.index(index), errors);
             if let Some(this) = &this {
                 rule(entry, this, &parent.index(index), nesting, total, errors);
@@ -88,12 +90,12 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, to
         level(property, false, &at.child("properties").key(name), nesting, total, errors);
     }
 
-    let many = |size: &str| Some(nesting.cardinality?.saturating_mul(schema.get(size)?.as_u64()?));
+    let cardinality_within = |size: &str| Some(nesting.cardinality?.saturating_mul(schema.get(size)?.as_u64()?));
     if let Some(items) = schema.get("items").filter(|items| items.is_object()) {
         let path = at.child("items");
         let is_correlatable = text(schema, "/x-kubernetes-list-type") == "map";
         let nesting = Nesting {
-            cardinality: many("maxItems"),
+            cardinality: cardinality_within("maxItems"),
             uncorrelatable: nesting.uncorrelatable.or((!is_correlatable).then_some(at)),
         };
         level(items, false, &path, &nesting, total, errors);
@@ -101,7 +103,8 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, to
 
     if let Some(values) = schema.get("additionalProperties").filter(|values| values.is_object()) {
         let path = at.child("additionalProperties");
-        let nesting = Nesting { cardinality: many("maxProperties"), uncorrelatable: nesting.uncorrelatable };
+        let nesting =
+            Nesting { cardinality: cardinality_within("maxProperties"), uncorrelatable: nesting.uncorrelatable };
         level(values, false, &path, &nesting, total, errors);
     }
 }

@@ -70,6 +70,7 @@ pub fn check_types(policy: &mut Value, kinds: &[&Kind], definition_of: &dyn Fn(&
     }
 }
 
+/// Type-checks a policy's validations against each kind that it matches, and returns `status.typeChecking`.
 fn warnings(policy: &Value, kinds: &[&Kind], definition_of: &dyn Fn(&Kind) -> Option<Value>) -> Value {
     let version = text(policy, "/spec/paramKind/apiVersion");
     let name = text(policy, "/spec/paramKind/kind");

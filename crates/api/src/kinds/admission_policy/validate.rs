@@ -264,6 +264,7 @@ impl Scope {
     }
 }
 
+/// Validates `matchConstraints` or `matchResources`.
 fn resources(constraints: &Value, path: &Path<'_>, errors: &mut Errors) {
     let policy = text(constraints, "/matchPolicy");
     let allowed = ["Equivalent", "Exact"];
@@ -308,6 +309,7 @@ pub(super) fn binding(binding: &Value, is_validating: bool, errors: &mut Errors)
     }
 }
 
+/// Validates a binding's `paramRef`.
 fn parameters(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
     let name = text(reference, "/name");
     let label_selector = reference.get("selector");

@@ -28,6 +28,9 @@ pub enum Purpose {
 }
 
 /// Returns what to sign for an approved request, or why it cannot be signed. Returns `None` if there is nothing to do.
+///
+/// The outer `Option` says whether a built-in signer should act, and the inner `Result` whether the request meets that
+/// signer's rules.
 #[must_use]
 pub fn to_sign(csr: &Value) -> Option<Result<(Purpose, Request), String>> {
     let is_pending = has_condition(csr, "Approved")
@@ -103,6 +106,7 @@ fn check_node_subject(request: &Request) -> Result<(), &'static str> {
     Ok(())
 }
 
+/// Checks a request for a kubelet's client certificate.
 fn kubelet(request: &Request, usages: &[&str]) -> Result<Purpose, &'static str> {
     check_node_subject(request)?;
     if !request.hosts.is_empty() || !request.addresses.is_empty() || request.others > 0 {
@@ -111,6 +115,7 @@ fn kubelet(request: &Request, usages: &[&str]) -> Result<Purpose, &'static str> 
     check_usages(usages, &["client auth", "digital signature"]).map(|()| Purpose::Client)
 }
 
+/// Checks a request for a kubelet's serving certificate.
 fn server(request: &Request, usages: &[&str]) -> Result<Purpose, &'static str> {
     check_node_subject(request)?;
     if request.others > 0 {

@@ -150,6 +150,7 @@ fn conditions(all: &[Value], errors: &mut Errors) {
     }
 }
 
+/// Checks that `status.certificate` is empty, or the base64 of one or more PEM certificates.
 fn certificates(written: &str) -> Result<(), String> {
     if written.is_empty() {
         return Ok(());
@@ -173,7 +174,7 @@ fn certificates(written: &str) -> Result<(), String> {
 /// `approval`. The certificate is set once, through `status`.
 pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     let path = STATUS.child("conditions");
-    let of = |csr: &Value, condition_type: &str| -> Vec<Value> {
+    let conditions_of = |csr: &Value, condition_type: &str| -> Vec<Value> {
         items(csr, "/status/conditions")
             .iter()
             .filter(|known| text(known, "/type") == condition_type)
@@ -182,8 +183,8 @@ pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     };
 
     for condition_type in DECIDED {
-        let before = of(old, condition_type);
-        let after = of(new, condition_type);
+        let before = conditions_of(old, condition_type);
+        let after = conditions_of(new, condition_type);
         if after.len() < before.len() {
             errors.forbidden(&path, format!("updates may not remove a condition of type {condition_type:?}"));
         } else if part != APPROVAL && condition_type != "Failed" && after.len() > before.len() {

@@ -111,14 +111,15 @@ impl FieldPointers {
         event.pointer(self.object).map_or("", |object| text(object, "/fieldPath"))
     }
 
+    /// Formats the Source cell as `component, host`. Each falls back to the newer `reporting*` field.
     fn source(&self, event: &Value) -> String {
         let source = event.pointer(self.source).unwrap_or(&Value::Null);
-        let or = |first: &'static str, second: &str| match text(source, first) {
+        let source_or_event_field = |first: &'static str, second: &str| match text(source, first) {
             "" => text(event, second).to_owned(),
             value => value.to_owned(),
         };
-        let component = or("/component", self.reporter);
-        match or("/host", "/reportingInstance").as_str() {
+        let component = source_or_event_field("/component", self.reporter);
+        match source_or_event_field("/host", "/reportingInstance").as_str() {
             "" => component,
             host => format!("{component}, {host}"),
         }

@@ -19,6 +19,7 @@ pub(super) fn core(event: &Value, errors: &mut Errors) {
     common(event, object_namespace, "reportingComponent", "message", errors);
 }
 
+/// Validates an Event of the events.k8s.io API.
 pub(super) fn events(event: &Value, errors: &mut Errors) {
     if text(event, "/eventTime").is_empty() {
         errors.required(&Path::new("eventTime"), "");
@@ -86,6 +87,7 @@ pub(super) fn events_update(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
+/// Validates what both Event APIs share. `reporter` and `note` are the names of those two fields in the API at hand.
 fn common(event: &Value, object_namespace: &str, reporter: &str, note: &str, errors: &mut Errors) {
     let namespace = meta::namespace(event);
     // An Event about a cluster-scoped object is in a fixed namespace. Only an Event without `eventTime` must be in the
@@ -109,6 +111,7 @@ fn common(event: &Value, object_namespace: &str, reporter: &str, note: &str, err
     }
 }
 
+/// Validates the fields that an Event with an `eventTime` must have. `reporter` and `note` are field names.
 fn new_style(event: &Value, reporter: &str, note: &str, errors: &mut Errors) {
     let field = |name: &str| event.get(name).and_then(Value::as_str).unwrap_or_default();
     match field(reporter) {

@@ -198,6 +198,7 @@ impl SubjectMatch {
 }
 
 impl RequestMatch {
+    /// Appends these requests to the `resourceRules` or `nonResourceRules` of a FlowSchema's rule.
     fn add(&self, rule: &mut Value) {
         let mut put = |field: &str, one: Value| match rule.get_mut(field).and_then(Value::as_array_mut) {
             Some(all) => all.push(one),

@@ -223,6 +223,7 @@ pub(super) fn level(level: &Value, errors: &mut Errors) {
     }
 }
 
+/// Validates the concurrency shares and percentages in a priority level's `limited` or `exempt` section.
 fn shares(of: &Value, path: &Path<'_>, errors: &mut Errors) {
     let number = |field: &str| of.get(field).and_then(Value::as_i64);
     if let Some(shares) = number("nominalConcurrencyShares").filter(|shares| *shares < 0) {

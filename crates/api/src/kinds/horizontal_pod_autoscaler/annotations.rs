@@ -79,6 +79,9 @@ fn convert_sources(metrics: &Value, amounts: &'static str, convert: fn(&str, &Va
 }
 
 /// Returns each field of a flat source, with its parent (if any) and name in v2.
+///
+/// `amounts` is [`TARGET`] for a spec and [`CURRENT`] for a status. It is both the prefix of the flat names and the
+/// parent in v2.
 fn fields(source: &str, amounts: &'static str) -> Vec<(String, Option<&'static str>, &'static str)> {
     let plain = |flat: &str, parent, name| (flat.to_owned(), parent, name);
     let amount = |suffix: &str, name| (format!("{amounts}{suffix}"), Some(amounts), name);

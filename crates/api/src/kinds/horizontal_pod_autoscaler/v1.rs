@@ -17,6 +17,8 @@ fn is_cpu_utilization(metric: &Value) -> bool {
 }
 
 /// Converts v1 to v2.
+///
+/// The fields that v1 lacks come out of their annotations, and the CPU percentages become metrics.
 pub(super) fn to_storage(autoscaler: &mut Value) {
     if let Some(status) = autoscaler.get_mut("status").and_then(Value::as_object_mut) {
         status.retain(|name, count| name != "currentReplicas" || *count != 0);
@@ -57,6 +59,8 @@ pub(super) fn to_storage(autoscaler: &mut Value) {
 }
 
 /// Converts v2 to v1.
+///
+/// The CPU utilization metrics become percentages, and the fields that v1 lacks go into annotations.
 pub(super) fn from_storage(autoscaler: &mut Value) {
     if let Some(status) = autoscaler.get_mut("status").and_then(Value::as_object_mut) {
         // It is required in v1 only.

@@ -52,7 +52,7 @@ pub(super) fn autoscaler(hpa: &Value, errors: &mut Errors) {
     }
 
     let can_scale_to_zero =
-        items(hpa, "/spec/metrics").iter().any(|hpa| ["Object", "External"].contains(&text(hpa, "/type")));
+        items(hpa, "/spec/metrics").iter().any(|entry| ["Object", "External"].contains(&text(entry, "/type")));
     if min == Some(0) && !can_scale_to_zero {
         let why = "must specify at least one Object or External metric to support scaling to zero replicas";
         errors.forbidden(&path, why);
@@ -112,6 +112,7 @@ fn metric(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates the source of a metric and its target. `field` is the source's name in the metric, such as `pods`.
 fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
     if field == "object" {
         reference(&source["describedObject"], &path.child("describedObject"), errors);
@@ -153,6 +154,7 @@ fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates a `resource` or `containerResource` source, as `field` says.
 fn resource(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
     let resource_name = text(source, "/name");
     if resource_name.is_empty() {

@@ -74,6 +74,7 @@ impl Indexes {
 }
 
 impl FromIterator<(i64, i64)> for Indexes {
+    /// Sorts inclusive ranges, and merges those that overlap or touch. Empty ranges are dropped.
     fn from_iter<I: IntoIterator<Item = (i64, i64)>>(ranges: I) -> Self {
         let mut all: Vec<(i64, i64)> = ranges.into_iter().filter(|(first, last)| first <= last).collect();
         all.sort_unstable();
@@ -138,6 +139,7 @@ pub(super) fn overlap(completed: &str, failed: &str, completions: i64) -> Option
     read(completed).into_iter().flat_map(common).next()
 }
 
+/// Parses `3` or `3-5` into its first and last index, which must be below `completions`.
 fn range(part: &str, completions: i64) -> Result<(i64, i64), String> {
     let ends: Vec<&str> = part.split('-').collect();
     let index = |text: &str| {

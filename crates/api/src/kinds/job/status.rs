@@ -72,6 +72,8 @@ impl StatusUpdate<'_> {
         has_condition(self.new, condition) != has_condition(self.old, condition)
     }
 
+    /// Checks that the `Complete` and `Failed` conditions agree with each other and with the conditions that must
+    /// precede them. Each rule applies only if the update changes something that it is about.
     fn terminal_conditions(&self, errors: &mut Errors) {
         let complete = has_condition(self.new, "Complete");
         let holds = |condition| has_condition(self.new, condition);
@@ -91,6 +93,7 @@ impl StatusUpdate<'_> {
         }
     }
 
+    /// Checks that `completionTime` is set exactly if the Job is complete, and is not before `startTime`.
     fn times(&self, errors: &mut Errors) {
         let complete = has_condition(self.new, "Complete");
         let at = STATUS.child("completionTime");
@@ -116,6 +119,7 @@ impl StatusUpdate<'_> {
         }
     }
 
+    /// Checks that a finished Job has a start time and no pods left, and that no more pods are ready than active.
     fn finished(&self, errors: &mut Errors) {
         let finished = is_finished(self.new);
         let finished_changes = finished != is_finished(self.old);
@@ -151,6 +155,7 @@ impl StatusUpdate<'_> {
         }
     }
 
+    /// Validates `completedIndexes` and `failedIndexes`, if the update changes them.
     fn indexes(&self, errors: &mut Errors) {
         let completed = text(self.new, "/status/completedIndexes");
         let failed = self.value("failedIndexes");
@@ -195,6 +200,7 @@ impl StatusUpdate<'_> {
         }
     }
 
+    /// Checks the `SuccessCriteriaMet` condition against the other conditions.
     fn criteria(&self, errors: &mut Errors) {
         let met = has_condition(self.new, "SuccessCriteriaMet");
         let holds = |condition| has_condition(self.new, condition);

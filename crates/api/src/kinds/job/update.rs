@@ -112,12 +112,13 @@ fn affinity(old: &mut Map, new: &Map) {
     }
 }
 
+/// Copies the resources of each container in `list` from the new pod spec to the old one.
 fn resources(old: &mut Map, new: &Map, list: &str) {
     let requested = new.get(list).and_then(Value::as_array);
-    let given = old.get_mut(list).and_then(Value::as_array_mut);
-    for (given, requested) in given.into_iter().flatten().zip(requested.into_iter().flatten()) {
-        if let (Some(given), Some(requested)) = (given.as_object_mut(), requested.as_object()) {
-            copy_field(given, requested, "resources");
+    let old_containers = old.get_mut(list).and_then(Value::as_array_mut);
+    for (container, requested) in old_containers.into_iter().flatten().zip(requested.into_iter().flatten()) {
+        if let (Some(container), Some(requested)) = (container.as_object_mut(), requested.as_object()) {
+            copy_field(container, requested, "resources");
         }
     }
 }

@@ -188,6 +188,8 @@ fn managed_by(manager: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates the counts of an Indexed Job. Tighter limits apply if it has very many completions and a backoff limit per
+/// index.
 fn indexed(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let number = |field: &str| spec.get(field).and_then(Value::as_i64);
     let parallelism = number("parallelism");

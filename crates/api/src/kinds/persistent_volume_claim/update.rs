@@ -89,6 +89,8 @@ fn without_empty(fields: &mut Map) {
 }
 
 /// A claim without a class may be given one. A class in the annotation may move to the field, but must not change.
+///
+/// Removes `storageClassName` from `after` if setting it is allowed, so that the comparison of the specs ignores it.
 fn class(new: &Value, old: &Value, after: &mut Map, errors: &mut Errors) {
     const FIELD: &str = "storageClassName";
     let field =
@@ -160,6 +162,7 @@ fn size(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
+/// Checks that a volume attributes class is not removed once it is set.
 fn attributes(new: &Value, old: &Value, errors: &mut Errors) {
     let class = |claim| -> Option<&str> { Value::pointer(claim, "/spec/volumeAttributesClassName")?.as_str() };
     let why = match (class(old), class(new)) {

@@ -97,6 +97,8 @@ pub fn reserved_spec(pod: &Value) -> Cow<'_, Value> {
 }
 
 /// Returns the amounts from the status of a container or pod that replace the desired ones.
+///
+/// Each is `requests` or `limits`, the resource name, and the amount.
 fn reserved_amounts(spec: &Value, status: &Value, infeasible: bool) -> Vec<(&'static str, &'static str, Quantity)> {
     let (Some(desired), Some(actual)) = (spec.get("resources"), status.get("resources")) else { return Vec::new() };
     let parse = |amount: &Value| Quantity::from_json(amount).ok();
@@ -136,6 +138,8 @@ fn quantities<'a>(object: &'a Value, which: &str) -> impl Iterator<Item = (&'a s
     entries(object, which).filter_map(|(name, amount)| Some((name, Quantity::from_json(amount).ok()?)))
 }
 
+/// Returns the most that a pod's containers need at one time: the larger of what its containers and sidecars need
+/// together, and what any init container needs with the sidecars started before it. `which` selects requests or limits.
 fn aggregate<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
     let mut sum: BTreeMap<&str, Quantity> = BTreeMap::new();
     let mut sidecars = sum.clone();
@@ -171,6 +175,7 @@ fn add<'a>(sum: &mut BTreeMap<&'a str, Quantity>, container: &'a Value, which: &
     }
 }
 
+/// Raises each amount in `most` to the one in `other`, if that is larger.
 fn raise<'a>(most: &mut BTreeMap<&'a str, Quantity>, other: BTreeMap<&'a str, Quantity>) {
     for (name, amount) in other {
         if most.get(name).is_none_or(|known| amount > *known) {

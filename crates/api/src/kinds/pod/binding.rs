@@ -97,6 +97,7 @@ pub fn bind(pod: &mut Value, binding: &Value, now: Timestamp) -> Result<(), Bind
     Ok(())
 }
 
+/// Adds the Binding's labels or annotations, as `field` says, to the pod's. The Binding's values win.
 fn merge(pod: &mut Value, binding: &Value, field: &str) {
     let Some(added) = meta::get(binding).and_then(|metadata| metadata.get(field)).and_then(Value::as_object) else {
         return;

@@ -205,6 +205,7 @@ fn requests_from_limits(container: &mut Object) {
     }
 }
 
+/// Gives each resource that has a limit but no request a request equal to the limit.
 fn fill_requests(resources: &mut Object) {
     let Some(limits) = resources.get("limits").and_then(Value::as_object).filter(|limits| !limits.is_empty()) else {
         return;
@@ -307,6 +308,7 @@ fn put(object: &mut Object, name: &str, value: impl Fn() -> Value) {
     }
 }
 
+/// Runs `run` on each object in the named lists.
 fn each(object: &mut Object, lists: &[&str], mut run: impl FnMut(&mut Object)) {
     for list in lists {
         let items = object.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();

@@ -30,6 +30,7 @@ pub(super) fn merge(pod: &mut Value) {
     }
 }
 
+/// Adds a requirement to a rule's `labelSelector` for each of its label keys that the pod has.
 fn merge_one(rule: &mut Value, labels: &Map) {
     let mut added = Vec::new();
     for (field, operator) in FIELDS {

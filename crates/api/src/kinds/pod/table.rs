@@ -60,6 +60,7 @@ impl Restarts {
 }
 
 impl Summary {
+    /// Computes a pod's Ready, Status and Restarts cells as kubectl shows them.
     fn of(pod: &Value) -> Self {
         let init = items(pod, "/spec/initContainers");
         let sidecars = init.iter().filter(|one| is_sidecar(one)).count();
@@ -71,9 +72,9 @@ impl Summary {
             last: None,
         };
 
-        let (all, of_sidecars) = summary.initialize(pod, init);
+        let (of_init_containers, of_sidecars) = summary.initialize(pod, init);
         let initializing = summary.reason.starts_with("Init:");
-        let mut restarts = all;
+        let mut restarts = of_init_containers;
         // After initialization, only the restarts of sidecars and regular containers are shown.
         if !initializing || condition::holds(pod, "Initialized") {
             restarts = of_sidecars;
@@ -82,7 +83,7 @@ impl Summary {
 
         summary.restarts = restarts.count;
         summary.last = restarts.last;
-        summary.end(pod);
+        summary.apply_deletion(pod);
         summary
     }
 
@@ -147,7 +148,8 @@ impl Summary {
         }
     }
 
-    fn end(&mut self, pod: &Value) {
+    /// Overrides the status of a pod that is being deleted.
+    fn apply_deletion(&mut self, pod: &Value) {
         if !meta::is_being_deleted(pod) {
             return;
         }

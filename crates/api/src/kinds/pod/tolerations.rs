@@ -34,6 +34,7 @@ fn covers(toleration: &Value, key: &str) -> bool {
     (known.is_empty() || known == key) && (effect.is_empty() || effect == "NoExecute")
 }
 
+/// Makes a pod tolerate the `NoExecute` taint `key` for `seconds`, unless one of its tolerations covers that taint.
 fn add(pod: &mut Value, key: &str, seconds: i64) {
     if items(pod, "/spec/tolerations").iter().any(|toleration| covers(toleration, key)) {
         return;

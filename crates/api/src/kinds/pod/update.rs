@@ -33,7 +33,7 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut Errors) {
 
     for list in CONTAINERS {
         // The checks below pair containers by position, so they need lists of equal length.
-        if !same_containers(new, old, list, errors) {
+        if !check_same_length(new, old, list, errors) {
             return;
         }
     }
@@ -79,7 +79,8 @@ fn annotations(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-fn same_containers(new: &Value, old: &Value, list: &str, errors: &mut Errors) -> bool {
+/// Checks that a container list keeps its length, and returns whether it does.
+fn check_same_length(new: &Value, old: &Value, list: &str, errors: &mut Errors) -> bool {
     let pointer = format!("/spec/{list}");
     let path = SPEC.child(list);
     let after = items(new, &pointer).len();
@@ -112,6 +113,7 @@ fn deadline(new: &Value, old: &Value, errors: &mut Errors) -> bool {
     }
 }
 
+/// Checks that tolerations are only added, or changed in their `tolerationSeconds`.
 fn tolerations(new: &Value, old: &Value, errors: &mut Errors) {
     let path = SPEC.child("tolerations");
     let list = items(new, "/spec/tolerations");
@@ -128,6 +130,7 @@ fn tolerations(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
+/// Checks that scheduling gates are only removed.
 fn gates(new: &Value, old: &Value, errors: &mut Errors) {
     let path = SPEC.child("schedulingGates");
     let before = texts(items(old, "/spec/schedulingGates"), "/name");
@@ -159,6 +162,7 @@ fn without_permitted_changes(new: &Value, old: &Value, errors: &mut Errors) -> V
     }
 
     let grace = |spec: &Value| spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
+    // Defaulting turns a negative grace period into 1, which must not count as a change.
     if grace(before).is_some_and(|seconds| seconds < 0) && grace(spec) == Some(1) {
         restore(spec, before, "terminationGracePeriodSeconds");
     }
@@ -175,6 +179,8 @@ fn restore(new: &mut Value, old: &Value, field: &str) {
 }
 
 /// While a pod has scheduling gates, its node selector and node affinity may become stricter.
+///
+/// Reports any other change to them, and then resets both in `spec`, so that the comparison of the specs ignores them.
 fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
     let empty = json!({});
     let selector = spec.get("nodeSelector").unwrap_or(&empty);
@@ -199,6 +205,7 @@ fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
     }
 }
 
+/// Checks that the required node affinity only gains requirements, at the end of its existing terms.
 fn node_affinity(spec: &Value, before: &Value, errors: &mut Errors) {
     const TERMS: &str = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
     let affinity = SPEC.child("affinity");

@@ -111,6 +111,7 @@ fn is_padded(text: &str) -> bool {
     (digits.len() > 1 && digits.starts_with('0')) || text == "-0"
 }
 
+/// Rejects projected service account tokens, for a pod that has no service account.
 fn no_tokens(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let list = path.child("volumes");
     for (index, volume) in items(spec, "/volumes").iter().enumerate() {
@@ -155,7 +156,7 @@ pub(super) fn spec(spec: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &
     env::file_volumes(spec, path, errors);
 
     names(spec, path, errors);
-    rest(spec, path, errors);
+    remaining_fields(spec, path, errors);
 }
 
 /// Fields that hold a name, and whether it is a DNS subdomain rather than a label.
@@ -178,7 +179,8 @@ fn names(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn rest(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
+/// Validates the deadline, tolerations, host aliases, preemption policy, overhead and OS.
+fn remaining_fields(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(seconds) = spec.get("activeDeadlineSeconds").and_then(Value::as_i64) {
         primitives::within(seconds, (1, i64::from(i32::MAX)), &path.child("activeDeadlineSeconds"), errors);
     }

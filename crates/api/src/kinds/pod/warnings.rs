@@ -79,6 +79,7 @@ struct PodPaths {
 }
 
 impl PodPaths {
+    /// Adds the warnings for a pod or template, and cuts the list at [`WARNINGS_MAX`].
     fn add_warnings(&self, pod: &Value, messages: &mut Vec<String>) {
         let nothing = Value::Null;
         let path = &self.spec;
@@ -153,6 +154,7 @@ impl PodPaths {
         }
     }
 
+    /// Warns about pod affinity and anti-affinity terms that have no selector.
     fn affinity_to_pods(&self, spec: &Value, messages: &mut Vec<String>) {
         for kind in ["podAffinity", "podAntiAffinity"] {
             let lists = [("required", "", ""), ("preferred", "/podAffinityTerm", ".podAffinityTerm")];
@@ -194,6 +196,7 @@ fn no_selector(term: &Value, at: &str, messages: &mut Vec<String>) {
     }
 }
 
+/// Warns about each entry of the spec's `list` whose `field` repeats that of an earlier one.
 fn duplicates(spec: &Value, path: &str, (list, field): (&str, &str), messages: &mut Vec<String>) {
     let all = items(spec, &format!("/{list}"));
     let value = |entry: &Value| entry.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -74,6 +74,8 @@ pub(super) fn validate(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
+/// Validates `status.reservedFor`. Only an allocated claim can be reserved, and one that is being deleted gains no
+/// users.
 fn users(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
     let all = items(new, "/status/reservedFor");
     let before = items(old, "/status/reservedFor");
@@ -103,6 +105,7 @@ fn users(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn device(entry: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut Errors) {
     device_id(entry, path, errors);
     if !known.contains(&id(entry)) {
+        // The driver, the pool and the device.
         let named = id(entry)[..3].join("/");
         errors.invalid(path, named, "must be an allocated device in the claim");
     }

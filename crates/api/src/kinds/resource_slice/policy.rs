@@ -47,6 +47,7 @@ fn amount(of: &Value, field: &str) -> Option<Quantity> {
     Quantity::from_json(of.get(field)?).ok()
 }
 
+/// Validates `validValues`: ascending, distinct, within the `total` capacity, and including the default.
 fn choice(values: &[Value], default_value: &Quantity, total: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
     let known: Vec<Quantity> =
         bounded(values, VALUES_MAX, path, errors).iter().filter_map(|value| Quantity::from_json(value).ok()).collect();
@@ -69,6 +70,8 @@ fn choice(values: &[Value], default_value: &Quantity, total: Option<&Quantity>, 
     }
 }
 
+/// Validates `validRange`: its bounds and step must fit the `total` capacity, and the default and maximum must lie on a
+/// step.
 fn between(range: &Value, default_value: &Quantity, total: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
     let [min, max, step] = ["min", "max", "step"].map(|field| amount(range, field));
     let Some(min) = min else { return errors.required(&path.child("min"), "required when validRange is defined") };
@@ -101,7 +104,7 @@ fn between(range: &Value, default_value: &Quantity, total: Option<&Quantity>, pa
         report_if("step", added > *total, &step, format!("one step {added} is larger than capacity value: {total}"));
     }
     for value in [Some(default_value), max.as_ref()].into_iter().flatten() {
-        let is_between = (value.nanos() - min.nanos()) % step.nanos() != 0;
-        report_if("step", is_between, value, format!("value is not a multiple of a given step ({step}) from ({min})"));
+        let is_off_step = (value.nanos() - min.nanos()) % step.nanos() != 0;
+        report_if("step", is_off_step, value, format!("value is not a multiple of a given step ({step}) from ({min})"));
     }
 }

@@ -231,6 +231,8 @@ fn check_configured(service: &Value, configured: &[&'static str], errors: &mut E
     }
 }
 
+/// Completes `ipFamilies`: the cluster's primary family if the list is empty, and then the other family if the policy
+/// and the cluster allow two.
 fn complete(service: &mut Value, configured: &[&'static str]) {
     let mut chosen: Vec<&str> = families(service);
     if chosen.is_empty() {
@@ -269,6 +271,8 @@ pub fn check_change(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
+/// Checks an update of `clusterIPs` or `ipFamilies`, which `of` reads. `unset` is the message for a list that was
+/// emptied, and `what` names one entry in messages.
 fn check_list_update(
     field: &str,
     unset: &str,

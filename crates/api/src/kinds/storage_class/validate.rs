@@ -80,6 +80,7 @@ fn topologies(terms: &[Value], path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates a topology term and returns its values by label key, so that terms can be compared.
 fn term<'a>(term: &'a Value, path: &Path<'_>, errors: &mut Errors) -> Term<'a> {
     let mut labels = Term::new();
     for (index, entry) in items(term, "/matchLabelExpressions").iter().enumerate() {
@@ -97,6 +98,7 @@ fn term<'a>(term: &'a Value, path: &Path<'_>, errors: &mut Errors) -> Term<'a> {
     labels
 }
 
+/// Checks that a requirement's values are present and distinct, and returns them.
 fn values<'a>(requirement: &'a Value, path: &Path<'_>, errors: &mut Errors) -> BTreeSet<&'a str> {
     let mut seen = BTreeSet::new();
     let values = items(requirement, "/values");

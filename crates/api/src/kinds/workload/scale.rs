@@ -81,6 +81,7 @@ pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
 
     let paths = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
     let (parent, field) = paths.and_then(|paths| paths.spec.rsplit_once('/')).unwrap_or(("/spec", "replicas"));
+    // Walk down to the parent of the replicas field, and create the objects that are missing.
     let mut container = Some(&mut *object);
     for name in parent.split('/').skip(1) {
         container = container

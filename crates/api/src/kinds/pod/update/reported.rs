@@ -78,6 +78,7 @@ fn claims(pod: &Value, errors: &mut Errors) {
     }
 }
 
+/// Validates `status.extendedResourceClaimStatus`: each mapping must name a container and a resource that it requests.
 fn extended_resources(pod: &Value, errors: &mut Errors) {
     const NO_CONTAINER: &str = "must match the name of an entry in spec.initContainers.name or spec.containers.name";
     const NO_REQUEST: &str = "must match the extended resource name of an entry in \

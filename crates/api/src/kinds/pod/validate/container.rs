@@ -53,6 +53,7 @@ pub(super) fn all(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Errors) {
     ephemeral(scope, &mut names, &path.child("ephemeralContainers"), errors);
 }
 
+/// Validates `containers`, and adds their names to `names`.
 fn regular<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors: &mut Errors) {
     let containers = items(scope.spec, "/containers");
     if containers.is_empty() {
@@ -70,6 +71,7 @@ fn regular<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors
     host_ports(containers, path, errors);
 }
 
+/// Validates `initContainers`, and adds their names to `names`. Only a sidecar may have probes and hooks.
 fn initial<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors: &mut Errors) {
     for (index, container) in items(scope.spec, "/initContainers").iter().enumerate() {
         let list = path;
@@ -93,6 +95,7 @@ fn initial<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors
     }
 }
 
+/// Validates `ephemeralContainers`, and adds their names to `names`.
 fn ephemeral<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors: &mut Errors) {
     const WHY: &str = "cannot be set for an Ephemeral Container";
     // Copied before any ephemeral container is added, because one cannot be the target of another.
@@ -147,6 +150,7 @@ fn unique<'a>(container: &'a Value, names: &mut Names<'a>, path: &Path<'_>, erro
     }
 }
 
+/// Validates the fields that regular, init and ephemeral containers share.
 fn common(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let name = text(container, "/name");
     match name {

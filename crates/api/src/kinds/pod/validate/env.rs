@@ -236,6 +236,7 @@ pub(super) fn resource_ref(source: &Value, in_volume: bool, path: &Path<'_>, err
     divisor(source, resource, &path.child("divisor"), errors);
 }
 
+/// Checks that the divisor of a `resourceFieldRef` is one that its resource allows. Zero means that it is unset.
 fn divisor(source: &Value, resource: &str, path: &Path<'_>, errors: &mut Errors) {
     let Some(divisor) = source.get("divisor").and_then(|value| Quantity::from_json(value).ok()) else { return };
     let (allowed, allowed_text, what) = match resource.split_once('.').map_or("", |(_, name)| name) {

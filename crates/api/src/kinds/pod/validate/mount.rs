@@ -51,6 +51,7 @@ pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, erro
     }
 }
 
+/// Validates `subPath` and `subPathExpr`. `list` is the path of `volumeMounts`, and `path` that of this mount.
 fn sub_path(mount: &Value, list: &Path<'_>, path: &Path<'_>, errors: &mut Errors) {
     let plain = text(mount, "/subPath");
     let expanded = text(mount, "/subPathExpr");
@@ -65,6 +66,7 @@ fn sub_path(mount: &Value, list: &Path<'_>, path: &Path<'_>, errors: &mut Errors
     }
 }
 
+/// Validates `mountPropagation` and `recursiveReadOnly`. `list` is the path of `volumeMounts`.
 fn propagation(mount: &Value, container: &Value, list: &Path<'_>, errors: &mut Errors) {
     let given = mount.get("mountPropagation").and_then(Value::as_str);
     optional(mount.get("mountPropagation"), PROPAGATIONS, &list.child("mountPropagation"), errors);

@@ -44,6 +44,7 @@ fn stop_signal(scope: &Scope<'_>, signal: &Value, path: &Path<'_>, errors: &mut 
     }
 }
 
+/// Validates a probe. `name` is its field, such as `readinessProbe`.
 fn probe(scope: &Scope<'_>, probe: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     handler(scope, probe, path, errors);
     for field in NUMBERS {
@@ -67,6 +68,7 @@ fn number(object: &Value, field: &str) -> i64 {
     object.get(field).and_then(Value::as_i64).unwrap_or_default()
 }
 
+/// Checks that a probe or hook has exactly one action, and validates it.
 fn handler(scope: &Scope<'_>, handler: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mut given = HANDLERS.iter().filter_map(|(name, check)| Some((name, check, handler.get(*name)?)));
     match given.next() {

@@ -69,6 +69,7 @@ pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     consistent(spec, resources, path, errors);
 }
 
+/// Validates the limits and requests of a container or pod, each alone and against each other.
 fn requirements(resources: &Value, check_name: NameCheck, path: &Path<'_>, errors: &mut Errors) {
     let limits_path = path.child("limits");
     let requests_path = path.child("requests");

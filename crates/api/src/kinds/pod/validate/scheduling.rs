@@ -108,6 +108,7 @@ fn weight(term: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates a node selector term. With `strict`, its values must be valid label values.
 fn node_term(term: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
     let list = path.child("matchExpressions");
     for (index, requirement) in items(term, "/matchExpressions").iter().enumerate() {
@@ -120,6 +121,7 @@ fn node_term(term: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Validates one of `matchExpressions`. With `strict`, its values must be valid label values.
 fn expression(requirement: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
     let operator = text(requirement, "/operator");
     let values = items(requirement, "/values");
@@ -146,6 +148,7 @@ fn expression(requirement: &Value, strict: bool, path: &Path<'_>, errors: &mut E
     }
 }
 
+/// Validates one of `matchFields`, which can only select one node by name.
 fn field(requirement: &Value, path: &Path<'_>, errors: &mut Errors) {
     let key = text(requirement, "/key");
     let operator = text(requirement, "/operator");
@@ -291,6 +294,8 @@ fn min_domains(number: Option<i64>, action: &str, path: &Path<'_>, errors: &mut 
     }
 }
 
+/// Validates the `matchLabelKeys` of a spread constraint. `merged_count` is how often the server itself has added each
+/// key to the selector: once in a pod, and never in a template.
 fn spread_keys(constraint: &Value, merged_count: usize, path: &Path<'_>, errors: &mut Errors) {
     let keys = items(constraint, "/matchLabelKeys");
     if !keys.is_empty() && constraint.get("labelSelector").is_none() {

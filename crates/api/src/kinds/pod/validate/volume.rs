@@ -114,6 +114,7 @@ fn ephemeral_claim_reuse(
     }
 }
 
+/// Checks that a volume has exactly one source, and validates it. `pod` is `None` in a template.
 fn source(volume: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
     let mut given = SOURCES.iter().filter_map(|(name, check)| Some((*name, check, volume.get(*name)?)));
     match given.next() {
@@ -225,6 +226,7 @@ fn downward_file(file: &Value, path: &Path<'_>, errors: &mut Errors) {
 const PROJECTIONS: &[&str] =
     &["secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate"];
 
+/// Validates a projected volume: each of its sources, and that no two write the same file.
 fn projected(volume: &Value, path: &Path<'_>, errors: &mut Errors) {
     mode(volume.get("defaultMode"), &path.child("defaultMode"), errors);
     let list = path.child("sources");
@@ -273,6 +275,7 @@ fn unique<'a>(location: &'a str, reported: &str, taken: &mut BTreeSet<&'a str>, 
     }
 }
 
+/// Validates a projected token. Errors in its file path are reported at `location`.
 fn service_account_token(token: &Value, source_path: &Path<'_>, location: &Path<'_>, errors: &mut Errors) {
     let seconds = token.get("expirationSeconds").and_then(Value::as_i64).unwrap_or_default();
     let path = source_path.child("expirationSeconds");

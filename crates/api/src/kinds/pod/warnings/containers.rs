@@ -16,7 +16,7 @@ const SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 pub(super) fn add_warnings(paths: &PodPaths, pod: &Value, spec: &Value, messages: &mut Vec<String>) {
     let lists = ["initContainers", "containers", "ephemeralContainers"];
     let all = lists.iter().flat_map(|list| {
-        let with_path = move |(index, with_path)| (format!("{}.{list}[{index}]", paths.spec), with_path);
+        let with_path = move |(index, container)| (format!("{}.{list}[{index}]", paths.spec), container);
         items(spec, &format!("/{list}")).iter().enumerate().map(with_path)
     });
     let all: Vec<(String, &Value)> = all.collect();
@@ -39,7 +39,11 @@ pub(super) fn add_warnings(paths: &PodPaths, pod: &Value, spec: &Value, messages
     });
     let ports: Vec<Port<'_>> = ports.collect();
     port_conflicts(&ports, messages);
+    duplicate_port_names(&ports, messages);
+}
 
+/// Warns about each port that has the name of an earlier one.
+fn duplicate_port_names(ports: &[Port<'_>], messages: &mut Vec<String>) {
     let mut named = BTreeMap::new();
     for port in ports.iter().filter(|port| !port.text("name").is_empty()) {
         let name = port.text("name");
@@ -63,6 +67,7 @@ fn port_conflicts(ports: &[Port<'_>], messages: &mut Vec<String>) {
         let id = (port.number("containerPort"), port.protocol());
         let host = port.number("hostPort");
         let ip = port.text("hostIP");
+        // A port without a host port overlaps with all others of its `id`. An empty host IP stands for every address.
         let conflicting = match (host, ip) {
             (0, _) => vec![(id, None, None)],
             (_, "") => vec![(id, Some(0), None), (id, Some(host), None)],
@@ -138,6 +143,7 @@ impl Port<'_> {
         Some(self.text("protocol")).filter(|protocol| !protocol.is_empty()).unwrap_or("TCP")
     }
 
+    /// Warns about a `hostIP` without a `hostPort`, and about each of the earlier `conflicting` ports.
     fn add_warnings<'a>(&'a self, conflicting: impl Iterator<Item = &'a Self>, messages: &mut Vec<String>) {
         let at = &self.at;
         let host = self.number("hostPort");

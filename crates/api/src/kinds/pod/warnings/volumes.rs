@@ -42,6 +42,7 @@ struct File<'v> {
     shown: String,
 }
 
+/// Warns about files of a volume whose paths are equal or nested, and about empty projected sources.
 fn overlaps(volume: &Value, messages: &mut Vec<String>) {
     let name = &*abbreviate(text(volume, "/name"));
     for (field, name_field, label) in
@@ -83,6 +84,7 @@ fn files<'v>(source: &'v Value, from: Option<&str>) -> Vec<File<'v>> {
     items(source, "/items").iter().map(|item| file(text(item, "/path"), from)).collect()
 }
 
+/// Returns the files that one source of a projected volume writes.
 fn projected(source: &Value) -> Vec<File<'_>> {
     let listed = [("configMap", "name", "ConfigMap"), ("secret", "name", "Secret"), ("downwardAPI", "", "DownwardAPI")];
     let listed = listed.iter().filter_map(|(field, name_field, label)| {
@@ -119,6 +121,7 @@ fn collisions(volume: &str, source: &str, files: &[File<'_>], messages: &mut Vec
     let mut sorted: Vec<usize> = (0..files.len()).filter(|index| !files[*index].path.is_empty()).collect();
     sorted.sort_by(|a, b| files[*a].path.split('/').cmp(files[*b].path.split('/')));
 
+    // A stack of the files whose paths enclose the current one.
     let mut above = Vec::new();
     let mut pairs = Vec::new();
     for file in sorted {

@@ -29,6 +29,7 @@ pub(in crate::kinds) fn portal_too_long(source: &Value, volume: &str) -> Option<
     (source.get("initiatorName").is_some() && length > PORTAL_MAX).then_some(WHY)
 }
 
+/// Validates an iSCSI source. `prefix_hint` is appended to the message for a name of an unknown format.
 fn portal(source: &Value, prefix_hint: &str, path: &Path<'_>, errors: &mut Errors) {
     required(source, &["targetPortal", "iqn"], path, errors);
     if !text(source, "/iqn").is_empty() {
