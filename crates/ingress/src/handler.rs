@@ -12,7 +12,7 @@ mod forward;
 mod phases;
 mod redirect;
 mod response_rewrites;
-mod retry;
+mod retry_policy;
 mod route;
 mod steps;
 mod timeouts;
