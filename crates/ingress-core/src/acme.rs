@@ -68,6 +68,8 @@ pub fn of_gateway(gateway: &Value) -> DesiredCertificates {
     desired_certificates(gateway, gateway::own_certificates(Gateway(gateway)))
 }
 
+/// Groups the hosts that an object requests by Secret. The result is empty if the object lacks the ACME annotation or
+/// is being deleted.
 fn desired_certificates(object: &Value, requested: Vec<SecretHost<'_>>) -> DesiredCertificates {
     let mut desired = DesiredCertificates::new();
     if meta::annotation(object, ANNOTATION) != Some("true") || meta::is_being_deleted(object) {

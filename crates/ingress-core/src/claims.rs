@@ -123,8 +123,9 @@ impl Ledger {
             }
 
             let same_namespace = holders.iter().find(|(holder, _)| holder.namespace == claimant.namespace);
-            let mut others: BTreeSet<String> = holders.keys().map(|holder| holder.namespace.clone()).collect();
-            others.remove(&claimant.namespace);
+            let mut other_namespaces: BTreeSet<String> =
+                holders.keys().map(|holder| holder.namespace.clone()).collect();
+            other_namespaces.remove(&claimant.namespace);
 
             let is_shared = [pattern, host].iter().any(|shared| sharing.allows(shared, &claimant.namespace));
             if same_namespace.is_none() && !is_shared {
@@ -138,13 +139,13 @@ impl Ledger {
                 let consents = |namespace: &String| {
                     holders.keys().any(|holder| holder.namespace == *namespace && holder.is_attached_to(claimant))
                 };
-                if let Some(owner) = others.iter().find(|namespace| !consents(namespace)) {
+                if let Some(owner) = other_namespaces.iter().find(|namespace| !consents(namespace)) {
                     return Err(HostTaken { owner: owner.clone() });
                 }
             }
 
             if is_wider {
-                return Ok(Grant { legacy: false, parents: others });
+                return Ok(Grant { legacy: false, parents: other_namespaces });
             }
             return Ok(same_namespace.map(|(_, grant)| grant.clone()).unwrap_or_default());
         }

@@ -74,17 +74,19 @@ impl TargetEscaper {
         }
     }
 
+    /// Rewrites the complete units of `input`, and holds back an incomplete one at its end. Returns `None` if all of
+    /// `input` passes unchanged.
     fn scan(&mut self, input: &[u8]) -> Option<Vec<u8>> {
         let mut output = Vec::new();
-        let mut copied = 0;
+        let mut copied_until = 0;
         let mut position = 0;
 
         while position < input.len() {
             let Some(unit) = self.next_unit(&input[position..]) else { break };
             if let Some(replacement) = unit.replacement {
-                output.extend(&input[copied..position]);
+                output.extend(&input[copied_until..position]);
                 output.extend(replacement);
-                copied = position + unit.length;
+                copied_until = position + unit.length;
             }
 
             position += unit.length;
@@ -92,12 +94,12 @@ impl TargetEscaper {
             self.expected = unit.next;
         }
 
-        if copied == 0 && position == input.len() {
+        if copied_until == 0 && position == input.len() {
             return None;
         }
 
         self.held = input[position..].to_vec();
-        output.extend(&input[copied..position]);
+        output.extend(&input[copied_until..position]);
         Some(output)
     }
 

@@ -48,6 +48,7 @@ enum Lookup<'a> {
 }
 
 impl<T: Clone> PatternMap<T> {
+    /// Stores the value for a pattern, or removes the pattern if `value` is `None`.
     pub(crate) fn set(&mut self, pattern: &str, value: Option<T>) {
         if pattern.is_empty() {
             self.any_host = value;
@@ -88,6 +89,7 @@ impl<T: Clone> PatternMap<T> {
         })
     }
 
+    /// Returns the lookup that follows `lookup`, in the order from the most specific pattern for `host` to the least.
     fn after<'a>(&self, lookup: Lookup<'a>, host: &'a str) -> Lookup<'a> {
         let suffix_of = |name: &'a str| name.find('.').map(|dot| &name[dot..]);
         match lookup {

@@ -72,6 +72,7 @@ fn hides_parent(segment: &str) -> bool {
     segment.contains("..") && decode(segment).split(['/', '\\']).any(|part| part == ".." || part.starts_with("..;"))
 }
 
+/// Decodes the escapes of unreserved characters, and keeps all others. Fails for a malformed escape and for `%00`.
 fn decode_unreserved(path: &str) -> Result<String, InvalidTarget> {
     let mut parts = path.split('%');
     let mut decoded = parts.next().unwrap_or_default().to_owned();

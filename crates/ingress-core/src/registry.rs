@@ -114,29 +114,32 @@ struct Decision {
 impl Registry {
     /// Sets or removes the source of an object that was last written at `revision`.
     pub fn set(&mut self, key: Key, source: Option<Source>, revision: u64) {
-        let before = self.objects.remove(&key);
+        let previous = self.objects.remove(&key);
         let Some(mut source) = source else {
-            self.dirty |= before.is_some();
+            self.dirty |= previous.is_some();
             self.changed.insert(key);
             return;
         };
 
-        // The creation time would let a tenant win by adding the host to an old object.
-        let since = |claim: &Claim| before.as_ref().and_then(|old| old.claims.get(claim).copied()).unwrap_or(revision);
+        // A claim dates from the write that first made it. If it dated from the object's creation, a tenant could win
+        // a host by adding it to an old object.
+        let since =
+            |claim: &Claim| previous.as_ref().and_then(|old| old.claims.get(claim).copied()).unwrap_or(revision);
         let claims = std::mem::take(&mut source.claims).into_iter().map(|(claim, _)| (claim.clone(), since(&claim)));
         let claims: BTreeMap<Claim, u64> = claims.collect();
         let certificate_only: BTreeSet<Claim> =
             claims.keys().filter(|claim| wildcards::is_certificate_only(&source, claim)).cloned().collect();
 
-        let same = before.filter(|old| {
+        // The earlier decision remains valid if none of its inputs has changed.
+        let unchanged = previous.filter(|old| {
             old.claims == claims
                 && old.certificate_only == certificate_only
                 && old.source.regex_bytes == source.regex_bytes
                 && old.source.created == source.created
         });
-        self.dirty |= same.is_none();
+        self.dirty |= unchanged.is_none();
 
-        let decision = same.map(|old| old.decision).unwrap_or_default();
+        let decision = unchanged.map(|old| old.decision).unwrap_or_default();
         self.objects.insert(key.clone(), Object { source, claims, certificate_only, decision });
         self.changed.insert(key);
     }

@@ -100,6 +100,7 @@ impl Target {
         Self::normalize(authority, &path_and_query.parse().map_err(|_| InvalidTarget::Path)?)
     }
 
+    /// Normalizes the authority and the path. Decoded forms of the path are stored only where they can differ from it.
     fn normalize(authority: HeaderValue, sent: &PathAndQuery) -> Result<Self, InvalidTarget> {
         let (authority, host) = normalize_authority(authority).ok_or(InvalidTarget::Host)?;
         if !has_path(sent) {

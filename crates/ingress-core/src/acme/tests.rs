@@ -78,7 +78,8 @@ fn renews_after_two_thirds_of_lifetime() {
         secret
     };
     let at = |day: &str| format!("{day}T00:00:00Z").parse::<Timestamp>().unwrap();
-    let (pem, hosts) = (made.pem(), |host: &str| BTreeSet::from([host.to_owned()]));
+    let pem = made.pem();
+    let hosts = |host: &str| BTreeSet::from([host.to_owned()]);
     let mine = secret(Some("x"), &pem);
     for (secret, host, directory, day, expect) in [
         (&mine, "a.test", "x", "2026-02-01", Due::At(at("2026-03-01") + jiff::SignedDuration::from_hours(8))),
@@ -102,7 +103,8 @@ fn challenge_route_outranks_other_routes() {
     let web = crate::ingress::read(&web).source;
     let challenges = challenge_source("thumb", BTreeSet::from(["a.test".to_owned()])).unwrap();
     let table = Table::new([("web", &web), ("acme", &challenges)]);
-    let (method, headers) = (http::Method::GET, http::HeaderMap::new());
+    let method = http::Method::GET;
+    let headers = http::HeaderMap::new();
     for (path, token) in
         [("/.well-known/acme-challenge/x-_1", Some("x-_1")), (solver, None), ("/.well-known/acme-challenge/%3C", None)]
     {

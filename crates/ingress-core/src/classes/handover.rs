@@ -107,21 +107,30 @@ fn with_class(ingress: &Ingress, class: &str) -> Ingress {
     changed.into()
 }
 
-/// Returns the Ingress to store in place of `new`, if Traefik must not see it even briefly.
+/// Returns the Ingress to store in place of `new`, or `None` to store `new` as it is. `old` is the stored version.
+///
+/// The replacement has Mesh's class. It is chosen during the write, because Traefik would serve a protected Ingress
+/// to everyone until a controller changed the class.
 #[must_use]
 pub fn on_write(new: &Ingress, old: Option<&Ingress>, classes: &Classes) -> Option<Ingress> {
     if !classes.is_for_traefik(new) {
         return None;
     }
 
-    // Applying a manifest again resets the class and leaves the annotation.
+    // If the manifest of a retained Ingress is applied again, the class reverts to the one in the annotation.
     let is_reapplied = meta::annotation(new.as_value(), ORIGINAL_CLASS) == Some(ingress::class(new.as_value()));
+    if is_reapplied {
+        return retained(new, classes);
+    }
 
-    // An unrelated update must not move an Ingress that Traefik already serves to another address.
-    let was_ignored = old.is_some_and(|old| classes.is_for_traefik(old) && protection(old.as_value()).is_some());
-    let needs_protection = classes.has(ClassOwner::Traefik) && protection(new.as_value()).is_some() && !was_ignored;
+    let would_be_exposed = classes.has(ClassOwner::Traefik) && protection(new.as_value()).is_some();
 
-    if is_reapplied || needs_protection { retained(new, classes) } else { None }
+    // Traefik already serves such an Ingress without its access control. An unrelated update must not move the
+    // Ingress to another address.
+    let was_already_exposed =
+        old.is_some_and(|old| classes.is_for_traefik(old) && protection(old.as_value()).is_some());
+
+    if would_be_exposed && !was_already_exposed { retained(new, classes) } else { None }
 }
 
 /// Returns the Ingresses of one namespace that Traefik cannot take over, by name. `needed_feature` returns the feature
@@ -176,6 +185,7 @@ pub fn reasons<'a>(
     reasons
 }
 
+/// Whether an Ingress has neither access control annotations nor Middlewares.
 fn is_open(ingress: &Ingress) -> bool {
     let middlewares = meta::annotation(ingress.as_value(), MIDDLEWARES);
     protection(ingress.as_value()).is_none() && middlewares.is_none()

@@ -15,6 +15,7 @@ pub(super) enum Framing {
     Chunked,
 }
 
+/// Reads a request line and escapes its target. The preface of HTTP/2 switches the stream to frames.
 pub(super) fn request_line(input: &[u8]) -> Option<Unit> {
     // Another protocol, such as TLS, may never end a line, and must still get its error.
     if !input.first()?.is_ascii_alphabetic() {
@@ -48,7 +49,8 @@ pub(super) fn headers(input: &[u8], framing: Option<Framing>) -> Option<Unit> {
     (start > 0).then(|| Unit::unchanged(start, Expected::Header(framing)))
 }
 
-/// Returns `None` for a header that does not affect the framing.
+/// Reads the empty line that ends the headers, or a header that decides where the body ends. `framing` is what the
+/// earlier headers announced. Returns `None` for any other header.
 fn framing_line(line: &[u8], framing: Option<Framing>) -> Option<Unit> {
     let followed_by = |next| Unit::unchanged(line.len(), next);
 
@@ -64,6 +66,7 @@ fn framing_line(line: &[u8], framing: Option<Framing>) -> Option<Unit> {
     } else if let Some(coding) = value_of(line, b"transfer-encoding:") {
         coding.eq_ignore_ascii_case(b"chunked").then_some(Framing::Chunked)
     } else if value_of(line, b"upgrade:").is_some() {
+        // Another protocol may follow, so the rest of the connection is left alone.
         None
     } else {
         return None;
@@ -73,6 +76,7 @@ fn framing_line(line: &[u8], framing: Option<Framing>) -> Option<Unit> {
     Some(followed_by(if is_unambiguous { Expected::Header(announced) } else { Expected::Unknown }))
 }
 
+/// Reads the line that gives a chunk's size in hexadecimal. The chunk and the CRLF after it are not inspected.
 pub(super) fn chunk_size(input: &[u8]) -> Option<Unit> {
     let line = first_line(input)?;
     let followed_by = |next| Unit::unchanged(line.len(), next);

@@ -7,14 +7,21 @@ use super::{Expected, Unit, escape};
 
 const FRAME_HEADER_BYTES: usize = 9;
 
+/// A frame header starts with the payload's length, in this many bytes.
+const LENGTH_BYTES: usize = 3;
+
 /// The server rejects a larger frame.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
 const HEADERS: u8 = 1;
 
-/// These flags put fields of 1 and 5 bytes before the header block.
+/// These flags put the length of the padding, and the stream's priority, before the header block.
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
+
+/// The sizes of those two fields.
+const PAD_LENGTH_BYTES: usize = 1;
+const PRIORITY_BYTES: usize = 5;
 
 /// Pseudo-headers come first. A request has at most five, after at most two changes of the table's size.
 const LEADING_FIELDS: usize = 7;
@@ -72,24 +79,42 @@ pub(super) fn frame(input: &[u8]) -> Option<Unit> {
     Some(Unit { replacement: with_escaped_path(frame, flags), ..Unit::unchanged(frame.len(), Expected::Frame) })
 }
 
+/// Returns a copy of a HEADERS frame in which `:path` is percent-encoded and not compressed.
+///
+/// `None` means that the frame passes unchanged: it is malformed, it has no `:path` that may be changed, the path needs
+/// no escaping, or the copy would be too large.
 fn with_escaped_path(frame: &[u8], flags: u8) -> Option<Vec<u8>> {
-    let block_start = FRAME_HEADER_BYTES + usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0);
-    let mut rest = skip_to_path(frame.get(block_start..)?)?;
-    let before = &frame[..frame.len() - rest.len()];
+    let block = frame.get(header_block_offset(flags)..)?;
+    let mut rest = skip_to_path(block)?;
+    let before_path = &frame[..frame.len() - rest.len()];
 
     let is_compressed = rest.first()? & HUFFMAN != 0;
     let path = take_string(&mut rest)?;
     let escaped = if is_compressed { escape(&decompress(path)?)? } else { escape(path)? };
 
-    let mut frame = [before, &string_length(escaped.len()), &escaped, rest].concat();
-    let length = frame.len() - FRAME_HEADER_BYTES;
-    frame[..3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
-    (length <= PAYLOAD_BYTES_MAX).then_some(frame)
+    let mut rewritten = [before_path, &string_length(escaped.len()), &escaped, rest].concat();
+    let payload_bytes = rewritten.len() - FRAME_HEADER_BYTES;
+    if payload_bytes > PAYLOAD_BYTES_MAX {
+        return None;
+    }
+
+    let [_, high, middle, low] = (payload_bytes as u32).to_be_bytes();
+    rewritten[..LENGTH_BYTES].copy_from_slice(&[high, middle, low]);
+    Some(rewritten)
 }
 
-/// Returns the rest of a header block from the value of a `:path` that is not indexed.
+/// Returns where the header block starts in a HEADERS frame with these flags.
+fn header_block_offset(flags: u8) -> usize {
+    let pad_length_bytes = if flags & PADDED == 0 { 0 } else { PAD_LENGTH_BYTES };
+    let priority_bytes = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
+    FRAME_HEADER_BYTES + pad_length_bytes + priority_bytes
+}
+
+/// Returns the rest of a header block, starting at the value of `:path`. Returns `None` unless the path is a literal
+/// that stays out of the dynamic table.
 fn skip_to_path(mut block: &[u8]) -> Option<&[u8]> {
     for _ in 0..LEADING_FIELDS {
+        // The high bits of a field's first byte give its type, and the others start its index (RFC 7541, section 6).
         let (index_mask, has_value) = match block.first()? {
             // Entries 4 and 5 of the static table have the name `:path`.
             0x04 | 0x05 | 0x14 | 0x15 => return block.get(1..),
@@ -105,6 +130,7 @@ fn skip_to_path(mut block: &[u8]) -> Option<&[u8]> {
             continue;
         }
 
+        // Index 0 means that the name follows as a string.
         let name = if index == 0 { take_string(&mut block)? } else { &[] };
         if name == b":path" && index_mask == 0x0f {
             return Some(block);
@@ -114,12 +140,15 @@ fn skip_to_path(mut block: &[u8]) -> Option<&[u8]> {
     None
 }
 
+/// Consumes an integer that starts in the `mask` bits of the first byte (RFC 7541, section 5.1). Returns `None` if it
+/// is truncated or needs more than three further bytes.
 fn take_integer(input: &mut &[u8], mask: u8) -> Option<usize> {
     let mut value = usize::from(input.split_off_first()? & mask);
     if value < usize::from(mask) {
         return Some(value);
     }
 
+    // Each further byte has seven bits of the value. Its high bit is set if another byte follows.
     for shift in [0, 7, 14] {
         let byte = input.split_off_first()?;
         value += usize::from(byte & 0x7f) << shift;
@@ -148,7 +177,7 @@ fn string_length(length: usize) -> Vec<u8> {
     encoded
 }
 
-/// Returns `None` for malformed text.
+/// Decodes a Huffman-coded string. Returns `None` if it is malformed.
 fn decompress(mut input: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(2 * input.len());
     // The unread bits start at the most significant one.
@@ -156,6 +185,7 @@ fn decompress(mut input: &[u8]) -> Option<Vec<u8>> {
     let mut window_bits = 0;
 
     loop {
+        // Refill the window while it has space for a whole byte.
         while window_bits <= 56
             && let Some(&byte) = input.split_off_first()
         {

@@ -95,6 +95,7 @@ fn is_gateway(parent: ParentRef<'_>) -> bool {
     ["", GROUP].contains(&parent.target().group()) && ["", "Gateway"].contains(&parent.target().kind())
 }
 
+/// Translates the rules of a route of the resource `plural`, within the memory limit for regular expressions.
 fn read_rules(plural: &str, route: gateway_api::Route<'_>, lookup: &TrackedLookup<'_>) -> ParsedRules {
     let mut parsed = match plural {
         "httproutes" => http::read(route, lookup),

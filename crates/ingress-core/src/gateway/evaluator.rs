@@ -181,6 +181,7 @@ impl GatewayEvaluator {
         routes.filter_map(|route| route.listener_indexes.get(&gateway.name)).flatten().copied().collect()
     }
 
+    /// Reads a Gateway again, or forgets it if it is gone or its class is not Mesh's.
     fn evaluate_gateway(&mut self, objects: &dyn GatewayObjects, key: &Key) {
         let lookup = TrackedLookup::new(objects);
         let evaluated = lookup.get(GATEWAYS, &key.name).and_then(|object| {

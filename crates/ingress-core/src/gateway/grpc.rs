@@ -16,12 +16,13 @@ pub(super) fn read(route: Route<'_>, lookup: &TrackedLookup<'_>) -> ParsedRules 
     reader.parsed
 }
 
+/// Translates a gRPC match into conditions on the path and the headers. An empty service or method matches any.
 fn conditions(spec: GrpcMatch<'_>) -> Match {
-    let any = |part: &str| if part.is_empty() { "[^/]+".to_owned() } else { crate::regex::grouped(part) };
+    let segment_regex = |part: &str| if part.is_empty() { "[^/]+".to_owned() } else { crate::regex::grouped(part) };
     let path = match (spec.type_(), spec.service(), spec.method()) {
         (_, "", "") => PathMatch::Prefix("/".into()),
         ("RegularExpression", service, method) => {
-            PathMatch::Regex(format!("/{}/{}$", any(service), any(method)), false)
+            PathMatch::Regex(format!("/{}/{}$", segment_regex(service), segment_regex(method)), false)
         }
         (_, "", method) => PathMatch::Regex(format!("/[^/]+/{}$", ::regex::escape(method)), false),
         (_, service, "") => PathMatch::Prefix(format!("/{service}")),

@@ -82,6 +82,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns the name of the Service that a backend refers to, or the reason why the route may not use it.
     fn service(&self, target: Reference<'_>) -> Result<Name, Fault> {
         let service = reference::name(target, self.from.namespace);
         let full_name = format!("{}/{}", service.namespace, service.name);
@@ -98,6 +99,7 @@ impl<'a> Reader<'a> {
         Ok(service)
     }
 
+    /// Translates a filter. One that is not supported rejects the route, and makes its rule respond with 500.
     fn filter(&mut self, filter: gateway_api::Filter<'_>) -> Filter {
         match filter.type_() {
             "RequestHeaderModifier" => Filter::RequestHeaders(headers(filter.request_headers())),

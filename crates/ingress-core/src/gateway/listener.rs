@@ -69,6 +69,7 @@ pub(super) fn pattern(host: &str) -> String {
 }
 
 impl Gateway {
+    /// Evaluates a Gateway of one of Mesh's classes. If the Gateway is rejected, so are all its listeners.
     pub(super) fn read(object: Arc<Value>, class: &Value, lookup: &TrackedLookup<'_>) -> Self {
         let gateway = gateway_api::Gateway(&object);
         let mut listeners: Vec<_> =
@@ -123,6 +124,7 @@ impl Gateway {
         self.served_listeners().flat_map(|listener| listener.certificates.iter().cloned())
     }
 
+    /// Returns what the Gateway contributes to the routing table: its served listeners and its claims to hosts.
     pub(super) fn source(&self) -> Source {
         let served = self.served_listeners().map(|listener| source::Listener {
             port: listener.port,
@@ -174,6 +176,7 @@ fn reject_conflicts(listeners: &mut [Listener]) {
 }
 
 impl Listener {
+    /// Evaluates a listener. One that Mesh cannot serve is returned with its `rejection` set.
     fn read(spec: gateway_api::Listener<'_>, gateway: gateway_api::Gateway<'_>, lookup: &TrackedLookup<'_>) -> Self {
         let supported = protocol(spec);
         let (protocol, kinds) = supported.unwrap_or_default();

@@ -122,6 +122,7 @@ impl Addresses {
     }
 }
 
+/// Explains why a Gateway has no address, or lacks one that it requested. Returns `None` if it has them all.
 fn address_problem(gateway: Gateway<'_>, service: &Service, assigned: &[IpAddr]) -> Option<Fault> {
     let missing = requested_ips(gateway).find(|ip| !assigned.contains(ip));
     if missing.is_none() && !assigned.is_empty() {

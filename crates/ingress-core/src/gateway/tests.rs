@@ -212,7 +212,8 @@ fn listener_reports_port_taken_by_service() {
             addresses,
         )
     };
-    let (yes, no) = ("Programmed=True/Programmed".to_owned(), "Programmed=False/PortUnavailable".to_owned());
+    let yes = "Programmed=True/Programmed".to_owned();
+    let no = "Programmed=False/PortUnavailable".to_owned();
     let taken = |objects: Objects, port: u16| objects.with("taken", "", "", json!({ "port": port }));
     let one = taken(world(two()), 80);
     assert_eq!(programmed(&one), ([yes.clone(), no.clone(), yes], 1));
@@ -309,14 +310,16 @@ fn each_listener_serves_only_its_own_hosts() {
     for (at, name) in [(0, "v1"), (2, "v3"), (3, "v3")] {
         objects = objects.with("services", "infra", name, json!({}));
         let backends = json!([{ "name": name, "port": 80 }]);
-        let (name, parent) = (["r0", "r1", "r2", "r3"][at], to(&format!("l{at}")));
+        let name = ["r0", "r1", "r2", "r3"][at];
+        let parent = to(&format!("l{at}"));
         objects = objects.with("httproutes", "infra", name, route(parent, json!([]), backends));
     }
     let evaluation = evaluate(&objects);
     let named: Vec<_> =
         evaluation.sources.iter().map(|(key, source)| (format!("{}/{}", key.plural, key.name.name), source)).collect();
     let table = Table::new(named.iter().map(|(name, source)| (name.as_str(), *source)));
-    let (method, headers) = (::http::Method::GET, ::http::HeaderMap::new());
+    let method = ::http::Method::GET;
+    let headers = ::http::HeaderMap::new();
     for (host, expect) in [
         ("bar.com", "v1"),
         ("baz.bar.com", "v3"),
@@ -402,7 +405,8 @@ fn incremental_update_is_cheap_and_matches_full_evaluation() {
         let affected = incremental.update(&counting, Key::new(plural, "infra", name));
         assert_eq!(affected.len(), actual, "{plural} {name}: {affected:?}");
         assert!(counting.1.get() <= max_lookups, "{plural} {name}: {} lookups", counting.1.get());
-        let (incremental, fresh) = (evaluation(&incremental, &objects), evaluate(&objects));
+        let incremental = evaluation(&incremental, &objects);
+        let fresh = evaluate(&objects);
         assert_eq!(incremental.sources, fresh.sources, "{plural} {name}");
         let statuses =
             |all: &Evaluation| all.statuses.iter().map(|(_, reported)| reported.status.clone()).collect::<Vec<_>>();

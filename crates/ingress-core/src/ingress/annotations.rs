@@ -216,6 +216,7 @@ impl<'a> Annotations<'a> {
         self.problems
     }
 
+    /// Disables a canary that has Middlewares which Traefik would enforce, or a condition that is unusable.
     fn check_canary(&mut self, behaviour: &mut Behaviour) {
         if behaviour.canary.is_none() {
             return;
@@ -276,6 +277,8 @@ fn assess_unread(annotation: &str, value: &str) -> Option<Assessment> {
     }
 }
 
+/// Decides what an unusable annotation blocks. One that affects only routing is ignored if it is meant for another
+/// controller than that of the class.
 fn effect(annotation: &str, impact: Impact, dialect: Dialect) -> Effect {
     let is_for_class = match dialect {
         Dialect::Mesh => true,

@@ -46,6 +46,8 @@ fn allowlist(annotations: &mut Annotations<'_>, dialect: Dialect) -> Vec<IpNet> 
     ranges(annotations, ALLOWLIST, current, dialect)
 }
 
+/// Parses the address ranges in `text`, the value of the annotation `name`. An invalid list is reported and yields
+/// none.
 fn ranges(annotations: &mut Annotations<'_>, name: &str, text: &str, dialect: Dialect) -> Vec<IpNet> {
     if dialect != Dialect::Nginx && text.trim().is_empty() {
         return Vec::new();
@@ -60,6 +62,7 @@ fn ranges(annotations: &mut Annotations<'_>, name: &str, text: &str, dialect: Di
     parsed.map_err(|why| annotations.invalid(name, why)).unwrap_or_default()
 }
 
+/// Reads the annotations for basic authentication. Returns `None` if they are absent, or unusable and reported.
 fn basic(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<BasicAuth> {
     let realm = annotations.parse("auth-realm", values::line).unwrap_or_default();
     let is_map = annotations.choice("auth-secret-type", &["auth-file", "auth-map"]) == Some("auth-map");
@@ -76,6 +79,8 @@ fn basic(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -> Op
     None
 }
 
+/// Returns the password hash of each user. A Secret has a key for each user if `is_map`, and otherwise an `htpasswd`
+/// file under the key `auth`.
 fn users(
     environment: &Environment<'_>,
     reference: &str,
@@ -93,6 +98,7 @@ fn users(
     Ok(secrets::password_file(&text)?.into_iter().rev().collect())
 }
 
+/// Reads the annotations for an authentication server. Returns `None` without a usable `auth-url`.
 fn external(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<ExternalAuth> {
     let mut request_headers = annotations.resolve("auth-snippet", snippet::parse_request_headers).unwrap_or_default();
     if let Some(target) = annotations.parse("auth-request-redirect", Template::parse) {
@@ -132,6 +138,7 @@ fn sign_in(text: &str, parameter: &str) -> Parsed<Template> {
     values::location(&format!("{text}{separator}{parameter}=$scheme://$http_host$escaped_request_uri"))
 }
 
+/// Reads the annotations for client certificates. Returns `None` if verification is off or has no usable CA.
 fn client_ca(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<ClientCa> {
     let mode = annotations.choice("auth-tls-verify-client", &["on", "off", "optional", "optional_no_ca"]);
     let ca = ClientCa {
@@ -154,6 +161,7 @@ fn client_ca(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -
     Some(ClientCa { pem: pem?, ..ca })
 }
 
+/// Returns the CA certificates of a Secret as PEM, followed by its revocation list if it has one.
 fn ca_bundle(environment: &Environment<'_>, reference: &str) -> Result<String, SecretError> {
     if environment.dialect == Dialect::Nginx && !reference.contains('/') {
         return Err(SecretError::Unqualified(environment.namespace.to_owned()));

@@ -121,6 +121,7 @@ struct Pipeline {
 }
 
 impl Pipeline {
+    /// Appends the steps of a Middleware, or of all the Middlewares in a chain.
     fn add(&mut self, object: &Object, environment: &Environment<'_>) -> Result<(), ObjectError> {
         self.middlewares += 1;
         if self.middlewares > MAX_MIDDLEWARES {

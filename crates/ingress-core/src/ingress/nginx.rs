@@ -63,7 +63,7 @@ fn redirect(annotations: &mut Annotations<'_>) -> Option<(u16, Template)> {
 }
 
 fn read_backend_protocol(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour, dialect: Dialect) {
-    let older = annotations.flag("secure-backends").then_some(BackendProtocol::Https);
+    let from_secure_backends = annotations.flag("secure-backends").then_some(BackendProtocol::Https);
     let protocol = annotations.resolve("backend-protocol", |text| match text.to_ascii_uppercase().as_str() {
         "HTTP" => Ok(BackendProtocol::Http1),
         "HTTPS" => Ok(BackendProtocol::Https),
@@ -76,7 +76,7 @@ fn read_backend_protocol(annotations: &mut Annotations<'_>, behaviour: &mut Beha
         _ => Err(ValueError::Choice(&["HTTP", "HTTPS", "AUTO_HTTP", "GRPC", "GRPCS"])),
     });
 
-    behaviour.backend_protocol = protocol.or(older).unwrap_or_default();
+    behaviour.backend_protocol = protocol.or(from_secure_backends).unwrap_or_default();
 }
 
 fn read_headers(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour) {
@@ -112,6 +112,8 @@ fn response_rewrites(annotations: &mut Annotations<'_>) -> Option<ResponseRewrit
     (rewrites != ResponseRewrites::default()).then_some(rewrites)
 }
 
+/// Parses one side of a rewrite of a response. It is plain text, in which only the scheme and the host can be
+/// variables.
 fn literal(text: &str) -> Parsed<Template> {
     if text.starts_with('~') {
         return Err(ValueError::Expected("text instead of a regular expression"));
@@ -185,22 +187,23 @@ fn affinity(annotations: &mut Annotations<'_>) -> Option<Affinity> {
     Some(Affinity { cookie, attributes })
 }
 
+/// Reads the limits on each client's request rate and concurrency.
 fn limits(annotations: &mut Annotations<'_>) -> Limits {
     let mut positive = |name| annotations.number::<u32>(name).filter(|number| *number > 0);
     let multiplier = positive("limit-burst-multiplier").unwrap_or(BURST_MULTIPLIER);
     let concurrent = positive("limit-connections");
 
     let mut rates = Vec::new();
-    for (name, microseconds) in [("limit-rps", 1_000_000), ("limit-rpm", 60_000_000)] {
+    for (name, period_microseconds) in [("limit-rps", 1_000_000), ("limit-rpm", 60_000_000)] {
         if let Some(count) = positive(name) {
             let burst = count.saturating_mul(multiplier).saturating_add(1);
-            rates.push(Rate { interval: microseconds / u64::from(count), burst });
+            rates.push(Rate { interval: period_microseconds / u64::from(count), burst });
         }
     }
 
     let mut ranges = |name| annotations.parse(name, |text| list(text).map(values::range).collect::<Parsed<Vec<_>>>());
-    let older = ranges("limit-whitelist");
-    let exempt = ranges("limit-allowlist").or(older).unwrap_or_default();
+    let whitelist = ranges("limit-whitelist");
+    let exempt = ranges("limit-allowlist").or(whitelist).unwrap_or_default();
 
     if rates.is_empty() && concurrent.is_none() {
         return Limits::default();
@@ -208,6 +211,7 @@ fn limits(annotations: &mut Annotations<'_>) -> Limits {
     Limits { rates, concurrent, exempt, status: 503 }
 }
 
+/// Returns `None` unless the Ingress is marked as a canary.
 fn canary(annotations: &mut Annotations<'_>) -> Option<Canary> {
     // ingress-nginx ignores a total below its default.
     let lowest_total = if annotations.is_strict() { CANARY_TOTAL } else { 1 };

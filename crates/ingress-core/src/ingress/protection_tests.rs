@@ -31,7 +31,8 @@ fn reading(service: &str, ((name, value), path): Declaration) -> ParsedIngress {
 
 /// Returns the outcome of a plain HTTP request from outside the allowlist, with two Ingresses on one host.
 fn route_request(first: Declaration, second: Declaration, path: &str) -> String {
-    let (first, second) = (reading("first", first).source, reading("second", second).source);
+    let first = reading("first", first).source;
+    let second = reading("second", second).source;
     outcome(&Table::new([("first", &first), ("second", &second)]), &format!("a.test{path}"))
 }
 
@@ -51,7 +52,8 @@ fn paths_are_ordered_by_length() {
 
 #[test]
 fn a_protected_path_never_falls_through() {
-    let (site, catch_all) = ((NONE, "/"), (REGEX, "/(.*)"));
+    let site = (NONE, "/");
+    let catch_all = (REGEX, "/(.*)");
     for (first, second, path, expect) in [
         (site, (BASIC_AUTH, "/admin"), "/admin/x", "503"),
         (site, (BASIC_AUTH, "/admin"), "/x/../%61dmin", "503"),

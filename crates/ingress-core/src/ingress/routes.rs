@@ -54,6 +54,7 @@ impl RuleReader<'_> {
         routes
     }
 
+    /// Builds a rule that sends any path to `spec.defaultBackend`.
     fn default_rule(&mut self, kind: RuleKind, backend: &IngressBackend) -> Rule {
         let mut rule = self.rule(Match { path: PathMatch::Any, ..Match::default() }, kind.into(), backend);
 
@@ -91,6 +92,7 @@ impl RuleReader<'_> {
         rule
     }
 
+    /// Builds a rule for one backend. An invalid backend is reported, and replaced by one without a Service.
     fn rule(&mut self, conditions: Match, declared: Declared, backend: &IngressBackend) -> Rule {
         let backend = self.services.backend(backend, self.behaviour).unwrap_or_else(|error| {
             self.report.invalid_backends.insert(error.to_string());
@@ -132,6 +134,7 @@ fn conditions(written: &str, kind: RuleKind, annotations: &RoutingAnnotations) -
         _ => PathMatch::Prefix(written.strip_suffix("/*").unwrap_or(written).to_owned()),
     };
 
+    // This is the text of the `location` that nginx would have for the path. Its length ranks the rule.
     let location = match &path {
         PathMatch::Prefix(prefix) if kind == RuleKind::Prefix && !is_regex => {
             format!("{}/", prefix.trim_end_matches('/'))
@@ -180,6 +183,7 @@ fn redirect(kind: RuleKind, path: PathMatch, to: Redirect) -> Rule {
     }
 }
 
+/// Returns the routes that serve the annotation `server-alias`, one for each host that the aliases may stand for.
 fn alias_routes(routes: &[Route], annotations: &RoutingAnnotations) -> Vec<Route> {
     let Some(first) = routes.first() else { return Vec::new() };
     if annotations.aliases.is_empty() {
@@ -202,10 +206,11 @@ fn alias_routes(routes: &[Route], annotations: &RoutingAnnotations) -> Vec<Route
 /// Maximum hosts of one Ingress that compete for its aliases. Each has a copy of the list, and the first usually wins.
 const MAX_ALIASED_HOSTS: usize = 16;
 
+/// Returns routes that redirect from `www.a.test` to `a.test` or the reverse, if only one of the two is served.
 fn www_routes(routes: &[Route], annotations: &RoutingAnnotations) -> Vec<Route> {
     // In ingress-nginx, an alias neither gets a redirect nor prevents one.
-    let counts = |route: &&Route| route.alias_of.is_none() || annotations.routing.dialect != Dialect::Nginx;
-    let hosts: BTreeSet<&String> = routes.iter().filter(counts).flat_map(|route| &route.hosts).collect();
+    let is_considered = |route: &&Route| route.alias_of.is_none() || annotations.routing.dialect != Dialect::Nginx;
+    let hosts: BTreeSet<&String> = routes.iter().filter(is_considered).flat_map(|route| &route.hosts).collect();
 
     let mut redirects = Vec::new();
     for host in hosts.iter().filter(|host| !host.is_empty() && !host.starts_with('*')) {

@@ -100,6 +100,8 @@ impl RoutingAnnotations {
         self.use_regex || self.rewrite_target.is_some()
     }
 
+    /// Reads `use-regex` and `rewrite-target`, which turn paths into regular expressions. Traefik has neither, so an
+    /// Ingress of its class that relies on them gets Mesh's dialect.
     fn read_expressions(&mut self, annotations: &mut Annotations<'_>, ingress: &Ingress) {
         let is_traefik = self.routing.dialect == Dialect::Traefik;
         if is_traefik && (paths(ingress).all(regex::is_plain) || has_annotation(ingress, PATH_MATCHER)) {
@@ -120,6 +122,8 @@ impl RoutingAnnotations {
         }
     }
 
+    /// Reads Traefik's annotations for priority and path matching. On nginx's class they count only together with
+    /// Middlewares, and the Ingress then gets Mesh's dialect.
     fn read_router(&mut self, annotations: &mut Annotations<'_>, ingress: &Ingress) {
         if self.routing.dialect == Dialect::Nginx {
             if !has_annotation(ingress, MIDDLEWARES) {
@@ -169,7 +173,7 @@ impl RoutingAnnotations {
             ToHttps::Never
         };
 
-        // Mesh's redirects always preserve it.
+        // Mesh's redirects always preserve a trailing slash. Reading the annotation keeps it from being reported.
         annotations.flag("preserve-trailing-slash");
     }
 }

@@ -93,6 +93,7 @@ pub(super) fn password_file(text: &str) -> Result<Vec<(String, String)>, SecretE
     if users.is_empty() { Err(SecretError::NoUsers) } else { Ok(users) }
 }
 
+/// Parses a line of an `htpasswd` file into the user and the password hash.
 fn password_entry(entry: &str) -> Result<(String, String), SecretError> {
     let (user, rest) = entry.split_once(':').ok_or(SecretError::MalformedLine)?;
     let hash = rest.split(':').next().unwrap_or_default();
@@ -100,6 +101,7 @@ fn password_entry(entry: &str) -> Result<(String, String), SecretError> {
         return Err(SecretError::UnknownHash(user.to_owned()));
     }
 
+    // A bcrypt hash has the form `$2y$COST$...`.
     let cost = hash.split('$').nth(2).and_then(|cost| cost.parse::<u32>().ok());
     if hash.starts_with("$2") && cost.is_none_or(|cost| cost > MAX_BCRYPT_COST) {
         return Err(SecretError::CostTooHigh(user.to_owned()));

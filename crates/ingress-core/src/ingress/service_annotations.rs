@@ -57,7 +57,7 @@ fn option(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-/// Returns the protocol that the annotations name.
+/// Adds a Service's affinity, transport and problems to `behaviour`. Returns the protocol that its annotations name.
 fn read(
     service: &Service,
     backend: &Backend,
@@ -99,6 +99,7 @@ fn read(
     protocol
 }
 
+/// Reads Traefik's annotations for session affinity. Returns `None` if they do not turn it on.
 fn sticky_cookie(annotations: &mut Annotations<'_>) -> Option<Affinity> {
     let field = |name: &str| option(&format!("sticky.cookie.{name}"));
     let name = annotations.parse(&field("name"), values::token);

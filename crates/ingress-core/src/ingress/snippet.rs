@@ -128,6 +128,7 @@ fn directives(text: &str) -> Result<Vec<Vec<String>>, SnippetError> {
     Ok(directives)
 }
 
+/// Reads a word up to its closing `quote`, and removes the backslash before a quote or another backslash.
 fn quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, SnippetError> {
     let mut word = String::new();
     loop {

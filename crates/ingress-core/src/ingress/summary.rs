@@ -6,6 +6,7 @@ use crate::options::{AddressStrategy, Headers, LimitKey, Limits, Options, PathEd
 use crate::source::{Filter, PathChange, Rewrite, Rule, ToHttps};
 use crate::template::Template;
 
+/// Adds the old fields that are equivalent to the steps, or sets `needs_steps` if there are none.
 pub(super) fn add(behaviour: &mut Behaviour) {
     if behaviour.options.steps.is_empty() {
         return;
@@ -37,7 +38,7 @@ fn are_fields_free(rule: &Rule, options: &Options) -> bool {
         && options.request_headers.is_empty()
 }
 
-/// Returns `None` if release 0.2.0 has no equivalent.
+/// Writes one step into the old fields of `rule` and `options`. Returns `None` if release 0.2.0 has no equivalent.
 fn restate(step: &Step, rule: &mut Rule, options: &mut Options) -> Option<()> {
     let by_client = AddressStrategy::default();
 

@@ -34,7 +34,8 @@ fn site() -> Value {
 fn check(table: &Table, cases: &[(&str, &str)]) {
     for (url, expect) in cases {
         let (host, path) = url.split_at(url.find('/').expect("a path"));
-        let (method, headers) = (http::Method::GET, http::HeaderMap::new());
+        let method = http::Method::GET;
+        let headers = http::HeaderMap::new();
         let request = RouteRequest {
             port: 80,
             target: &crate::Target::new(host, path).unwrap(),
@@ -83,7 +84,8 @@ fn acme_challenges_are_not_redirected() {
     let path = json!({ "path": "/.well-known/acme-challenge/t", "pathType": "Exact", "backend": backend("solver") });
     let spec = json!({ "rules": [{ "host": "a.test", "http": { "paths": [path] } }] });
     let notes = json!({ "nginx.ingress.kubernetes.io/whitelist-source-range": "0.0.0.0/0,::/0" });
-    let (solver, web) = (read(&ingress(notes, spec)), read(&ingress(json!({}), site())));
+    let solver = read(&ingress(notes, spec));
+    let web = read(&ingress(json!({}), site()));
     let rule = &solver.source.routes[0].rules[0];
     assert_eq!((rule.to_https, rule.clients.len()), (ToHttps::Never, 2));
     let table = Table::new([("web", &web.source), ("solver", &solver.source)]);
@@ -96,7 +98,8 @@ fn rewrite_uses_regex_captures() {
     let spec = json!({ "rules": [{ "http": { "paths": [path] } }] });
     let reading = read(&ingress(json!({ "nginx.ingress.kubernetes.io/rewrite-target": "/$2" }), spec));
     let table = Table::new([("web", &reading.source)]);
-    let (method, headers) = (http::Method::GET, http::HeaderMap::new());
+    let method = http::Method::GET;
+    let headers = http::HeaderMap::new();
     let request = RouteRequest {
         port: 80,
         target: &crate::Target::new("x", "/App/a/b").unwrap(),

@@ -23,6 +23,7 @@ const HARMLESS: &[&str] = &[
     "preferServerCipherSuites",
 ];
 
+/// Checks the TLSOption that the Ingress names, or else the default ones, and reports those that Mesh cannot honour.
 pub(super) fn read(annotations: &mut Annotations<'_>, environment: &Environment<'_>) {
     if let Some(reference) = annotations.text(ANNOTATION).filter(|reference| *reference != DEFAULT) {
         match TLS_OPTION.resolve(environment, reference).and_then(|object| check(&object)) {

@@ -51,6 +51,7 @@ impl TryFrom<String> for Pattern {
     }
 }
 
+/// Returns `None` if the expression is invalid, exceeds a limit, or sets the flag `u` or `x`.
 fn compile(text: &str) -> Option<PikeVM> {
     // Go has no flag `u`, and folding the case of a Unicode class takes milliseconds.
     let mut flags = text.split("(?").skip(1).filter_map(|group| group.split([':', ')', '<']).next());

@@ -127,6 +127,7 @@ fn reserve_for_nginx(rules: Vec<&mut Rule>, mut available: usize) -> usize {
     reserved
 }
 
+/// Returns the regular expressions in a rule's conditions on the path, the headers and the query.
 fn expressions(rule: &Rule) -> Vec<Expression> {
     let mut expressions = Vec::new();
     for conditions in &rule.matches {

@@ -137,6 +137,7 @@ impl TableBuilder {
         }
     }
 
+    /// Builds the table for one set of addresses. A Gateway with dedicated addresses gets no claims to hosts.
     fn table(&self, state: &TableState, is_gateway: bool) -> Table {
         let mut ports = BTreeMap::<u16, OpenPort>::new();
         for (number, usage) in state.ports.keys() {

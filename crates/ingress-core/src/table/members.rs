@@ -77,6 +77,7 @@ impl HostIndex {
         let written = crate::host::written(pattern);
         let has_nginx = |purpose| self.routes(written).any(|route| route.purpose == purpose && is_nginx(route));
         let has_paths = has_nginx(Purpose::Paths);
+        // A host that is taken cannot become an alias in ingress-nginx.
         let is_taken = has_paths || has_nginx(Purpose::WwwRedirect);
 
         let mut direct = Vec::new();

@@ -182,6 +182,8 @@ impl Object {
         object
     }
 
+    /// Compiles listeners, canaries and routes into this object's part of a table. `None` is the table of the nodes'
+    /// shared addresses.
     fn add(&mut self, table: Option<Name>, content: Dedicated, owner: &Arc<RuleObject>, cache: &mut RegexCache) {
         let part = self.parts.entry(table).or_default();
         for listener in content.listeners {
@@ -200,6 +202,7 @@ impl Object {
             let backends = route.entries.iter().flat_map(|entry| entry.rule.backends());
             self.services.extend(backends.map(|backend| backend.service.clone()));
 
+            // The route that answers ACME challenges is kept apart, because it is tried before all others.
             match &route.entries[..] {
                 [entry] if matches!(entry.rule.filters[..], [Filter::Challenge(_)]) => {
                     self.challenges.extend(hosts.into_iter().map(|host| (host, entry.clone())));
@@ -225,6 +228,7 @@ impl Part {
         }
     }
 
+    /// Adds a route to each of its hosts, and records the ports or aliases that it needs.
     fn route(&mut self, hosts: &[String], route: &Arc<CompiledRoute>) {
         match &route.purpose {
             Purpose::Passthrough => {
@@ -259,19 +263,20 @@ impl CompiledRoute {
             }));
         }
 
-        let all = |test: fn(&Entry) -> bool| !entries.is_empty() && entries.iter().all(test);
+        let all_entries = |test: fn(&Entry) -> bool| !entries.is_empty() && entries.iter().all(test);
         let purpose = match route.alias_of {
             _ if route.passthrough => Purpose::Passthrough,
             Some(primary) => Purpose::AliasOf(primary),
             None if is_whole_host => Purpose::WholeHost,
-            None if all(|entry| entry.kind() == Some(RuleKind::WwwRedirect)) => Purpose::WwwRedirect,
-            None if all(|entry| entry.matcher.is_challenge()) => Purpose::Solver,
+            None if all_entries(|entry| entry.kind() == Some(RuleKind::WwwRedirect)) => Purpose::WwwRedirect,
+            None if all_entries(|entry| entry.matcher.is_challenge()) => Purpose::Solver,
             None => Purpose::Paths,
         };
         Self { purpose, routing: owner.routing, scope, entries }
     }
 }
 
+/// Describes the object that a source's rules belong to. `name` has the form `NAMESPACE/PLURAL/NAME`.
 fn rule_object(name: &str, source: &Source) -> RuleObject {
     let (namespace, name) = name.split_once('/').unwrap_or(("", name));
     let ingress = name.strip_prefix("ingresses/");

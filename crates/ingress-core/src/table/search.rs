@@ -63,6 +63,7 @@ struct Search<'a> {
     guards: Vec<Arc<Rule>>,
 }
 
+/// Returns the rule for a request with the other rules whose checks it must pass, or `None` if no rule matches.
 pub(super) fn find(table: &Table, request: &RouteRequest<'_>) -> Result<Option<RouteMatch>, Undecided> {
     let name = request.target.host();
     let mut search = Search {
@@ -164,17 +165,20 @@ impl<'a> Search<'a> {
         }))
     }
 
+    /// Selects a rule in Mesh's dialect. The order is that of the specifications, unless the choice involves an Ingress
+    /// that sets its order with Traefik's annotations.
     fn by_mesh(&mut self, host: &'a VirtualHost) -> Outcome<'a> {
-        let specified = self.by_specification(host)?;
-        if !host.has_custom_order || specified.is_some_and(|candidate| candidate.entry.kind().is_none()) {
-            return Ok(specified);
+        let by_specification = self.by_specification(host)?;
+        if !host.has_custom_order || by_specification.is_some_and(|candidate| candidate.entry.kind().is_none()) {
+            return Ok(by_specification);
         }
 
-        let routed = self.by_traefik(self.traefik_path(), |other| std::ptr::eq(other, host))?;
-        let is_custom = routed.iter().chain(&specified).any(|candidate| candidate.entry.has_custom_order());
-        Ok(if is_custom { routed.or(specified) } else { specified })
+        let by_traefik = self.by_traefik(self.traefik_path(), |other| std::ptr::eq(other, host))?;
+        let is_custom = by_traefik.iter().chain(&by_specification).any(|candidate| candidate.entry.has_custom_order());
+        Ok(if is_custom { by_traefik.or(by_specification) } else { by_specification })
     }
 
+    /// Selects the most specific rule that matches, as the Ingress and Gateway API specifications require.
     fn by_specification(&mut self, host: &'a VirtualHost) -> Outcome<'a> {
         let port = self.request.port;
         let applies = self.table.applies(host, self.name);
@@ -210,6 +214,7 @@ impl<'a> Search<'a> {
         self.hosts().find(is_alias).unwrap_or(nearest)
     }
 
+    /// Selects the first of the host's locations that matches, as nginx does.
     fn by_nginx(&mut self, host: &'a VirtualHost) -> Outcome<'a> {
         let Some(server) = &host.server else { return Ok(None) };
 
@@ -280,6 +285,7 @@ impl<'a> Search<'a> {
         None
     }
 
+    /// Builds the result for the selected rule, with the redirect to HTTPS and the client CA that its host adds.
     fn finish(&mut self, selected: Candidate<'a>) -> RouteMatch {
         let Candidate { host, entry, test } = selected;
         let mut route = self.route_match(host.pattern.clone(), entry, test);
@@ -289,7 +295,7 @@ impl<'a> Search<'a> {
             route.to_https = ToHttps::Always;
         }
 
-        // A CA that validates the host has no client certificate.
+        // An ACME server that fetches a challenge has no client certificate.
         let of_host = if entry.matcher.is_challenge() {
             None
         } else {
@@ -303,6 +309,7 @@ impl<'a> Search<'a> {
         route
     }
 
+    /// Builds the result for an entry. The rest of the path and the captures are computed only if a filter reads them.
     fn route_match(&mut self, host: Arc<str>, entry: &Entry, test: &PathTest) -> RouteMatch {
         let rule = &entry.rule;
         let mut filters = rule.filters.iter().chain(rule.backends.iter().flat_map(|backend| &backend.filters));

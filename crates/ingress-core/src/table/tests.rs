@@ -7,7 +7,8 @@ use crate::source::{Backend, LEVEL, Listener, Match, PathMatch, Route, ValueMatc
 /// Service's name.
 pub(crate) fn outcome(table: &Table, url: &str) -> String {
     let (host, path) = url.split_at(url.find('/').expect("a path"));
-    let (method, headers) = (Method::GET, HeaderMap::new());
+    let method = Method::GET;
+    let headers = HeaderMap::new();
     let request =
         RouteRequest { port: 80, target: &crate::Target::new(host, path).unwrap(), method: &method, headers: &headers };
     let Some(RouteMatch { rule, .. }) = table.find(&request) else { return "404".into() };
@@ -105,11 +106,13 @@ fn older_object_wins_ties_and_excluded_hosts_are_skipped() {
         let routes = vec![Route { ports: vec![80], hosts: vec![host.into()], except, rules, ..Route::default() }];
         Source { created: created.into(), routes, ..Source::default() }
     };
-    let (young, old) = (source("young", "2026-02", "a.test", &[]), source("old", "2026-01", "a.test", &[]));
+    let young = source("young", "2026-02", "a.test", &[]);
+    let old = source("old", "2026-01", "a.test", &[]);
     let wide = source("wide", "2026-01", "", &["**.w.test"]);
     let table = Table::new([("a", &young), ("b", &old), ("c", &wide)]);
     let find = |host: &str| {
-        let (method, headers) = (Method::GET, HeaderMap::new());
+        let method = Method::GET;
+        let headers = HeaderMap::new();
         let found = table.find(&RouteRequest {
             port: 80,
             target: &crate::Target::new(host, "/").unwrap(),
@@ -131,7 +134,8 @@ fn unsupported_rule_returns_503() {
         let json = format!(r#"{{"needs":{needs},"routes":[{{"ports":[80],"hosts":["a.test"],"rules":[{rule}]}}]}}"#);
         Source::decode(json.as_bytes()).expect("a source")
     };
-    let (public, admin) = (source(1, r#"{"prefix":"/"}"#, ""), r#"{"prefix":"/admin"}"#);
+    let public = source(1, r#"{"prefix":"/"}"#, "");
+    let admin = r#"{"prefix":"/admin"}"#;
     for (protected, path) in [
         (source(LEVEL + 1, admin, ""), "/admin".to_owned()),
         (source(1, admin, r#"{"later":1}"#), "/admin".to_owned()),

@@ -26,6 +26,8 @@ impl Router {
         (self.priority, self.entry.is_restricted)
     }
 
+    /// Returns the router that Traefik would create for an entry. Returns `None` if the entry has no kind, as in a
+    /// Gateway's route, or is the default backend of an Ingress that has rules.
     fn new(host: &str, entry: &Entry) -> Option<Self> {
         let router = |test, priority| Some(Self { test, entry: entry.clone(), priority });
         let routing = entry.routing();

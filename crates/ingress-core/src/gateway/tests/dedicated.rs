@@ -32,7 +32,8 @@ fn three() -> Objects {
 }
 
 fn rule(table: &Table, address: &str, path: &str) -> Option<Arc<crate::Rule>> {
-    let (method, headers) = (::http::Method::GET, ::http::HeaderMap::new());
+    let method = ::http::Method::GET;
+    let headers = ::http::HeaderMap::new();
     let request = RouteRequest {
         port: 80,
         target: &crate::Target::new("a.test", path).unwrap(),
@@ -78,7 +79,8 @@ fn host_of_another_listener_is_misdirected() {
 
 #[test]
 fn routes_follow_their_gateway_when_its_class_changes() {
-    let (mut objects, mut incremental) = (three(), GatewayEvaluator::default());
+    let mut objects = three();
+    let mut incremental = GatewayEvaluator::default();
     incremental.update(&objects, objects.keys());
     objects.0.retain(|(_, one)| meta::name(one) != "mesh");
     let objects = objects.with("gatewayclasses", "", "mesh", class());

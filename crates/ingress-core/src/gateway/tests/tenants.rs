@@ -28,7 +28,8 @@ fn ingress(namespace: &str, host: &str) -> (Key, Option<Source>) {
 
 /// Writes an optional Ingress, the objects in their order, and another optional Ingress.
 fn serve(before: Option<(&str, &str)>, objects: &Objects, after: Option<(&str, &str)>) -> (Table, Evaluation) {
-    let (mut gateway_evaluator, mut registry) = (GatewayEvaluator::default(), Registry::default());
+    let mut gateway_evaluator = GatewayEvaluator::default();
+    let mut registry = Registry::default();
     gateway_evaluator.update(objects, objects.keys());
     registry.set_policy(Sharing::default(), true);
     let [before, after] = [before, after].map(|one| one.map(|(namespace, host)| ingress(namespace, host)));
@@ -82,7 +83,8 @@ fn ingresses_and_gateways_compete_for_the_same_hosts() {
 
 #[test]
 fn a_rule_that_cannot_be_served_does_not_fall_through() {
-    let (prefix, backend) = (json!({ "value": "/admin" }), json!([{ "name": "a", "port": 80 }]));
+    let prefix = json!({ "value": "/admin" });
+    let backend = json!([{ "name": "a", "port": 80 }]);
     let regex = |value: &str| json!({ "type": "RegularExpression", "value": value });
     for (rule, expect) in [
         (json!({ "matches": [{ "path": prefix }], "filters": [{ "type": "ExternalAuth" }] }), "500"),

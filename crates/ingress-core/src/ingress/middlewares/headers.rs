@@ -103,6 +103,7 @@ impl HeadersSpec {
         Some(format!("max-age={seconds}{subdomains}{preload}"))
     }
 
+    /// Returns the changes to every response's headers. A custom header with an empty value is removed.
     fn response(&self) -> Parsed<HeaderChange> {
         // A later value replaces an earlier one.
         let strict_transport = self.strict_transport().unwrap_or_default();
@@ -132,6 +133,7 @@ impl HeadersSpec {
         Ok(change)
     }
 
+    /// Returns the CORS policy, or `None` if the Middleware sets no field that concerns CORS.
     fn cors(&self) -> Parsed<Option<Cors>> {
         let cors = Cors {
             origins: parse_each(&self.access_control_allow_origin_list, line)?,

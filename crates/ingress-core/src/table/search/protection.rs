@@ -84,6 +84,7 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
+    /// Whether a protected rule that covers the path must be enforced, although another rule was selected.
     fn competes(&self, protected: &Entry, selected: Candidate<'_>) -> bool {
         let port = self.request.port;
         let is_public = !selected.entry.is_restricted;
