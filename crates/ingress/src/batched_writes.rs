@@ -57,6 +57,7 @@ impl<S: AsyncWrite + Unpin> BatchedWrites<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Batch<S> {
+    /// Writes the batch to the socket. While the socket is full, the batch counts against the connection's budget.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let size = self.unsent.len();
         let sent = self.poll_write_and_flush(cx);

@@ -41,6 +41,7 @@ impl Presented {
         Arc::new(Self { chain: chain.unwrap_or_default().to_vec(), accepted: Mutex::default() })
     }
 
+    /// Verifies the client's chain against `ca`, unless the same CA has accepted it in the last `VERIFIED_SECONDS`.
     fn verify(&self, leaf: &CertificateDer<'_>, ca: &ClientCa) -> Checked<()> {
         let now = clock::unix_seconds();
         let is_recent =

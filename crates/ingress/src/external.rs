@@ -59,6 +59,7 @@ impl State {
 }
 
 impl ExternalHosts {
+    /// Returns the endpoints of a host, and resolves it again if the cached addresses have expired.
     async fn get(&self, host: &str, port: u16, reach: Reach, network: &Arc<Network>) -> Option<Arc<Upstream>> {
         let entry = self.entry(host, port, reach);
         let mut resolution = entry.lock().await;
@@ -76,6 +77,7 @@ impl ExternalHosts {
         resolution.upstream.clone()
     }
 
+    /// Returns the cache entry of a host. A new entry starts out expired, and adding it evicts the unused ones.
     fn entry(&self, host: &str, port: u16, reach: Reach) -> Entry {
         let key = (host.to_owned(), port, reach);
         let mut hosts = self.0.lock();

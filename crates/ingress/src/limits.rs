@@ -92,7 +92,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn admits_a_burst_and_then_the_average_rate() {
-        let (limiter, name) = (Arc::new(Limiter::default()), Name::default());
+        let limiter = Arc::new(Limiter::default());
+        let name = Name::default();
         let limits = Limits { rates: vec![Rate { interval: 1_000_000, burst: 3 }], ..Limits::default() };
         let admitted =
             |last: u8| (0..9).filter_map(|_| limiter.admit(&name, [192, 0, 2, last].into(), &limits)).count();
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn finished_requests_free_their_place() {
-        let (limiter, limits) = (Arc::new(Limiter::default()), Limits { concurrent: Some(2), ..Limits::default() });
+        let limiter = Arc::new(Limiter::default());
+        let limits = Limits { concurrent: Some(2), ..Limits::default() };
         let admit = || limiter.admit(&Name::default(), [192, 0, 2, 1].into(), &limits);
         let held = [admit(), admit(), admit()];
         assert_eq!(held.each_ref().map(Option::is_some), [true, true, false]);

@@ -245,6 +245,7 @@ impl Observer {
         samples
     }
 
+    /// Adds a request to this thread's batch, and counts the batch if it is full.
     fn record(&self, request: FinishedRequest) {
         let mut batch = self.batches.get_or_init(Mutex::default).lock();
         if batch.is_empty() {
@@ -353,6 +354,7 @@ impl Observation {
         response.map(|body| body::counted(body, self, |observation, bytes| observation.bytes += bytes as u64))
     }
 
+    /// Completes an access log entry and buffers it in the format of a container's log. Drops it if the buffer is full.
     fn log(&self, mut entry: Value, elapsed: Duration) {
         let object = self.routed.as_ref().map(|routed| routed.rule.object.name.clone()).unwrap_or_default();
         entry["status"] = json!(self.status);

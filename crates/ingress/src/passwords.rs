@@ -64,6 +64,7 @@ impl Verifier {
 }
 
 fn matches(hash: &str, password: &[u8]) -> bool {
+    // The formats are `$apr1$SALT$SUM` or `$1$SALT$SUM`, `{SHA}SUM`, and otherwise bcrypt.
     let computed = match hash.split('$').collect::<Vec<_>>()[..] {
         ["", variant @ ("apr1" | "1"), salt, _] => md5_crypt(&format!("${variant}$"), salt, password),
         [_] => format!("{{SHA}}{}", STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password))),

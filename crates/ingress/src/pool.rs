@@ -228,6 +228,7 @@ impl Endpoint {
         }
     }
 
+    /// Takes the most recently used connection that is still usable, and discards the unusable ones that it passes.
     fn take_idle(&self, security: &Security) -> Option<http1::SendRequest<Body>> {
         let mut idle = self.pool().idle.lock();
         loop {
@@ -254,6 +255,7 @@ impl Endpoint {
         });
     }
 
+    /// Returns a connection to this thread's pool, unless the pool is full or the endpoint's node is unreachable.
     fn keep(self: &Arc<Self>, sender: http1::SendRequest<Body>, security: Security) {
         let mut idle = self.pool().idle.lock();
         if idle.len() >= (IDLE_MAX / *THREADS).max(IDLE_PER_THREAD_MIN) || self.pool().lost.is_cancelled() {
@@ -261,6 +263,7 @@ impl Endpoint {
         }
 
         idle.push(Idle { sender, security, since: Instant::now() });
+        // `closing` is set while the task that closes idle connections runs.
         if !self.pool().closing.swap(true, Ordering::Relaxed) {
             drop(idle);
             tokio::spawn(self.clone().close_idle());

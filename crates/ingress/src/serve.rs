@@ -127,6 +127,7 @@ impl Server {
         }
     }
 
+    /// Moves an accepted connection to a worker thread, and serves it there.
     fn hand_over(
         self: Arc<Self>,
         stream: TcpStream,
@@ -171,7 +172,8 @@ impl Server {
             client.permit.set_source(Source::of(client.address));
         }
 
-        // Readiness alone could be left over from the PROXY protocol header.
+        // Wait for the first byte, and give up after a timeout, an error or the end of the stream. Readiness alone
+        // could be left over from the PROXY protocol header.
         let limit = if client.secure { CLIENT_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
         let Ok(Ok(1)) = timeout(limit, stream.peek(&mut [0])).await else { return };
 

@@ -36,6 +36,7 @@ impl<S> ShortReads<S> {
         Self { stream, limit: SLOW_READ_BYTES, period_start: Instant::now(), period_bytes: 0 }
     }
 
+    /// Counts a read of `count` bytes. Raises the limit if a period's reads reach `FAST_BYTES`, and lowers it if not.
     fn record(&mut self, count: usize) {
         // Small responses need not read the clock.
         if count < SLOW_READ_BYTES / 2 {

@@ -78,6 +78,7 @@ struct SpooledBody {
 }
 
 impl SpooledBody {
+    /// Returns the next part of the body: from the file, then from `tail` in memory, and then from the client.
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Error>> {
         if self.sent < self.file_bytes {
             let count = (self.file_bytes - self.sent).min(PART_BYTES as u64) as usize;

@@ -137,7 +137,8 @@ fn table(ports: &[(u16, Protocol)], rules: Vec<Rule>) -> Table {
 
 /// Starts a proxy on a free port with these rules and endpoints.
 async fn proxy(rules: Vec<Rule>, endpoints: &[(&str, &[SocketAddr])]) -> (Proxy, u16) {
-    let (proxy, port) = (Proxy::default(), free().await);
+    let proxy = Proxy::default();
+    let port = free().await;
     assert!(proxy.set_table(table(&[(port, Protocol::Http)], rules), &none()).await.is_empty());
     proxy.set_endpoints(endpoint_map(endpoints), &[]);
     (proxy, port)
@@ -241,7 +242,8 @@ async fn no_response_to_head_has_a_body_in_http2() {
 
 #[tokio::test]
 async fn fails_over_from_dead_endpoint() {
-    let (web, refusing) = (start("web").await, SocketAddr::from(([127, 0, 0, 1], free().await)));
+    let web = start("web").await;
+    let refusing = SocketAddr::from(([127, 0, 0, 1], free().await));
     let (proxy, port) = proxy(vec![rule("/", "web", BackendProtocol::Http1)], &[("web", &[refusing, web])]).await;
     for _ in 0..20 {
         let request = Request::post("/").header("host", "a.test").body(Full::new(Bytes::from("once"))).unwrap();
@@ -292,7 +294,8 @@ async fn closed_backend_connection_is_not_reused() {
 #[tokio::test]
 async fn selects_certificate_by_sni() {
     let web = start("web").await;
-    let (proxy, port) = (Proxy::default(), free().await);
+    let proxy = Proxy::default();
+    let port = free().await;
     let secret = Name::new("d", "tls");
     let certificates = vec![secret.clone()];
     let listener = Listener { port, protocol: Protocol::Https, host: "*.test".into(), certificates, claimant: None };
@@ -321,7 +324,8 @@ async fn selects_certificate_by_sni() {
 
 #[tokio::test]
 async fn port_in_use_is_reported_and_retried() {
-    let (other, proxy) = (TcpListener::bind("0.0.0.0:0").await.unwrap(), Proxy::default());
+    let other = TcpListener::bind("0.0.0.0:0").await.unwrap();
+    let proxy = Proxy::default();
     let port = other.local_addr().unwrap().port();
     let desired_table = || table(&[(port, Protocol::Http)], Vec::new());
     assert_eq!(proxy.set_table(desired_table(), &none()).await[&port].kind(), io::ErrorKind::AddrInUse);
@@ -334,7 +338,8 @@ async fn port_in_use_is_reported_and_retried() {
 
 #[tokio::test]
 async fn translated_port_serves_each_gateway_address() {
-    let (web, port) = (start("web").await, free().await);
+    let web = start("web").await;
+    let port = free().await;
     // There is no DNAT in this test, so the listeners use the proxy's translated port directly.
     let part = |address: &str, protocol, hosts: &[&str]| ingress_core::source::Dedicated {
         gateway: Name::new("d", address),
@@ -353,7 +358,8 @@ async fn translated_port_serves_each_gateway_address() {
     };
     let dedicated =
         vec![part("127.0.0.1", Protocol::Http, &[""]), part("127.0.0.2", Protocol::Https, &["a.test", "b.test"])];
-    let (proxy, source) = (Proxy::default().translated_to(port), Source { dedicated, ..Source::default() });
+    let proxy = Proxy::default().translated_to(port);
+    let source = Source { dedicated, ..Source::default() };
     assert!(proxy.set_table(Table::new([("one", &source)]), &none()).await.is_empty());
     proxy.set_endpoints(endpoint_map(&[("web", &[web])]), &[]);
     assert_eq!(send_request(port, get("/")).await.0, 200);

@@ -59,6 +59,7 @@ enum Stage {
 }
 
 impl Direction {
+    /// Copies until `from` ends, and then shuts `to` down for writing.
     fn poll_copy(
         &mut self,
         cx: &mut Context<'_>,

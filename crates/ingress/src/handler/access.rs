@@ -55,6 +55,7 @@ impl Grant {
 }
 
 impl BackendRequest<'_> {
+    /// Checks the client certificate if the rule or its host has a CA, and records the result in `grant`.
     pub(super) fn check_certificate(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
         let Some(ca) = self.matched.client_ca() else { return Ok(()) };
         if !self.origin.secure && !ca.optional {
@@ -102,6 +103,8 @@ impl BackendRequest<'_> {
         }
     }
 
+    /// Checks the address, the password and the authentication server. `access.any` is nginx's `satisfy any`, with
+    /// which one passed check is enough. Fails with the response that denies the request.
     pub(super) async fn check_access(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
         let is_allowlisted = self.check_address()?;
         let access = &self.options.access;
@@ -133,6 +136,7 @@ impl BackendRequest<'_> {
         Err(denial)
     }
 
+    /// Checks the password and then asks the authentication server. With `satisfy any`, either can admit the request.
     async fn authenticate(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
         let access = &self.options.access;
         let mut password_denial = None;
@@ -155,6 +159,8 @@ impl BackendRequest<'_> {
         }
     }
 
+    /// Checks basic authentication, and records in `grant` which headers the backend gets. Fails with a password
+    /// prompt, or with 429 if too many checks are waiting.
     pub(super) async fn check_password(
         &self,
         basic: &BasicAuth,

@@ -69,6 +69,7 @@ impl BackendRequest<'_> {
         }
     }
 
+    /// Returns the headers of the request to the server of `auth-url`.
     fn auth_url_headers(&self, auth: &ExternalAuth, head: &Head, grant: &Grant) -> HeaderMap {
         let mut outgoing = head.headers().clone();
         headers::strip_request(&mut outgoing);

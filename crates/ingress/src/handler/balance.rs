@@ -11,6 +11,8 @@ use crate::observe::Served;
 use crate::upstreams::{Preference, Upstream, stable_hash};
 
 impl BackendRequest<'_> {
+    /// Chooses one of the rule's backends by weight, or its canary. A client with a session stays where its endpoint
+    /// is, and a canary without endpoints gets no requests.
     pub(super) fn choose_backend(&self, headers: &HeaderMap) -> Option<&Backend> {
         let primary = self.matched.rule.choose(|total| rand::random_range(0..total))?;
         let Some(canary) = &self.matched.rule.canary else { return Some(primary) };
@@ -18,12 +20,12 @@ impl BackendRequest<'_> {
         let upstreams = self.state.upstreams.load();
         let of_primary = upstreams.get(&primary.service, &primary.port);
         let of_canary = upstreams.get(&canary.backend.service, &canary.backend.port);
-        let is_down = of_canary.as_ref().is_none_or(|upstream| upstream.endpoints().is_empty());
+        let is_canary_down = of_canary.as_ref().is_none_or(|upstream| upstream.endpoints().is_empty());
 
         let session = self.session(headers);
         let has_session =
             |upstream: &Upstream| upstream.endpoints().iter().any(|endpoint| Some(endpoint.id) == session);
-        if (is_down && canary.backend.external.is_none()) || of_primary.as_deref().is_some_and(has_session) {
+        if (is_canary_down && canary.backend.external.is_none()) || of_primary.as_deref().is_some_and(has_session) {
             return Some(primary);
         }
 

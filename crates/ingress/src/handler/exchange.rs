@@ -1,7 +1,7 @@
-//! Sends a request to a backend's endpoints, with failover.
+//! Sends a request to one of a backend's endpoints, and tries other endpoints if that one fails.
 //!
 //! A request that was not sent is tried on another endpoint. One that was sent but got no response is retried only if
-//! it is idempotent (RFC 9110, section 9.2.2) and has no body.
+//! it is idempotent (RFC 9110, section 9.2.2) and has no body. The retries that a route asks for are in `retry_policy`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -253,7 +253,7 @@ impl BackendRequest<'_> {
     }
 }
 
-/// Rewrites the request head for the backend's protocol.
+/// Rewrites the request head for the backend's protocol. Returns `None` if `host` is invalid as an HTTP/2 authority.
 fn prepare_head(head: &mut Parts, host: &HeaderValue, protocol: BackendProtocol, trailers: bool) -> Option<()> {
     let path =
         std::mem::take(&mut head.uri).into_parts().path_and_query.unwrap_or_else(|| PathAndQuery::from_static("/"));

@@ -127,6 +127,7 @@ impl BackendRequest<'_> {
         !self.transport(backend).protocol_of(upstream.as_deref()).is_http2()
     }
 
+    /// Receives the whole body, and sets `Content-Length` to its size.
     async fn buffer(&self, head: &mut Head, body: RequestBody) -> Result<Body, ErrorResponse> {
         let limited = ForwardedBody::new(body.boxed_unsync(), self.matched.rule.body_limit);
         let body = body::with_client_timeout(limited.boxed_unsync());
@@ -141,6 +142,8 @@ impl BackendRequest<'_> {
         }
     }
 
+    /// Applies the filters that change a request, starts sending copies to its mirrors, and returns the request for the
+    /// backend.
     fn filter_and_mirror(
         &self,
         backend: &Backend,
@@ -210,6 +213,7 @@ impl BackendRequest<'_> {
         }
     }
 
+    /// Turns the backend's response into the client's. Its body is streamed, or becomes a tunnel after an upgrade.
     fn relay(&self, backend: &Backend, mut response: Response<Incoming>, upgrade: Option<Upgrade>) -> Response<Body> {
         let rule = &self.matched.rule;
         let read_timeout = if rule.object.is_ingress { timeouts::duration(rule.backend_timeout) } else { None };

@@ -70,6 +70,8 @@ impl BackendRequest<'_> {
         self.matched.rule.filters.iter().filter(|filter| self.options.summary.is_none() || !Summary::includes(filter))
     }
 
+    /// Runs the checks in order and then forwards the request. `Err` is a response that ends the request early, such as
+    /// a redirect or a denial.
     async fn run_phases(
         &self,
         head: &mut Head,
@@ -88,7 +90,7 @@ impl BackendRequest<'_> {
             respond_if(self.https_redirect(head).or(preflight))?;
         }
 
-        let active = self.check_limits()?;
+        let concurrency_slot = self.check_limits()?;
         // The rare phases are boxed, so that they do not enlarge the future of every request.
         if !self.matched.guards.is_empty() {
             Box::pin(self.check_guards(head)).await?;
@@ -103,8 +105,8 @@ impl BackendRequest<'_> {
         };
 
         grant.add_cookies(&mut response);
-        Ok(match active {
-            Some(active) => response.map(|body| body::until_sent(body, active)),
+        Ok(match concurrency_slot {
+            Some(concurrency_slot) => response.map(|body| body::until_sent(body, concurrency_slot)),
             None => response,
         })
     }
@@ -119,6 +121,7 @@ impl BackendRequest<'_> {
         }
     }
 
+    /// Returns a redirect to HTTPS, or `None` if the request needs none at this point.
     fn https_redirect(&self, head: &Head) -> Option<Response<Body>> {
         // Only Traefik asks for a password over plain HTTP if its steps are in that order. A guard must not.
         let is_left_to_step = self.dialect() == Dialect::Traefik
@@ -179,6 +182,7 @@ impl BackendRequest<'_> {
         self.client.origin_text.get_or_init(|| OriginText::of(self.origin)).clone()
     }
 
+    /// Sets the headers that the backend gets: the forwarding headers, the configured ones, and those of `grant`.
     fn prepare_headers(&self, head: &mut Head, grant: &Grant) {
         let configured = match self.options.summary {
             Some(_) => HeaderMap::new(),

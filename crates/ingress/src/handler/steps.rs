@@ -69,6 +69,8 @@ impl<'a> BackendRequest<'a> {
         }
     }
 
+    /// Runs the steps on the request, and records what they must do to the response. `Err` is the response of a step
+    /// that ends the request.
     async fn pass(&self, steps: &'a [Step], passage: &mut Passage<'a>) -> Result<(), EarlyResponse> {
         for (position, step) in steps.iter().enumerate() {
             match step {
@@ -105,6 +107,7 @@ impl<'a> BackendRequest<'a> {
         Ok(())
     }
 
+    /// Applies the recorded actions to the response, last one first.
     async fn unwind(&self, mut actions: Vec<ResponseAction<'_>>, mut response: Response<Body>) -> Response<Body> {
         while let Some(action) = actions.pop() {
             match action {

@@ -36,6 +36,7 @@ pub(super) fn duration(milliseconds: Option<u64>) -> Option<Duration> {
 }
 
 impl Timeouts {
+    /// Chooses each timeout from the Service, or else from the rule, or else from the defaults of the dialect.
     pub(super) fn of(dialect: Dialect, rule: &Rule, service: Option<&ServiceOptions>) -> Self {
         let options = &rule.object.options;
         let connect = duration(service.and_then(|service| service.connect_timeout).or(options.connect_timeout));
@@ -66,8 +67,8 @@ impl Timeouts {
     /// may stay quiet for as long as it likes.
     pub(super) async fn expire(self, progress: Option<&Progress>, protocol: BackendProtocol) -> ErrorResponse {
         // A gRPC server may send its headers only with its first message, and the client may have nothing to say either.
-        let client = (progress.is_some() && !protocol.is_http2()).then_some(IDLE_TIMEOUT);
-        let Some(shortest) = [client, self.send, self.read].into_iter().flatten().min() else {
+        let client_timeout = (progress.is_some() && !protocol.is_http2()).then_some(IDLE_TIMEOUT);
+        let Some(shortest) = [client_timeout, self.send, self.read].into_iter().flatten().min() else {
             return std::future::pending().await;
         };
         let started = Instant::now();
@@ -75,7 +76,7 @@ impl Timeouts {
         loop {
             let upload = progress.map_or(Upload::Finished(started), |progress| *progress.lock());
             let deadline = match upload {
-                Upload::WaitingForClient(since) => client.map(|limit| since.max(started) + limit),
+                Upload::WaitingForClient(since) => client_timeout.map(|limit| since.max(started) + limit),
                 Upload::WaitingForBackend(since) => self.send.map(|limit| since.max(started) + limit),
                 Upload::Finished(since) => self.read.map(|limit| since.max(started) + limit),
             };

@@ -73,6 +73,7 @@ impl Failures {
         self.outages.iter().filter(|(_, outage)| outage.is_lasting()).map(|(route, _)| &route.object).collect()
     }
 
+    /// Starts or extends the route's outage. `weight` is the number of successes that it takes to offset this failure.
     fn on_failure(&mut self, route: &Route, weight: u64, now: Instant) {
         if let Some(outage) = self.outages.get_mut(route).filter(|outage| !outage.is_over(now)) {
             // The batches of different threads overlap in time.

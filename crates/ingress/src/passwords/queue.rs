@@ -89,6 +89,7 @@ impl Drop for Turn {
 }
 
 impl QueueState {
+    /// Adds a waiter. If that overfills the queue, drops the waiter whose parties have the most checks waiting.
     fn push(&mut self, waiter: Waiter) {
         self.waiting.retain(|waiter| !waiter.grant.is_closed());
         self.waiting.push(waiter);
@@ -107,6 +108,8 @@ impl QueueState {
         }
     }
 
+    /// Removes and returns the waiter whose parties have used the least time. Returns `None` if a check is running or
+    /// none is waiting.
     fn start_next(&mut self) -> Option<Waiter> {
         if self.is_running {
             return None;
@@ -123,6 +126,7 @@ impl QueueState {
         parties.iter().filter_map(|party| self.time_used.get(party)).sum()
     }
 
+    /// Charges a finished check's time to its parties, and halves all recorded times at intervals.
     fn finish(&mut self, parties: Parties, elapsed: Duration) {
         self.is_running = false;
         for party in parties {

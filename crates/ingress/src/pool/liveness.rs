@@ -63,6 +63,7 @@ impl WatchedStream {
         self.check_if_due(cx)
     }
 
+    /// Checks the socket's unacknowledged data each time the timer fires. Fails if the peer has stopped answering.
     fn check_if_due(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while let Some(timer) = &mut self.next_check
             && timer.as_mut().poll(cx).is_ready()
@@ -146,7 +147,17 @@ const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: usize = 56;
 const REPLY_BYTES: usize = 72;
 
+/// The position of `nlmsg_type` in `nlmsghdr`.
+const MESSAGE_TYPE: std::ops::Range<usize> = 4..6;
+
+/// The positions of `idiag_timer`, `idiag_retrans` and `idiag_wqueue` in `inet_diag_msg`.
+const TIMER: usize = 2;
+const RETRANSMISSIONS: usize = 3;
+const QUEUED_BYTES: std::ops::Range<usize> = 60..64;
+
 impl SendQueue {
+    /// Returns `None` if the kernel cannot report the queue. If sock_diag fails, the socket gets `FALLBACK_TIMEOUT`
+    /// instead.
     fn of(stream: &TcpStream) -> Option<Self> {
         static WARNING: Once = Once::new();
 
@@ -161,6 +172,7 @@ impl SendQueue {
         queue.ok()
     }
 
+    /// Asks the kernel about one TCP connection, with sock_diag(7).
     fn query(local: SocketAddr, peer: SocketAddr) -> io::Result<Self> {
         let netlink = socket::socket(
             AddressFamily::Netlink,
@@ -175,20 +187,20 @@ impl SendQueue {
         socket::recv(netlink.as_raw_fd(), &mut reply, MsgFlags::MSG_DONTWAIT)?;
 
         let (header, message) = reply.split_at(HEADER_BYTES);
-        // This is `nlmsg_type`, which differs if the reply is an error.
-        if header[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
+        // A reply that reports an error has another type.
+        if header[MESSAGE_TYPE] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
             return Err(io::ErrorKind::NotFound.into());
         }
 
-        // These are `idiag_wqueue`, `idiag_timer` and `idiag_retrans`.
         Ok(Self {
-            is_empty: message[60..64] == [0; 4],
-            is_probing: message[2] == ZERO_WINDOW_TIMER,
-            unanswered: message[3],
+            is_empty: message[QUEUED_BYTES] == [0; 4],
+            is_probing: message[TIMER] == ZERO_WINDOW_TIMER,
+            unanswered: message[RETRANSMISSIONS],
         })
     }
 }
 
+/// Encodes an `nlmsghdr` and an `inet_diag_req_v2` that select one connection.
 fn encode_query(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     // The header ends with a sequence number and a port ID, which may be zero.
     let mut query = Vec::with_capacity(HEADER_BYTES + REQUEST_BYTES);
@@ -205,6 +217,7 @@ fn encode_query(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     query.put_u16(local.port());
     query.put_u16(peer.port());
     for address in [local.ip(), peer.ip()] {
+        // An IPv4 address takes the first 4 of the field's 16 bytes.
         query.put_u128(match address {
             IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
             IpAddr::V6(address) => address.to_bits(),

@@ -114,6 +114,7 @@ impl Disk {
         }
     }
 
+    /// Runs a file operation on a blocking thread, with limits on concurrency and time, and warns if it fails.
     async fn run<T: Send + 'static>(
         &self,
         operation: impl FnOnce() -> Result<T, SpoolError> + Send + 'static,

@@ -32,7 +32,8 @@ struct Site {
 
 impl Site {
     async fn new() -> Self {
-        let (proxy, web) = (Proxy::default(), [start("web-1").await, start("web-2").await]);
+        let proxy = Proxy::default();
+        let web = [start("web-1").await, start("web-2").await];
         proxy.set_endpoints(
             endpoint_map(&[("web", &web), ("next", &[start("next").await]), ("auth", &[start("auth").await])]),
             &[],
@@ -217,7 +218,8 @@ async fn sessions_stay_on_one_endpoint_until_it_is_gone() {
     site.serve(&[("web", "/", "affinity=cookie")]).await;
     let first = site.get("/").await;
     let cookie = first.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap();
-    let (request, index) = (format!("/|cookie: a=b; {cookie}"), served_by(&first));
+    let request = format!("/|cookie: a=b; {cookie}");
+    let index = served_by(&first);
     for _ in 0..4 {
         site.check(&request, &format!("web-{}|!set-cookie", index + 1)).await;
     }
@@ -268,7 +270,8 @@ async fn client_certificates_protect_every_path_of_the_host() {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     };
-    let (own, other) = (authority(), authority());
+    let own = authority();
+    let other = authority();
     let site = Site { protocol: Protocol::Https, ca: own.pem(), ..Site::new().await };
     for (mode, issuer, name, expect) in [
         ("on", Some(&own), "a.test", "1.1 200|ssl-client-verify: SUCCESS|subject-dn: CN=ann\\,O=x\n|!forged"),
@@ -284,7 +287,8 @@ async fn client_certificates_protect_every_path_of_the_host() {
             ("next", "/", ""),
         ])
         .await;
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, "ann,O=x");
         let config = match issuer.map(|issuer| params.signed_by(&key, issuer).unwrap().der().clone()) {
             Some(leaf) => tls_compat::insecure::builder()

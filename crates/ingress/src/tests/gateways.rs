@@ -39,7 +39,8 @@ async fn serve(listeners: Value, kind: &str, spec: Value, endpoints: &[(&'static
         ("secrets", "tls", Arc::new(secret)),
     ];
     objects.extend(endpoints.iter().map(|(name, _)| ("services", *name, object("Service", name, json!({})))));
-    let (mut evaluator, objects) = (GatewayEvaluator::default(), Objects(objects));
+    let mut evaluator = GatewayEvaluator::default();
+    let objects = Objects(objects);
     let keys = [Key::new("gateways", "d", "gw").unwrap(), Key::new(plural, "d", "route").unwrap()];
     evaluator.update(&objects, keys.clone());
     let sources: Vec<Source> = keys.iter().map(|key| evaluator.source(key).expect("it is served")).collect();
@@ -52,7 +53,8 @@ async fn serve(listeners: Value, kind: &str, spec: Value, endpoints: &[(&'static
 
 /// Starts a backend that reports each request's line, one header and body.
 async fn recorder() -> (SocketAddr, mpsc::Receiver<String>) {
-    let (listener, (reports, requests)) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), mpsc::channel(8));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (reports, requests) = mpsc::channel(8);
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -75,7 +77,9 @@ async fn recorder() -> (SocketAddr, mpsc::Receiver<String>) {
 
 #[tokio::test]
 async fn grpc_route_matches_method_and_header() {
-    let (one, two, port) = (start("one").await, start("two").await, free().await);
+    let one = start("one").await;
+    let two = start("two").await;
+    let port = free().await;
     let method = |method: &str| json!({ "method": { "service": "shop.Cart", "method": method } });
     let rule = |matches: Value, to: &str| json!({ "matches": [matches], "backendRefs": [{ "name": to, "port": 80 }] });
     let header = json!({ "headers": [{ "name": "Version", "value": "two" }] });
@@ -108,8 +112,10 @@ async fn grpc_route_matches_method_and_header() {
 
 #[tokio::test]
 async fn mirror_gets_copy_and_backend_filter_redirects() {
-    let (web, port) = (start("web").await, free().await);
-    let ((copy, mut copies), (other, mut others)) = (recorder().await, recorder().await);
+    let web = start("web").await;
+    let port = free().await;
+    let (copy, mut copies) = recorder().await;
+    let (other, mut others) = recorder().await;
     let mirror =
         |to: &str| json!({ "type": "RequestMirror", "requestMirror": { "backendRef": { "name": to, "port": 80 } } });
     let set = json!({ "type": "RequestHeaderModifier", "requestHeaderModifier": { "set": [{ "name": "X-Set", "value": "s" }] } });
@@ -141,7 +147,8 @@ async fn secure(name: &'static str) -> (SocketAddr, rustls_pki_types::Certificat
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key).unwrap();
-    let (listener, acceptor) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), TlsAcceptor::from(Arc::new(config)));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let acceptor = TlsAcceptor::from(Arc::new(config));
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -155,7 +162,8 @@ async fn secure(name: &'static str) -> (SocketAddr, rustls_pki_types::Certificat
 
 #[tokio::test]
 async fn passthrough_and_termination_share_a_port() {
-    let ((address, shown), port) = (secure("a.pass.test").await, free().await);
+    let (address, shown) = secure("a.pass.test").await;
+    let port = free().await;
     let listeners = json!([
         { "name": "passes", "port": port, "protocol": "TLS", "hostname": "*.pass.test", "tls": { "mode": "Passthrough" } },
         { "name": "ends", "port": port, "protocol": "HTTPS", "tls": { "certificateRefs": [{ "name": "tls" }] } },
@@ -183,7 +191,8 @@ async fn passthrough_and_termination_share_a_port() {
 
 #[tokio::test]
 async fn passthrough_only_port_closes_for_other_hosts() {
-    let ((address, _), port) = (secure("a.test").await, free().await);
+    let (address, _) = secure("a.test").await;
+    let port = free().await;
     let listeners = json!([{ "name": "a", "port": port, "protocol": "TLS", "tls": { "mode": "Passthrough" } }]);
     let spec = json!({ "hostnames": ["a.test"], "rules": [{ "backendRefs": [{ "name": "own", "port": 80 }] }] });
     let _proxy = serve(listeners, "TLSRoute", spec, &[("own", &[address])]).await;

@@ -18,8 +18,10 @@ fn source(annotations: &Value, path: &str, service: &str, port: u16) -> Source {
 
 #[tokio::test]
 async fn a_protected_path_is_never_served_by_the_public_rule() {
-    let (front, back) = (start("front").await, start("back").await);
-    let (proxy, port) = (Proxy::default(), free().await);
+    let front = start("front").await;
+    let back = start("back").await;
+    let proxy = Proxy::default();
+    let port = free().await;
     proxy.set_endpoints(endpoint_map(&[("front", &[front]), ("back", &[back])]), &[]);
     let regex = json!({ "nginx.ingress.kubernetes.io/use-regex": "true" });
     for (public, annotations, status, body) in [
@@ -28,7 +30,8 @@ async fn a_protected_path_is_never_served_by_the_public_rule() {
         ("/(.*)", json!({}), 200, "back GET /admin/1"),
         ("/", json!({ "traefik.ingress.kubernetes.io/router.entrypoints": "websecure" }), 308, ""),
     ] {
-        let (site, admin) = (source(&regex, public, "front", port), source(&annotations, "/admin", "back", port));
+        let site = source(&regex, public, "front", port);
+        let admin = source(&annotations, "/admin", "back", port);
         assert!(proxy.set_table(Table::new([("site", &site), ("admin", &admin)]), &none()).await.is_empty());
         let (got, _, text) = send_request(port, get("/admin/1")).await;
         assert!(got == status && text.starts_with(body), "{annotations}: {got} {text}");

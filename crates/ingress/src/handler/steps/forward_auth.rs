@@ -19,6 +19,8 @@ use crate::handler::{BackendRequest, ErrorResponse, redirect};
 use crate::headers;
 
 impl BackendRequest<'_> {
+    /// Asks the authentication server, and copies the configured headers of its approval into the request. `Err` is the
+    /// response for a request that was not approved.
     pub(super) async fn forward_auth<'a>(
         &self,
         auth: &'a ForwardAuth,
@@ -70,6 +72,7 @@ impl BackendRequest<'_> {
         outgoing
     }
 
+    /// Turns the authentication server's denial into the response for the client.
     fn denial(&self, auth: &ForwardAuth, head: &Head, mut response: Response<Incoming>) -> Response<Body> {
         if response.status().is_informational() {
             return FAILED.into();
@@ -135,6 +138,7 @@ impl<'a> Passage<'a> {
         request.extend(headers::select(approval, names));
     }
 
+    /// Returns the names that match `pattern`, among the headers of the request and of the server's approval.
     fn matching_names(&mut self, pattern: &Pattern, approval: &HeaderMap) -> Result<Vec<String>, ErrorResponse> {
         let mut names = Vec::new();
         for name in self.head.headers().keys().chain(approval.keys()) {

@@ -30,6 +30,7 @@ impl<'a> Passage<'a> {
         Ok(None)
     }
 
+    /// Returns the value for `Access-Control-Allow-Origin`, or `None` if the request's origin is not allowed.
     fn allowed_origin(&mut self, step: &Headers) -> Result<Option<HeaderValue>, ErrorResponse> {
         let origin = self.head.headers().get(header::ORIGIN);
         let mut listed = step.cors.iter().flat_map(|policy| &policy.origins);

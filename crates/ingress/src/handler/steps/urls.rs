@@ -17,6 +17,7 @@ use crate::handler::{BackendRequest, ErrorResponse, redirect};
 const ESCAPE_BYTES: usize = 3;
 
 impl BackendRequest<'_> {
+    /// Returns the step's redirect, or `None` if the step does not apply to the request's URL.
     pub(super) fn url_redirect(
         &self,
         step: &UrlRedirect,
@@ -30,6 +31,7 @@ impl BackendRequest<'_> {
             }
         };
 
+        // Unlike 301 and 302, the codes 307 and 308 make the client keep its method.
         let status = match (step.permanent, passage.head.method() == Method::GET) {
             (true, true) => 301,
             (true, false) => 308,
@@ -116,6 +118,8 @@ impl Passage<'_> {
         }
     }
 
+    /// Removes a prefix that matched the decoded path from the encoded path, in which each of its bytes can be an
+    /// escape.
     fn strip_prefix(&mut self, encoded: &str, decoded_prefix: &[u8]) -> Result<(), ErrorResponse> {
         let mut encoded_length = 0;
         for _ in decoded_prefix {

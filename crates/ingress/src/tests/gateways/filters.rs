@@ -6,7 +6,8 @@ use super::*;
 
 /// Starts a backend that echoes the body with each of these statuses in turn. For status 0 it never responds.
 async fn scripted(statuses: &'static [u16]) -> SocketAddr {
-    let (listener, calls) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(AtomicUsize::new(0)));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let calls = Arc::new(AtomicUsize::new(0));
     let address = listener.local_addr().unwrap();
     let serve = service_fn(move |request: Request<Incoming>| {
         let status = statuses[calls.fetch_add(1, Ordering::Relaxed)];
@@ -29,7 +30,8 @@ async fn scripted(statuses: &'static [u16]) -> SocketAddr {
 
 /// Starts a proxy with one rule for a scripted backend, and returns it with its port.
 async fn proxy_with_rule(mut rule: Value, statuses: &'static [u16]) -> (Proxy, u16) {
-    let (web, port) = (scripted(statuses).await, free().await);
+    let web = scripted(statuses).await;
+    let port = free().await;
     rule["backendRefs"] = json!([{ "name": "web", "port": 80 }]);
     let listeners = json!([{ "name": "a", "port": port, "protocol": "HTTP" }]);
     (serve(listeners, "HTTPRoute", json!({ "rules": [rule] }), &[("web", &[web])]).await, port)
@@ -48,7 +50,8 @@ async fn retries_according_to_policy() {
         ("POST", 5, &[0, 200], 504),
     ];
     for (method, length, statuses, expect) in cases {
-        let ((_proxy, port), body) = (proxy_with_rule(rule.clone(), statuses).await, "x".repeat(length));
+        let (_proxy, port) = proxy_with_rule(rule.clone(), statuses).await;
+        let body = "x".repeat(length);
         let request = Request::builder().method(method).header("host", "a.test");
         let (status, _, echoed) = send_request(port, request.body(Full::from(body.clone())).unwrap()).await;
         assert_eq!((status.as_u16(), echoed == body), (expect, expect != 504), "{method} {statuses:?}");
@@ -59,7 +62,8 @@ async fn retries_according_to_policy() {
 async fn cors_filter_overrides_backend_headers() {
     let cors = json!({ "allowOrigins": ["https://*.b.test"], "allowMethods": ["*"], "allowCredentials": true });
     let (_proxy, port) = proxy_with_rule(json!({ "filters": [{ "type": "CORS", "cors": cors }] }), &[200, 200]).await;
-    let (known, may) = ("https://x.b.test", "allow-credentials=true allow-origin=https://x.b.test");
+    let known = "https://x.b.test";
+    let may = "allow-credentials=true allow-origin=https://x.b.test";
     let before = "allow-credentials=true allow-methods=PUT allow-origin=https://x.b.test max-age=5";
     for (method, origin, status, expect) in [
         ("OPTIONS", known, 204, before),
