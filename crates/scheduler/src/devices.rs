@@ -160,6 +160,7 @@ impl Devices {
 }
 
 impl AllocatedDevices {
+    /// Adds an allocation's devices to the usage counts, or removes them.
     fn count(&mut self, allocation: &Allocation, delta: Delta) {
         // Admin access does not consume the device.
         for device in allocation.devices.results.iter().filter(|device| !device.admin_access) {

@@ -98,10 +98,11 @@ pub fn reaches(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
     PodVolumes::of(pod, snapshot).is_ok_and(|volumes| volumes.on(node).is_ok())
 }
 
+/// Selects the node with the highest total score. Ties are broken by a hash of the pod's UID and the node's name.
 fn best(cycle: &Cycle<'_>, feasible: &[Candidate<'_>]) -> Placement {
     let totals = scores::totals(cycle, feasible);
-    let top = totals.iter().max();
-    let tied = totals.iter().zip(feasible).filter(|(score, _)| Some(*score) == top);
+    let top_score = totals.iter().max();
+    let tied = totals.iter().zip(feasible).filter(|(score, _)| Some(*score) == top_score);
 
     let tie_breaker = mixer(&cycle.pod.uid);
     let (score, best) =

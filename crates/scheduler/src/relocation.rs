@@ -76,6 +76,7 @@ impl Relocation {
         result
     }
 
+    /// Assumes all the replacement pods on `node`, or fails with the reason why one of them does not fit.
     fn assume_if_feasible(&self, node: &str, snapshot: &mut ClusterSnapshot) -> Result<(), RelocationError> {
         let mut pending = self.replacements.clone();
 
@@ -179,6 +180,7 @@ fn replacement(pod: &Pod, moving: &BTreeSet<String>) -> Pod {
     new
 }
 
+/// Runs the scheduler's filters for a pod on one node, and fails with the first rejection.
 fn filter(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> Result<(), RelocationError> {
     let reject = |reason: String| RelocationError { pod: pod.name.clone(), reason };
     let storage = PodVolumes::of(pod, snapshot).map_err(|error| reject(error.to_string()))?;

@@ -32,6 +32,7 @@ impl NodeTerm {
         selector.node_selector_terms().iter().map(Self::of).collect()
     }
 
+    /// Parses a term. One that is empty or invalid is marked as `broken`, and matches no node.
     pub(crate) fn of(source: &NodeSelectorTerm) -> Self {
         let is_empty = source.match_expressions().is_empty() && source.match_fields().is_empty();
         let mut term = Self { broken: is_empty, ..Self::default() };

@@ -186,6 +186,7 @@ impl<'a> PodClaims<'a> {
 }
 
 impl Devices {
+    /// Returns the claim with this key, or the reason why the pod cannot use it.
     fn resolve_claim<'a>(
         &'a self,
         key: &str,

@@ -68,6 +68,8 @@ impl Pools {
         pools
     }
 
+    /// Applies `change` to a pool and updates the index. The pool is created if it is new, and dropped if it ends up
+    /// empty.
     fn change(&mut self, id: PoolId, change: impl FnOnce(&mut Pool)) {
         // The index is derived from the pool's current slices, so the old entries must go before those change.
         self.index(&id, Delta::Remove);
@@ -83,6 +85,7 @@ impl Pools {
         }
     }
 
+    /// Adds a pool to the index by node, or removes it.
     fn index(&mut self, id: &PoolId, delta: Delta) {
         let Some(pool) = self.all.get(id) else { return };
 
@@ -102,6 +105,7 @@ impl Pools {
 }
 
 impl Pool {
+    /// Recomputes what follows from the slices. Only those of the newest generation count.
     fn refresh(&mut self) {
         let generation = |slice: &Arc<Slice>| slice.spec.pool.generation;
         let newest = self.slices.values().map(generation).max();

@@ -34,6 +34,7 @@ pub(super) fn allocation(
     allocation
 }
 
+/// Returns the entry of `status.allocation.devices.results` for one chosen device.
 fn result(claim: &Claim, chosen: &Chosen<'_>, index: usize) -> Value {
     let Chosen { subrequest, offer, consumed, .. } = chosen;
     let spec = &offer.slice.spec;

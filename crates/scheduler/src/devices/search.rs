@@ -302,6 +302,8 @@ impl<'a> Search<'_, 'a> {
         Some(Chosen { claim, subrequest, offer: *offer, consumed })
     }
 
+    /// Whether a constraint of the claim at index `claim` still holds if the offered device is chosen too. Its
+    /// attribute must equal that of all the devices chosen so far, or differ from all of them.
     fn holds(&self, claim: usize, constraint: &Constraint, subrequest: &SubRequest, offer: &Offer<'_>) -> bool {
         if !constraint.applies_to(subrequest) {
             return true;

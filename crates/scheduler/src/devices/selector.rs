@@ -92,6 +92,8 @@ impl SelectorEvaluator {
         Ok(results)
     }
 
+    /// Evaluates the selector `text` for each device of a slice. A selector's own error is part of that device's
+    /// result. The call fails only if the budget of the scheduling attempt runs out.
     fn evaluate(&self, text: &str, slice: &Slice) -> Result<DeviceMatches, AllocationError> {
         let mut parsed = self.parsed.borrow_mut();
         if !parsed.contains_key(text) {
@@ -138,6 +140,7 @@ fn datum(driver: &str, device: &Device) -> Datum {
     Datum::map(fields.map(|(name, value)| (name.to_owned(), value)))
 }
 
+/// Turns values named `DOMAIN/ID` into a CEL map by domain and then by ID. An unknown domain yields an empty map.
 fn by_domain<'a>(values: impl Iterator<Item = (&'a String, Datum)>) -> Datum {
     let mut domains: BTreeMap<&str, Vec<(String, Datum)>> = BTreeMap::new();
     for (name, value) in values {

@@ -53,6 +53,8 @@ pub(crate) fn domains<'a>(
 }
 
 impl<'a> AffinityCounts<'a> {
+    /// Counts, by topology domain, the pods that the pod's required terms match and the pods whose anti-affinity
+    /// matches it.
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Self {
         let mut counts = Self::default();
         for class in snapshot.classes().affecting(&pod.namespace) {
@@ -129,6 +131,7 @@ enum Violation {
     ExistingAntiAffinity,
 }
 
+/// Returns the first rule that the node would violate. A nominee is a pod for which others were preempted on the node.
 fn first_violation(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Option<Violation> {
     let pod = cycle.pod;
     if !cycle.affinity.satisfies_affinity(pod, on.node) {

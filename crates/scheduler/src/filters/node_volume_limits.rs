@@ -14,24 +14,25 @@ fn applies(cycle: &Cycle<'_>) -> bool {
     !cycle.pod.claims.is_empty()
 }
 
+/// Whether the pod's volumes, added to those already on the node, stay within each driver's limit.
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     let storage = &cycle.snapshot.storage;
     let Some(limits) = storage.drivers.limits(&on.node.name) else {
         return true;
     };
-    let volumes = |pod: &crate::Pod| -> Vec<CsiVolume> {
+    let volumes_of = |pod: &crate::Pod| -> Vec<CsiVolume> {
         let names = pod.claims.iter().map(|(name, _)| format!("{}/{name}", pod.namespace));
         names.filter_map(|key| storage.csi_volume(&key)).collect()
     };
 
-    let mut needed = volumes(cycle.pod);
+    let mut needed = volumes_of(cycle.pod);
     needed.retain(|volume| limits.contains_key(&volume.driver));
     if needed.is_empty() {
         return true;
     }
 
     let others = on.state.pods.values().chain(on.state.nominated_ahead(cycle.pod));
-    let mut attached: HashSet<CsiVolume> = others.flat_map(|pod| volumes(pod)).collect();
+    let mut attached: HashSet<CsiVolume> = others.flat_map(|pod| volumes_of(pod)).collect();
 
     // A volume that is already attached needs no slot, even on a node that is over its limit.
     needed.retain(|volume| !attached.contains(volume));

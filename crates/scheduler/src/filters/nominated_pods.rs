@@ -25,6 +25,7 @@ pub(crate) struct ReservedNodes<'a> {
 }
 
 impl<'a> ReservedNodes<'a> {
+    /// Finds the topology domains in which the pod would keep a nominated pod of a higher priority from starting.
     pub(crate) fn of(pod: &'a Pod, volumes: &PodVolumes<'_>, snapshot: &'a ClusterSnapshot) -> Self {
         let mut reserved = Self::default();
         for (nominee, node) in snapshot.nominated_above(pod.priority) {

@@ -136,6 +136,7 @@ fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
                 "node(s) didn't match pod topology spread constraints (missing required label)",
             );
         };
+        // Only the first constraint that fails decides the reason.
         if !holds {
             break;
         }

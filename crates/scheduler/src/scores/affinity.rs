@@ -42,6 +42,7 @@ fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     Some(scores.into_iter().map(stretch).collect())
 }
 
+/// Sums, for each topology domain, the weights of the terms that match between the pod and the pods in that domain.
 fn sums<'a>(cycle: &'a Cycle<'a>) -> Sums<'a> {
     let Cycle { pod, snapshot, .. } = *cycle;
 

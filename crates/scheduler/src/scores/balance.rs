@@ -18,6 +18,7 @@ fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     Some(nodes.iter().map(|candidate| score(requests, candidate)).collect())
 }
 
+/// Returns `MAX` if the pod would leave equal shares of the node's CPU and memory requested, and less as they diverge.
 fn score(requests: &Amounts, on: &Candidate<'_>) -> i64 {
     let allocatable = &on.node.allocatable;
     let taken = &on.state.requested;

@@ -13,16 +13,17 @@ const SMALL: i64 = 23 << 20;
 /// The size per container above which the score stops growing.
 const LARGE: i64 = 1000 << 20;
 
+/// Scores each node by the total size of the pod's images on it. Returns `None` if no node has any of them.
 fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     let images = &cycle.pod.images;
     if images.iter().all(|name| cycle.snapshot.nodes_with_image(name) == 0) {
         return None;
     }
 
-    let large = LARGE * i64::try_from(images.len()).unwrap_or(1);
+    let size_max = LARGE * i64::try_from(images.len()).unwrap_or(1);
     let score = |candidate: &Candidate<'_>| {
         let sum: i64 = images.iter().map(|name| weighted_size(cycle, candidate, name)).sum();
-        MAX * (sum.clamp(SMALL, large) - SMALL) / (large - SMALL)
+        MAX * (sum.clamp(SMALL, size_max) - SMALL) / (size_max - SMALL)
     };
     Some(nodes.iter().map(score).collect())
 }

@@ -36,6 +36,8 @@ struct Constraint<'a> {
     weight: f64,
 }
 
+/// Returns `None` if there is nothing to spread by: the pod has only required constraints, or has neither constraints
+/// nor a controller.
 fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     let pod = cycle.pod;
     if pod.spread.is_empty() {
@@ -103,6 +105,7 @@ fn scores<'a>(
     nodes.iter().map(|candidate| is_eligible(candidate.node).then(|| sum(candidate).round() as i64)).collect()
 }
 
+/// Counts the matching pods for one constraint: by node if its key is the hostname, and otherwise by domain.
 fn constraint<'a>(
     cycle: &'a Cycle<'a>,
     eligible: &[&Candidate<'a>],

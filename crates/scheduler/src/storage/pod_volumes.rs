@@ -189,6 +189,7 @@ impl<'a> DelayedClaim<'a> {
     }
 }
 
+/// Returns the claim with this key, or the reason why the pod cannot use it.
 fn resolve_claim<'a>(
     storage: &'a Storage,
     key: &str,
