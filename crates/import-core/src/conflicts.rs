@@ -57,6 +57,9 @@ fn report_withdrawn(draft: &mut Draft<'_>) {
     }
 }
 
+/// Decides how an object arrives in the target: as a new one, merged into an existing one, or by resuming an earlier
+/// import. Returns `None` if the import must not write it, because the target's version stays or a conflict was
+/// reported.
 fn arrival<'a>(draft: &mut Draft<'a>, moved: &Move<'a>) -> Option<Arrival<'a>> {
     let id = &moved.resource.id;
     let kind = built_in_kind(moved.original);
@@ -82,8 +85,8 @@ fn arrival<'a>(draft: &mut Draft<'a>, moved: &Move<'a>) -> Option<Arrival<'a>> {
     }
 
     // Once a workload runs in the target, its controller there adds and prunes revisions and runs.
-    let is_record = is_history(moved.original) || kind == "Job";
-    if is_record && draft.source.controllers(moved.original).take(1).any(|owner| draft.has_started(owner)) {
+    let is_revision_or_run = is_history(moved.original) || kind == "Job";
+    if is_revision_or_run && draft.source.controllers(moved.original).take(1).any(|owner| draft.has_started(owner)) {
         return None;
     }
 
@@ -110,6 +113,7 @@ fn arrival<'a>(draft: &mut Draft<'a>, moved: &Move<'a>) -> Option<Arrival<'a>> {
     None
 }
 
+/// Whether the Helm release that `record` describes already runs in the target.
 fn has_release_started(draft: &Draft<'_>, record: &Value) -> bool {
     let Some(release) = Release::of(record) else { return false };
 

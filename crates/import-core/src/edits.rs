@@ -55,6 +55,7 @@ fn has_manifest(object: &Value) -> bool {
         || meta::managed_fields(object).iter().any(is_author)
 }
 
+/// Returns the merge patch that makes a manifest of `original` agree with `imported`, or `None` if it needs no edit.
 fn patch(original: &Value, imported: &Value) -> Option<Value> {
     let mut patch = difference(&portable(original), imported);
     remove(&mut patch, "", &["status"]);

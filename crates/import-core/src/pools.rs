@@ -176,6 +176,7 @@ fn keep_address(draft: &mut Draft<'_>, service: &Value) -> Vec<IpAddr> {
     addresses
 }
 
+/// Explains why a load balancer's address cannot move with its Service. Returns `None` if it can.
 fn reason_to_change(draft: &Draft<'_>, address: IpAddr) -> Option<&'static str> {
     if is_node_address(draft.source, address) {
         return Some("belongs to a node of the source");

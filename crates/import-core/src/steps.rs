@@ -63,6 +63,7 @@ impl Phase {
         }
     }
 
+    /// Returns the phase in which an object is created. `built_in_kind` is empty for a custom resource.
     fn of_creation(moved: &Move<'_>) -> Self {
         let id = &moved.resource.id;
 
@@ -163,6 +164,8 @@ impl Builder<'_> {
         if has_webhook { Phase::WebhookServers } else { Phase::Workloads }
     }
 
+    /// Adds the steps that create or update an object, and those that wait until a definition or a webhook's Service is
+    /// usable.
     fn create(&mut self, moved: &Move<'_>) {
         let phase = match Phase::of_creation(moved) {
             Phase::Workloads => self.start_phase(moved),
@@ -218,6 +221,7 @@ impl Builder<'_> {
         self.push(phase, &moved.resource, Action::Patch(patch));
     }
 
+    /// Adds a step that sets an object's status, if it needs one and has not started in the target.
     fn restore_status(&mut self, moved: &Move<'_>) {
         let status = match self.draft.source.definition(moved.original) {
             // Some operators initialize a database again unless its status says that they already did.
@@ -230,6 +234,8 @@ impl Builder<'_> {
         }
     }
 
+    /// Adds the step that marks a claim or a held workload as started. A held workload was created without pods, and
+    /// gets the original values of the changed fields back.
     fn start(&mut self, moved: &Move<'_>) {
         // A Deployment scales its own ReplicaSets.
         if is_history(moved.original) || self.draft.has_started(moved.original) {
@@ -251,7 +257,8 @@ impl Builder<'_> {
         self.push(phase, &moved.resource, Action::Patch(patch));
     }
 
-    /// An owner that stays behind is dropped, even if the target has an unrelated object with its name.
+    /// Adds the step that restores an object's owner references. An owner that stays behind is dropped, even if the
+    /// target has an unrelated object with its name.
     fn set_owners(&mut self, moved: &Move<'_>) {
         let mut owners = Vec::new();
         for reference in meta::owner_references(moved.original) {

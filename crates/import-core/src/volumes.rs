@@ -79,6 +79,7 @@ pub(crate) fn plan(draft: &mut Draft<'_>, nodes: &NodeMap) -> Vec<VolumeCopy> {
     copies
 }
 
+/// Leaves behind the volumes whose claim neither moves nor already runs in the target.
 fn drop_unclaimed_volumes(draft: &mut Draft<'_>) {
     for volume in draft.moving("PersistentVolume") {
         let reference = PersistentVolume::of(volume).spec().claim_ref();
@@ -210,10 +211,11 @@ fn locate(
     }
 
     let source_node = candidates.first().copied();
-    let earlier =
-        draft.imported(volume.as_value()).and_then(|own| pinned_node(draft.target, PersistentVolume::of(own)));
+    let earlier_node = draft
+        .imported(volume.as_value())
+        .and_then(|imported| pinned_node(draft.target, PersistentVolume::of(imported)));
     let mapped = source_node.and_then(|name| nodes.get(name)).map(String::as_str);
-    let target_node = earlier.or(mapped).or(nodes::usable(draft.target).first().copied());
+    let target_node = earlier_node.or(mapped).or(nodes::usable(draft.target).first().copied());
 
     for (cluster, node) in [(draft.source, source_node), (draft.target, target_node)] {
         if let Some(node) = node.filter(|node| nodes::is_down(cluster, node)) {

@@ -17,6 +17,7 @@ use crate::workloads::is_record;
 /// The fields of a Service that the target assigns or the import changes.
 const SERVICE_ADDRESSES: &[&str] = &["clusterIP", "clusterIPs", "ipFamilies", "loadBalancerClass", "loadBalancerIP"];
 
+/// Reports each such object: as a risk if workloads of its namespace are about to move, and otherwise as a warning.
 pub(super) fn report(draft: &mut Draft<'_>) {
     let workloads = draft.moves.values().filter(|moved| template(moved.original).is_some());
     let starting: BTreeSet<&str> = workloads.map(|moved| meta::namespace(moved.original)).collect();
@@ -47,6 +48,7 @@ pub(super) fn report(draft: &mut Draft<'_>) {
     }
 }
 
+/// Whether the source's object and its earlier copy differ in a way that the import itself does not cause.
 fn differs(original: &Value, existing: &Value) -> bool {
     match built_in_kind(original) {
         "PersistentVolume" => {
@@ -61,6 +63,7 @@ fn differs(original: &Value, existing: &Value) -> bool {
     }
 }
 
+/// Returns the parts of an object that should be equal in both clusters.
 fn comparable(object: &Value) -> Value {
     let mut content = content(&portable(object));
     content["labels"] = object["metadata"]["labels"].clone();

@@ -81,6 +81,7 @@ fn location(cluster: Side<'_>, namespace: &str, volume: &Volume) -> Option<Strin
     is_share(bound_volume(cluster.objects, namespace, claim)?).then(|| format!("{namespace}/{claim}"))
 }
 
+/// Whether the volume allows writes, and a container of the pod mounts it writable.
 fn is_written_share(cluster: Side<'_>, namespace: &str, pod: &PodSpec, volume: &Volume) -> bool {
     let claim = volume.persistent_volume_claim();
     let allows_writes = match bound_volume(cluster.objects, namespace, claim.claim_name()) {

@@ -27,17 +27,18 @@ pub(super) fn check(handover: &Handover<'_>, assessment: &mut Assessment) {
     check_object_references(handover, assessment);
 }
 
-/// Cluster DNS does not reach the other cluster.
+/// Reports the objects that name a Service which would run only in the other cluster, where DNS cannot find it.
 fn check_host_names(handover: &Handover<'_>, assessment: &mut Assessment) {
     let stopping: Vec<&Value> = handover.stopping_pods().into_values().flatten().collect();
-    let waiting = handover.to.active_pods();
+    let destination_pods = handover.to.active_pods();
 
     let mut leaving = BTreeMap::new();
     let mut staying = BTreeMap::new();
     for service in handover.from.objects.list("Service") {
         let id = ObjectId::of(service);
         let host = format!("{}.{}", id.name, id.namespace);
-        let is_served = |own: &Value| own["spec"]["selector"].is_null() || waiting.iter().any(|pod| selects(own, pod));
+        let is_served =
+            |copy: &Value| copy["spec"]["selector"].is_null() || destination_pods.iter().any(|pod| selects(copy, pod));
 
         if stopping.iter().any(|pod| selects(service, pod)) {
             leaving.insert(host.clone(), id.clone());

@@ -23,6 +23,8 @@ struct Replacement<'a> {
     choices: usize,
 }
 
+/// Reports the stopped pods whose replacements would lack a required object or a node, and lists their mounts for
+/// testing.
 pub(super) fn check(handover: &Handover<'_>, assessment: &mut Assessment) {
     let to = handover.to;
     let snapshot = snapshot(handover);
@@ -145,6 +147,7 @@ fn allowed_nodes(pod: &scheduler::Pod, snapshot: &ClusterSnapshot) -> BTreeSet<S
     allowed.map(|node| node.name.clone()).collect()
 }
 
+/// Places the replacements one after another, and reports the workloads of those that fit no node.
 fn schedule(
     cluster: Side<'_>,
     mut snapshot: ClusterSnapshot,
@@ -184,6 +187,7 @@ fn check_required_objects(cluster: Side<'_>, workload: &Value, pod: &Value, asse
     }
 }
 
+/// Returns the ServiceAccount, claims, ConfigMaps and Secrets without which a pod cannot start.
 fn required_objects(pod: &Value) -> Vec<ObjectId> {
     let spec = Pod::of(pod).spec();
     let mut required = Vec::new();

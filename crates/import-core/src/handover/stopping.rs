@@ -10,6 +10,8 @@ use crate::object::{ObjectId, built_in_id, built_in_kind, is_custom};
 use crate::risk::{Assessment, Risk};
 use crate::workloads::is_storage_driver;
 
+/// Reports the workloads that cannot be stopped, and the pods that would keep running although their objects or data
+/// move.
 pub(super) fn check(handover: &Handover<'_>, assessment: &mut Assessment) {
     for (id, pods) in handover.stopping_pods() {
         let Some(workload) = handover.from.objects.get(&id) else { continue };

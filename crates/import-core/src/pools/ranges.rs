@@ -28,6 +28,7 @@ pub(super) fn subtract(mut ranges: Vec<Range>, gaps: impl IntoIterator<Item = Ra
     ranges
 }
 
+/// Returns the parts of `range` that lie outside `gap`: none, one or two.
 fn split(range: Range, gap: Range) -> Vec<Range> {
     // This includes a gap of the other IP family.
     if gap.last < range.first || range.last < gap.first {

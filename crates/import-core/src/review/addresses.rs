@@ -51,6 +51,7 @@ pub(super) fn check(objects: &[Value], cluster: &Inventory<'_>, findings: &mut F
     }
 }
 
+/// Reports a Service that requests an address which Mesh cannot give it, or that names a pool of MetalLB.
 fn check_request(service: &Value, settings: &Settings, cluster: &Inventory<'_>, findings: &mut Findings) {
     let pool = settings.pool(meta::namespace(service));
     let addresses = requested(service);

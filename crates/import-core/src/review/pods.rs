@@ -58,6 +58,8 @@ pub(super) fn check(object: &Value, cluster: &Inventory<'_>, findings: &mut Find
     }
 }
 
+/// Whether a node satisfies a pod's node selector and required affinity. `ROLE_LABELS` count as present, because Mesh
+/// gives them to its voters when a workload requires them.
 fn fits(spec: &PodSpec, node: &Value) -> bool {
     let has_label = |(key, value): (&String, &Value)| {
         ROLE_LABELS.contains(&key.as_str()) || meta::label(node, key) == value.as_str()

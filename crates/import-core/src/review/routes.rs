@@ -44,6 +44,7 @@ struct Compiled {
     source: Option<Source>,
 }
 
+/// Reports the routing problems of `objects`, once they are added to the `existing` ones.
 pub(super) fn check(objects: &[Value], existing: &[Value], cluster: &Inventory<'_>, findings: &mut Findings) {
     let mut snapshot = Snapshot::new(cluster);
     let config = snapshot.get(&CONFIG_MAP, SYSTEM_NAMESPACE, claims::CONFIG_MAP).unwrap_or_default();
@@ -94,6 +95,7 @@ pub(super) fn check(objects: &[Value], existing: &[Value], cluster: &Inventory<'
     }
 }
 
+/// Returns the severity of a problem, or `None` if the review leaves it out.
 fn severity(problem: &Problem) -> Option<Severity> {
     match problem.reason.as_str() {
         // These wait for an operator's pods, an issuer or a load balancer, none of which runs here.

@@ -76,6 +76,7 @@ impl Snapshot {
         self.objects.extend(stored(kind, object).map(|object| (key, Object::new(object))));
     }
 
+    /// Adds a ready pod with this template, and an EndpointSlice that makes it an endpoint of the Service.
     fn insert_endpoint(&mut self, service: &Service, index: usize, template: &PodTemplateSpec) {
         let namespace = service.metadata().namespace();
         // No real object has a colon in this name.
@@ -114,6 +115,7 @@ impl Snapshot {
     }
 }
 
+/// Returns the kinds that a CustomResourceDefinition serves once it is established.
 fn established_kinds(definition: &Value) -> Vec<&'static Kind> {
     let status = json!({
         "acceptedNames": definition["spec"]["names"],

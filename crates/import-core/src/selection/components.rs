@@ -131,6 +131,7 @@ pub(super) fn replaced(draft: &mut Draft<'_>) -> BTreeSet<ObjectId> {
     left
 }
 
+/// Reports the workloads as replaced, and returns them with the objects that exist only for them.
 fn replace(draft: &mut Draft<'_>, workloads: &[&Value], replacement: &str) -> BTreeSet<ObjectId> {
     if workloads.is_empty() {
         return BTreeSet::new();

@@ -35,6 +35,8 @@ pub(super) fn of_namespaces(draft: &Draft<'_>, candidates: &BTreeMap<ObjectId, &
     needed
 }
 
+/// Whether an object is in one of the chosen namespaces, or is tied to one by its subjects, its Helm release or a
+/// Service that it calls.
 fn belongs(draft: &Draft<'_>, object: &Value) -> bool {
     let namespace = meta::namespace(object);
 

@@ -86,6 +86,7 @@ pub(super) fn objects(draft: &mut Draft<'_>) -> BTreeSet<ObjectId> {
     left
 }
 
+/// Explains why an object cannot move. Returns `None` if it can.
 fn reason_to_stay(object: &Value) -> Option<&'static str> {
     // A claim stays in use after its deletion was requested, and still holds the application's data.
     let holds_data = ["PersistentVolume", "PersistentVolumeClaim"].contains(&built_in_kind(object));
