@@ -125,6 +125,7 @@ impl<'a> Copier<'a> {
         self.for_each("Copying the rest and verifying", pass).await
     }
 
+    /// Runs `work` on all volumes, a few at a time, and shows the progress as `activity`. Stops at the first failure.
     async fn for_each(
         &self,
         activity: &str,

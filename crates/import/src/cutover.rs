@@ -22,6 +22,7 @@ struct Cutover<'a> {
     steps: Vec<Step>,
 }
 
+/// Records a new cutover in the journal, and runs it.
 pub(crate) async fn begin(session: &Session, journal: &mut Journal<'_>, prepared: Prepared<'_>) -> Result<(), Error> {
     let Prepared { survey, copier } = prepared;
     let steps: Vec<Step> = survey.plan.stage(Stage::Start).chain(survey.plan.stage(Stage::Finish)).cloned().collect();
@@ -46,6 +47,7 @@ pub(crate) async fn begin(session: &Session, journal: &mut Journal<'_>, prepared
     Ok(())
 }
 
+/// Continues an interrupted cutover from the journal, if the command has the same namespaces and target.
 pub(crate) async fn resume(session: &Session, journal: &mut Journal<'_>, entry: Entry) -> Result<(), Error> {
     if matches!(entry.phase, Phase::RollingBack { .. }) {
         return Err(Error::UnfinishedRollback);
@@ -126,6 +128,7 @@ impl Cutover<'_> {
         self.record.workloads(&self.session.source, &*self.session.console)
     }
 
+    /// Stops the source's workloads and makes the last copy of their volumes. `copier` is `None` in a resumed run.
     async fn stop_and_copy(&self, journal: &Journal<'_>, copier: Option<Copier<'_>>) -> Result<(), Error> {
         let session = self.session;
         let volumes = &self.record.volumes;

@@ -69,6 +69,7 @@ async fn list(cluster: &Cluster, kind: &Kind) -> Result<Vec<Value>, Error> {
     Ok(objects)
 }
 
+/// Returns the kinds to list, each in one version.
 async fn discover(cluster: &Cluster) -> Result<Vec<Kind>, Error> {
     let definitions = cluster.list("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", "").await?;
     let versions = stream::iter(api_versions(cluster).await?);

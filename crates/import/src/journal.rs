@@ -231,6 +231,7 @@ impl<'a> Journal<'a> {
         Ok(())
     }
 
+    /// Reads a part from its numbered chunks. The first chunk that is not full is the last.
     pub(crate) async fn read_part<T: DeserializeOwned>(&self, id: &str, part: Part) -> Result<T, Error> {
         let prefix = part.prefix(id);
         let mut bytes = Vec::new();

@@ -27,6 +27,8 @@ struct Rollback<'a> {
     extensions: Extensions,
 }
 
+/// Rolls back the imports of the chosen namespaces. Without a `target`, Mesh is left as it is and only the source
+/// starts.
 pub(crate) async fn run(
     source: &Cluster,
     target: Option<&Cluster>,
@@ -120,6 +122,7 @@ fn select(entries: &[Entry], namespaces: &BTreeSet<String>) -> Result<Vec<Entry>
     Err(Error::NoSuchImport(scopes.join("; ")))
 }
 
+/// Stops the workloads that an import started in Mesh, and the Jobs that their CronJobs have created since.
 async fn stop_target(
     target: &Cluster,
     record: &Record,
@@ -186,6 +189,7 @@ pub(crate) async fn start_source(
     journal.save_and_prune().await
 }
 
+/// Returns the workloads, claims and volumes that a rollback leaves in Mesh.
 fn outdated_copies(entry: &Entry, record: &Record) -> Vec<OutdatedCopy> {
     let copy = |namespace: &str, resource: Resource| OutdatedCopy {
         target_uid: entry.target_uid.clone(),

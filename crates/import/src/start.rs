@@ -39,6 +39,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
+/// Tries each unfinished step once, and records its completion in the journal. Returns the steps that remain.
 async fn pass<'a>(
     session: &Session,
     journal: &mut Journal<'_>,
@@ -73,6 +74,7 @@ async fn pass<'a>(
 
 /// Returns whether a step is done. Fails only if Mesh itself is unavailable, which would fail every step.
 async fn attempt<'a>(session: &Session, step: &'a Step, backlog: &mut Backlog<'a>) -> Result<bool, Error> {
+    // A step that Mesh rejects is left for the next pass. Only a failure of Mesh itself is retried here.
     let mut result = steps::attempt(&session.target.without_retries(), step).await;
     if result.as_ref().is_err_and(|error| !dry_runs::is_about_request(error)) {
         result = steps::attempt(&session.target, step).await;

@@ -46,6 +46,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Lists what a cutover changes in the source and starts in Mesh, so that a later run can resume or undo it.
     pub(crate) fn new(plan: &Plan, source: &Inventory, options: &Options) -> Self {
         let mut holds = Vec::new();
         for resource in &plan.stops {
@@ -151,6 +152,7 @@ impl Workloads<'_> {
         Ok(None)
     }
 
+    /// Returns the name of an unfinished pod that belongs to a held workload or may write to a copied volume.
     async fn running_pod(self, namespace: &str, volumes: &[VolumeCopy]) -> Result<Option<String>, Error> {
         let list = async |version, plural| self.cluster.list(&collection_in(namespace, version, plural), "").await;
         let (pods, sets, jobs) =
@@ -221,6 +223,7 @@ impl Workloads<'_> {
     }
 }
 
+/// Undoes a hold, and restores the field managers of the fields that it changed.
 async fn revert(cluster: &Cluster, hold: &Hold) -> Result<(), Error> {
     let Some(object) = cluster.find(&hold.resource).await? else { return Ok(()) };
 

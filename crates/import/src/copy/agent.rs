@@ -68,6 +68,7 @@ pub fn agent_main() -> Option<ExitCode> {
     }
 }
 
+/// Performs one task on the volume, and returns the result to print.
 fn run(request: &Request) -> io::Result<Value> {
     let Request { task, volume, work, eviction_threshold } = request;
     if let Some(mount) = mount_below(&String::from_utf8_lossy(&fs::read("/proc/self/mounts")?), volume) {
@@ -101,6 +102,7 @@ fn run(request: &Request) -> io::Result<Value> {
         Task::Receive => transfer::receive(Ok(volume.clone()), input, output, || Ok(())).map(|()| Value::Null),
         Task::Compare => {
             let difference = verify::compare(tree, input, &manifest)?;
+            // This byte lets the peer exit. See `Task::Describe`.
             output.write_all(&[0])?;
             Ok(json!(difference.map(|path| path.display().to_string())))
         }

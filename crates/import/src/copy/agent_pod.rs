@@ -110,6 +110,7 @@ impl AgentPod {
         Ok((0..pod.volume_count).map(|index| Mount { pod: pod.clone(), index }).collect())
     }
 
+    /// Describes why the pod is not running yet, or returns `None` once it is. Fails if it never will.
     async fn obstacle(&self) -> Result<Option<String>, Error> {
         let pod = self.cluster.get(&path(&self.resource)).await?;
         let status = &pod["status"];
@@ -129,6 +130,7 @@ impl AgentPod {
 
     /// Uploads this binary, unless the image has one.
     async fn install(&mut self) -> Result<(), Error> {
+        // The command prints nothing if the image has `mesh`.
         let architecture = self.run(&["sh", "-c", "command -v mesh >/dev/null || uname -m >&2"], &[]).await?;
         match String::from_utf8_lossy(&architecture).trim() {
             "" => return Ok(()),

@@ -119,6 +119,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Output<S> {
         self.read().await.map_err(|cause| Error::Exec { pod: self.pod.clone(), cause })
     }
 
+    /// Returns the next part of standard output, or `None` once the command has succeeded. Fails if the command does.
     async fn read(&mut self) -> io::Result<Option<Bytes>> {
         loop {
             let mut payload = self.message().await?;
@@ -129,6 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Output<S> {
                 _ => {}
             }
 
+            // The status parses once all of it has arrived, which means that the command has exited.
             if let Ok(status) = serde_json::from_slice::<Value>(&self.status) {
                 return if status["status"] == "Success" { Ok(None) } else { Err(self.failure(&status)) };
             }

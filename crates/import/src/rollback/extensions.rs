@@ -43,6 +43,8 @@ pub(super) struct Extensions {
 }
 
 impl Extensions {
+    /// Finds the imported extensions that the stopping workloads serve. Only those that the source still has are
+    /// deleted.
     pub(super) async fn find(source: &Cluster, target: &Cluster, record: &Record) -> Result<Self, Error> {
         let mut workloads = Vec::new();
         for resource in &record.started {

@@ -49,6 +49,7 @@ fn scope(rollbacks: &[&Rollback<'_>]) -> RollbackScope {
         scope.copies.extend(record.volumes.iter().cloned());
     }
 
+    // An empty set means all namespaces.
     if rollbacks.iter().any(|rollback| rollback.entry.namespaces.is_empty()) {
         scope.namespaces.clear();
     }

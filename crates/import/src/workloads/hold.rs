@@ -107,6 +107,7 @@ impl Change {
     }
 }
 
+/// Returns the changes to `spec` that stop a workload, withdraw a Service's address, or protect a volume from deletion.
 fn changes(kind: &str, object: &Value) -> Vec<Change> {
     let change = |field: &[&str], held: Value| {
         let field: Vec<String> = field.iter().map(ToString::to_string).collect();
