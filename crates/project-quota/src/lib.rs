@@ -75,7 +75,8 @@ enum Command<'a> {
 /// # Errors
 /// Fails if the directory cannot be opened, or if the kernel rejects a change.
 pub fn limit(path: &Path, bytes: u64) -> io::Result<Option<u64>> {
-    let (dir, mut state) = (File::open(path)?, State::default());
+    let dir = File::open(path)?;
+    let mut state = State::default();
     if quotactl(&dir, Command::State(&mut state)).is_err() || state.flags & FS_QUOTA_PDQ_ENFD == 0 {
         return Ok(None);
     }
@@ -90,7 +91,8 @@ pub fn limit(path: &Path, bytes: u64) -> io::Result<Option<u64>> {
     if !IDS.contains(&attributes.project) {
         return Ok(None);
     }
-    let (current, blocks) = (quota(&dir, attributes.project)?, bytes.div_ceil(BLOCK));
+    let current = quota(&dir, attributes.project)?;
+    let blocks = bytes.div_ceil(BLOCK);
     if current.block_hard_limit != blocks {
         let mut new = Quota { block_hard_limit: blocks, valid: QIF_BLIMITS, ..Quota::default() };
         quotactl(&dir, Command::Set(attributes.project, &mut new))?;

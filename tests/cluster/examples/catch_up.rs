@@ -26,7 +26,8 @@ const AWAY: usize = 2;
 fn main() -> Result<()> {
     let mut numbers = std::env::args().skip(1).map(|word| word.parse::<usize>());
     let mut next = || numbers.next().and_then(Result::ok).context("expected two arguments: MEGABYTES WRITERS");
-    let (megabytes, writers) = (next()?, next()?);
+    let megabytes = next()?;
+    let writers = next()?;
     let mut cluster = Cluster::start(3)?;
     cluster.nodes[AWAY].kill9()?;
     let filled = Instant::now();
@@ -43,7 +44,8 @@ fn main() -> Result<()> {
         ensure!(lag.is_some_and(|lag| lag < LAG), "the node lags by {lag:?} entries");
         Ok(())
     })?;
-    let (took, written) = (since.elapsed(), workload.written_since(since));
+    let took = since.elapsed();
+    let written = workload.written_since(since);
     println!("caught up after {took:.1?}, at {:.0} writes per second", written as f64 / took.as_secs_f64());
     println!("{}", workload.finish()?);
     Ok(())

@@ -37,7 +37,8 @@ fn run() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     slow_down_disk(&mut cluster)?;
     let workload = cluster.start_workload(Load { pause: Duration::from_millis(50), ..Load::default() })?;
-    let (began, mut times) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut times = 0;
     while began.elapsed() < Duration::from_secs(minutes * 60) {
         // Alternate between a follower and the leader, but never stop the slow node, so that it stays in the quorum.
         let leader = cluster.leader()?;

@@ -136,7 +136,9 @@ impl Connection {
     }
 
     fn send(&mut self, method: &str, path: &str, media: &str, body: &[u8]) -> Result<()> {
-        let (server, accept, length) = (self.server, &self.accept, body.len());
+        let server = self.server;
+        let accept = &self.accept;
+        let length = body.len();
         let mut request = format!(
             "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAccept: {accept}\r\n\
              Content-Type: {media}\r\nContent-Length: {length}\r\n\r\n"
@@ -152,7 +154,8 @@ impl Connection {
         let first = self.head_line()?;
         let code = first.split(' ').nth(1).and_then(|code| code.parse().ok());
         let code = code.with_context(|| format!("no status line: {first:?}"))?;
-        let (mut head, mut bytes) = (Vec::new(), 0);
+        let mut head = Vec::new();
+        let mut bytes = 0;
         loop {
             let line = self.head_line()?;
             bytes += line.len();

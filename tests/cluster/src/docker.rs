@@ -90,7 +90,8 @@ impl Compose {
     }
 
     fn import_base(&self) -> Result<()> {
-        let (dir, tar) = (self.root.path().join("base"), self.root.path().join("base.tar"));
+        let dir = self.root.path().join("base");
+        let tar = self.root.path().join("base.tar");
         let made = Program::new(Path::new("debootstrap"), "--variant=minbase bookworm").arg(&dir);
         // As in Debian's official image, dpkg skips fsync. An interrupted image is simply rebuilt.
         made.env("DPKG_FORCE", "unsafe-io").limit(BUILD_LIMIT).run()?.prints(&[])?;
@@ -102,7 +103,8 @@ impl Compose {
     }
 
     fn build(&self) -> Result<()> {
-        let (source, destination) = (mesh(), workspace().join("target/image/mesh"));
+        let source = mesh();
+        let destination = workspace().join("target/image/mesh");
         fs::create_dir_all(destination.parent().context("the path has a parent")?)?;
         Program::new(Path::new("strip"), "-o").arg(&destination).arg(source).run()?.prints(&[])?;
         let build = self.docker(&format!("build --tag mesh --build-arg BUILDER={BASE}")).arg(workspace());

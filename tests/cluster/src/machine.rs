@@ -43,7 +43,8 @@ impl Machine {
     /// # Errors
     /// Fails if a required tool is missing or systemd does not start.
     pub fn boot(name: &str, subnet: u8) -> Result<Self> {
-        let (base, root) = (base()?, tempfile::Builder::new().prefix("mesh-").tempdir()?);
+        let base = base()?;
+        let root = tempfile::Builder::new().prefix("mesh-").tempdir()?;
         let name = format!("m-{name}");
         clear(&name);
         let log = std::fs::File::create(root.path().join("boot.log"))?;
@@ -151,7 +152,8 @@ fn clear(name: &str) {
 /// Returns a base system built by `debootstrap`.
 fn base() -> Result<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/debian");
-    let (base, unfinished) = (dir.join("bookworm"), dir.join(format!("unfinished-{}", std::process::id())));
+    let base = dir.join("bookworm");
+    let unfinished = dir.join(format!("unfinished-{}", std::process::id()));
     if !base.is_dir() {
         std::fs::create_dir_all(&dir)?;
         let made = Program::new(Path::new("debootstrap"), "--variant=minbase").arg(PACKAGES).arg("bookworm");

@@ -92,12 +92,15 @@ impl NoRetryClients {
             banner.rsplit(' ').next().context("kubectl proxy printed no address")?.trim().parse()?;
         let now = first.request("GET", OBJECT, JSON, b"")?.json();
         let stop = Arc::new(AtomicBool::new(false));
-        let (fresh, persistent, watching) = (access.clone(), access.clone(), access.clone());
+        let fresh = access.clone();
+        let persistent = access.clone();
+        let watching = access.clone();
         let until = || stop.clone();
         let stop_writer = Arc::new(AtomicBool::new(false));
         let writer = writer(persistent, count(&now)?, stop_writer.clone());
         let mut clients = vec![std::thread::spawn({
-            let (stop, now) = (until(), now.clone());
+            let stop = until();
+            let now = now.clone();
             move || watch(&watching, &now, &stop)
         })];
         for twin in 0..CLIENTS_PER_KIND {
@@ -137,7 +140,8 @@ impl NoRetryClients {
 
 /// Creates, reads and deletes in turn, because no library retries a mutating request.
 fn through_client_go(proxy_address: SocketAddr, dir: &str, name: &str, number: usize) -> Result<()> {
-    let (object, body) = (format!("{dir}/{name}"), format!(r#"{{"metadata":{{"name":"{name}"}}}}"#));
+    let object = format!("{dir}/{name}");
+    let body = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
     let (method, path, body) = match number % 3 {
         0 => ("POST", dir, body.as_str()),
         1 => ("GET", object.as_str(), ""),
@@ -220,7 +224,8 @@ fn watch_once(access: &Access, seen: &mut (String, u64), tally: &mut Tally, stop
     while !stop.load(Ordering::Relaxed) {
         let Some(line) = stream.line()? else { return Ok(()) };
         let event: Value = serde_json::from_slice(&line)?;
-        let (revision, count) = (revision(&event["object"]), count(&event["object"])?);
+        let revision = revision(&event["object"]);
+        let count = count(&event["object"])?;
         let next = seen.1 + 1;
         *seen = (revision, count);
         tally.note(last, Ok(()));

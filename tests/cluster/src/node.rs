@@ -63,7 +63,8 @@ impl Node {
     /// # Errors
     /// Fails if no port is free.
     pub fn new(root: &Path, name: &str) -> Result<Self> {
-        let (dir, log) = (root.join(name), root.join(format!("{name}.log")));
+        let dir = root.join(name);
+        let log = root.join(format!("{name}.log"));
         Ok(Self { name: name.into(), dir, ports: reserve()?, log, process: None })
     }
 

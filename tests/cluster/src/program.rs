@@ -91,12 +91,14 @@ impl Program {
         let line = self.line();
         self.command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = self.command.spawn().with_context(|| format!("cannot run `{line}`"))?;
-        let (mut stdin, input) = (child.stdin.take(), std::mem::take(&mut self.input));
+        let mut stdin = child.stdin.take();
+        let input = std::mem::take(&mut self.input);
         std::thread::spawn(move || {
             // A program may close its input without reading it, which is not an error.
             stdin.as_mut().map(|stdin| stdin.write_all(&input))
         });
-        let (stdout, stderr) = (drain(child.stdout.take()), drain(child.stderr.take()));
+        let stdout = drain(child.stdout.take());
+        let stderr = drain(child.stderr.take());
         let Ok(stdout) = stdout.recv_timeout(self.limit) else {
             child.kill()?;
             child.wait()?;
@@ -190,7 +192,8 @@ fn shown(text: &str) -> String {
 /// Splits at whitespace outside single quotes.
 fn split_args(line: &str) -> Vec<String> {
     let mut args = Vec::new();
-    let (mut word, mut quoted) = (None::<String>, false);
+    let mut word = None::<String>;
+    let mut quoted = false;
     for letter in line.chars() {
         match letter {
             '\'' => {

@@ -110,7 +110,8 @@ fn lines_fit(shown: &[&str], actual: &[&str]) -> bool {
 
 fn fits(shown: &str, actual: &str) -> bool {
     let normalize = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (shown, actual) = (normalize(shown), normalize(actual));
+    let shown = normalize(shown);
+    let actual = normalize(actual);
     let mut parts = shown.split(ANY);
     let Some(mut rest) = parts.next().and_then(|start| actual.strip_prefix(start)) else { return false };
     let parts: Vec<&str> = parts.collect();
@@ -136,7 +137,8 @@ mod tests {
     #[test]
     fn ellipsis_matches_any_text() {
         let check = |shown: &str, actual: &str, expect: bool| {
-            let (shown, actual): (Vec<_>, Vec<_>) = (shown.lines().collect(), actual.lines().collect());
+            let shown: Vec<_> = shown.lines().collect();
+            let actual: Vec<_> = actual.lines().collect();
             assert_eq!(lines_fit(&shown, &actual), expect, "{shown:?} {actual:?}");
         };
         check("a b", "a    b ", true);

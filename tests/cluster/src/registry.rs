@@ -81,7 +81,8 @@ impl Registry {
     /// Fails if the registry's directory cannot be written.
     pub fn put(&self, repository: &str, tag: &str, image: Image) -> Result<()> {
         let (blobs, manifest) = unpack(&self.dir, image)?;
-        let (root, whose) = (self.dir.join("data/docker/registry/v2"), format!("repositories/{repository}"));
+        let root = self.dir.join("data/docker/registry/v2");
+        let whose = format!("repositories/{repository}");
         for blob in fs::read_dir(blobs)? {
             let blob = blob?;
             let digest = blob.file_name().to_string_lossy().into_owned();
@@ -109,7 +110,8 @@ impl Drop for Registry {
 
 /// Writes an image as an OCI layout in `dir`. Returns the directory of its blobs and the manifest's file name.
 fn unpack(dir: &Path, image: Image) -> Result<(PathBuf, String)> {
-    let (layout, archive) = (dir.join("layout"), dir.join("image.tar"));
+    let layout = dir.join("layout");
+    let archive = dir.join("image.tar");
     fs::create_dir_all(&layout)?;
     image.write(&archive)?;
     Program::new(Path::new("tar"), "-xf").arg(&archive).arg("-C").arg(&layout).run()?.prints(&[])?;

@@ -61,7 +61,8 @@ impl KubectlCase {
             return Ok(());
         }
         let fill = |text: &str| text.replace("NS", namespace);
-        let (arguments, input) = (fill(self.arguments), fill(self.input));
+        let arguments = fill(self.arguments);
+        let input = fill(self.input);
         let parts: Vec<_> = self.parts.iter().map(|part| fill(part)).collect();
         let parts: Vec<_> = parts.iter().map(String::as_str).collect();
         let done = match self.expectation {

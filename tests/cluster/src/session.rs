@@ -47,10 +47,8 @@ impl Session {
         command.env("PATH", path).env("HOME", dir).env_remove("KUBECONFIG").current_dir(dir);
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("cannot run a shell")?;
-        let (input, output) = (
-            shell.stdin.take().context("the shell has no stdin")?,
-            shell.stdout.take().context("the shell has no stdout")?,
-        );
+        let input = shell.stdin.take().context("the shell has no stdin")?;
+        let output = shell.stdout.take().context("the shell has no stdout")?;
         let (sender, lines) = sync_channel(LINES);
         std::thread::spawn(move || {
             BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))

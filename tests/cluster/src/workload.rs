@@ -85,7 +85,8 @@ impl Workload {
     /// Fails if the cluster is unavailable or has run a workload before.
     pub fn start(kubeconfig: &str, nodes: &[SocketAddr], load: Load) -> Result<Self> {
         let access = Access::new(kubeconfig)?;
-        let (stop, end) = (Arc::default(), Arc::default());
+        let stop = Arc::default();
+        let end = Arc::default();
         let (clients, watchers) = Default::default();
         let mut workload = Self { history: Arc::default(), access, nodes: nodes.into(), stop, end, clients, watchers };
         workload.make_namespace()?;

@@ -50,7 +50,8 @@ fn restores_backup_taken_under_load() {
     let sandbox = Sandbox::start("backup", 2).unwrap();
     let kubectl = sandbox.newest(VOTER);
     let file = sandbox.root().join("cluster.backup");
-    let (mut before, mut span) = (0, (0, 0));
+    let mut before = 0;
+    let mut span = (0, 0);
 
     step("servers run and a Secret exists", || {
         with("apply -f -", OBJECTS, &["deployment.apps/web created"]).run(&kubectl, "")?;
@@ -135,7 +136,8 @@ fn restore(sandbox: &Sandbox, file: &Path, data: &Path) -> Result<cluster::Progr
 
 fn damaged(sandbox: &Sandbox, file: &Path) -> Result<()> {
     let whole = std::fs::read(file)?;
-    let (mut flipped, mut newer) = (whole.clone(), whole.clone());
+    let mut flipped = whole.clone();
+    let mut newer = whole.clone();
     flipped[whole.len() / 2] ^= 0x10;
     newer[8] = 9;
     let rows: [(&str, &[u8], &str); 4] = [
@@ -145,7 +147,8 @@ fn damaged(sandbox: &Sandbox, file: &Path) -> Result<()> {
         ("foreign", b"apiVersion: v1", "specify a file written by `mesh backup`"),
     ];
     for (name, bytes, part) in rows {
-        let (path, data): (PathBuf, PathBuf) = (sandbox.root().join(name), sandbox.root().join("nothing"));
+        let path: PathBuf = sandbox.root().join(name);
+        let data: PathBuf = sandbox.root().join("nothing");
         std::fs::write(&path, bytes)?;
         restore(sandbox, &path, &data)?.fails_with(&[name, "cannot be restored", part])?;
         ensure!(!data.exists(), "{name}: the data directory was created");
@@ -156,7 +159,8 @@ fn damaged(sandbox: &Sandbox, file: &Path) -> Result<()> {
 /// Runs `during` under write load. Returns the writes acknowledged before it started, and an upper bound on the writes
 /// when it finished.
 fn write_during(mut api: Api, during: impl FnOnce() -> Result<()>) -> Result<(usize, usize)> {
-    let (made, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let made = AtomicUsize::new(0);
+    let stop = AtomicBool::new(false);
     let so_far = |count: usize| {
         eventually("some writes", LIMIT, || {
             ensure!(made.load(Ordering::SeqCst) >= count, "too few writes");

@@ -56,7 +56,8 @@ fn logging_continues_while_mesh_is_down() {
     step("mesh starts and adopts the same container and logger", || {
         sandbox.dev(&format!("start {NODE}"))?;
         eventually("the pod is unchanged", LIMIT, || {
-            let (before, now) = (before.as_ref().context("the pod ran")?, chatty.identity()?);
+            let before = before.as_ref().context("the pod ran")?;
+            let now = chatty.identity()?;
             ensure!(now == *before, "the container changed from {before:?} to {now:?}");
             Ok(())
         })
@@ -101,7 +102,8 @@ impl<'a> Chatty<'a> {
         let path = "get pod chatty -o 'jsonpath={range .status.containerStatuses[0]}{.containerID} \
                     {.state.running.startedAt} {.ready} {.restartCount}{end}'";
         let container = self.kubectl.prints(path, "", &["containerd://", "true 0"])?;
-        let (log, mut logger) = (self.log()?.canonicalize()?, processes(&["logger"])?);
+        let log = self.log()?.canonicalize()?;
+        let mut logger = processes(&["logger"])?;
         logger.retain(|pid| {
             let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
             files.any(|file| fs::read_link(file.path()).is_ok_and(|path| path == log))
@@ -171,7 +173,8 @@ impl Files {
             ensure!(fs::read_to_string(log)?.contains(&format!(" F {last:08} x")), "the last line is missing");
             Ok(())
         })?;
-        let (there, held) = (rotated(log)?, self.0.keys().copied().collect::<Vec<_>>());
+        let there = rotated(log)?;
+        let held = self.0.keys().copied().collect::<Vec<_>>();
         ensure!(held.iter().copied().eq(1..=held.len() as u64), "a file was missed: {held:?}");
         ensure!(there.len() < FILES && held.len() > there.len(), "{there:?} are retained, out of {held:?}");
         let sizes = there.values().map(PathBuf::as_path).chain([log]).map(|path| Ok(fs::metadata(path)?.len()));

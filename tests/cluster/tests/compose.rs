@@ -101,7 +101,8 @@ fn broken(compose: &Compose) -> Result<()> {
     chaos("loss node-5 --percent 20 --from node-3")?;
     chaos("slow-disk node-5 --delay 20ms")?;
     chaos("pause node-5 --only dataplane")?;
-    let (rules, hooks) = (filter()?, compose.exec("node-5", "cat /run/mesh/chaos-hooks.json")?.prints(&[])?);
+    let rules = filter()?;
+    let hooks = compose.exec("node-5", "cat /run/mesh/chaos-hooks.json")?.prints(&[])?;
     ensure!(rules.contains("ip saddr 10.83.7.14 drop") && rules.contains("ip saddr 10.83.7.13 numgen"), "{rules}");
     ensure!(hooks.contains("20"), "{hooks}");
     let status = chaos("status")?;

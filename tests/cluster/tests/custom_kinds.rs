@@ -16,7 +16,8 @@ const DEFINITION: &str = "crontabs.stable.example.com";
 fn custom_resources_behave_like_built_in_kinds() {
     let mut cluster = Cluster::start(3).unwrap();
 
-    let (first, second) = (cluster.newest(0), cluster.newest(1));
+    let first = cluster.newest(0);
+    let second = cluster.newest(1);
     step("a CRD is served by every node as soon as it is established", || {
         first.prints("apply -f -", &definition().to_string(), &["created"])?;
         first.prints(&format!("wait --for=condition=Established crd/{DEFINITION} --timeout=30s"), "", &["met"])?;

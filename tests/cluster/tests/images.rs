@@ -231,7 +231,8 @@ fn private_images_need_credentials() {
 #[test]
 fn waiting_pod_starts_after_image_import() {
     let sandbox = Sandbox::start("imported", 1).unwrap();
-    let (kubectl, image) = (sandbox.newest("node-1"), "mesh.test/late:1");
+    let kubectl = sandbox.newest("node-1");
+    let image = "mesh.test/late:1";
     let waits = [becomes("get -n NS pod late", &["ErrImageNeverPull"])];
     create_and_check(&kubectl, "default", &pod_of(image, "late", "Never", &[]), &waits).unwrap();
     sandbox.import("late", Image::busybox(image).unwrap()).unwrap();

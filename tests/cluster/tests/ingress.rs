@@ -202,12 +202,16 @@ impl AcmeServer {
         // Find the host's address towards the nodes. No packet is sent.
         let towards = UdpSocket::bind("0.0.0.0:0")?;
         towards.connect((node, 9))?;
-        let (here, dir) = (towards.local_addr()?.ip().to_string(), sandbox.root());
+        let here = towards.local_addr()?.ip().to_string();
+        let dir = sandbox.root();
         let made = rcgen::generate_simple_self_signed([here.clone()])?;
         std::fs::write(dir.join("acme.crt"), made.cert.pem())?;
         std::fs::write(dir.join("acme.key"), made.signing_key.serialize_pem())?;
         let free = || Ok::<_, std::io::Error>(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
-        let (port, management, names, control) = (free()?, free()?, free()?, free()?);
+        let port = free()?;
+        let management = free()?;
+        let names = free()?;
+        let control = free()?;
         let config = serde_json::json!({ "pebble": {
             "listenAddress": format!("{here}:{port}"), "managementListenAddress": format!("127.0.0.1:{management}"),
             "certificate": dir.join("acme.crt"), "privateKey": dir.join("acme.key"), "httpPort": 80, "tlsPort": 443,
@@ -263,10 +267,13 @@ fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
 
 /// Sends requests continuously, each on a new connection, while a node with a third of the pods dies.
 fn dead_node(sandbox: &Sandbox) -> Result<()> {
-    let (address, over) = (sandbox.address("node-1")?, Arc::new(AtomicBool::new(false)));
+    let address = sandbox.address("node-1")?;
+    let over = Arc::new(AtomicBool::new(false));
     let ended = over.clone();
     let client = std::thread::spawn(move || {
-        let (mut requests, mut failed, mut slowest) = (0, Vec::new(), Duration::ZERO);
+        let mut requests = 0;
+        let mut failed = Vec::new();
+        let mut slowest = Duration::ZERO;
         while !ended.load(Ordering::Relaxed) {
             let began = Instant::now();
             match connect(&address, 80).and_then(|stream| http_get(stream, "plain.test", "/")) {

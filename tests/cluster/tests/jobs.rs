@@ -112,7 +112,8 @@ fn leader_dies(sandbox: &Sandbox) -> Result<()> {
     let pods = kubectl.prints("get -n j pods -l job-name=many -o json", "", &[])?;
     let pods: Value = serde_json::from_str(&pods)?;
     let succeeded = pods["items"].as_array().into_iter().flatten().filter(|pod| pod["status"]["phase"] == "Succeeded");
-    let (succeeded, tracked) = (succeeded.count(), pods.to_string().matches("job-tracking").count());
+    let succeeded = succeeded.count();
+    let tracked = pods.to_string().matches("job-tracking").count();
     ensure!((succeeded, tracked) == (COMPLETIONS, 0), "{succeeded} pods succeeded, {tracked} are not counted");
     Ok(())
 }

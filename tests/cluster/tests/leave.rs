@@ -204,7 +204,8 @@ fn join_as_new_node(cluster: &mut Cluster) -> Result<()> {
 fn once(cluster: &Cluster) -> Result<()> {
     let running = cluster.leader()?;
     let line = cluster.nodes[running].command("token create --once").run()?.prints(&["mesh join"])?;
-    let (mut first, second) = (Node::new(cluster.root(), "once")?, Node::new(cluster.root(), "twice")?);
+    let mut first = Node::new(cluster.root(), "once")?;
+    let second = Node::new(cluster.root(), "twice")?;
     first.start(Launch::Join(line.trim()))?;
     let parts = ["is single-use and has been used", "mesh token create"];
     second.program(Launch::Join(line.trim()), "").run()?.fails_with(&parts)?;
@@ -217,7 +218,8 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         match source.is_dir() {
             true => copy(&source, &target)?,
             false => drop(std::fs::copy(&source, &target)?),

@@ -32,7 +32,8 @@ impl Client {
         let (method, path) = request.split_once(' ').unwrap_or(("GET", request));
         let response =
             Connection::open(&self.0, self.0.server, TIMEOUT)?.request(method, path, media, body.as_bytes())?;
-        let (code, found) = (response.code, String::from_utf8_lossy(&response.body));
+        let code = response.code;
+        let found = String::from_utf8_lossy(&response.body);
         ensure!(codes.contains(&code) && found.contains(text), "{request:.100} {body:.200}: {code} {found:.400}");
         Ok(())
     }
@@ -221,7 +222,8 @@ fn cel(client: &Client, rng: &mut SeededRng) -> Result<()> {
     let resources =
         json!([{ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["podtemplates"] }]);
     let validations = json!([{ "expression": format!("{exponential}[0].size() > 0") }]);
-    let (group, metadata) = ("/apis/admissionregistration.k8s.io/v1", json!({ "name": "p" }));
+    let group = "/apis/admissionregistration.k8s.io/v1";
+    let metadata = json!({ "name": "p" });
     let spec = json!({ "matchConstraints": { "resourceRules": resources }, "validations": validations });
     client.create(
         &format!("{group}/validatingadmissionpolicies"),

@@ -35,7 +35,9 @@ struct Block {
 
 /// Returns the blocks to run.
 fn blocks(page: &str) -> Result<Vec<Block>> {
-    let (mut found, mut open, mut before) = (Vec::new(), None::<Block>, "");
+    let mut found = Vec::new();
+    let mut open = None::<Block>;
+    let mut before = "";
     for line in page.lines().map(str::trim_start) {
         match (line.strip_prefix("```"), &mut open) {
             (Some(_), Some(_)) => found.extend(open.take().filter(|block| ["sh", "console"].contains(&&*block.kind))),
@@ -56,7 +58,8 @@ fn blocks(page: &str) -> Result<Vec<Block>> {
 /// Returns the pages of README.md and docs/ that have commands.
 fn pages() -> Result<Vec<(String, Vec<Block>)>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let (mut files, mut directories) = (Vec::new(), vec![root.join("docs")]);
+    let mut files = Vec::new();
+    let mut directories = vec![root.join("docs")];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();

@@ -153,7 +153,8 @@ fn restart_all(cluster: &mut Cluster) -> Result<()> {
 
 fn move_leader(cluster: &Cluster) -> Result<()> {
     let former = cluster.leader()?;
-    let (to, via) = (&cluster.nodes[(former + 1) % 3], &cluster.nodes[(former + 2) % 3]);
+    let to = &cluster.nodes[(former + 1) % 3];
+    let via = &cluster.nodes[(former + 2) % 3];
     let output = via.command(&format!("leader move {} -o json", to.name)).run()?.prints(&[])?;
     let result: Value = serde_json::from_str(&output)?;
     ensure!(

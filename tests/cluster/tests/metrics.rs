@@ -124,7 +124,8 @@ impl Drop for Adapter {
 
 /// Starts the adapter on a node, and returns it with the manifests that register it.
 fn start(sandbox: &Sandbox, node: &str) -> Result<(Adapter, String)> {
-    let (client, dir) = (clients().last().context("a kubectl is installed")?, sandbox.root());
+    let client = clients().last().context("a kubectl is installed")?;
+    let dir = sandbox.root();
     let key = rcgen::generate_simple_self_signed(["adapter.default.svc".to_owned()])?;
     fs::write(dir.join("adapter.pem"), key.cert.pem() + &key.signing_key.serialize_pem())?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/metrics/adapter.py");

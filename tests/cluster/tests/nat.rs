@@ -114,7 +114,8 @@ fn api_from_pod(sandbox: &Sandbox, kubectl: &Kubectl, peer: &Peer) -> Result<()>
 
 fn streams(sandbox: &Sandbox, peers: &[Peer]) -> Result<()> {
     for (through, peer) in peers.iter().cycle().skip(2).zip(peers) {
-        let (kubectl, text) = (sandbox.newest(&through.node), format!("peer on {}", peer.node));
+        let kubectl = sandbox.newest(&through.node);
+        let text = format!("peer on {}", peer.node);
         eventually("the pod's log", LIMIT, || kubectl.prints(&format!("logs {}", peer.pod), "", &[&text]))?;
         exec(&kubectl, peer, "cat /www/index.html", &[&text])?;
     }
@@ -140,7 +141,8 @@ fn host_network(kubectl: &Kubectl, peers: &[Peer]) -> Result<()> {
 
 fn ingress(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let made = rcgen::generate_simple_self_signed(["www.example.com".to_owned()])?;
-    let (public, dir) = (sandbox.address("node-1")?, sandbox.root().display());
+    let public = sandbox.address("node-1")?;
+    let dir = sandbox.root().display();
     std::fs::write(sandbox.root().join("tls.crt"), made.cert.pem())?;
     std::fs::write(sandbox.root().join("tls.key"), made.signing_key.serialize_pem())?;
     kubectl.prints(&format!("create secret tls web-tls --cert={dir}/tls.crt --key={dir}/tls.key"), "", &["created"])?;

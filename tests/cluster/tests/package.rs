@@ -57,11 +57,13 @@ fn is_removed(machine: &Machine) -> Result<()> {
 #[test]
 fn deb_installs_upgrades_and_purges_cleanly() {
     let machine = Machine::boot("package", 7).unwrap();
-    let (first, second) = (machine.root().join("first"), machine.root().join("second"));
+    let first = machine.root().join("first");
+    let second = machine.root().join("second");
     [&first, &second].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
     let other = machine.root().join("other");
     copy_with_other_build_id(&other).unwrap();
-    let (first, second) = (pack(mesh(), &first).unwrap(), pack(&other, &second).unwrap());
+    let first = pack(mesh(), &first).unwrap();
+    let second = pack(&other, &second).unwrap();
     let traces = || Ok::<_, anyhow::Error>(machine.run(TRACES)?.run()?.stdout);
 
     machine.apt("update").unwrap();
@@ -83,7 +85,8 @@ fn deb_installs_upgrades_and_purges_cleanly() {
         Ok(())
     });
     let kubectl = machine.kubectl().unwrap();
-    let (mut callers, node) = (None, ["m-package".to_owned()]);
+    let mut callers = None;
+    let node = ["m-package".to_owned()];
     step("one pod serves another", || {
         let image = machine.root().join("busybox.tar");
         Image::busybox(BUSYBOX)?.write(&image)?;
@@ -96,7 +99,8 @@ fn deb_installs_upgrades_and_purges_cleanly() {
         Ok(())
     });
     let pods = "get pods -o 'jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[0].restartCount}'";
-    let (running, upgraded) = (kubectl.prints(pods, "", &[]).unwrap(), uptime().unwrap());
+    let running = kubectl.prints(pods, "", &[]).unwrap();
+    let upgraded = uptime().unwrap();
     step("an upgrade restarts the node but no pod, and no call fails", || {
         let process = "systemctl show -P MainPID mesh";
         let old = machine.run(process)?.run()?.prints(&[])?;

@@ -86,7 +86,8 @@ fn stand_in(dir: &Path) -> Result<PathBuf> {
 
 #[test]
 fn rpm_installs_upgrades_and_uninstalls() {
-    let (dir, root) = (tempfile::tempdir().unwrap(), Root::make().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let root = Root::make().unwrap();
     let [first, second] = ["1.0.0", "1.1.0"].map(|version| pack(dir.path(), version).unwrap());
     let settings = root.path("etc/default/mesh");
 

@@ -171,7 +171,8 @@ fn run(rows: &[KubectlCase], kubectl: &cluster::Kubectl, namespace: &str) -> Res
 #[test]
 fn pods_match_their_manifests_through_every_node() {
     let sandbox = Sandbox::start("pods", 2).unwrap();
-    let (one, two) = (sandbox.newest("node-1"), sandbox.newest("node-2"));
+    let one = sandbox.newest("node-1");
+    let two = sandbox.newest("node-2");
 
     step("namespaces", || run(&[row("create namespace a", &[]), row("create namespace b", &[])], &one, ""));
     step("both nodes are ready", || {

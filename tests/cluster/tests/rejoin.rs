@@ -101,7 +101,8 @@ fn id(sandbox: &Sandbox) -> Result<String> {
 
 /// Returns a `mesh join` command that runs in the machine's network namespace.
 fn join(sandbox: &Sandbox, line: &str, data: &Path, more: &str) -> Program {
-    let (mesh, data) = (mesh().display(), data.display());
+    let mesh = mesh().display();
+    let data = data.display();
     let network = format!("--net=/run/netns/mesh-{}-{WIPED}", sandbox.name);
     let arguments = line.trim().trim_start_matches("mesh ");
     Program::new(Path::new("nsenter"), &format!("{network} {mesh} {arguments} --name {WIPED} --data-dir {data} {more}"))

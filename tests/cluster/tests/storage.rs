@@ -154,7 +154,8 @@ fn lost(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let node = kubectl.prints("get pod db-0 -o jsonpath={.spec.nodeName}", "", &["node-"])?;
     kubectl.becomes(&format!("get pv {volume} -o yaml"), &["local.mesh.dev/initialized"], GONE)?;
     let node_dir = sandbox.node_dir(node.trim());
-    let (directory, moved) = (node_dir.join("data/volumes").join(volume.trim()), node_dir.join("data/moved"));
+    let directory = node_dir.join("data/volumes").join(volume.trim());
+    let moved = node_dir.join("data/moved");
     std::fs::rename(&directory, &moved)?;
     row("delete pod db-0 --timeout=60s", &["deleted"]).run(kubectl, "")?;
     becomes("describe pod db-0", &["FailedMount", "the volume's data is missing"]).run(kubectl, "")?;

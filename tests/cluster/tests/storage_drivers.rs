@@ -100,7 +100,8 @@ fn provision(kubectl: &Kubectl) -> Result<()> {
             continue;
         }
         let name = format!("pvc-{}", claim["metadata"]["uid"].as_str().context("no uid")?);
-        let (size, spec) = (&claim["spec"]["resources"]["requests"]["storage"], &claim["spec"]);
+        let size = &claim["spec"]["resources"]["requests"]["storage"];
+        let spec = &claim["spec"];
         match claim["status"]["phase"].as_str() {
             Some("Pending") if noted("volume.kubernetes.io/selected-node").is_some() => {
                 let reference = json!({ "namespace": claim["metadata"]["namespace"], "name": claim["metadata"]["name"], "uid": claim["metadata"]["uid"] });
@@ -198,8 +199,10 @@ fn killed_in_between(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
 /// Replaces the reader while the driver rejects unstage calls, and then while it rejects stage calls.
 fn driver_rejects_calls(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let count = |call: &str| journal(sandbox, "node-2").lines().filter(|line| line.starts_with(call)).count();
-    let (create, delete) = (with("apply -f -", READER, &["created"]), row("delete pod reader --timeout=60s", &[]));
-    let (reject_stage, reject_unstage) = (Path::new(DATA).join("reject-stage"), Path::new(DATA).join("reject-unstage"));
+    let create = with("apply -f -", READER, &["created"]);
+    let delete = row("delete pod reader --timeout=60s", &[]);
+    let reject_stage = Path::new(DATA).join("reject-stage");
+    let reject_unstage = Path::new(DATA).join("reject-unstage");
     let staged = count("stage ");
     fs::write(&reject_unstage, "")?;
     delete.run(kubectl, "")?;

@@ -46,7 +46,8 @@ items:
 #[test]
 fn test_cluster_runs_the_chosen_controllers_until_its_parent_exits() {
     let dir = tempfile::tempdir().unwrap();
-    let (kubeconfig, pid) = (dir.path().join("kubeconfig"), dir.path().join("pid"));
+    let kubeconfig = dir.path().join("kubeconfig");
+    let pid = dir.path().join("pid");
     // The shell is the parent, and exits when its input ends.
     let script = r#""$0" test --controllers='*,-replicaset-controller' > "$1" & echo $! > "$2"; read line"#;
     let mut parent = std::process::Command::new("/bin/sh");

@@ -86,7 +86,8 @@ fn restricted_kubeconfig(cluster: &Cluster) -> Result<()> {
 }
 
 fn revoked(cluster: &Cluster) -> Result<()> {
-    let (ann, again) = (saved_user(cluster, "ann"), user(cluster, "again", "--user ann --group dev")?);
+    let ann = saved_user(cluster, "ann");
+    let again = user(cluster, "again", "--user ann --group dev")?;
     let refused = |kubectl: &Kubectl| {
         eventually("the certificate is rejected", PROPAGATION_LIMIT, || {
             kubectl.fails_with("get configmaps -n default", "", &["You must be logged in"]).map(drop)

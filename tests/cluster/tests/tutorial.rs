@@ -24,7 +24,8 @@ fn guides_work_as_written() {
     let sandbox = Sandbox::start("tutorial", 2).unwrap();
 
     for client in clients() {
-        let (kubectl, namespace) = (sandbox.kubectl(client, "node-2"), &*format!("t{}", client.minor));
+        let kubectl = sandbox.kubectl(client, "node-2");
+        let namespace = &*format!("t{}", client.minor);
         for (at, (name, rows)) in rows::TOPICS.iter().enumerate() {
             if at == SERVED {
                 step("port-forward to a pod, a deployment, a Service", || forward(&kubectl, namespace));
@@ -77,7 +78,8 @@ fn http_get(port: u16, path: &str) -> Result<String> {
 }
 
 fn copy(kubectl: &Kubectl, namespace: &str, root: &Path) -> Result<()> {
-    let (there, back) = (root.join(format!("{namespace}-there")), root.join(format!("{namespace}-back")));
+    let there = root.join(format!("{namespace}-there"));
+    let back = root.join(format!("{namespace}-back"));
     let bytes: Vec<u8> = (0..3_000_000u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     fs::write(&there, &bytes)?;
     kubectl.prints(&format!("cp {} {namespace}/client:/tmp/copied", there.display()), "", &[])?;

@@ -77,7 +77,8 @@ impl Group {
         for node in self.cluster.nodes.iter().filter(|node| node.is_running()) {
             eventually(&format!("the expected quorum according to {}", node.name), REPLACED, || {
                 let status = node.status()?;
-                let (actual_voters, actual_standbys) = (named(&status, "voter"), named(&status, "standby"));
+                let actual_voters = named(&status, "voter");
+                let actual_standbys = named(&status, "standby");
                 ensure!(
                     actual_voters == voters && actual_standbys == standbys,
                     "voters {actual_voters:?}, standbys {actual_standbys:?}"

@@ -50,10 +50,12 @@ async fn devices(driver: &Driver, claim: &Claim) -> anyhow::Result<Vec<Device>> 
     anyhow::ensure!(object["metadata"]["uid"] == uid.as_str(), "the claim has another UID: {object}");
     let results = object.pointer("/status/allocation/devices/results").and_then(Value::as_array);
     let own = results.into_iter().flatten().filter(|one| one["driver"] == driver.name.as_str());
-    let (mut devices, mut described) = (Vec::new(), Vec::new());
+    let mut devices = Vec::new();
+    let mut described = Vec::new();
     for one in own {
         let text = |field: &str| one[field].as_str().unwrap_or_default().to_owned();
-        let (device, name) = (text("device"), format!("{uid}-{}", text("device")));
+        let device = text("device");
+        let name = format!("{uid}-{}", text("device"));
         let variable = format!("GPU_DEVICE_{}_RESOURCE_CLAIM={uid}", device.trim_start_matches("gpu-"));
         let node = json!({ "path": format!("/dev/{device}"), "hostPath": "/dev/null" });
         let edits = json!({ "env": [variable, format!("DRA_NODE={}", driver.node)], "deviceNodes": [node] });

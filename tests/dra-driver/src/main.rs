@@ -63,7 +63,8 @@ async fn publish(driver: &Driver, count: usize) -> Result<()> {
         let attributes = json!({ "index": { "int": at }, "model": { "string": "LATEST-GPU-MODEL" }, "driverVersion": { "version": "1.0.0" } });
         json!({ "name": format!("gpu-{at}"), "attributes": attributes, "capacity": { "memory": { "value": "80Gi" } } })
     };
-    let (name, devices) = (format!("{}-{}", driver.node, driver.name), (0..count).map(device).collect::<Vec<_>>());
+    let name = format!("{}-{}", driver.node, driver.name);
+    let devices = (0..count).map(device).collect::<Vec<_>>();
     let pool = json!({ "name": driver.node, "generation": 1, "resourceSliceCount": 1 });
     let slice = json!({
         "apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": { "name": name },

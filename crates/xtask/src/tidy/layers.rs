@@ -518,7 +518,8 @@ fn direct<'a>(workspace: &'a Workspace, id: &str, kinds: Kinds) -> impl Iterator
 
 /// Returns the names of a crate's transitive normal dependencies.
 fn transitive<'a>(workspace: &'a Workspace, id: &'a str) -> BTreeSet<&'a str> {
-    let (mut seen, mut pending) = (BTreeSet::new(), vec![id]);
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![id];
     while let Some(next) = pending.pop() {
         pending.extend(direct(workspace, next, Kinds::Build).filter(|id| !seen.contains(id)));
         seen.extend(direct(workspace, next, Kinds::Build));

@@ -22,7 +22,8 @@ impl Progress {
     /// # Errors
     /// Returns the step's error, with the step's name as context.
     pub(crate) fn step(&self, name: &str, run: impl FnOnce() -> Result<String>) -> Result<()> {
-        let (began, live) = (Instant::now(), stdout().is_terminal());
+        let began = Instant::now();
+        let live = stdout().is_terminal();
         if live {
             print!("  ... {name}");
             // A failed flush only affects the in-progress line.

@@ -65,7 +65,8 @@ impl CountingRegistry {
         let state = Arc::new(State { blobs, manifest, config, nodes: namespaces.len(), counts, counted });
         let mut registry = Self { listeners: Vec::new(), state };
         for namespace in namespaces {
-            let (listener, state) = (Arc::new(listen(namespace, ADDRESS)?), registry.state.clone());
+            let listener = Arc::new(listen(namespace, ADDRESS)?);
+            let state = registry.state.clone();
             registry.listeners.push(listener.clone());
             // The thread ends when the listener is shut down.
             std::thread::spawn(move || {

@@ -105,7 +105,8 @@ impl Watcher {
 
     fn on_event(&mut self, line: &[u8]) -> Result<()> {
         let event: Value = serde_json::from_slice(line)?;
-        let (kind, object) = (event["type"].as_str().unwrap_or_default(), &event["object"]);
+        let kind = event["type"].as_str().unwrap_or_default();
+        let object = &event["object"];
         if kind == "ERROR" {
             self.on_error(object["code"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(0));
             bail!("the stream ended: {object}");

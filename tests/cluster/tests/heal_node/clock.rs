@@ -69,7 +69,8 @@ impl StableState {
 fn ready(object: &Value) -> Value {
     let conditions = object["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
     conditions.iter().find(|one| one["type"] == "Ready").map_or(Value::Null, |one| {
-        let (status, since) = (&one["status"], &one["lastTransitionTime"]);
+        let status = &one["status"];
+        let since = &one["lastTransitionTime"];
         Value::from(vec![status.clone(), since.clone()])
     })
 }
@@ -83,7 +84,8 @@ pub(crate) fn off(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload) -> 
 fn round(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload, ahead: i64) -> Result<()> {
     sandbox.chaos("heal")?;
     let before = StableState::of(sandbox, kubectl)?;
-    let (leader, names) = (sandbox.leader("node-1")?, sandbox.names());
+    let leader = sandbox.leader("node-1")?;
+    let names = sandbox.names();
     let follower = names.iter().find(|name| **name != leader).context("there is no follower")?;
     let since = Instant::now();
     sandbox.chaos(&format!("clock {leader} --by {ahead}m"))?;

@@ -38,7 +38,8 @@ pub(super) fn layer_is_pulled_once(sandbox: &Sandbox, kubectl: &Kubectl) -> Resu
 pub(super) fn push_is_authorized(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let jane = sandbox.root().join("jane.kubeconfig");
     fs::write(&jane, sandbox.on("node-3", "kubeconfig --user jane").run()?.prints(&[])?)?;
-    let (first, second) = (archive(sandbox, "first")?, archive(sandbox, "second")?);
+    let first = archive(sandbox, "first")?;
+    let second = archive(sandbox, "second")?;
     let push = |arguments: &str, archive: &Path| image(&jane, &format!("push {arguments}")).arg(archive).run();
     push("-n a", &first)?.fails_with(&[r#"User "jane" cannot create resource "images" in API group "mesh.dev""#])?;
     kubectl.prints("create -n a -f -", PUSHER, &["created"])?;

@@ -41,7 +41,8 @@ const OWN: &[KubectlCase] = &[
 pub(crate) fn own(kubectl: &Kubectl) -> Result<()> {
     OWN.iter().try_for_each(|row| row.run(kubectl, "b"))?;
     let ids = |pod: &str| kubectl.prints(&format!("exec -n b {pod} {IDS}"), "", &["65536"]);
-    let (apart, together) = (ids("apart -c root")?, ids("together -c one")?);
+    let apart = ids("apart -c root")?;
+    let together = ids("together -c one")?;
     let first = |map: &str| map.split_whitespace().nth(1).and_then(|first| first.parse::<u32>().ok()).unwrap_or(0);
     ensure!(first(&apart) >= 65536 && first(&together) >= 65536, "{apart} {together}");
     row("delete -n NS pod apart together", &["deleted"]).run(kubectl, "b")

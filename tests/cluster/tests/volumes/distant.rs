@@ -46,7 +46,8 @@ fn volumes_and_the_state_come_back_from_another_site() {
         is_intact(&site, before).and_then(|()| has_all_files())
     });
     step("the recovery key from before a CA rotation restores the state from a member", || {
-        let (key, restored) = (site.sandbox.root().join("key"), site.sandbox.root().join("restored"));
+        let key = site.sandbox.root().join("key");
+        let restored = site.sandbox.root().join("restored");
         fs::write(&key, site.mesh("backup key").run()?.stdout)?;
         site.sandbox.chaos("heal")?;
         site.mesh("rotate begin").run()?.prints(&[])?;

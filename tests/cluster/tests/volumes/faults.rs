@@ -41,7 +41,8 @@ pub(super) fn is_intact(site: &Site, at_least: usize) -> Result<()> {
         ensure!(site.count("a")? > at_least);
         Ok(())
     })?;
-    let (dir, home) = (site.dir("a")?, site.node_of("a")?);
+    let dir = site.dir("a")?;
+    let home = site.node_of("a")?;
     ensure!(fs::read(dir.join("ballast"))? == fs::read(site.sandbox.root().join("ballast"))?, "the ballast differs");
     let handle = dir.file_name().context("no handle")?;
     for volumes in site.others(&[&home]).iter().map(|node| site.volumes_dir(node)) {
@@ -55,8 +56,8 @@ pub(super) fn is_intact(site: &Site, at_least: usize) -> Result<()> {
 }
 
 pub(super) fn add_ballast(site: &Site) -> Result<()> {
-    let (mut rng, path) =
-        (std::io::Read::take(fs::File::open("/dev/urandom")?, 8 << 20), site.sandbox.root().join("ballast"));
+    let mut rng = std::io::Read::take(fs::File::open("/dev/urandom")?, 8 << 20);
+    let path = site.sandbox.root().join("ballast");
     std::io::copy(&mut rng, &mut fs::File::create(&path)?)?;
     fs::copy(path, site.dir("a")?.join("ballast"))?;
     Ok(())
@@ -68,7 +69,8 @@ fn moves_lose_nothing_when_nodes_die() {
     site.counter("a", "").unwrap();
     add_ballast(&site).unwrap();
     step("a move carries the pod's last write", || {
-        let (from, before) = (site.node_of("a")?, site.count("a")?);
+        let from = site.node_of("a")?;
+        let before = site.count("a")?;
         site.mesh(&format!("volume move data-a-0 --to {from}")).run()?.fails_with(&["already on node"])?;
         site.mesh("volume move data-a-0 --to nowhere").run()?.fails_with(&["nowhere is not a member"])?;
         site.mesh("volume move data-a-0").run()?.prints(&[&format!("Moved the volume from node {from}")])?;
@@ -77,7 +79,8 @@ fn moves_lose_nothing_when_nodes_die() {
     });
     for (phase, victim) in [("Copying", "source"), ("Copying", "leader"), ("Stopping", "target")] {
         step(&format!("the {victim} dies while {phase}"), || {
-            let (from, before) = (site.node_of("a")?, site.count("a")?);
+            let from = site.node_of("a")?;
+            let before = site.count("a")?;
             let [to, third] = <[String; 2]>::try_from(site.others(&[&from])).ok().context("not three nodes")?;
             site.mesh(&format!("leader move {third}")).run()?.prints(&[])?;
             if phase == "Copying" {
@@ -108,7 +111,8 @@ fn moves_lose_nothing_when_nodes_die() {
         });
     }
     step("mesh leave takes the volume along, or refuses", || {
-        let (from, before) = (site.node_of("a")?, site.count("a")?);
+        let from = site.node_of("a")?;
+        let before = site.count("a")?;
         site.via.replace(site.others(&[&from]).remove(0));
         site.sandbox.on(&from, "leave --no-drain").run()?.fails_with(&["only copy", "default/data-a-0"])?;
         site.sandbox.on(&from, "leave").limit(LIMIT).run()?.prints(&["has left"])?;
@@ -120,7 +124,8 @@ fn moves_lose_nothing_when_nodes_die() {
 
 /// Restores a counter's newest backup from its peer with restic, and returns its `log` and `last` numbers.
 fn restore_with_restic(site: &Site) -> Result<(usize, Option<usize>)> {
-    let (volume, into) = (site.volume("a")?, tempfile::tempdir()?);
+    let volume = site.volume("a")?;
+    let into = tempfile::tempdir()?;
     let peer = volume["targets"][0]["location"]["peer"].as_str().context("no peer")?;
     let repository = volume["repositories"][0].as_str().context("no repository")?.replace(&*site.via.borrow(), peer);
     let key = site.mesh("backup key").run()?.stdout;
@@ -152,7 +157,8 @@ while True:
 ";
 
 fn pod_is_thawed_without_mesh(site: &Site) -> Result<()> {
-    let (node, dir) = (site.node_of("a")?, site.dir("a")?);
+    let node = site.node_of("a")?;
+    let dir = site.dir("a")?;
     site.via.replace(site.others(&[&node]).remove(0));
     site.run("annotate pvc data-a-0 local.mesh.dev/max-pause=10m")?;
     let state = Path::new("/run/mesh-dev").join(&site.sandbox.name).join(&node).join("mesh/frozen.json");
@@ -219,7 +225,8 @@ fn backups_survive_faults_and_restore_automatically() {
     step("the pod resumes if Mesh dies during a pause", || pod_is_thawed_without_mesh(&site));
     step("a dead node's volume is restored automatically", || {
         eventually("a backup", LIMIT, || site.mesh("volume backup data-a-0").run()?.prints(&["saved backup"]))?;
-        let (from, saved) = (site.node_of("a")?, restore_with_restic(&site)?.0);
+        let from = site.node_of("a")?;
+        let saved = restore_with_restic(&site)?.0;
         site.mesh(&format!("volume restore --node {from}")).run()?.fails_with(&["still has the volume"])?;
         site.run("annotate sc local local.mesh.dev/restore-after=30s")?;
         // A node without a lease might still be writing, so it is never replaced.
@@ -276,7 +283,8 @@ fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
         });
     }
     step("the new node dies during a restore", || {
-        let (restore, saved) = (format!("volume restore data-a-0 --force --to {third}"), restore_with_restic(&site)?.0);
+        let restore = format!("volume restore data-a-0 --force --to {third}");
+        let saved = restore_with_restic(&site)?.0;
         interrupt(&site, &restore, |volume| volume["operation"]["phase"] == "Copying", &third)?;
         is_intact(&site, saved)?;
         ensure!(site.node_of("a")? == third);

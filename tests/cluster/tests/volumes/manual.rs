@@ -26,7 +26,8 @@ fn follow(site: &Site, session: &mut Session, text: &str) -> Result<()> {
 
 #[test]
 fn database_survives_its_node_and_the_procedures_work() {
-    let (site, root) = (Site::start("database", 3).unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
+    let site = Site::start("database", 3).unwrap();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let sandbox = &site.sandbox;
     sandbox.import("postgres", testkit::databases::image("docker.io/library/postgres:17").unwrap()).unwrap();
     let bin = sandbox.root().join("bin");

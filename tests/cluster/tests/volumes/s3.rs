@@ -54,7 +54,8 @@ fn with_credentials(program: Program, secret: &str) -> Program {
 }
 
 fn total_loss(site: &Site, url: &str) -> Result<()> {
-    let (key, root) = (site.mesh("backup key").run()?.stdout, site.sandbox.root());
+    let key = site.mesh("backup key").run()?.stdout;
+    let root = site.sandbox.root();
     // Windows PowerShell saves the key like this.
     fs::write(
         root.join("key"),
@@ -135,7 +136,8 @@ fn cluster_and_volumes_come_back_from_s3() {
         eventually("a reminder", LIMIT, || {
             site.mesh("status").run()?.prints(&["save the output of `mesh backup key`"])
         })?;
-        let (volume, key) = (site.volume("a")?, site.mesh("backup key").run()?.stdout);
+        let volume = site.volume("a")?;
+        let key = site.mesh("backup key").run()?.stdout;
         let repository = volume["repositories"][0].as_str().context("no repository")?;
         let restic = Program::new(
             Path::new("restic"),

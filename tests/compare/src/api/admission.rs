@@ -38,7 +38,8 @@ pub(crate) fn run(session: &mut Session) -> Result<()> {
         ensure!(responses.iter().all(|one| one.reviews.len() == 2 && !one.warnings.is_empty()), "{responses:?}");
         Ok(())
     })?;
-    let (core, apps) = (format!("/api/v1/{namespace}"), format!("/apis/apps/v1/{namespace}"));
+    let core = format!("/api/v1/{namespace}");
+    let apps = format!("/apis/apps/v1/{namespace}");
     for request in [config_map_requests(&core), pod_requests(&core), other_requests(&core, &apps)].concat() {
         let mut differences = diff::responses(&send(session, &webhook, &request)?, &[]);
         if request.path.starts_with(&apps) {
@@ -59,7 +60,8 @@ fn send(session: &mut Session, webhook: &Webhook, request: &Request) -> Result<[
 }
 
 fn register(session: &mut Session, webhook: &Webhook) -> Result<()> {
-    let (root, name) = ("/apis/admissionregistration.k8s.io/v1", session.namespace.clone());
+    let root = "/apis/admissionregistration.k8s.io/v1";
+    let name = session.namespace.clone();
     let selector = json!({"matchLabels": {"compare": name}});
     let rules = json!([{"apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"], "operations": ["*"], "scope": "Namespaced"}]);
     for phase in ["mutating", "validating"] {
@@ -82,7 +84,8 @@ fn register(session: &mut Session, webhook: &Webhook) -> Result<()> {
 }
 
 fn config_map_requests(core: &str) -> Vec<Request> {
-    let (all, one) = (format!("{core}/configmaps"), format!("{core}/configmaps/a"));
+    let all = format!("{core}/configmaps");
+    let one = format!("{core}/configmaps/a");
     let object = |name: &str, value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "labels": {"a": "b"}}, "data": {"a": value}});
     let finalizers =
         |list: Value| Request::write("PATCH", &one, MERGE_PATCH, &json!({"metadata": {"finalizers": list}}));
@@ -140,7 +143,8 @@ fn other_requests(core: &str, apps: &str) -> Vec<Request> {
     let scale =
         json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "a"}, "spec": {"replicas": 1}});
     let service = json!({"metadata": {"name": "a"}, "spec": {"ports": [{"port": 80}]}});
-    let (token, scale_path) = (json!({"spec": {"audiences": ["a"]}}), format!("{apps}/replicasets/a/scale"));
+    let token = json!({"spec": {"audiences": ["a"]}});
+    let scale_path = format!("{apps}/replicasets/a/scale");
     vec![
         Request::write("POST", &format!("{apps}/replicasets"), JSON, &json!({"metadata": {"name": "a"}, "spec": spec})),
         Request::write("PUT", &scale_path, JSON, &scale).dry_run(),

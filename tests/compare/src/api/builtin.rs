@@ -61,7 +61,8 @@ pub(crate) fn run(session: &mut Session, seed: u64, rounds: u64, only: &[String]
     let mut document = (String::new(), Value::Null);
     let mut discovered = BTreeSet::new();
     for Fixture { name: variant, fields, object: mut base } in fixtures(&session.namespace)? {
-        let (api_version, kind) = (text(&base["apiVersion"]).to_owned(), text(&base["kind"]).to_owned());
+        let api_version = text(&base["apiVersion"]).to_owned();
+        let kind = text(&base["kind"]).to_owned();
         let suffix = if variant.is_empty() { variant } else { format!("({variant})") };
         let name = format!("{api_version}/{kind}{suffix}");
         if document.0 != api_version {

@@ -61,7 +61,8 @@ const VALID_STRINGS: &[(&str, &str)] = &[
 /// probably valid, and later rounds a boundary or malformed value. Missing parents get their required fields.
 pub(crate) fn mutate(base: &Value, path: &FieldPath<'_>, round: u64, rng: &mut SeededRng) -> Value {
     let mut object = base.clone();
-    let (mut slot, mut name) = (&mut object, "");
+    let mut slot = &mut object;
+    let mut name = "";
     for (step, schema) in path {
         slot = match *step {
             Step::Field(field) => {
@@ -220,7 +221,8 @@ mod tests {
 
     #[test]
     fn merge_patch_has_only_the_changes() {
-        let (from, to) = (json!({"a": {"b": 1, "c": 2}, "d": [1], "e": 1}), json!({"a": {"b": 1}, "d": [2], "e": 1}));
+        let from = json!({"a": {"b": 1, "c": 2}, "d": [1], "e": 1});
+        let to = json!({"a": {"b": 1}, "d": [2], "e": 1});
         assert_eq!(merge_patch(&from, &to), json!({"a": {"c": null}, "d": [2]}));
     }
 }

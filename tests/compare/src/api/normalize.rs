@@ -79,7 +79,8 @@ fn mask_addresses(value: &mut Value) {
 }
 
 fn generated_name(metadata: &Value) -> Option<String> {
-    let (name, prefix) = (text(&metadata["name"]), text(&metadata["generateName"]));
+    let name = text(&metadata["name"]);
+    let prefix = text(&metadata["generateName"]);
     let prefix = prefix.get(..58).unwrap_or(prefix);
     (!prefix.is_empty() && name.strip_prefix(prefix)?.len() == 5).then(|| name.to_owned())
 }

@@ -72,7 +72,8 @@ impl Session {
         let all = items(&self.discovery[&root]["resources"]);
         let found = all.iter().find(|entry| entry["kind"] == object["kind"] && !text(&entry["name"]).contains('/'));
         Ok(found.map(|entry| {
-            let (plural, namespaced) = (text(&entry["name"]), entry["namespaced"] == true);
+            let plural = text(&entry["name"]);
+            let namespaced = entry["namespaced"] == true;
             let scope = if namespaced { format!("/namespaces/{}", self.namespace) } else { String::new() };
             Resource {
                 collection: format!("{root}{scope}/{plural}"),

@@ -34,7 +34,8 @@ impl Webhook {
         let (sender, reviews) = channel();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (config, sender) = (Arc::clone(&config), sender.clone());
+                let config = Arc::clone(&config);
+                let sender = sender.clone();
                 // An error only ends the connection. A lost review is reported as a difference.
                 std::thread::spawn(move || serve(config, stream, &sender));
             }
@@ -62,7 +63,8 @@ fn serve(config: Arc<ServerConfig>, stream: TcpStream, reviews: &Sender<Value>) 
     stream.set_nodelay(true)?;
     let mut stream = BufReader::new(StreamOwned::new(ServerConnection::new(config)?, stream));
     loop {
-        let (mut line, mut length) = (String::new(), 0);
+        let mut line = String::new();
+        let mut length = 0;
         stream.read_line(&mut line)?;
         let name = line.split(['/', '?', ' ']).nth(2).unwrap_or_default().to_owned();
         while line != "\r\n" {

@@ -46,7 +46,8 @@ async fn exec(api: &Api<Pod>) -> Result<()> {
     stdin.write_all(b"spoken softly").await?;
     stdin.shutdown().await?;
     drop(stdin);
-    let (mut out, mut err) = (String::new(), String::new());
+    let mut out = String::new();
+    let mut err = String::new();
     process.stdout().context("no stdout")?.read_to_string(&mut out).await?;
     process.stderr().context("no stderr")?.read_to_string(&mut err).await?;
     ensure!((out.as_str(), err.as_str()) == ("SPOKEN SOFTLY", "oops\n"), "{out:?} {err:?}");
