@@ -75,7 +75,7 @@ impl Block {
         let slots = self.match_runs(samples.iter().map(|(labels, _)| &labels[..]), order, end);
         let add = |((labels, value), slot): (&Sample<'_>, Option<usize>)| {
             // A duplicate series gets its own run.
-            let slot = slot.filter(|at| self.runs[*at].end() == end).unwrap_or_else(|| {
+            let slot = slot.filter(|run| self.runs[*run].end() == end).unwrap_or_else(|| {
                 self.runs.push(Run { labels: owned(labels), first: end, values: Vec::new() });
                 self.runs.len() - 1
             });
@@ -89,15 +89,17 @@ impl Block {
     pub fn extend(&mut self, later: Self) {
         let last = self.ticks.last().copied().unwrap_or(i64::MIN);
         let skipped = later.ticks.partition_point(|at| *at <= last);
-        let before = self.ticks.len();
+        let first_new_tick = self.ticks.len();
         self.ticks.extend_from_slice(&later.ticks[skipped..]);
 
-        let slots = self.match_runs(later.runs.iter().map(|run| &run.labels[..]), &[], before);
+        let slots = self.match_runs(later.runs.iter().map(|run| &run.labels[..]), &[], first_new_tick);
         for (mut run, slot) in later.runs.into_iter().zip(slots) {
+            // Drop the values of the skipped ticks, and convert `first` to an index into this block's ticks.
             let surplus = skipped.saturating_sub(run.first).min(run.values.len());
             run.values.drain(..surplus);
-            run.first = (run.first + surplus).saturating_sub(skipped) + before;
-            match slot.filter(|_| run.first == before) {
+            run.first = (run.first + surplus).saturating_sub(skipped) + first_new_tick;
+            // A run continues an existing one only if no tick lies between them.
+            match slot.filter(|_| run.first == first_new_tick) {
                 Some(at) => self.runs[at].values.extend(run.values),
                 None if run.values.is_empty() => {}
                 None => self.runs.push(run),
@@ -124,31 +126,34 @@ impl Block {
         tail
     }
 
-    /// Returns the run that each later series can continue. Series are expected in `order`, with a lookup only if one
-    /// was added or removed.
+    /// Returns, for each label set in `later`, the index of the run that it continues, or `None` for a new series.
+    ///
+    /// The candidates are the runs in `order` or, if that is empty, the runs that end at tick `end`. Series usually
+    /// arrive in the order of the candidates, so a hash map is built only after the first mismatch.
     fn match_runs<'a, T: AsRef<str> + 'a>(
         &self,
         later: impl Iterator<Item = &'a [(T, T)]>,
         order: &[usize],
         end: usize,
     ) -> Vec<Option<usize>> {
-        let all = || (0..self.runs.len()).filter(|at| self.runs[*at].end() == end).collect();
-        let open: Vec<usize> = if order.is_empty() { all() } else { order.to_vec() };
+        let ending_runs = || (0..self.runs.len()).filter(|at| self.runs[*at].end() == end).collect();
+        let open: Vec<usize> = if order.is_empty() { ending_runs() } else { order.to_vec() };
 
         let mut next = 0;
         let mut by_labels = None;
         let slot = |labels: &[(T, T)]| {
             let is_next = open.get(next).is_some_and(|at| borrowed(&self.runs[*at].labels).eq(borrowed(labels)));
-            let found = if is_next {
+            let position = if is_next {
                 Some(next)
             } else {
-                let known = |(slot, at): (usize, &usize)| (&self.runs[*at].labels, slot);
-                let all: &HashMap<_, _> = by_labels.get_or_insert_with(|| open.iter().enumerate().map(known).collect());
-                all.get(&owned(labels)).copied()
+                let entry = |(slot, at): (usize, &usize)| (&self.runs[*at].labels, slot);
+                let positions: &HashMap<_, _> =
+                    by_labels.get_or_insert_with(|| open.iter().enumerate().map(entry).collect());
+                positions.get(&owned(labels)).copied()
             };
 
-            next = found.map_or(next, |found| found + 1);
-            found.map(|found| open[found])
+            next = position.map_or(next, |matched| matched + 1);
+            position.map(|matched| open[matched])
         };
         later.map(slot).collect()
     }
@@ -189,8 +194,8 @@ impl Block {
     /// # Errors
     /// Fails if there is no valid block.
     pub fn decode(bytes: &[u8], selector: Option<&SeriesSelector>) -> Result<(Self, usize), CorruptBlockError> {
-        let (parts, length) = parts(bytes).ok_or(CorruptBlockError)?;
-        let index = unpacked(parts[0]).ok_or(CorruptBlockError)?;
+        let ([packed_index, packed_values], length) = parts(bytes).ok_or(CorruptBlockError)?;
+        let index = unpacked(packed_index).ok_or(CorruptBlockError)?;
         let (block, spans) = read_index(&index, selector).ok_or(CorruptBlockError)?;
 
         let mut decoded = Self { runs: Vec::with_capacity(block.runs.len()), ..block };
@@ -198,9 +203,9 @@ impl Block {
             return Ok((selector.map_or_else(|| decoded.clone(), |selector| decoded.select(selector)), length));
         }
 
-        let data = unpacked(parts[1]).ok_or(CorruptBlockError)?;
-        for (run, (start, length, count)) in block.runs.into_iter().zip(spans) {
-            let values = data.get(start..start + length).and_then(|bytes| read_values(bytes, count));
+        let data = unpacked(packed_values).ok_or(CorruptBlockError)?;
+        for (run, (start, value_bytes, count)) in block.runs.into_iter().zip(spans) {
+            let values = data.get(start..start + value_bytes).and_then(|bytes| read_values(bytes, count));
             decoded.runs.push(Run { values: values.ok_or(CorruptBlockError)?, ..run });
         }
 
@@ -221,7 +226,7 @@ pub(crate) fn encode_tick(at: i64, samples: &[Sample<'_>]) -> Vec<u8> {
     encode(&[at], samples.iter().map(|(labels, value)| (&labels[..], 0, std::slice::from_ref(value))))
 }
 
-/// Each run is given as its labels, its first tick and its values.
+/// Encodes a block. Each run is given as its labels, its first tick and its values.
 fn encode<'a, T: AsRef<str> + 'a>(
     ticks: &[i64],
     runs: impl ExactSizeIterator<Item = (&'a [(T, T)], usize, &'a [f64])>,
@@ -229,9 +234,9 @@ fn encode<'a, T: AsRef<str> + 'a>(
     let mut index = Vec::new();
     let mut data = Vec::new();
     write_varint(ticks.len() as u64, &mut index);
-    let mut before = 0;
+    let mut previous_tick = 0;
     for at in ticks {
-        write_varint(zigzag(at - std::mem::replace(&mut before, *at)), &mut index);
+        write_varint(zigzag(at - std::mem::replace(&mut previous_tick, *at)), &mut index);
     }
 
     write_varint(runs.len() as u64, &mut index);
@@ -250,6 +255,7 @@ fn encode<'a, T: AsRef<str> + 'a>(
     with_header([&index, &data].map(|part| packed(part)))
 }
 
+/// Joins the compressed index and values behind the header that the module comment describes.
 fn with_header(parts: [Vec<u8>; 2]) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     for part in &parts {
@@ -266,12 +272,13 @@ pub(crate) fn packed(part: &[u8]) -> Vec<u8> {
     zstd::bulk::compress(part, LEVEL).unwrap_or_default()
 }
 
-/// Returns the two checksummed parts and the length of the block.
+/// Returns the two checksummed parts and the length of the block, or `None` if it is truncated or corrupt.
 fn parts(bytes: &[u8]) -> Option<([&[u8]; 2], usize)> {
     let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let (magic, sizes) = head.split_at(MAGIC.len());
 
     let mut parts: [&[u8]; 2] = [&[], &[]];
+    // Each part has eight bytes in the header: four for its length, then four for its checksum.
     for (part, size) in parts.iter_mut().zip(sizes.as_chunks::<8>().0) {
         let [length, checksum] =
             [0, 4].map(|at| u32::from_le_bytes([size[at], size[at + 1], size[at + 2], size[at + 3]]));
@@ -284,6 +291,7 @@ fn parts(bytes: &[u8]) -> Option<([&[u8]; 2], usize)> {
     (magic == MAGIC).then_some((parts, bytes.len() - rest.len()))
 }
 
+/// Decompresses up to [`PART_BYTES_MAX`] bytes. Returns `None` if the data is corrupt.
 pub(crate) fn unpacked(part: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     zstd::Decoder::new(part).ok()?.take(PART_BYTES_MAX).read_to_end(&mut bytes).ok()?;
@@ -293,15 +301,17 @@ pub(crate) fn unpacked(part: &[u8]) -> Option<Vec<u8>> {
 /// The offset, byte length and count of a run's values.
 type ValueSpan = (usize, usize, usize);
 
+/// Parses a decompressed index. Returns the block with its ticks and its matching runs, still without values, and where
+/// the values of each run are. Returns `None` if the index is corrupt.
 fn read_index(mut bytes: &[u8], selector: Option<&SeriesSelector>) -> Option<(Block, Vec<ValueSpan>)> {
     let bytes = &mut bytes;
-    let count = |bytes: &mut &[u8]| usize::try_from(read_varint(bytes)?).ok();
+    let read_count = |bytes: &mut &[u8]| usize::try_from(read_varint(bytes)?).ok();
     let mut block = Block::default();
     let mut spans = Vec::new();
     let mut at = 0_i64;
-    let mut total = 0_usize;
+    let mut total_values = 0_usize;
 
-    for _ in 0..count(bytes)? {
+    for _ in 0..read_count(bytes)? {
         let step = unzigzag(read_varint(bytes)?);
         // Ticks must ascend, because readers search them by bisection.
         at = at.checked_add(step).filter(|_| block.ticks.is_empty() || step > 0)?;
@@ -309,27 +319,31 @@ fn read_index(mut bytes: &[u8], selector: Option<&SeriesSelector>) -> Option<(Bl
     }
 
     let mut start = 0_usize;
-    for _ in 0..count(bytes)? {
+    for _ in 0..read_count(bytes)? {
         let mut labels = Labels::new();
-        for _ in 0..count(bytes)? {
+        for _ in 0..read_count(bytes)? {
             let mut text = || {
-                let length = count(bytes)?;
+                let length = read_count(bytes)?;
                 let (text, rest) = bytes.split_at_checked(length)?;
                 *bytes = rest;
                 String::from_utf8(text.to_vec()).ok()
             };
             labels.push((text()?, text()?));
         }
-        let [first, values, length] = [count(bytes)?, count(bytes)?, count(bytes)?];
+        let first = read_count(bytes)?;
+        let value_count = read_count(bytes)?;
+        let length = read_count(bytes)?;
 
         // Check both bounds before allocating.
-        let end = first.checked_add(values)?;
-        total = total.checked_add(values).filter(|total| end <= block.ticks.len() && *total <= VALUES_MAX)?;
+        let end = first.checked_add(value_count)?;
+        total_values = total_values
+            .checked_add(value_count)
+            .filter(|total_values| end <= block.ticks.len() && *total_values <= VALUES_MAX)?;
         let next = start.checked_add(length)?;
 
         if selector.is_none_or(|selector| selector.matches(&labels)) {
             block.runs.push(Run { labels, first, values: Vec::new() });
-            spans.push((start, length, values));
+            spans.push((start, length, value_count));
         }
         start = next;
     }

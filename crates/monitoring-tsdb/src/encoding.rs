@@ -16,7 +16,7 @@ const PLAIN: u8 = 255;
 /// Integers above this are not exact as `f64`.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// Appends a varint.
+/// Appends a varint: seven bits per byte, lowest first, with the high bit set on every byte except the last.
 pub(crate) fn write_varint(mut number: u64, out: &mut Vec<u8>) {
     while number > 127 {
         out.push((number & 127) as u8 | 128);
@@ -111,7 +111,8 @@ pub(crate) fn read_values(mut bytes: &[u8], count: usize) -> Option<Vec<f64>> {
     bytes.is_empty().then_some(values)
 }
 
-/// Returns the largest unit of which all values are integer multiples, and those integers.
+/// Returns the largest unit of which all values are integer multiples, and those integers, or `None` if there is no
+/// such unit. See [`from_units`] for the meaning of the unit's tag.
 fn to_units(values: &[f64]) -> Option<(u8, Vec<i64>)> {
     // -0.0 would lose its sign.
     let is_negative_zero = |value: f64| value.to_bits() == (-0.0_f64).to_bits();
@@ -136,6 +137,8 @@ fn to_units(values: &[f64]) -> Option<(u8, Vec<i64>)> {
     })
 }
 
+/// Converts an integer back to its value. A tag `n` up to [`SHIFT_MAX`] stands for the unit `2^n`, and the tag
+/// `SHIFT_MAX + n` for `10^-n`. Returns `None` for an unknown tag.
 fn from_units(units: i64, unit: u8) -> Option<f64> {
     match u32::from(unit) {
         shift @ 0..=SHIFT_MAX => Some((units as f64) * (1_u64 << shift) as f64),

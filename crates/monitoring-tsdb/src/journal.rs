@@ -100,6 +100,7 @@ fn open(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+/// Encodes updates as one frame, in the format that the module comment describes.
 fn frame(at: i64, reset: bool, updates: &[SubjectUpdate]) -> Vec<u8> {
     let mut changes = Vec::new();
     let mut previous: &[(String, String)] = &[];
@@ -126,6 +127,7 @@ fn frame(at: i64, reset: bool, updates: &[SubjectUpdate]) -> Vec<u8> {
     seal(at, reset, &changes)
 }
 
+/// Compresses encoded changes, and puts the frame's header in front of them.
 fn seal(at: i64, reset: bool, changes: &[u8]) -> Vec<u8> {
     let mut body = at.to_le_bytes().to_vec();
     body.push(u8::from(reset));
@@ -136,15 +138,16 @@ fn seal(at: i64, reset: bool, changes: &[u8]) -> Vec<u8> {
     [&length.to_le_bytes()[..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
 }
 
-/// Writes a string prefixed with its length plus `more`.
-fn write_text(text: &str, more: u64, out: &mut Vec<u8>) {
-    write_varint(text.len() as u64 + more, out);
+/// Writes a string prefixed with its length plus `length_bias`.
+fn write_text(text: &str, length_bias: u64, out: &mut Vec<u8>) {
+    write_varint(text.len() as u64 + length_bias, out);
     out.extend_from_slice(text.as_bytes());
 }
 
 /// Returns the next frame's time, reset flag and compressed payload, or `None` at the end or at a corrupt frame.
 fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<(i64, bool, &'a [u8])> {
     let head = bytes.first_chunk::<HEAD_BYTES>()?;
+    // The frame starts with four bytes for its length, then four for its checksum.
     let [length, checksum] = [0, 4].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
     let (body, rest) = bytes[SUM_END..].split_at_checked(length as usize)?;
     if crc32c::crc32c(body) != checksum {
@@ -189,7 +192,7 @@ pub(crate) fn runs(mut bytes: &[u8], ticks: &[i64], selector: &SeriesSelector) -
         if reset {
             fold.end_all(fold.at);
         }
-        if unpacked(changes).and_then(|changes| fold.take(&changes)).is_none() {
+        if unpacked(changes).and_then(|changes| fold.apply(&changes)).is_none() {
             break;
         }
     }
@@ -215,12 +218,13 @@ struct Fold<'a> {
 }
 
 impl Fold<'_> {
-    fn take(&mut self, mut bytes: &[u8]) -> Option<()> {
+    /// Applies the decompressed changes of one frame. Returns `None` if they are corrupt.
+    fn apply(&mut self, mut bytes: &[u8]) -> Option<()> {
         let bytes = &mut bytes;
         let mut labels: Vec<(&str, &str)> = Vec::new();
         while !bytes.is_empty() {
             let subject = text(bytes, 0)?;
-            let before = self.open.remove(subject).unwrap_or_default();
+            let previous_runs = self.open.remove(subject).unwrap_or_default();
             let mut current = Vec::new();
             for _ in 0..count(bytes)? {
                 read_labels(bytes, &mut labels)?;
@@ -228,11 +232,12 @@ impl Fold<'_> {
                 *bytes = rest;
                 if self.selector.matches_by(|name| labels.iter().find(|(known, _)| *known == name).map(|label| label.1))
                 {
-                    current.push((self.run_for(&before, &labels), f64::from_bits(u64::from_le_bytes(*value))));
+                    current.push((self.run_for(&previous_runs, &labels), f64::from_bits(u64::from_le_bytes(*value))));
                 }
             }
 
-            before.iter().for_each(|(run, value)| self.fill(*run, *value, self.at));
+            // The subject's previous values were valid up to this frame.
+            previous_runs.iter().for_each(|(run, value)| self.fill(*run, *value, self.at));
             if !current.is_empty() {
                 self.open.insert(subject.to_owned(), current);
             }
@@ -242,13 +247,13 @@ impl Fold<'_> {
     }
 
     /// Returns the open run with these labels, or starts a new one.
-    fn run_for(&mut self, before: &[(usize, f64)], labels: &[(&str, &str)]) -> usize {
+    fn run_for(&mut self, previous_runs: &[(usize, f64)], labels: &[(&str, &str)]) -> usize {
         let is_same = |run: &Run| {
             run.labels.len() == labels.len()
                 && run.labels.iter().zip(labels).all(|(known, label)| (known.0.as_str(), known.1.as_str()) == *label)
         };
 
-        let known = before.iter().map(|(run, _)| *run).find(|run| is_same(&self.runs[*run]));
+        let known = previous_runs.iter().map(|(run, _)| *run).find(|run| is_same(&self.runs[*run]));
         known.unwrap_or_else(|| {
             let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
             let earliest = self.selector.earliest(&labels);
@@ -270,6 +275,7 @@ impl Fold<'_> {
         }
     }
 
+    /// Extends every open run up to tick `end`, and closes it.
     fn end_all(&mut self, end: usize) {
         for (run, value) in std::mem::take(&mut self.open).into_values().flatten() {
             self.fill(run, value, end);
@@ -282,19 +288,21 @@ fn count(bytes: &mut &[u8]) -> Option<usize> {
 }
 
 /// Reads a string written by [`write_text`].
-fn text<'a>(bytes: &mut &'a [u8], more: usize) -> Option<&'a str> {
-    let length = count(bytes)?.checked_sub(more)?;
+fn text<'a>(bytes: &mut &'a [u8], length_bias: usize) -> Option<&'a str> {
+    let length = count(bytes)?.checked_sub(length_bias)?;
     let (text, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     std::str::from_utf8(text).ok()
 }
 
-/// Reads a sample's labels as a delta from the previous sample's.
+/// Reads a sample's labels as a delta from the previous sample's, which `labels` holds. Returns `None` if the data is
+/// corrupt.
 fn read_labels<'a>(bytes: &mut &'a [u8], labels: &mut Vec<(&'a str, &'a str)>) -> Option<()> {
     let count = count(bytes)?;
     labels.truncate(count);
 
     for position in 0..count {
+        // A zero byte repeats the previous sample's label at this position, which must exist.
         if bytes.first() == Some(&0) {
             *bytes = &bytes[1..];
             labels.get(position)?;

@@ -60,6 +60,7 @@ impl OpenBlock {
         self.read(None).encode()
     }
 
+    /// Moves the runs that have no value at the last tick from `recent` to `ended`.
     fn compress_ended(&mut self) {
         let ticks = self.recent.ticks.clone();
         let runs: Vec<Run> = self.recent.runs.extract_if(.., |run| run.end() < ticks.len()).collect();
@@ -68,6 +69,7 @@ impl OpenBlock {
         self.order.clear();
     }
 
+    /// Combines the ended and recent runs into one block, optionally only those that match.
     fn read(&self, selector: Option<&SeriesSelector>) -> Block {
         let recent = match selector {
             Some(selector) => self.recent.select(selector),

@@ -203,16 +203,17 @@ fn read(path: &Path) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Adds a log to `all`, up to its first incomplete block. Returns the valid length.
-fn replay(log: &mut File, all: &mut Block) -> io::Result<u64> {
+/// Adds the ticks of a log to `merged`, up to the first incomplete block. Returns the valid length.
+fn replay(log: &mut File, merged: &mut Block) -> io::Result<u64> {
     let mut bytes = Vec::new();
     log.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
 
     let mut offset = 0;
     while let Ok((block, length)) = Block::decode(&bytes[offset..], None) {
-        let later = all.split_after(block.ticks.last().copied().unwrap_or(i64::MAX));
-        all.extend(block);
-        all.extend(later);
+        // After the clock was set back, a block belongs between ticks that are already there.
+        let later = merged.split_after(block.ticks.last().copied().unwrap_or(i64::MAX));
+        merged.extend(block);
+        merged.extend(later);
         offset += length;
     }
 

@@ -85,7 +85,7 @@ proptest! {
     fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
         let selector_for = selector_for(".*");
         let mut fold = Fold { ticks: &[1, 2], selector: &selector_for, at: 0, count: 0, runs: Vec::new(), is_visible: Vec::new(), open: HashMap::new() };
-        let _ = fold.take(&bytes);
+        let _ = fold.apply(&bytes);
         prop_assert!(runs(&bytes, &[1, 2], &selector_for).is_empty());
     }
 }
