@@ -67,6 +67,7 @@ fn group_labels(labels: &Labels, grouping: Option<&Grouping>) -> Labels {
     labels.iter().filter(|(name, _)| keeps(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
+/// Evaluates an aggregation: one row per group or, for `topk` and `bottomk`, the selected rows of each group.
 pub(crate) fn run(evaluator: &Evaluator<'_>, aggregate: &Aggregate, grid: Grid) -> Result<Vec<Row>, QueryError> {
     let rows = evaluator.vector(&aggregate.expr, grid)?;
     let parameter = match &aggregate.parameter {

@@ -42,6 +42,7 @@ enum Operation {
 }
 
 impl Operation {
+    /// Returns `None` for the set operators `and`, `or` and `unless`.
     fn of(binary: &Binary) -> Option<Self> {
         let arithmetic =
             ARITHMETIC.iter().find(|(known, _)| *known == binary.operator).map(|(_, compute)| Self::Compute(*compute));
@@ -51,7 +52,7 @@ impl Operation {
         })
     }
 
-    /// `original` is the result if a filtering comparison holds.
+    /// Returns the result for two values. A filtering comparison returns `original` if it holds, and `None` otherwise.
     fn apply(self, left: f64, right: f64, original: f64) -> Option<f64> {
         match self {
             Self::Compute(compute) => Some(compute(left, right)),
@@ -65,6 +66,7 @@ impl Operation {
     }
 }
 
+/// Evaluates both operands, and combines them according to their types.
 pub(crate) fn run(evaluator: &Evaluator<'_>, binary: &Binary, grid: Grid) -> Result<Value, QueryError> {
     let sides = (evaluator.value(&binary.left, grid)?, evaluator.value(&binary.right, grid)?);
     let Some(operation) = Operation::of(binary) else {
@@ -75,10 +77,10 @@ pub(crate) fn run(evaluator: &Evaluator<'_>, binary: &Binary, grid: Grid) -> Res
         return sets(binary, left, right).map(Value::Vector);
     };
 
-    let with_scalar = |rows: Vec<Row>, scalar: &[f64], is_right: bool| {
+    let with_scalar = |rows: Vec<Row>, scalar: &[f64], is_scalar_on_right: bool| {
         let rows = rows.into_iter().map(|mut row| {
             for (value, scalar) in row.values.iter_mut().zip(scalar) {
-                *value = value.and_then(|value| match is_right {
+                *value = value.and_then(|value| match is_scalar_on_right {
                     true => operation.apply(value, *scalar, value),
                     false => operation.apply(*scalar, value, value),
                 });
@@ -108,6 +110,7 @@ fn reserve_groups<'a>(evaluator: &Evaluator<'_>, rows: impl Iterator<Item = &'a 
     evaluator.budget.reserve(rows.map(|row| labels_bytes(&row.labels) + row.values.len()).sum())
 }
 
+/// Drops the rows that have no value at any step.
 fn present(rows: impl Iterator<Item = Row>) -> impl Iterator<Item = Row> {
     rows.filter(|row| row.values.iter().any(Option::is_some))
 }
@@ -141,15 +144,15 @@ fn vectors(
     let matching = expr.matching.as_ref();
     let is_swapped = matches!(expr.card, Cardinality::OneToMany(_));
     let (many, one) = if is_swapped { (right, left) } else { (left, right) };
-    let ones = grouped(one, matching);
+    let one_side = grouped(one, matching);
 
-    let mut found = Vec::new();
+    let mut results = Vec::new();
     for (key, rows) in grouped(many, matching) {
-        let Some(ones) = ones.get(&key) else { continue };
+        let Some(partners) = one_side.get(&key) else { continue };
         if expr.card == Cardinality::OneToOne && overlap(&rows) {
             return Err(ambiguous("many-to-one matching must be explicit (group_left/group_right)", &key));
         }
-        if overlap(ones) {
+        if overlap(partners) {
             return Err(ambiguous(
                 "many-to-many matching not allowed: matching labels must be unique on one side",
                 &key,
@@ -158,7 +161,7 @@ fn vectors(
 
         for row in &rows {
             // These series never overlap in time, so match each in turn.
-            for other in ones {
+            for other in partners {
                 let held = evaluator.budget.held();
                 let labels_max = labels_bytes(&row.labels) + labels_bytes(&other.labels);
                 evaluator.budget.reserve(labels_max + row.values.len() * VALUE_BYTES)?;
@@ -171,7 +174,7 @@ fn vectors(
                 });
                 let values: Vec<Option<f64>> = values.collect();
                 if values.iter().any(Option::is_some) {
-                    found.push(Row { values, labels: labels(row, other, &key, operation, expr) });
+                    results.push(Row { values, labels: result_labels(row, other, &key, operation, expr) });
                 } else {
                     evaluator.budget.release_to(held);
                 }
@@ -179,7 +182,7 @@ fn vectors(
         }
     }
 
-    joined(found.into_iter())
+    joined(results.into_iter())
 }
 
 /// Returns whether two of the series have a value at the same step.
@@ -193,7 +196,9 @@ fn ambiguous(why: &str, key: &Labels) -> QueryError {
     QueryError::Failed(format!("found several series for the match group {{{}}}: {why}", key.join(", ")))
 }
 
-fn labels(row: &Row, other: &Row, key: &Labels, operation: Operation, expr: &Binary) -> Labels {
+/// Returns the labels of the result for two matched series. `row` is from the "many" side, `other` is from the "one"
+/// side, and `key` holds the labels by which they matched.
+fn result_labels(row: &Row, other: &Row, key: &Labels, operation: Operation, expr: &Binary) -> Labels {
     let is_on = expr.matching.as_ref().is_some_and(|matching| matching.is_only);
     let mut labels = match expr.card {
         Cardinality::OneToOne if is_on => key.clone(),
@@ -240,9 +245,10 @@ fn joined(rows: impl Iterator<Item = Row>) -> Result<Vec<Row>, QueryError> {
     Ok(merged.into_iter().map(|(labels, values)| Row { labels, values }).collect())
 }
 
-/// `and`, `or`, `unless`.
+/// Evaluates the set operators `and`, `or` and `unless`.
 fn sets(expr: &Binary, left: Vec<Row>, right: Vec<Row>) -> Result<Vec<Row>, QueryError> {
     let matching = expr.matching.as_ref();
+    // For each set of matching labels, the steps at which any of the rows has a value.
     let presence = |rows: &[Row]| {
         let mut steps: BTreeMap<Labels, Vec<bool>> = BTreeMap::new();
         for row in rows {

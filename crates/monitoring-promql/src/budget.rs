@@ -7,6 +7,9 @@ use crate::QueryError;
 /// Units of work for one query. A unit is roughly one sample read or written, so this is a few CPU-seconds.
 const WORK_MAX: usize = 300_000_000;
 
+/// Filling this much memory counts as one unit of work.
+const BYTES_PER_WORK_UNIT: usize = 16;
+
 /// Memory for one query: the loaded samples, all intermediate results and the encoded response.
 pub const MEMORY_BYTES_MAX: usize = 192 << 20;
 
@@ -58,7 +61,7 @@ impl Budget {
     pub fn reserve(&self, bytes: usize) -> Result<(), QueryError> {
         let held = self.held.get().checked_add(bytes).filter(|held| *held <= self.memory_max);
         self.held.set(held.ok_or(QueryError::TooLarge)?);
-        self.spend(bytes / 16)
+        self.spend(bytes / BYTES_PER_WORK_UNIT)
     }
 
     /// The bytes that are reserved now.

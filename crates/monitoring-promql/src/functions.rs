@@ -99,6 +99,7 @@ fn text(evaluator: &Evaluator<'_>, call: &Call<'_>, index: usize, grid: Grid) ->
     }
 }
 
+/// Evaluates a function of a range vector, such as `rate`, for each series and step.
 fn over_time(
     evaluator: &Evaluator<'_>,
     call: &Call<'_>,
@@ -185,6 +186,8 @@ fn absent(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Result<Valu
     Ok(Value::Vector(if is_some { vec![row] } else { Vec::new() }))
 }
 
+/// Evaluates `clamp`, `clamp_min` or `clamp_max`. `ends` holds the indexes of the arguments with the lower and the
+/// upper bound, or `None` for a side without a bound.
 fn clamped(
     evaluator: &Evaluator<'_>,
     call: &Call<'_>,
@@ -221,6 +224,7 @@ fn round(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Result<Value
         .map(Value::Vector)
 }
 
+/// Returns the only value at each step, or NaN if there is none or more than one.
 fn scalar(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
     let rows = evaluator.vector(argument(call, 0)?, grid)?;
     let value = |step: usize| {
@@ -240,6 +244,7 @@ fn sorted(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid, is_descending:
     Ok(Value::Vector(rows))
 }
 
+/// Evaluates `label_replace(vector, target, replacement, source, pattern)`.
 fn label_replace(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
     let mut rows = evaluator.vector(argument(call, 0)?, grid)?;
     let mut texts = Vec::new();
@@ -283,6 +288,7 @@ fn expanded(
     Ok(String::from_utf8_lossy(&label_value).into_owned())
 }
 
+/// Evaluates `label_join(vector, target, separator, source...)`.
 fn label_join(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
     let mut rows = evaluator.vector(argument(call, 0)?, grid)?;
     let target = text(evaluator, call, 1, grid)?;
@@ -323,6 +329,7 @@ fn set(labels: &mut Labels, name: &str, value: String) {
 /// A bucket's upper bound and its count at each step.
 type Bucket = (f64, Vec<Option<f64>>);
 
+/// Evaluates `histogram_quantile(fraction, buckets)`. Series that differ only in `le` form one histogram.
 fn histogram_quantile(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
     let fractions = evaluator.scalar(argument(call, 0)?, grid)?;
     let rows = evaluator.vector(argument(call, 1)?, grid)?;
@@ -331,9 +338,9 @@ fn histogram_quantile(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) ->
     let mut histograms: BTreeMap<Labels, Vec<Bucket>> = BTreeMap::new();
     for mut row in rows {
         row.labels.remove(crate::NAME);
-        let end = row.labels.remove(BUCKET).and_then(|end| end.parse().ok());
-        if let Some(end) = end {
-            histograms.entry(row.labels).or_default().push((end, row.values));
+        let upper_bound = row.labels.remove(BUCKET).and_then(|text| text.parse().ok());
+        if let Some(upper_bound) = upper_bound {
+            histograms.entry(row.labels).or_default().push((upper_bound, row.values));
         }
     }
 
@@ -342,7 +349,10 @@ fn histogram_quantile(evaluator: &Evaluator<'_>, call: &Call<'_>, grid: Grid) ->
         let values = fractions.iter().enumerate().map(|(step, fraction)| {
             // Bounds can be equal but spelled differently, such as "1" and "1.0".
             let merged = buckets.chunk_by(|(one, _), (other, _)| one == other).filter_map(|equal| {
-                Some((equal[0].0, equal.iter().filter_map(|(_, all)| all[step]).reduce(|sum, count| sum + count)?))
+                Some((
+                    equal[0].0,
+                    equal.iter().filter_map(|(_, counts)| counts[step]).reduce(|sum, count| sum + count)?,
+                ))
             });
             let present: Vec<(f64, f64)> = merged.collect();
             (!present.is_empty()).then(|| bucket_quantile(&present, *fraction))

@@ -66,6 +66,7 @@ pub(crate) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, QueryError> {
     }
 }
 
+/// Returns the word at the start of `text`, and its length. `Inf` and `NaN` are numbers.
 fn word(text: &str) -> (Token, usize) {
     let is_other = |character: char| !character.is_ascii_alphanumeric() && character != '_' && character != ':';
     let length = text.find(is_other).unwrap_or(text.len());
@@ -77,7 +78,8 @@ fn word(text: &str) -> (Token, usize) {
     }
 }
 
-/// Parses a number such as `1.5e3` or `0x1f`, or a duration such as `1h30m`.
+/// Parses a number such as `1.5e3` or `0x1f`, or a duration such as `1h30m`. Returns the token and its length, or
+/// `None` if it is malformed.
 fn number(text: &str) -> Option<(Token, usize)> {
     if let Some(digits) = text.strip_prefix("0x") {
         let length = digits.find(|character: char| !character.is_ascii_hexdigit()).unwrap_or(digits.len());
@@ -86,6 +88,7 @@ fn number(text: &str) -> Option<(Token, usize)> {
 
     let mut rest = text;
     let mut millis = 0_i64;
+    // Try a duration first: any number of integers, each with a unit.
     while let Some(digits) = rest.find(|character: char| !character.is_ascii_digit()).filter(|length| *length > 0) {
         let (count, after) = rest.split_at(digits);
         let Some((unit, size)) = UNITS.iter().find(|(unit, _)| after.starts_with(unit)) else { break };
@@ -99,6 +102,7 @@ fn number(text: &str) -> Option<(Token, usize)> {
         return ends.then_some((Token::Duration(millis), length));
     }
 
+    // Otherwise it is a decimal number. A sign belongs to it only as part of an exponent.
     let mut before = ' ';
     let mut is_part = |character: char| {
         let signed = (character == '+' || character == '-') && before.eq_ignore_ascii_case(&'e');

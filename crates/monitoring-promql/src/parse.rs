@@ -69,7 +69,7 @@ struct Parser {
 }
 
 impl Parser {
-    fn next(&self) -> Option<&Token> {
+    fn peek(&self) -> Option<&Token> {
         self.tokens.get(self.at).map(|(_, token)| token)
     }
 
@@ -79,7 +79,7 @@ impl Parser {
     }
 
     fn unexpected(&self, expected: &str) -> QueryError {
-        let found = match self.next() {
+        let found = match self.peek() {
             None => "end of the query".to_owned(),
             Some(Token::Word(word)) => format!("{word:?}"),
             Some(Token::Sign(sign)) => format!("{sign:?}"),
@@ -89,8 +89,9 @@ impl Parser {
         self.error(&format!("unexpected {found}, expected {expected}"))
     }
 
+    /// Consumes the next token if it is this sign. Returns whether it was.
     fn eat(&mut self, sign: &str) -> bool {
-        let is_next = matches!(self.next(), Some(Token::Sign(next)) if *next == sign);
+        let is_next = matches!(self.peek(), Some(Token::Sign(next)) if *next == sign);
         self.at += usize::from(is_next);
         is_next
     }
@@ -101,13 +102,14 @@ impl Parser {
 
     /// Consumes a keyword, ignoring case.
     fn eat_keyword(&mut self, word: &str) -> bool {
-        let is_next = matches!(self.next(), Some(Token::Word(next)) if next.eq_ignore_ascii_case(word));
+        let is_next = matches!(self.peek(), Some(Token::Word(next)) if next.eq_ignore_ascii_case(word));
         self.at += usize::from(is_next);
         is_next
     }
 
+    /// Returns the next token and its precedence if it is a binary operator, without consuming it.
     fn operator(&self) -> Option<(&'static str, u8)> {
-        let name = match self.next()? {
+        let name = match self.peek()? {
             Token::Word(word) => word.to_ascii_lowercase(),
             Token::Sign(sign) => (*sign).to_owned(),
             _ => return None,
@@ -153,14 +155,15 @@ impl Parser {
         Ok(left)
     }
 
+    /// Parses an operand of a binary operator, with any range, subquery or `offset` after it.
     fn operand(&mut self) -> Result<Expr, QueryError> {
-        let token = self.next().cloned();
+        let token = self.peek().cloned();
         let expected = "an expression";
         let mut expr = match token {
-            Some(Token::Number(number)) => self.skipped(Expr::Number(number)),
+            Some(Token::Number(number)) => self.consume_as(Expr::Number(number)),
             // As in Prometheus 3, a duration is a number of seconds.
-            Some(Token::Duration(millis)) => self.skipped(Expr::Number(millis as f64 / 1000.0)),
-            Some(Token::Text(text)) => self.skipped(Expr::Text(text)),
+            Some(Token::Duration(millis)) => self.consume_as(Expr::Number(millis as f64 / 1000.0)),
+            Some(Token::Text(text)) => self.consume_as(Expr::Text(text)),
             Some(Token::Sign("{")) => Expr::Selector(self.selector(None)?),
             Some(Token::Sign("(")) => {
                 self.at += 1;
@@ -181,16 +184,17 @@ impl Parser {
         if self.eat_keyword("offset") {
             let is_back = !self.eat("-");
             let offset = self.duration()?;
-            self.shift(&mut expr, if is_back { offset } else { -offset })?;
+            self.set_offset(&mut expr, if is_back { offset } else { -offset })?;
         }
 
-        if matches!(self.next(), Some(Token::Sign("@"))) {
+        if matches!(self.peek(), Some(Token::Sign("@"))) {
             return Err(QueryError::Unsupported("the modifier \"@\"".to_owned()));
         }
         Ok(expr)
     }
 
-    fn skipped(&mut self, expr: Expr) -> Expr {
+    /// Consumes the token from which `expr` was made, and returns `expr`.
+    fn consume_as(&mut self, expr: Expr) -> Expr {
         self.at += 1;
         expr
     }
@@ -198,9 +202,9 @@ impl Parser {
     /// Parses what starts with a name: an aggregation, a function call or a selector.
     fn named(&mut self, word: String) -> Result<Expr, QueryError> {
         let lower = word.to_ascii_lowercase();
-        let is_call = matches!(self.next(), Some(Token::Sign("(")));
+        let is_call = matches!(self.peek(), Some(Token::Sign("(")));
         let is_grouping = |word: &str| word.eq_ignore_ascii_case("by") || word.eq_ignore_ascii_case("without");
-        let is_grouped = matches!(self.next(), Some(Token::Word(next)) if is_grouping(next));
+        let is_grouped = matches!(self.peek(), Some(Token::Word(next)) if is_grouping(next));
 
         if aggregate::is_known(&lower) && (is_call || is_grouped) {
             return self.aggregate(lower);
@@ -242,6 +246,8 @@ impl Parser {
         Ok(arguments)
     }
 
+    /// Parses a list of labels after one of two keywords, such as `by` and `without`. Returns `None` if neither
+    /// follows.
     fn grouping(&mut self, [only, except]: [&str; 2]) -> Result<Option<Grouping>, QueryError> {
         let is_only = self.eat_keyword(only);
         if !is_only && !self.eat_keyword(except) {
@@ -252,7 +258,7 @@ impl Parser {
     }
 
     fn optional_labels(&mut self) -> Result<Vec<String>, QueryError> {
-        if matches!(self.next(), Some(Token::Sign("("))) { self.labels() } else { Ok(Vec::new()) }
+        if matches!(self.peek(), Some(Token::Sign("("))) { self.labels() } else { Ok(Vec::new()) }
     }
 
     fn labels(&mut self) -> Result<Vec<String>, QueryError> {
@@ -274,7 +280,7 @@ impl Parser {
     }
 
     fn label(&mut self) -> Result<String, QueryError> {
-        match self.next().cloned() {
+        match self.peek().cloned() {
             Some(Token::Word(name) | Token::Text(name)) => {
                 self.at += 1;
                 Ok(name)
@@ -283,6 +289,7 @@ impl Parser {
         }
     }
 
+    /// Parses the optional matchers in braces. `name` is the metric name before them.
     fn selector(&mut self, name: Option<String>) -> Result<Selector, QueryError> {
         let named = |value: String| Matcher { label: NAME.to_owned(), operator: Operator::Is, value };
         let mut matchers: Vec<Matcher> = name.into_iter().map(named).collect();
@@ -297,7 +304,7 @@ impl Parser {
                 ];
                 match operators.into_iter().find(|(sign, _)| self.eat(sign)) {
                     Some((_, operator)) => {
-                        let Some(Token::Text(value)) = self.next().cloned() else {
+                        let Some(Token::Text(value)) = self.peek().cloned() else {
                             return Err(self.unexpected("text"));
                         };
                         self.at += 1;
@@ -325,7 +332,7 @@ impl Parser {
     }
 
     fn duration(&mut self) -> Result<i64, QueryError> {
-        let millis = match self.next() {
+        let millis = match self.peek() {
             Some(Token::Duration(millis)) if *millis > DURATION_MAX => return Err(self.error("duration out of range")),
             Some(Token::Duration(millis)) => *millis,
             Some(Token::Number(seconds)) if (0.0..1e10).contains(seconds) => (seconds * 1000.0) as i64,
@@ -348,7 +355,7 @@ impl Parser {
             if matches!(expr, Expr::Range(..) | Expr::Subquery(_)) {
                 return Err(self.error("subquery is only allowed on an instant vector"));
             }
-            let step = if matches!(self.next(), Some(Token::Sign("]"))) { None } else { Some(self.duration()?) };
+            let step = if matches!(self.peek(), Some(Token::Sign("]"))) { None } else { Some(self.duration()?) };
             self.expect_sign("]")?;
             return Ok(Expr::Subquery(Box::new(Subquery { expr, range, step, offset: 0 })));
         }
@@ -360,7 +367,7 @@ impl Parser {
         }
     }
 
-    fn shift(&self, expr: &mut Expr, by: i64) -> Result<(), QueryError> {
+    fn set_offset(&self, expr: &mut Expr, by: i64) -> Result<(), QueryError> {
         match expr {
             Expr::Selector(selector) | Expr::Range(selector, _) => selector.offset = by,
             Expr::Subquery(sub) => sub.offset = by,

@@ -40,6 +40,8 @@ pub(crate) fn needs(expr: &Expr, grid: Grid) -> Vec<DataRequirement> {
     needs
 }
 
+/// Adds a requirement for each selector in `expr`. `is_outer` is true while `grid` still has the query's own steps,
+/// which a subquery or an offset changes.
 fn collect_needs(expr: &Expr, grid: Grid, is_outer: bool, needs: &mut Vec<DataRequirement>) {
     let mut add = |selector: &Selector, window: i64| {
         needs.push(DataRequirement {

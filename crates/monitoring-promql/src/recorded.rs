@@ -95,6 +95,7 @@ struct Position<'a> {
 }
 
 impl Expander<'_> {
+    /// Replaces each selector of a recorded name in `expr` with the rules that record it.
     fn visit(&mut self, expr: &mut Expr, position: Position<'_>) -> Result<(), QueryError> {
         if position.depth > DEPTH_MAX {
             let why = format!("recording rules expand to an expression more than {DEPTH_MAX} levels deep");
@@ -124,6 +125,8 @@ impl Expander<'_> {
         Ok(())
     }
 
+    /// Returns the expanded rules that record the selector's name. Cluster-wide rules hide namespaced ones. The result
+    /// is empty if the name is not a recorded one.
     fn rules_of(&mut self, selector: &Selector, position: Position<'_>) -> Result<Vec<ExpandedRule>, QueryError> {
         let Some(name) = name(selector) else { return Ok(Vec::new()) };
         let cluster_wide = self.rules.cluster_wide(name);
@@ -157,6 +160,7 @@ impl Expander<'_> {
         Ok(expanded)
     }
 
+    /// Parses one rule within the limits, confines it to its namespace, and expands the recorded names in it.
     fn expand_rule(
         &mut self,
         name: &str,

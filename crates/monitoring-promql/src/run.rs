@@ -217,16 +217,16 @@ impl<'a> Evaluator<'a> {
 
     /// Returns the raw samples in the range before a single step.
     pub(crate) fn points(&self, expr: &Expr, grid: Grid) -> Result<Vec<Series>, QueryError> {
-        let Matrix { series, range, back } = self.matrix(expr, grid)?;
+        let Matrix { series: matrix, range, back } = self.matrix(expr, grid)?;
 
         let to = grid.start - back;
         let mut result = Vec::new();
-        for one in series {
-            self.budget.reserve(labels_bytes(&one.labels) + one.points.len() * POINT_BYTES)?;
-            let mut one = one.into_owned();
-            one.points.retain(|(at, value)| value.is_some() && *at > to - range && *at <= to);
-            if !one.points.is_empty() {
-                result.push(one);
+        for series in matrix {
+            self.budget.reserve(labels_bytes(&series.labels) + series.points.len() * POINT_BYTES)?;
+            let mut series = series.into_owned();
+            series.points.retain(|(at, value)| value.is_some() && *at > to - range && *at <= to);
+            if !series.points.is_empty() {
+                result.push(series);
             }
         }
 

@@ -75,7 +75,8 @@ fn extrapolated_increase(window: &Window<'_>, is_counter: bool) -> Option<f64> {
 
     let covered = seconds(*first_at, *last_at);
     let mean_interval = covered / (window.points.len() - 1) as f64;
-    // With a larger gap to the bound, the series probably started or ended within the range.
+    // As in Prometheus, a gap of 1.1 sample intervals or more means that the series probably started or ended within
+    // the range. It is then extrapolated by only half an interval.
     let reach = |gap: f64| if gap >= mean_interval * 1.1 { mean_interval / 2.0 } else { gap };
     let mut before = reach(seconds(window.start, *first_at));
     if is_counter && increase > 0.0 && *first >= 0.0 {
