@@ -14,6 +14,9 @@ use crate::{LogMatcher, LogQuery, LogQueryError, SearchResult, Source, level};
 /// Maximum number of values in one result.
 pub const NUMBERS_MAX: usize = 2_000_000;
 
+/// The estimated fixed size of a series or a label, counted in values.
+const OVERHEAD_NUMBERS: usize = 20;
+
 /// A count query. Times are in Unix nanoseconds. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -85,7 +88,7 @@ impl Counts {
                 parts.push(std::mem::take(&mut part));
                 size = 0;
             }
-            size += series.values.len() + 2 * series.samples.len() + 20;
+            size += series.values.len() + 2 * series.samples.len() + OVERHEAD_NUMBERS;
             part.series.push(series);
         }
 
@@ -168,6 +171,7 @@ impl<'a> Tally<'a> {
             return;
         }
 
+        // Keep only the requested labels that the pipeline changed. An empty value marks one that it removed.
         let stream = source.stream_labels(is_error);
         let changed = self
             .count
@@ -180,6 +184,8 @@ impl<'a> Tally<'a> {
         self.add((index, is_error, labels), time, entry.text.as_bytes(), entry.sample);
     }
 
+    /// Records a line's unwrapped `sample`, or else counts the line for each step whose range contains it. Ignores a
+    /// line whose time is invalid or outside all ranges.
     fn add(
         &mut self,
         (source, is_error, labels): (usize, bool, Labels),
@@ -202,7 +208,8 @@ impl<'a> Tally<'a> {
 
         let level = if self.count.levels { level::of(text) } else { "" };
         let weight = if self.count.bytes { i64::try_from(text.len()).unwrap_or(i64::MAX) } else { 1 };
-        let label_size: usize = labels.iter().map(|(name, value)| 20 + (name.len() + value.len()) / 8).sum();
+        let label_size: usize =
+            labels.iter().map(|(name, value)| OVERHEAD_NUMBERS + (name.len() + value.len()) / size_of::<u64>()).sum();
         let key = SeriesKey { source, is_error, level, labels };
         let Accumulated { changes, samples } = self.series.entry(key).or_default();
         let is_new_series = changes.is_empty() && samples.is_empty();

@@ -6,6 +6,10 @@ use memchr::{memchr, memmem};
 /// Maximum length of a reassembled line, in bytes. Longer lines are truncated.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 
+/// The lengths of the two fields after an entry's time, with their spaces. Neither depends on the field's value.
+const STREAM_BYTES: usize = " stdout ".len();
+const TAG_BYTES: usize = "F ".len();
+
 /// The markers of an entry that continues in the next one.
 const PARTIAL: [&[u8]; 2] = [b" stdout P ", b" stderr P "];
 
@@ -26,15 +30,14 @@ impl<'a> Entry<'a> {
     pub(crate) fn parse(line: &'a [u8]) -> Option<Self> {
         let end = memchr(b' ', line)?;
         let (time, rest) = line.split_at(end);
-        // " stdout F " and " stderr P " have the same length.
-        let (head, content) = rest.split_at_checked(10)?;
+        let (head, content) = rest.split_at_checked(STREAM_BYTES + TAG_BYTES)?;
 
-        let is_error = match &head[..8] {
+        let is_error = match &head[..STREAM_BYTES] {
             b" stdout " => false,
             b" stderr " => true,
             _ => return None,
         };
-        let partial = match &head[8..] {
+        let partial = match &head[STREAM_BYTES..] {
             b"F " => false,
             b"P " => true,
             _ => return None,

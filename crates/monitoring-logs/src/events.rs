@@ -173,7 +173,7 @@ impl<'a> EventSearch<'a> {
         Self { log_matcher, collector, sources, has_more_sources: false, needles, only_sources: log_query.only_sources }
     }
 
-    /// Returns false if `is_late` stopped it before the end.
+    /// Collects the matching Events of one file's contents. Returns false if `is_late` stopped it before the end.
     fn search(&mut self, bytes: &[u8], is_late: &dyn Fn() -> bool) -> bool {
         for entry in bytes.split(|byte| *byte == b'\n').filter_map(Entry::parse) {
             if self.needles.iter().any(|needle| needle.find(entry.content).is_none()) {
@@ -197,6 +197,7 @@ impl<'a> EventSearch<'a> {
         true
     }
 
+    /// Adds a matching Event, or only its source, if its time is within the query's range.
     fn push(&mut self, source: Source, time: &str, text: &str) {
         if !self.collector.is_within(time) {
             return;
@@ -212,6 +213,7 @@ impl<'a> EventSearch<'a> {
         }
     }
 
+    /// Builds the result. The lines were collected without sources, so each gets its source from its Event here.
     fn finish(self, late: bool) -> SearchResult {
         if self.only_sources {
             let sources = self.sources.into_iter().collect();

@@ -171,6 +171,7 @@ pub(crate) fn parts(dir: &str) -> Option<[&str; 3]> {
     Some([parts.next()?, parts.next()?, parts.next()?])
 }
 
+/// Returns a container's log files from both directories of its pod, without duplicates.
 fn logs([running, archive]: &[PathBuf; 2], container: &str) -> Vec<LogFile> {
     let mut logs: Vec<LogFile> = files(&running.join(container)).into_iter().filter_map(LogFile::plain).collect();
     for log in files(&archive.join(container)).into_iter().filter_map(LogFile::archived) {

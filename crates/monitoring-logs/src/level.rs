@@ -66,6 +66,7 @@ fn known(word: &[u8]) -> Option<&'static str> {
     LEVEL_WORDS.iter().find(|(known, _)| word.eq_ignore_ascii_case(known.as_bytes())).map(|(_, level)| *level)
 }
 
+/// Returns a lower number for a more severe level.
 fn severity_rank(level: &str) -> Option<usize> {
     LEVEL_WORDS.iter().position(|(_, known)| *known == level)
 }

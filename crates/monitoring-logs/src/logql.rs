@@ -127,7 +127,8 @@ impl<'a> Parser<'a> {
         Ok(Matcher { label: label.to_owned(), operator, value: self.text()? })
     }
 
-    /// Parses a stage that the selector can express: a label filter, or a `drop` of parser labels.
+    /// Parses a stage that the selector can express: a label filter, or a `drop` of parser labels. Returns false, and
+    /// consumes nothing, if the next stage is of another kind.
     fn stage(&mut self, matchers: &mut Vec<Matcher>) -> Result<bool, ParseError> {
         let before = self.at;
         if !self.take("|") {
@@ -186,6 +187,7 @@ impl<'a> Parser<'a> {
         self.remaining().is_empty()
     }
 
+    /// Consumes `word` if it comes next, after any whitespace. Returns whether it did.
     fn take(&mut self, word: &str) -> bool {
         self.skip_whitespace();
         let is_next = self.remaining().starts_with(word);
@@ -199,6 +201,7 @@ impl<'a> Parser<'a> {
         operators.iter().find(|(word, _)| self.take(word)).map(|(_, operator)| *operator)
     }
 
+    /// Consumes the next identifier. The result is empty if none follows.
     fn word(&mut self) -> &'a str {
         self.skip_whitespace();
         let remaining = self.remaining();

@@ -106,7 +106,7 @@ impl Pipeline {
         text.map(|text| logql::compile(text, regexes)).transpose().map_err(|error| LogQueryError::Pipeline(error.why))
     }
 
-    /// Returns `None` if a filter drops the line.
+    /// Runs all stages on a line. Returns `None` if a filter drops the line, or `unwrap` finds no valid value.
     #[must_use]
     pub fn run(&self, source: &Source, is_error: bool, text: &[u8]) -> Option<Entry> {
         let stream = source.stream_labels(is_error);

@@ -28,17 +28,18 @@ impl Source {
     #[must_use]
     pub fn label(&self, name: &str) -> Option<&str> {
         let location = self.location_labels().into_iter().find(|(location, _)| *location == name);
-        let own = || self.labels.iter().find(|(key, _)| sanitize_name(key) == name).map(|(_, value)| value.as_str());
-        location.map(|(_, value)| value).or_else(own)
+        let pod_label =
+            || self.labels.iter().find(|(key, _)| sanitize_name(key) == name).map(|(_, value)| value.as_str());
+        location.map(|(_, value)| value).or_else(pod_label)
     }
 
     /// Returns all labels with sanitized names.
     #[must_use]
     pub fn all_labels(&self) -> BTreeMap<String, String> {
-        let own = self.labels.iter().map(|(key, value)| (sanitize_name(key), value.clone()));
+        let pod_labels = self.labels.iter().map(|(key, value)| (sanitize_name(key), value.clone()));
         let location = self.location_labels().into_iter().filter(|(_, value)| !value.is_empty());
         let derived = self.promtail_labels().into_iter().map(|(name, value)| (name.to_owned(), value));
-        derived.chain(own).chain(location.map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
+        derived.chain(pod_labels).chain(location.map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
     }
 
     /// Returns the labels of the source's stdout or stderr stream.
@@ -190,7 +191,8 @@ pub(crate) fn cut(lines: &mut Vec<Line>, limit: usize, bytes: usize, newest: boo
     let mut size = 0;
     while let Some(line) = lines.get(count) {
         let is_full = count >= limit || size >= bytes;
-        // Users choose the timestamps of events, so one instant can hold any number of them.
+        // Stop at one and a half times the byte limit even within one timestamp. Users choose the timestamps of events,
+        // so any number of them can share one.
         let is_overfull = size >= bytes.saturating_add(bytes / 2);
         let continues_instant = !newest && count > 0 && line.time == lines[count - 1].time;
         if is_overfull || (is_full && !continues_instant) {

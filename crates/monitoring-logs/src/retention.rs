@@ -18,6 +18,9 @@ pub(crate) const LEVEL: i32 = 1;
 /// The number of trailing bytes that contain a file's last line.
 const TAIL_BYTES: u64 = 64 << 10;
 
+/// The number of leading bytes that contain a file's first timestamp.
+const HEAD_BYTES: u64 = 64;
+
 /// The extension of a partially written file.
 const UNFINISHED: &str = "new";
 
@@ -57,6 +60,7 @@ pub fn archive_attempt(root: &Path, log: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Writes a compressed copy of one log file to the archive, unless it has no line or is already there.
 fn archive_file(root: &Path, pod: &str, container: &str, path: &Path) -> io::Result<()> {
     let mut file = File::open(path)?;
     let Some((first, last)) = span(&mut file)? else { return Ok(()) };
@@ -79,7 +83,7 @@ fn span(file: &mut File) -> io::Result<Option<(i64, i64)>> {
     let length = file.metadata()?.len();
     let mut head = Vec::new();
     let mut tail = Vec::new();
-    file.take(64).read_to_end(&mut head)?;
+    file.take(HEAD_BYTES).read_to_end(&mut head)?;
     file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
     file.take(TAIL_BYTES).read_to_end(&mut tail)?;
     file.rewind()?;

@@ -196,6 +196,7 @@ impl LineCollector {
         time >= self.span.since.as_str() && time < self.span.until.as_str()
     }
 
+    /// Adds a line, unless it is beyond the bound. Applies the limits once enough surplus lines have accumulated.
     pub(crate) fn push(&mut self, source: usize, time: &[u8], is_error: bool, text: &[u8]) {
         let time = String::from_utf8_lossy(time).into_owned();
         if self.bound.as_deref().is_some_and(|bound| is_past(self.newest, &time, bound)) {
@@ -211,6 +212,7 @@ impl LineCollector {
         }
     }
 
+    /// Applies the limits. If that drops lines, the time of the outermost remaining line becomes the bound.
     fn cut(&mut self) {
         let is_cut = cut(&mut self.lines, self.limit, TEXT_BYTES_MAX, self.newest);
         self.more |= is_cut;

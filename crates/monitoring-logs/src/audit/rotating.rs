@@ -78,12 +78,14 @@ impl RotatingLog {
         }
     }
 
+    /// Opens the current file for appending, and creates its directory if necessary.
     fn open(&self) -> io::Result<File> {
         let open =
             || OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(self.directory.join(CURRENT));
         open().or_else(|_| DirBuilder::new().recursive(true).mode(0o700).create(&self.directory).and_then(|()| open()))
     }
 
+    /// Compresses the current file into a rotated one, and deletes the files that exceed the limits.
     fn rotate(&self, now: Timestamp) -> io::Result<()> {
         let current = self.directory.join(CURRENT);
 

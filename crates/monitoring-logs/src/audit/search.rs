@@ -63,6 +63,7 @@ impl<'a> Search<'a> {
         Self { query, is_late, needles, time_key: Finder::new(br#""stageTimestamp":""#) }
     }
 
+    /// Searches the files of one directory, newest first, until the result is full or the time is up.
     fn directory(&self, directory: &Path) -> SearchResult {
         let mut result = SearchResult::default();
         for reader in rotating::readers(directory, self.query.since) {
@@ -104,6 +105,7 @@ impl<'a> Search<'a> {
         result.lines.splice(..0, found);
     }
 
+    /// Returns a stored event as a result line, or `None` if it is malformed or does not match the query.
     fn select(&self, line: &[u8]) -> Option<Line> {
         if !self.needles.iter().all(|needle| needle.find(line).is_some()) {
             return None;
@@ -120,13 +122,15 @@ impl<'a> Search<'a> {
         matches(text.as_bytes(), self.query).then(|| Line { time: time_text(time), text, ..Line::default() })
     }
 
-    /// The bodies, which could have the same key, come later in the line.
+    /// Returns an event's `stageTimestamp` without parsing the JSON. The first occurrence of the key is the right one,
+    /// because the request and response bodies come later in the line.
     fn time(&self, line: &[u8]) -> Option<Timestamp> {
         let rest = &line[self.time_key.find(line)? + self.time_key.needle().len()..];
         std::str::from_utf8(&rest[..memchr::memchr(b'"', rest)?]).ok()?.parse().ok()
     }
 }
 
+/// Returns whether a line is valid JSON that satisfies all of the query's matchers.
 fn matches(line: &[u8], query: &LogQuery) -> bool {
     if query.matchers.is_empty() {
         return serde_json::from_slice::<serde::de::IgnoredAny>(line).is_ok();

@@ -36,6 +36,8 @@ pub(super) fn stored_event(line: &[u8]) -> String {
     shortened.map_or_else(|| String::from_utf8_lossy(line).into_owned(), |event| event.to_string())
 }
 
+/// Returns a large event without its bodies and with its strings truncated, if it is anonymous, has an overlong verb or
+/// exceeds [`MAX_EVENT_BYTES`]. Returns `None` if the line stays as it is.
 fn shorten(line: &[u8]) -> Option<Value> {
     let mut event: Value = serde_json::from_slice(line).ok()?;
     let is_anonymous = matches!(event["user"]["username"].as_str(), None | Some("system:anonymous"));

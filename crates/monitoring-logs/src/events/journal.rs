@@ -79,6 +79,7 @@ impl Journal {
         if length + bytes.len() as u64 > OPEN_BYTES_MAX { self.rotate() } else { Ok(()) }
     }
 
+    /// Compresses the open file into one that is named after its time span. Does nothing if it has no entries.
     pub(super) fn rotate(&self) -> io::Result<()> {
         let dir = self.root.join(DIR);
         let bytes = fs::read(dir.join(OPEN))?;

@@ -80,6 +80,7 @@ pub fn parse_metric_query(query: &str) -> Result<(String, Vec<RangeAggregation>)
             .find(|character: char| !character.is_ascii_alphanumeric() && character != '_')
             .unwrap_or(parser.remaining().len());
         if word_length == 0 {
+            // Punctuation is copied, except for a selector, which is valid only within a range aggregation.
             let character = parser.remaining().chars().next().unwrap_or_default();
             if character == '{' {
                 return Err(parser.error("expected count_over_time, rate, bytes_over_time or bytes_rate"));
@@ -92,6 +93,7 @@ pub fn parse_metric_query(query: &str) -> Result<(String, Vec<RangeAggregation>)
         let function = &parser.remaining()[..word_length];
         let arguments = parser.remaining()[word_length..].trim_start().strip_prefix('(').map(str::trim_start);
         parser.at += word_length;
+        // A range aggregation starts with a selector, except for `quantile_over_time`. Other words are PromQL.
         if !arguments.is_some_and(|arguments| arguments.starts_with('{') || function == "quantile_over_time") {
             outer.push_str(function);
             continue;
@@ -117,6 +119,7 @@ impl Parser<'_> {
         }
 
         self.take("(");
+        // Any text before the selector, such as `0.99, `, is passed on to PromQL.
         let parameter = self.remaining().split('{').next().unwrap_or_default().to_owned();
         self.at += parameter.len();
         let (matchers, filters) = self.lines()?;
@@ -153,6 +156,7 @@ impl Parser<'_> {
         ))
     }
 
+    /// Parses `by (labels)`. Returns `None`, and consumes nothing, if no such clause follows.
     fn grouping(&mut self) -> Result<Option<Vec<String>>, ParseError> {
         let before = self.at;
         if self.word() != "by" || !self.take("(") {

@@ -53,6 +53,7 @@ impl Parser<'_> {
         Ok(Pipeline(stages))
     }
 
+    /// Compiles a regex. Returns `None` without `regexes`, when only the syntax of the pipeline is checked.
     fn regex(
         &self,
         pattern: &str,
@@ -65,6 +66,7 @@ impl Parser<'_> {
             .map_err(|error| self.error(&error.to_string()))
     }
 
+    /// Parses the stage after a `|`, and adds it to `stages`.
     fn named_stage(&mut self, stages: &mut Vec<Stage>, regexes: &mut Option<&mut Regexes>) -> Parsed<()> {
         let start = self.at;
         let name = self.word();
@@ -143,6 +145,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses the argument of `unwrap`: `label`, `duration(label)` or `bytes(label)`.
     fn unwrap(&mut self) -> Parsed<Stage> {
         let first = self.word();
         let (label, convert) = match (self.take("("), first) {
@@ -182,6 +185,8 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses the comparison of a label with a string or, failing that, with a number, duration or size. Without
+    /// `regexes`, a string comparison is only checked, and the result is `None`.
     fn comparison(&mut self, regexes: &mut Option<&mut Regexes>) -> Parsed<Option<Condition>> {
         let start = self.at;
         let matcher_error = match self.matcher() {
@@ -211,6 +216,7 @@ impl Parser<'_> {
         Ok(Some(Condition::Number(label, convert, compare, constant)))
     }
 
+    /// Parses a quoted Go template into its literal text and its `{{ }}` actions.
     fn template(&mut self) -> Parsed<Template> {
         let text = self.text()?;
         let mut pieces = text.split("{{");
@@ -228,7 +234,7 @@ impl Parser<'_> {
     }
 }
 
-/// Parses the text between `{{` and `}}`.
+/// Parses the text between `{{` and `}}`. Returns `None` if it uses anything unsupported.
 fn action(text: &str) -> Option<Part> {
     let mut steps = text.split('|').map(str::trim);
     let label = match steps.next()? {

@@ -11,6 +11,7 @@ type Add<'a> = &'a mut dyn FnMut(&str, &str);
 /// Fields below a longer name are skipped, because each would copy the name.
 const NAME_BYTES_MAX: usize = 256;
 
+/// Adds a label for each of `fields`, given as label and path, or for every field if none is given.
 pub(super) fn json(text: &str, fields: &[(String, String)], add: Add<'_>) {
     let Some(object) = serde_json::from_str::<Value>(text).ok().filter(Value::is_object) else {
         return add(ERROR, "JSONParserErr");
@@ -46,6 +47,7 @@ fn flatten(prefix: &str, object: &Value, add: Add<'_>) {
     }
 }
 
+/// Adds a label for each of `keys`, given as label and key, or for every `key=value` pair if none is given.
 pub(super) fn logfmt(text: &str, keys: &[(String, String)], add: Add<'_>) {
     let mut chars = text.chars().peekable();
     while chars.peek().is_some() {
@@ -54,6 +56,7 @@ pub(super) fn logfmt(text: &str, keys: &[(String, String)], add: Add<'_>) {
             continue;
         }
 
+        // A value ends at its closing quote, or else at whitespace. Only a quoted value has escapes.
         let is_quoted = chars.next_if_eq(&'"').is_some();
         let mut value = String::new();
         while let Some(c) = chars.next().filter(|c| if is_quoted { *c != '"' } else { !c.is_whitespace() }) {
