@@ -47,7 +47,7 @@ pub(crate) const DOWNLOAD_BYTES_MAX: usize = 128 << 10;
 /// The limit for each port. Faults leave connections behind whose clients are gone.
 const CONNECTIONS_MAX: usize = 10_000;
 
-/// Runs the server if the command line requests it.
+/// Runs the server if the command line requests it. Returns `None` for any other command line.
 pub fn agent_main() -> Option<ExitCode> {
     if std::env::args_os().nth(1)? != SUBCOMMAND {
         return None;
@@ -118,7 +118,7 @@ async fn serve_http(stream: TcpStream, identity: HeaderMap) -> io::Result<()> {
     http1::Builder::new().serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
 }
 
-/// Blocks the only thread, which keeps the writes in order.
+/// Returns the body of the response. It blocks the only thread, which keeps the writes in order.
 fn respond(request: &Request<Incoming>) -> io::Result<Vec<u8>> {
     let number: u64 = request.uri().query().and_then(|query| query.parse().ok()).unwrap_or(0);
 

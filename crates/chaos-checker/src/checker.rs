@@ -74,6 +74,8 @@ impl Checker {
         Ok(checker)
     }
 
+    /// Waits until the clients work. An optional client that keeps failing is stopped and listed as not checked, and
+    /// any other one fails the start.
     fn wait_for_clients(&mut self) -> Result<(), Error> {
         // The user may have replaced these parts, or left no node for the volume.
         let is_optional = |client: &Client| matches!(client.target, Target::Ingress(_) | Target::Pool | Target::Volume);
@@ -96,7 +98,7 @@ impl Checker {
             self.not_checked.push("pool address: it needs Mesh's load balancer, and a free address on a LAN".into());
         }
 
-        // A problem of a cluster that had just started must count if a fault brings it back.
+        // Stop ignoring the old problems that have gone by now, so that they count if a fault brings them back.
         let settings = &self.clients.settings;
         let listed: Vec<_> =
             settings.nodes.iter().filter_map(|node| settings.cluster.problems(node)).flatten().collect();
@@ -224,7 +226,7 @@ impl Checker {
         self.clients.recorder.observations.lock().forget_before(since);
     }
 
-    /// Returns the failures that remain after `limit`.
+    /// Polls until `failures` returns none. Returns those that remain after `limit`.
     fn wait_for_none(&self, limit: Duration, failures: impl Fn() -> Vec<String>) -> Result<Vec<String>, Error> {
         let mut remaining = Vec::new();
         self.wait_until(limit, || {

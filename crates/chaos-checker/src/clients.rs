@@ -69,6 +69,7 @@ impl Clients {
         tasks
     }
 
+    /// Returns the clients to run: on each node, one for each target, and one outside the cluster for the pool address.
     fn plan(&self) -> Vec<Client> {
         let nodes = &self.settings.nodes;
         let mut clients = Vec::new();
@@ -96,6 +97,7 @@ impl Clients {
         clients
     }
 
+    /// Repeats a client's attempts until the checker removes the client.
     async fn run(self: Arc<Self>, client: Client) {
         let interval = Duration::from_secs(match client.target {
             // These time the shortest promises.
@@ -119,6 +121,7 @@ impl Clients {
         self.recorder.observations.lock().attempts.contains_key(client)
     }
 
+    /// Makes one request, or holds one connection until it ends, and records the results.
     async fn attempt(&self, client: &Client, sent: Duration) {
         if client.target == Target::Pool {
             return self.recorder.record_attempt(client, sent, limited(self.call_pool()).await);
@@ -196,6 +199,7 @@ impl Clients {
     }
 }
 
+/// Runs a request within [`TIMEOUT`]. An error or a timeout becomes a failed attempt.
 async fn limited(request: impl Future<Output = io::Result<Attempt>>) -> Attempt {
     match timeout(TIMEOUT, request).await {
         Ok(Ok(attempt)) => attempt,

@@ -163,6 +163,7 @@ fn short_drop(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
     ]
 }
 
+/// Evaluates the promises for a node that is dead or cut off. Some apply only while the others keep a quorum.
 fn lost_node(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
     let Incident { impact, node, keeps_quorum, keeps_paths, .. } = evidence.incident;
     if !keeps_paths {
@@ -177,7 +178,7 @@ fn lost_node(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
         let has_successor = layout.pool_nodes.iter().any(|other| other != node);
         let taken_over = evidence.clients_work(limit, |client| has_successor && client.target == Target::Pool);
 
-        // The death of another node can break the promise, but does not prove it.
+        // If the dead node did not hold the pool address, nothing was taken over, so only a failure is a finding.
         if layout.hits_pool_holder || matches!(taken_over, Outcome::Broken(_)) {
             findings.push(Promise::TAKEOVER.with(taken_over));
         }

@@ -51,7 +51,8 @@ impl Recorder {
         now
     }
 
-    /// Must run on the clients' thread.
+    /// Records regularly that the checker is running, so that [`Self::now`] can detect a stall. It must run on the
+    /// clients' thread.
     pub(crate) async fn send_heartbeats(&self) {
         loop {
             let now = self.now();
@@ -70,6 +71,8 @@ impl Recorder {
         }
     }
 
+    /// Records a client's result, and logs it if it differs from the last. A failure during a stall of the checker is
+    /// recorded as [`Attempt::Starved`].
     pub(crate) fn record_attempt(&self, client: &Client, sent: Duration, mut value: Attempt) {
         let finished = self.now();
         let mut observations = self.observations.lock();

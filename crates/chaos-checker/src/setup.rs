@@ -120,6 +120,7 @@ pub(crate) fn prefer_node(api: &Api, node: &str) -> Result<(), Error> {
     api.patch(&format!("{APPS}/deployments/{MOVABLE}"), &objects::node_preference(node)).map(drop)
 }
 
+/// Returns why the test volume cannot fail over in this cluster, or `None` if it can.
 fn why_no_failover(api: &Api, settings: &Settings) -> Result<Option<&'static str>, Error> {
     if settings.nodes.len() < 3 {
         return Ok(Some("it needs three nodes"));

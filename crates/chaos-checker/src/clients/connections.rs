@@ -40,6 +40,7 @@ impl Clients {
 
             let attempt = match received {
                 _ if !pod.is_running() => Attempt::NotRunning,
+                // The outer result is the timeout's. Within it, zero bytes or an error mean that the connection ended.
                 Ok(Ok(0) | Err(_)) => Attempt::Reset,
                 Ok(Ok(_)) => Attempt::Succeeded,
                 Err(_) if stalls >= STALLS_MAX => Attempt::Abandoned,

@@ -21,6 +21,7 @@ pub(super) fn resolver_setting(pod: &Pod, keyword: &str) -> io::Result<String> {
     value.map(str::to_owned).ok_or_else(|| io::Error::other(format!("resolv.conf has no {keyword}")))
 }
 
+/// Queries the pod's name server for the A record of `name`. The attempt succeeds if it is `expected`.
 pub(super) async fn resolve(pod: &Pod, name: &str, expected: Ipv4Addr) -> io::Result<Attempt> {
     let mut query = HEADER.to_vec();
     for label in name.split_terminator('.') {
@@ -41,6 +42,7 @@ pub(super) async fn resolve(pod: &Pod, name: &str, expected: Ipv4Addr) -> io::Re
     let mut response = [0; 512];
     let length = socket.recv(&mut response).await?;
     if !response[..length].ends_with(&expected.octets()) {
+        // The response code is in the low four bits of the header's fourth byte.
         return Ok(Attempt::Failed(format!("no address, response code {}", response[3] & 0xf)));
     }
     Ok(Attempt::Succeeded)

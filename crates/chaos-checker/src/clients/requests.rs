@@ -62,6 +62,7 @@ impl Clients {
         fetch(&pod.namespace(), self.deployed.service(app, HTTP_PORT), app, bytes).await
     }
 
+    /// Downloads several bodies of about one packet, then the largest one. Returns the first failure.
     async fn download(&self, pod: &Pod, app: &str) -> io::Result<Attempt> {
         let offset = rand::random_range(0..ONE_PACKET_STEP);
         for bytes in ONE_PACKET_BYTES.skip(offset).step_by(ONE_PACKET_STEP).chain([DOWNLOAD_BYTES_MAX]) {
@@ -118,6 +119,7 @@ impl Clients {
     }
 }
 
+/// Requests a body of `bytes` bytes. The attempt succeeds if a pod of `app` sends all of it.
 async fn fetch(namespace: &Path, address: SocketAddr, app: &str, bytes: usize) -> io::Result<Attempt> {
     let response = get(namespace, address, app, &format!("/bytes?{bytes}")).await?;
 

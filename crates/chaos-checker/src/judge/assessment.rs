@@ -117,6 +117,7 @@ impl Loss {
     }
 }
 
+/// Returns the first problem that any node listed after `began` and that explains a failure of these clients.
 fn first_listing(observations: &Observations, began: Duration, clients: &[&Client]) -> Option<Listing> {
     let fits = |problem: &&Problem| clients.iter().any(|client| explains(problem, client));
     let statuses = observations.statuses.values().flat_map(|statuses| after(statuses, began));

@@ -48,7 +48,8 @@ impl Evidence<'_> {
         after(&self.observations.movable_starts, self.incident.began)
     }
 
-    /// Requires an event within `limit`, and before the repair, which could have caused it.
+    /// Requires an event within `limit` of the fault. `time` is when it happened, if it did. An event after the start
+    /// of the repair does not count, because the repair could have caused it.
     pub(super) fn happened(&self, limit: Duration, time: Option<Duration>, complaint: &str) -> Outcome {
         let deadline = self.deadline(limit);
         let repair = self.incident.active.end;

@@ -94,6 +94,7 @@ impl Api {
     }
 }
 
+/// Turns the error with this HTTP status into `None`.
 fn unless_status(code: StatusCode, result: Result<Value, Error>) -> Result<Option<Value>, Error> {
     match result {
         Err(Error::Api(error)) if error.code() == Some(code) => Ok(None),

@@ -13,6 +13,8 @@ use crate::{Error, Settings};
 const DELETION_LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Deletes the checker's objects, image and volume data, and waits until they are gone. Does nothing if a namespace
+/// with the checker's name belongs to the user.
 pub(crate) fn clean_up(api: &Api, settings: &Settings) -> Result<(), Error> {
     let namespace = api.get(CORE)?;
     if namespace.as_ref().is_some_and(|namespace| !is_owned(namespace)) {

@@ -75,6 +75,7 @@ fn free_address(subnet: Ipv4Net, in_use: &str) -> Option<Ipv4Addr> {
     candidates.find(|address| !entries.iter().any(|entry| covers(entry, *address)))
 }
 
+/// Returns whether a pool entry contains an address. An entry is a CIDR, a range `FIRST-LAST` or one address.
 fn covers(entry: &str, address: Ipv4Addr) -> bool {
     if let Ok(network) = entry.parse::<Ipv4Net>() {
         return network.contains(&address);
