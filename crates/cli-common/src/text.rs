@@ -114,6 +114,9 @@ pub fn age(seconds: i64) -> String {
 /// Minimum width for wrapping the last column. With less space, it is not wrapped.
 const LAST_COLUMN: usize = 30;
 
+/// The number of spaces between two columns.
+const COLUMN_GAP: usize = 3;
+
 /// Formats a table as kubectl does, with columns as wide as their widest cell and three spaces apart. On a narrow
 /// terminal the last column wraps; in a pipe each row stays on one line.
 pub fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -121,6 +124,7 @@ pub fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
     lay_out(header, rows, terminal.map(|(width, _)| usize::from(width.0)))
 }
 
+/// Formats a table. `limit` is the terminal's width, within which the last column wraps.
 fn lay_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Option<usize>) -> String {
     let header = header.iter().map(|&cell| cell.to_owned()).collect();
     let rows = rows.map(|row| row.iter().map(|cell| printable(cell)).collect());
@@ -128,7 +132,7 @@ fn lay_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Opti
 
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0) + 3).collect();
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0) + COLUMN_GAP).collect();
 
     let last = columns.saturating_sub(1);
     let start: usize = widths.iter().take(last).sum();

@@ -31,6 +31,7 @@ pub fn remove_node(name: &str) -> usize {
     groups.len()
 }
 
+/// Searches up to `depth` levels below `group` for cgroups named `pod<UID>`, and removes those of these pods.
 fn remove_matching(group: &Path, pods: &[String], depth: usize) {
     for child in dirs(group) {
         let name = child.file_name().unwrap_or_default().to_string_lossy();
