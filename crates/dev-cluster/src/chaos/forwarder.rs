@@ -87,6 +87,7 @@ struct Shaper {
 }
 
 impl Shaper {
+    /// Queues a frame until it is due. Drops it if it has no unicast IP destination, or if a queue is full.
     fn push(&mut self, frame: &[u8], now: Instant) {
         let Some(to) = destination(frame).filter(|to| !to.is_multicast()) else { return };
         if self.queued_bytes + frame.len() > QUEUED_MAX {

@@ -134,6 +134,8 @@ fn start_forwarder(name: &str, namespace: &Path, links: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Renders the nftables table that diverts the links' packets to the TAP device, and sends those that come back out
+/// through the uplink.
 fn table(links: &[Link]) -> String {
     let divert = |link: &Link| {
         let family = if link.to.is_ipv4() { "ip" } else { "ip6" };

@@ -92,6 +92,8 @@ fn wait_until_healthy(access: &Access) -> Result<()> {
     Ok(())
 }
 
+/// Runs the chosen scenarios: each once or, with a time limit, in shuffled rounds until it has passed. Stops early if
+/// the cluster does not recover from a fault.
 fn inject_all(access: &Access, checker: &Checker, args: &RunArgs, report: &mut Report) -> Result<()> {
     let minutes = args.minutes.or(args.faults.is_empty().then_some(DEFAULT_MINUTES));
     let period = minutes.map(|minutes| Duration::from_secs(minutes.saturating_mul(60)));
@@ -111,7 +113,7 @@ fn inject_all(access: &Access, checker: &Checker, args: &RunArgs, report: &mut R
                 return Ok(());
             }
 
-            // A generator of its own keeps a fault that is skipped from changing the later ones.
+            // Each plan gets its own random generator, so that a skipped fault does not change the later ones.
             match scenario.plan(&access.topology(checker)?, StdRng::seed_from_u64(rng.random())) {
                 Ok(plan) => {
                     report.add(episode::run(access, checker, scenario.name, plan, started)?);

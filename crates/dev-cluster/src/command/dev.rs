@@ -51,6 +51,7 @@ pub async fn run(command: DevCommand) -> Result<()> {
     }
 }
 
+/// Starts every node, joins those that are not members yet, waits until all are ready, and writes the kubeconfig.
 async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     let started = Instant::now();
     sandbox.wire()?;

@@ -61,6 +61,7 @@ pub(super) fn wire(sandbox: &Sandbox) -> Result<()> {
     masquerade(sandbox)
 }
 
+/// Creates the bridge's namespace, and connects the host to the bridge.
 fn join_host(sandbox: &Sandbox) -> Result<()> {
     let switch = sandbox.switch();
     let uplink = sandbox.uplink();
@@ -77,6 +78,7 @@ fn join_host(sandbox: &Sandbox) -> Result<()> {
     ip_in(&switch, "link set lo up\nlink add br0 type bridge\nlink set br0 up\nlink set host master br0 up\n")
 }
 
+/// Creates a node's namespace, and connects it to its bridge.
 fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
     let switch = sandbox.switch_of(node);
     let namespace = node.namespace();
@@ -133,6 +135,7 @@ fn allow_in_docker(sandbox: &Sandbox) -> Result<()> {
     ))
 }
 
+/// Lists the DOCKER-USER chain with its rule handles. Returns `None` if the chain does not exist.
 fn docker_rules() -> Result<Option<String>> {
     let output = Command::new("nft").args(["-a", "list", "chain", "ip", "filter", "DOCKER-USER"]).output()?;
     Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned()))

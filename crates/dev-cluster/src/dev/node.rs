@@ -417,7 +417,8 @@ impl Node<'_> {
         let command = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = command.spawn().with_context(|| format!("cannot run {name}"))?;
 
-        // The child executes four wrappers first. Until then, the next command would take the node for stopped.
+        // The child first executes four wrappers: setsid, nsenter, unshare and sh. Wait for the real program, or the
+        // next command would find the node stopped.
         let deadline = Instant::now() + START_TIMEOUT;
         while self.process(component)?.is_none() && child.try_wait()?.is_none() {
             ensure!(Instant::now() < deadline, "{name} on {} did not start; see {}", self.name(), path.display());

@@ -89,6 +89,7 @@ fn create_router(namespace: &str) -> Result<()> {
     ip_in(namespace, "link set lo up\n")
 }
 
+/// Creates the router that stands for the internet, and connects the host to it.
 fn create_internet(sandbox: &Sandbox) -> Result<()> {
     let internet = sandbox.switch();
     let uplink = sandbox.uplink();
@@ -121,6 +122,8 @@ fn create_internet(sandbox: &Sandbox) -> Result<()> {
     )
 }
 
+/// Creates a site's router with its bridge, and connects it to the internet. A double NAT gets a second router in
+/// between.
 fn create_site(sandbox: &Sandbox, site: &Site) -> Result<()> {
     let router = sandbox.router(site);
     let edge = sandbox.edge_router(site);

@@ -62,7 +62,8 @@ impl Access {
         matches!(self.chaos.target(), Target::Dev(sandbox) if !sandbox.topology.is_empty())
     }
 
-    /// With sites, the host is on no node's LAN, so the router of the largest one is the client.
+    /// Returns the LAN from which the checker calls the pool address. Without sites, the client is the host. With
+    /// sites, the host is on no node's LAN, so the client is the router of the largest LAN.
     fn lan(&self) -> Option<Lan> {
         let sandbox = match self.chaos.target() {
             Target::Dev(sandbox) if self.has_sites() => sandbox,

@@ -80,7 +80,7 @@ fn hold(access: &Access, checker: &Checker, plan: &Plan, injection_time: Duratio
                 || processes().is_ok_and(|now| !now.is_empty() && now.iter().all(|process| !hung.contains(process)));
             return Ok(Impact::HungProcess { was_replaced: checker.wait_until(plan.duration, is_replaced)? });
         }
-        // Packets are also lost while the rules are added and removed.
+        // Packets are also lost while the rules are added and removed. Subtract that time, up to half of the drop.
         (Impact::ShortDrop, _) => std::thread::sleep(plan.duration - (injection_time * 2).min(plan.duration / 2)),
         _ => {
             checker.wait_until(plan.duration, || false)?;
@@ -89,6 +89,7 @@ fn hold(access: &Access, checker: &Checker, plan: &Plan, injection_time: Duratio
     Ok(plan.impact.clone())
 }
 
+/// Polls the health of the nodes without the fault, until the sender of `stopped` is dropped.
 fn poll_peers(access: &Access, victims: &[String], stopped: &Receiver<()>) -> PeerHealth {
     let mut peers = PeerHealth::default();
 

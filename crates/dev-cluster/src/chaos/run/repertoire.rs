@@ -150,7 +150,8 @@ impl Planner<'_> {
         })
     }
 
-    /// A fault outlasts its longest promise by the time that every client needs for a few requests.
+    /// Returns how long a fault lasts: the time limit of its longest promise, plus the time that every client needs for
+    /// a few requests. A fault without such a promise lasts a random time.
     fn seconds(&mut self, kind: &Kind, impact: &Impact) -> u64 {
         match impact {
             Impact::ShortDrop => SHORT_DROP.as_secs(),
@@ -163,6 +164,8 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns the nodes other than the chosen one. It fails if there are none, so callers also use it to require a
+    /// second node.
     fn others(&self) -> Result<Vec<String>, Needs> {
         let others: Vec<String> = self.topology.nodes.iter().filter(|node| *node != self.node).cloned().collect();
         if others.is_empty() { Err(Needs("two nodes")) } else { Ok(others) }
