@@ -19,6 +19,9 @@ const LARGE_KIB: u64 = 48 << 10;
 /// The interval between checks of the process's size.
 const SIZE_PERIOD: Duration = Duration::from_secs(2);
 
+/// The process is active if it used this much CPU time in one [`SIZE_PERIOD`], which is 5% of a core.
+const ACTIVE_BUSY_MIN: Duration = Duration::from_millis(100);
+
 /// Switches to mimalloc once the process is large (ADR 062).
 pub(crate) async fn switch_allocator_when_large() {
     let mut cpu_time = Duration::ZERO;
@@ -27,7 +30,7 @@ pub(crate) async fn switch_allocator_when_large() {
 
         // An idle process gains nothing from the switch.
         let earlier = std::mem::replace(&mut cpu_time, busy());
-        let is_active = cpu_time.saturating_sub(earlier) >= SIZE_PERIOD / 20;
+        let is_active = cpu_time.saturating_sub(earlier) >= ACTIVE_BUSY_MIN;
         if !is_active || anonymous_kib() < Some(LARGE_KIB) {
             continue;
         }

@@ -59,6 +59,7 @@ impl<'a> AddressView<'a> {
     /// first, then mapped public ones, whose API port may be closed. Voters come first within each group, because they
     /// serve requests without forwarding.
     pub(super) fn api_servers(&self) -> Vec<(&'a str, SocketAddr)> {
+        // The tuple sorts by the kind of address, then voters first, then by name.
         let ranked = |member: &'a Member| {
             let recorded = *member.api_addresses.first()?;
             let mapped = member.public_addresses().first().map(|public| SocketAddr::new(public.ip(), recorded.port()));

@@ -138,6 +138,7 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
     results
 }
 
+/// Runs the probes concurrently until the deadline, and counts their outcomes.
 async fn collect(probes: Vec<BoxFuture<'static, (String, Result<StatusCode>)>>, deadline: Instant) -> ApiProbes {
     let mut results = ApiProbes { unfinished: probes.len(), ..ApiProbes::default() };
     let mut running = futures::stream::iter(probes).buffer_unordered(CONCURRENCY);
@@ -185,6 +186,7 @@ async fn get_readyz_in_time(client: &Client, address: &str) -> Result<StatusCode
     outcome.unwrap_or_else(|_| Err(anyhow!("no response within {PROBE_TIMEOUT:?}")))
 }
 
+/// Requests `/readyz`. Succeeds with the status if that is a success, or 401 because anonymous access is off.
 async fn get_readyz(client: &Client, address: &str) -> Result<StatusCode> {
     let request = Request::get(format!("https://{address}/readyz")).body(Empty::<Bytes>::new())?;
     let response = client.send_once(request).await?;

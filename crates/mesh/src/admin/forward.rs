@@ -111,6 +111,7 @@ async fn open_first(node: &Node, voters: &[NodeId], account: &Account) -> Result
     for &voter in voters {
         let cause = match timeout(VERDICT_TIMEOUT, open(node, voter, account)).await {
             Ok(Ok((Verdict::Accepted, stream))) => return Ok(stream),
+            // A denial concerns this member, so another voter would deny the command too.
             Ok(Ok((Verdict::Denied(message), _))) => bail!(message),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no response".to_owned(),
@@ -121,6 +122,7 @@ async fn open_first(node: &Node, voters: &[NodeId], account: &Account) -> Result
     bail!("no voter accepted the command ({}); see `mesh status`", failures.join("; "))
 }
 
+/// Opens a stream to one voter, sends the account, and returns the voter's verdict with the stream.
 async fn open(node: &Node, voter: NodeId, account: &Account) -> Result<(Verdict, CommandStream)> {
     let (sender, receiver) = ADMIN.open(&node.endpoint, voter).await?;
     let exchange = async {
@@ -154,6 +156,7 @@ struct Service {
 }
 
 impl Service {
+    /// Serves one command that the member `id` forwards, following the exchange in the module comment.
     async fn serve(&self, id: NodeId, sender: Sender<VoterFrames>, receiver: Receiver<MemberFrames>) -> Result<()> {
         let node = self.node.upgrade().context("the node is stopping")?;
         let (account, mut receiver) = timeout(REQUEST_TIMEOUT, receiver.receive()).await??;

@@ -65,6 +65,8 @@ impl Departure {
     }
 }
 
+/// Asks one member after another to remove this node from the cluster. Returns the node's name once the removal is
+/// confirmed. Fails beforehand if data would be lost, unless `deletes_volumes` is set.
 pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
     let Departure { recipients, is_last } = Departure::plan(node)?;
     volumes::prepare_leave(node, deletes_volumes).await?;

@@ -107,6 +107,7 @@ fn is_held_by(credential: &Credential, user: &str) -> bool {
     credential.kind != CredentialKind::JoinToken && credential.user == user
 }
 
+/// Returns whether the records know a user: a local account as an issuer, and any other user by a certificate.
 fn is_known(view: &View, user: &str) -> bool {
     let all = issued::all(view);
     if user.starts_with(LOCAL_USER_PREFIX) {

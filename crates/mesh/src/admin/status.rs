@@ -136,6 +136,7 @@ fn feature_level(node: &Node) -> Option<u32> {
     node.members.feed.borrow().as_ref().map(|feed| feed.feature_level).filter(|level| *level > 0)
 }
 
+/// Returns why containerd does not respond, or `None` if it does or the node runs no pods.
 async fn containerd_down(node: &Node) -> Option<String> {
     let runtime = node.runtime.clone()?;
     match timeout(CONTAINERD_TIMEOUT, runtime.version()).await {
@@ -144,6 +145,7 @@ async fn containerd_down(node: &Node) -> Option<String> {
     }
 }
 
+/// Queries the data plane's status. Returns `None` if the node runs no pods.
 async fn dataplane(node: &Node) -> Option<DataplaneStatus> {
     let config = &node.local.config;
     if !config.pods {

@@ -21,6 +21,7 @@ pub(super) async fn adopt_data(node: &Node, request: &Adoption) -> Result<Value>
     Ok(api_json::to_value(adopted)?)
 }
 
+/// Adopts the data whose path has the request's digest, among the paths that its node reports.
 pub(super) async fn adopt_reported_data(node: &Node, request: ReportedAdoption) -> Result<Value> {
     let ReportedAdoption { node: holder, path_digest: digest, into, force } = request;
 
@@ -51,6 +52,7 @@ pub(super) async fn recovery_key(node: &Node) -> Result<Value> {
     Ok(recovery_key::load(&node.recovery_keys, true).await.map_err(|error| anyhow!(error))?.expose().into())
 }
 
+/// Makes one attempt to move this node's data away. If the attempt may move volumes, the node is cordoned first.
 pub(super) async fn evacuate(node: &Node, request: evacuation::Request, options: Options) -> Result<Value> {
     if request.move_since.is_some() {
         node.cordon(options).await?;

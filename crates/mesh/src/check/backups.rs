@@ -6,6 +6,8 @@ use cli_common::text::printable;
 use super::diagnostics::Diagnostics;
 use super::{CheckResult, ok, problems, warn};
 
+/// Warns about the problems of volumes and backups. Without problems, returns `None` unless this node knows of a backup
+/// of the cluster's state.
 pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let status = &diagnostics.status;
     let lines = match &status.backups {

@@ -76,6 +76,7 @@ fn quorum(diagnostics: &Diagnostics) -> Option<CheckResult> {
     }
 }
 
+/// Reports how many more voters can fail. Warns if one is unreachable, or if several members have only one voter.
 fn voters(status: &Status) -> Option<CheckResult> {
     let voters: Vec<_> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
     let unreachable: Vec<_> = voters.iter().filter(|voter| !voter.reachable).map(|voter| voter.name.as_str()).collect();
@@ -195,7 +196,7 @@ fn clock(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let farthest = diagnostics.peers.iter().filter_map(|peer| Some((peer.ahead_millis?, peer)));
     let (ahead, peer) = farthest.max_by_key(|(ahead, _)| ahead.unsigned_abs())?;
 
-    // The measured offset is only accurate to half the round-trip time.
+    // The measured offset is only accurate to half the round-trip time. The division also converts to milliseconds.
     let uncertainty = peer.control.as_ref().map_or(0, |micros| micros / 2000);
     let message = format!("{} is {ahead:+} ms from this node, the largest offset", peer.name);
     let fix = "run a time service (chrony or systemd-timesyncd) on both nodes; tokens and certificates depend on \

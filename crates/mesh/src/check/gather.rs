@@ -59,7 +59,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     let exposure = published.as_ref().map(|published| exposure::gather(node, published)).unwrap_or_default();
     let firewall = firewall(node).await.map(|firewall| firewall.with_published(&published.unwrap_or_default()));
     let now = unix_now();
-    let audit = audit(node).await;
+    let audit = consistency_check(node).await;
     let stored = Some(node.store.raft.usage());
 
     Ok(Diagnostics {
@@ -113,6 +113,7 @@ fn pings<'a>(node: &'a Node, members: &'a [Member]) -> Vec<BoxFuture<'a, PingRes
     others.map(|member| ping::ping_member(node, member, PROBE_TIMEOUT).boxed()).collect()
 }
 
+/// Times a linearizable read, in milliseconds. Returns `None` on a non-voter.
 async fn quorum_read(node: &Node, is_voter: bool) -> Option<Result<u64, String>> {
     if !is_voter {
         return None;
@@ -127,7 +128,8 @@ async fn quorum_read(node: &Node, is_voter: bool) -> Option<Result<u64, String>>
     })
 }
 
-async fn audit(node: &Node) -> Option<ConsistencyCheck> {
+/// Returns the result of the voters' latest comparison of their state, if there is one.
+async fn consistency_check(node: &Node) -> Option<ConsistencyCheck> {
     let comparison =
         membership_core::consistency_check::compare(&node.store.view().await.ok()?, &node.store.raft.status().voters)?;
 
@@ -137,6 +139,7 @@ async fn audit(node: &Node) -> Option<ConsistencyCheck> {
     Some(ConsistencyCheck { revision: comparison.revision.0, same: comparison.same.len(), others })
 }
 
+/// Returns the name and expiry time of each CA. The list is empty unless this node can read the cluster's secrets.
 async fn certificates(node: &Node) -> Vec<(String, i64)> {
     let view = node.store.view().await.ok();
     let mut expiries = Vec::new();
@@ -152,6 +155,7 @@ async fn certificates(node: &Node) -> Vec<(String, i64)> {
     expiries
 }
 
+/// Returns containerd's name and version, or the error. Returns `None` if the node runs no pods.
 async fn containerd(node: &Node) -> Option<Result<String, String>> {
     let runtime = node.runtime.clone()?;
     Some(match timeout(PROBE_TIMEOUT, runtime.version()).await {
@@ -168,6 +172,7 @@ async fn syncs(node: &Node) -> Result<Vec<u64>, String> {
     measured.map_err(|_| format!("no response within {SYNCS_TIMEOUT:?}"))?.map_err(|error| error.to_string())?
 }
 
+/// Times a query to the cluster DNS, in microseconds. Returns `None` if the node runs no pods.
 async fn dns(node: &Node) -> Option<Result<u64, String>> {
     Some(match dns_probe::run(&node.local.config, &node.members, PROBE_TIMEOUT).await? {
         Ok(elapsed) => Ok(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)),

@@ -30,7 +30,7 @@ impl Machine {
     pub(crate) fn read(data_dir: &Path) -> Self {
         let disk = nix::sys::statvfs::statvfs(nearest(data_dir)).ok();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let own = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let process_status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
 
         Self {
@@ -38,7 +38,7 @@ impl Machine {
             disk_total: disk.map_or(0, |disk| disk.blocks() * disk.fragment_size()),
             memory_free: kib(&memory, "MemAvailable:"),
             memory_total: kib(&memory, "MemTotal:"),
-            held: kib(&own, "VmRSS:"),
+            held: kib(&process_status, "VmRSS:"),
             files: fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
             files_limit: open_files(&limits),
         }

@@ -16,6 +16,7 @@ pub(super) const CHECKS: &[Check<Diagnostics>] = &[
 const ADD_RELAY_FIX: &str =
     "add a member with a public address, or forward UDP and TCP ports 7443 and 7444 to a member";
 
+/// Describes what lies between this node and the other members. Returns `None` on a plain network.
 fn nat(status: &Status) -> Option<CheckResult> {
     let own = &status.members.iter().find(|member| member.id == status.id)?.reachability;
     let Some(barrier) = own.barrier else {
@@ -41,6 +42,8 @@ fn nat(status: &Status) -> Option<CheckResult> {
     }
 }
 
+/// Checks that the members behind a NAT or firewall have two reachable relays. Returns `None` if there are no such
+/// members.
 fn relays(status: &Status) -> Option<CheckResult> {
     let closed = status.members.iter().filter(|member| member.is_closed()).count();
     if closed == 0 {

@@ -110,12 +110,13 @@ fn row(event: &Value) -> Vec<String> {
         user = format!("{user} as {}", cell(impersonated, NAME_WIDTH));
     }
 
-    // A user can forge the earlier addresses.
+    // The last address is the connection's. A user can forge the earlier ones.
     let address = event["sourceIPs"].as_array().and_then(|addresses| addresses.last());
     let forwarder = event["annotations"].get("mesh.dev/forwarded-by");
     let source = address.or(forwarder).unwrap_or(&event["annotations"]["mesh.dev/node"]);
 
     vec![
+        // The first 19 characters are the time without its fraction of a second.
         cell(&format!("{:.19}Z", text(&event["stageTimestamp"])), NAME_WIDTH),
         user,
         cell(text(source), NAME_WIDTH),

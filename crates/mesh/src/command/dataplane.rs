@@ -92,8 +92,8 @@ pub(crate) fn run(
 
     let runtime = super::daemon_runtime("dataplane", Some(THREADS))?;
     let system = ActorSystem::open(&runtime)?;
-    let removed = runtime.block_on(serve(&system, here, by_node, chaos_hooks, packets.map(Into::into)))?;
-    if removed {
+    let stays_down = runtime.block_on(serve(&system, here, by_node, chaos_hooks, packets.map(Into::into)))?;
+    if stays_down {
         // `exit` bypasses the flush in `main`.
         crate::telemetry::flush();
         std::process::exit(REMOVED);

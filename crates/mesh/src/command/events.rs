@@ -123,7 +123,8 @@ fn print(events: &[Value], namespaces: bool) {
 
 /// Formats a row with fixed column widths that fit most events.
 fn fixed(row: &[String]) -> String {
-    // The widths count from the right, because the first column is optional.
+    // The widths of MESSAGE, OBJECT, REASON, TYPE, LAST SEEN and NAMESPACE. They count from the right, because the
+    // first column is optional.
     let width = |from_right: usize| [0, 40, 18, 8, 22, 16][from_right.min(5)];
     let cells = row.iter().enumerate().map(|(index, cell)| format!("{cell:0$}", width(row.len() - 1 - index)));
     cells.collect::<Vec<_>>().join("  ")

@@ -61,7 +61,7 @@ fn read(path: &Path) -> Result<Token> {
 
 /// Returns the first token outside a comment. Stops reading there, because a terminal or a pipe may stay open.
 fn token_in(input: impl BufRead) -> Result<Token> {
-    let mut closest = TokenError::Prefix;
+    let mut best_error = TokenError::Prefix;
 
     for line in input.take(FILE_LIMIT).split(b'\n') {
         // A token is ASCII, which UTF-16 only pads with zeros. Byte order marks and quotes then separate words.
@@ -75,12 +75,12 @@ fn token_in(input: impl BufRead) -> Result<Token> {
             match word.parse() {
                 Ok(token) => return Ok(token),
                 Err(TokenError::Prefix) => {}
-                Err(error) => closest = error,
+                Err(error) => best_error = error,
             }
         }
     }
 
-    Err(closest.into())
+    Err(best_error.into())
 }
 
 /// Re-executes this binary with the token in a pipe. The process ID stays the same for the benefit of the parent.
@@ -103,7 +103,7 @@ fn conceal(token: &Token) -> Result<Infallible> {
 /// Returns the arguments without `--token`, and with `replacement` inserted after `join`.
 fn without_token(mut args: impl Iterator<Item = OsString>, replacement: OsString) -> Vec<OsString> {
     let mut retained = Vec::new();
-    let mut behind_command = 0;
+    let mut insert_at = 0;
 
     while let Some(word) = args.next() {
         let has_value =
@@ -112,13 +112,13 @@ fn without_token(mut args: impl Iterator<Item = OsString>, replacement: OsString
             args.next();
         } else if !has_value {
             retained.push(word);
-            if behind_command == 0 && retained.last().is_some_and(|word| word == OsStr::new("join")) {
-                behind_command = retained.len();
+            if insert_at == 0 && retained.last().is_some_and(|word| word == OsStr::new("join")) {
+                insert_at = retained.len();
             }
         }
     }
 
-    retained.insert(behind_command, replacement);
+    retained.insert(insert_at, replacement);
     retained
 }
 

@@ -82,20 +82,20 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
     // The first pass changes nothing, so that a node that cannot leave is not cordoned.
     let mut request = evacuation::Request { move_since: None, hands_over: false, force: args.force };
     loop {
-        let left: Evacuation =
+        let pass: Evacuation =
             client::call_with_timeout(data_dir, &Request::Evacuate { request, options }, PASS_TIMEOUT).await?;
         ensure!(
-            left.errors.is_empty(),
+            pass.errors.is_empty(),
             "{}\nto delete all volumes and backups on this node instead, pass --delete-volume-data",
-            left.errors.iter().map(|error| printable(error)).collect::<Vec<_>>().join("\n")
+            pass.errors.iter().map(|error| printable(error)).collect::<Vec<_>>().join("\n")
         );
 
         // Moving a volume evicts its pods. Without a drain, the node rejects the leave and names the volumes.
-        if left.remaining().is_empty() || args.no_drain && !left.volumes.is_empty() {
+        if pass.remaining().is_empty() || args.no_drain && !pass.volumes.is_empty() {
             return Ok(());
         }
 
-        for line in left.volumes.iter().map(|line| format!("volume {line}")).chain(left.backups) {
+        for line in pass.volumes.iter().map(|line| format!("volume {line}")).chain(pass.backups) {
             if shown.insert(line.clone()) {
                 eprintln!("{}", printable(&line));
             }
@@ -108,7 +108,7 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
             sleep(POLL_INTERVAL).await;
         } else {
             request.hands_over = true;
-            request.move_since = (!args.no_drain).then_some(left.revision);
+            request.move_since = (!args.no_drain).then_some(pass.revision);
         }
     }
 }

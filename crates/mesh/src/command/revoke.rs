@@ -80,7 +80,8 @@ fn user_outcome(report: &Report) -> String {
     }
 }
 
-/// Release 0.3.0 ignores `action`, and responds with null or the certificate's user.
+/// Decodes the response to a revocation. Release 0.3.0 ignores `action` and responds with null or the certificate's
+/// user, from which this builds a report with a warning.
 fn decode(response: Value, user: &str, action: IssuedAction) -> Result<Report> {
     const OUTDATED: &str = "the node runs an older release, so dashboard links and what the user issued stay valid: \
                             upgrade the cluster, and repeat the command";

@@ -44,7 +44,8 @@ struct StatusOutput<'a> {
 pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<()> {
     let at = &client_args.at;
 
-    // A node that is still starting has left no trace yet, and another cluster's readiness must not pass for its own.
+    // With `--wait`, use the local node unless a flag names a cluster. A node that is still starting cannot be detected
+    // yet, and the command must not report the readiness of the kubeconfig's cluster instead.
     let target = match wait {
         Some(_) if !at.api.is_given() => Target::Local(at.data_dir().to_owned()),
         _ => Target::select(at).await?,
@@ -83,7 +84,8 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
     }
 }
 
-/// A node of release 0.3.0 rejects the request.
+/// Returns the workloads that are down or degraded, or `None` if that is unknown. A node of release 0.3.0 rejects the
+/// request.
 async fn failing_applications(target: &Target) -> Option<Vec<Verdict>> {
     target.call(&Request::Applications).await.unwrap_or_default()
 }
@@ -121,7 +123,8 @@ async fn measure_paths(target: &Target, status: &mut Status) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether nothing is wrong at this moment. The list holds only the problems that have lasted.
+/// Returns whether nothing is wrong at this moment. The list of problems cannot show that, because a problem enters it
+/// only after it has lasted for a while.
 fn is_settled(status: &Status, api: Option<&ApiProbes>) -> bool {
     let has_dataplane_error = match &status.dataplane {
         Some(DataplaneStatus::Up(state)) => !state.errors.is_empty(),

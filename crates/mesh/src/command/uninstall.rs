@@ -133,6 +133,8 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     Ok(())
 }
 
+/// Finds out whether this machine is a member: from the running node, or else from its files. If the number of other
+/// members is unknown, it assumes one.
 async fn member_state(data_dir: &Path) -> Result<MemberState> {
     if client::running(data_dir).await? {
         let status: Status = client::call(data_dir, &Request::Status { wait_seconds: None }).await?;

@@ -158,6 +158,7 @@ async fn start(system: &ActorSystem, config: Config, start_mode: StartMode) -> R
     started.map_err(|error| if error.is_permanent() { Permanent(error.into()).into() } else { error.into() })
 }
 
+/// Starts the node, serves admin requests until there is a reason to stop, and then stops the node.
 async fn run(
     system: &ActorSystem,
     config: Config,
@@ -184,7 +185,8 @@ async fn run(
         _ = terminate.recv() => bail!("terminated while the node was starting"),
     };
 
-    // Only now, because a failed start has a better message, and loading a large state may occupy the runtime for long.
+    // A failure to start the guard is reported only now, because a node that fails to start has a better message. The
+    // responder also starts only now, because loading a large state may occupy the runtime for a long time.
     if let Err(error) = &guard {
         warn!(%error, "cannot start the guard; processes that hang will not be replaced");
     }
@@ -227,7 +229,11 @@ async fn run(
     drop(guard);
     let _ = std::fs::remove_file(&socket);
     info!("stopping");
+    shut_down(&node, stop_reason).await
+}
 
+/// Stops the node, and also its pods and data plane if it is no longer a member. Returns the command's result.
+async fn shut_down(node: &Arc<Node>, stop_reason: StopReason) -> Result<()> {
     if matches!(stop_reason, StopReason::Signal | StopReason::Down) {
         node.leases.suspend().await;
     }

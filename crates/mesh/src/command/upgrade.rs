@@ -149,6 +149,8 @@ fn plan(members: &[MemberState], named: &[String], new_release: &str) -> Result<
     Ok(pending.into_iter().map(|member| member.name.clone()).collect())
 }
 
+/// Upgrades one node, and waits until it is back. Fails if the restart would cost a quorum that three or more voters
+/// could keep. `here` is the name of the node on this machine, if the command uses one.
 async fn upgrade(args: &UpgradeArgs, target: &Target, name: &str, here: Option<&str>, new_release: &str) -> Result<()> {
     let began = Instant::now();
     let members = members(target).await?;

@@ -46,6 +46,7 @@ pub(crate) async fn run(is_client_only: bool, args: &ClusterArgs) -> Result<()> 
     server.map(drop)
 }
 
+/// Returns the version of the node or cluster that serves commands, or `None` if there is neither.
 async fn server_version(args: &ClusterArgs) -> Result<Option<Version>> {
     let git_version = match Target::find(&args.at).await? {
         None => return Ok(None),

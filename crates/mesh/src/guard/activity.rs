@@ -59,6 +59,7 @@ fn sample(task: &Path) -> Option<Sample> {
     Some(Sample { state, cpu_ticks: user + system })
 }
 
+/// Decides from each thread's samples. In `/proc`, state `T` is stopped, `R` is runnable and `D` waits for I/O.
 fn classify(threads: &[Vec<Sample>]) -> Activity {
     // A stopped process stays stopped when its disk recovers.
     if threads.iter().any(|samples| is_always_in(samples, "T")) {
@@ -68,6 +69,7 @@ fn classify(threads: &[Vec<Sample>]) -> Activity {
     if threads.iter().any(|samples| waits_for_machine(samples)) { Activity::WaitingForMachine } else { Activity::Stuck }
 }
 
+/// Returns whether a thread was always runnable or waiting for I/O, and got little CPU time.
 fn waits_for_machine(samples: &[Sample]) -> bool {
     let [first, .., last] = samples else { return false };
     is_always_in(samples, "RD") && last.cpu_ticks.saturating_sub(first.cpu_ticks) < STARVED_TICKS

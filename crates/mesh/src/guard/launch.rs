@@ -74,6 +74,7 @@ impl State {
     }
 }
 
+/// Starts the guard process, watches it, and starts it again whenever it exits, until [`Guard`] is dropped.
 fn supervise(state: &Mutex<State>, settings: &str, mut watcher: Watcher<'_>) {
     loop {
         // In the `match` itself, the lock would be held until the guard exits, and dropping `Guard` would wait for it.

@@ -89,6 +89,8 @@ pub(crate) fn guard_main() -> Option<ExitCode> {
     Some(if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Kills hung processes until the control process exits or hangs itself. In that case it kills the control process too,
+/// and becomes its replacement unless a supervisor starts one.
 fn run(settings: &Settings) -> Result<()> {
     let link = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let file = progress::shared_file().context("cannot open the heartbeat file")?;
@@ -129,6 +131,7 @@ fn run(settings: &Settings) -> Result<()> {
     if needs_replacement(settings, &file) { become_control_process(settings, &command_line) } else { Ok(()) }
 }
 
+/// Returns whether the guard must start the node, because it is a member and nothing else has started it.
 fn needs_replacement(settings: &Settings, file: &HeartbeatFile) -> bool {
     // Only a member can start again without its original command.
     if !MachineState::is_member_at(&settings.data_dir) {

@@ -39,6 +39,7 @@ impl LogQueue {
         Ok(queue)
     }
 
+    /// Marks the previous batch as written, waits for more lines, and takes them with a note about any dropped ones.
     fn next_batch(&self) -> Vec<u8> {
         let mut state = self.state.lock();
         state.is_writing = false;

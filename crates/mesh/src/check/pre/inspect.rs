@@ -19,7 +19,7 @@ impl Host {
     /// Inspects this machine.
     pub(super) fn inspect(config: &Config, trial: anyhow::Result<HostReport>) -> Self {
         let number = |path| fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
-        let own = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let process_status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let ranges = actors::boot::ranges::for_new_cluster(config);
         let usable = ranges.as_ref().cloned().unwrap_or_default();
 
@@ -30,7 +30,7 @@ impl Host {
             trial,
             overlay: fs::read_to_string("/proc/filesystems").is_ok_and(|text| text.contains("\toverlay\n"))
                 || output_of("modinfo", &["overlay"]).is_ok(),
-            sys_resource: has_sys_resource(&own),
+            sys_resource: has_sys_resource(&process_status),
             inotify: number("/proc/sys/fs/inotify/max_user_instances").unwrap_or(0),
             forward_drops: output_of("nft", &["list", "chain", "ip", "filter", "FORWARD"])
                 .is_ok_and(|text| text.contains("policy drop")),

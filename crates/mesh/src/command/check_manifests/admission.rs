@@ -67,6 +67,8 @@ pub(super) fn check(manifests: &mut [Manifest], report: &mut Report) -> Result<V
     })
 }
 
+/// Applies one object, or tries it with a dry run, and returns the server's errors and warnings. Sets the object's
+/// namespace to the one in which it is stored.
 async fn apply(server: &ApiServer, object: &mut Value) -> Vec<Finding> {
     let Some((kind, namespace)) = manifests::locate(server, object) else {
         return vec![import_core::unknown_kind(object)];
@@ -105,6 +107,8 @@ async fn apply(server: &ApiServer, object: &mut Value) -> Vec<Finding> {
     warnings.into_iter().map(|warning| finding(Severity::Warning, warning)).collect()
 }
 
+/// Waits until the API serves a CRD's first served version, and returns whether it does. A CRD without such a version
+/// passes.
 async fn becomes_served(server: &ApiServer, definition: &Value) -> bool {
     let served = items(definition, "/spec/versions").iter().find(|version| version["served"] == true);
     let Some(version) = served.map(|version| text(version, "/name")) else { return true };

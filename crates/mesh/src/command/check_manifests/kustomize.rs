@@ -133,6 +133,7 @@ impl Kustomization {
         nested
     }
 
+    /// Returns the output of `kubectl kustomize` for the directory of `file`.
     fn render(&self, file: &Path) -> Result<String> {
         ensure!(!self.is_remote, "it has remote resources");
         if let Some(missing) = self.resources.iter().find(|path| !path.exists()) {

@@ -82,7 +82,7 @@ impl Report {
         self.add(Difference { state, file: file.to_owned(), object: object.to_string(), message });
     }
 
-    /// The API server and the review can find the same problem.
+    /// Adds a difference, or replaces an equal one, because the API server and the review can find the same problem.
     fn add(&mut self, difference: Difference) {
         let is_same = |known: &&mut Difference| {
             known.object == difference.object && known.file == difference.file && known.message == difference.message

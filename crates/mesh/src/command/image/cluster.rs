@@ -163,6 +163,7 @@ fn rename(
     Ok(renamed)
 }
 
+/// Uploads the blobs of one image that the cluster lacks, then stores its name. Adds the result to `summary`.
 async fn push_image(
     server: &Server,
     archive: &Arc<File>,

@@ -150,22 +150,24 @@ impl NodeResources {
         };
 
         if !self.is_only_kept_data {
-            note("containers", self.containers().await);
-            note("network", self.network().await);
-            note("control groups", self.groups());
-            note("mounts", self.mounts());
-            note("logs", self.logs());
-            note("sockets", self.sockets());
-            note("state", self.state());
+            note("containers", self.remove_containers().await);
+            note("network", self.remove_network().await);
+            note("control groups", self.remove_cgroups());
+            note("mounts", self.remove_mounts());
+            note("logs", self.remove_logs());
+            note("sockets", self.remove_sockets());
+            note("state", self.remove_state());
         }
 
-        if let Err(error) = self.data(disposal, report) {
+        if let Err(error) = self.remove_data(disposal, report) {
             failed.push(format!("data ({})", chain(&error)));
         }
         failed
     }
 
-    async fn containers(&self) -> Result<Option<String>> {
+    /// Removes the node's pods and images from containerd. Like the following methods, it returns a description of what
+    /// it removed, or `None` if there was nothing.
+    async fn remove_containers(&self) -> Result<Option<String>> {
         let Some(socket) = self.host_paths.containerd.as_ref().filter(|socket| socket.exists()) else {
             return Ok(None);
         };
@@ -183,7 +185,7 @@ impl NodeResources {
         Ok((pods + images > 0).then(|| format!("{pods} pods, {images} images")))
     }
 
-    async fn network(&self) -> Result<Option<String>> {
+    async fn remove_network(&self) -> Result<Option<String>> {
         if self.host_paths.containerd.is_none() {
             return Ok(None);
         }
@@ -193,7 +195,7 @@ impl NodeResources {
         Ok(Some(format!("links, routes, addresses, nftables tables{forwarding}")))
     }
 
-    fn groups(&self) -> Result<Option<String>> {
+    fn remove_cgroups(&self) -> Result<Option<String>> {
         let removed = match self.host_paths.name.as_str() {
             "" => 0,
             name => cgroups::remove_node(name),
@@ -201,7 +203,7 @@ impl NodeResources {
         Ok((removed > 0).then(|| format!("mesh/{} in {removed} hierarchies", self.host_paths.name)))
     }
 
-    fn mounts(&self) -> Result<Option<String>> {
+    fn remove_mounts(&self) -> Result<Option<String>> {
         // The other mounts must go even if this fails, because their directories are deleted next.
         let pods_removed = remove_all_pods(&self.data_dir);
 
@@ -212,7 +214,7 @@ impl NodeResources {
         if let Some(dir) = self.state_dir() {
             mount_points.extend(mounts::below(dir)?);
         }
-        mount_points.extend(self.volumes()?);
+        mount_points.extend(self.volume_mounts()?);
         mount_points.iter().rev().try_for_each(|path| mounts::unmount(path))?;
 
         pods_removed?;
@@ -221,7 +223,7 @@ impl NodeResources {
 
     /// Returns the mounts that drivers made for pods. Excludes the kubelet directory itself, which may be a mounted
     /// disk.
-    fn volumes(&self) -> Result<Vec<PathBuf>> {
+    fn volume_mounts(&self) -> Result<Vec<PathBuf>> {
         let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(Vec::new()) };
         let is_volume = |path: &PathBuf| VOLUMES.iter().any(|part| path.starts_with(dir.join(part)));
         let volumes = mounts::below(dir)?.into_iter().filter(is_volume);
@@ -235,7 +237,7 @@ impl NodeResources {
 
     /// Removes this node's container logs. They live under `podLogs`, and the data directory links to the ones that
     /// belong to this node.
-    fn logs(&self) -> Result<Option<String>> {
+    fn remove_logs(&self) -> Result<Option<String>> {
         let [containers, pods] = COLLECTED.map(|name| self.host_paths.pod_logs.join(name));
         let mut removed = 0;
         for link in entries(&self.data_dir.join(LOGS)) {
@@ -255,7 +257,8 @@ impl NodeResources {
         Ok((removed > 0).then(|| format!("{removed} directories in {}", self.host_paths.pod_logs.display())))
     }
 
-    fn sockets(&self) -> Result<Option<String>> {
+    /// Removes the kubelet's sockets, and its directories if they are empty.
+    fn remove_sockets(&self) -> Result<Option<String>> {
         let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(None) };
 
         let mut removed = Vec::new();
@@ -277,7 +280,7 @@ impl NodeResources {
     }
 
     /// Removes the default state directory completely. From any other directory, removes only the node's own files.
-    fn state(&self) -> Result<Option<String>> {
+    fn remove_state(&self) -> Result<Option<String>> {
         let Some(dir) = self.state_dir() else { return Ok(None) };
         if *dir == Config::default().state_dir {
             // A reboot would remove this file anyway, so ignore errors.
@@ -303,7 +306,8 @@ impl NodeResources {
         })
     }
 
-    fn data(&self, disposal: &Disposal, report: &mut UninstallReport) -> Result<()> {
+    /// Clears the data directory, except for what `disposal` keeps, and reports both.
+    fn remove_data(&self, disposal: &Disposal, report: &mut UninstallReport) -> Result<()> {
         NodeMarker::remove(&self.data_dir);
         if !self.data_dir.exists() {
             return Ok(());
@@ -335,6 +339,7 @@ fn is_state(entry: &Path) -> bool {
     name.starts_with(DATAPLANE_PREFIX) || STATE_ENTRIES.contains(&&*name)
 }
 
+/// Removes a directory with its contents. Returns its path for the report, or `None` if it did not exist.
 fn remove_tree(dir: &Path) -> Result<Option<String>> {
     let existed = dir.exists();
     remove(dir)?;
@@ -378,7 +383,7 @@ mod tests {
         let uninstall = |disposal: &Disposal| {
             let resources = NodeResources::find(&data, HostPaths { containerd: None, ..HostPaths::default() });
             resources.check().expect("a node's directory");
-            resources.data(disposal, &mut UninstallReport::default()).expect("removed");
+            resources.remove_data(disposal, &mut UninstallReport::default()).expect("removed");
         };
 
         uninstall(&Disposal::default());
@@ -398,12 +403,12 @@ mod tests {
         }
         fs::write(state.join("dataplane.lock"), "").expect("made");
         let resources = NodeResources::find(dir.path(), HostPaths { state_dir: state.clone(), ..HostPaths::default() });
-        let detail = resources.state().expect("removed").expect("something");
+        let detail = resources.remove_state().expect("removed").expect("something");
         assert!(detail.ends_with("which also contains letters)"), "{detail}");
         assert_eq!(entries(&state), [state.join("letters")]);
         fs::remove_dir(state.join("letters")).expect("removed");
         fs::create_dir(state.join("netns")).expect("made");
-        assert_eq!(resources.state().expect("removed"), Some(state.display().to_string()));
+        assert_eq!(resources.remove_state().expect("removed"), Some(state.display().to_string()));
         assert!(!state.exists());
     }
 }

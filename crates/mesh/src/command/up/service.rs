@@ -70,6 +70,7 @@ fn data_dir() -> &'static Path {
     Path::new(DATA_DIR)
 }
 
+/// Fails unless this machine can run the node as a service with these settings.
 fn check_machine(config: &Config, args: &NodeArgs) -> Result<()> {
     // The unit overrides `dataDir`, so an existing member's configuration may have one that never applied.
     let is_member = MachineState::is_member_at(data_dir());
@@ -113,6 +114,7 @@ fn warn_about_variables() -> Result<()> {
 }
 
 impl Change {
+    /// Starts the service, unless it already runs as requested. Undoes the changes after a failure or a signal.
     async fn execute(self, mode: &StartMode) -> Result<Welcome> {
         let is_join = matches!(mode, StartMode::Join { .. });
 
@@ -155,6 +157,7 @@ impl Change {
         Ok(())
     }
 
+    /// Saves the flags, enables and restarts the unit, tells the node how to start, and waits for it to become ready.
     async fn start(&self, mode: &StartMode) -> Result<Status> {
         NODE_UNIT.run("stop")?;
 
@@ -243,7 +246,8 @@ fn exit_error() -> anyhow::Error {
     )
 }
 
-/// Has no time limit. The node limits a join itself, and the replay of a long log must not be cut short.
+/// Waits until the node reports that it has started. There is no time limit: the node limits a join itself, and the
+/// replay of a long log must not be cut short.
 async fn wait_for_start(outcomes: &mut Outcomes) -> Result<()> {
     loop {
         match timeout(QUIET_PERIOD, outcomes.next()).await {

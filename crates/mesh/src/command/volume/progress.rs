@@ -33,7 +33,8 @@ impl Ending {
     }
 }
 
-/// `requested` is the state of the volumes right after the request.
+/// Polls until the action has ended for every volume, and prints the progress and the results. Fails if it failed for
+/// any volume. `requested` is the state of the volumes right after the request.
 pub(super) async fn wait(
     cluster: &admin::target::Target,
     output: Output,
@@ -46,7 +47,7 @@ pub(super) async fn wait(
     let mut last_response = Instant::now();
 
     let endings: Vec<Ending> = loop {
-        if let Some(endings) = requested.iter().map(|before| ending(action, before, &current)).collect() {
+        if let Some(endings) = requested.iter().map(|volume| ending(action, volume, &current)).collect() {
             break endings;
         }
 
@@ -94,41 +95,48 @@ fn line(volume: &VolumeStatus, text: &str) -> String {
     printable(&format!("{}: {text}", describe(&volume.name, &volume.record)))
 }
 
-/// Returns `None` while the action continues.
-fn ending(action: &Action, before: &VolumeStatus, current: &[VolumeStatus]) -> Option<Ending> {
-    if let Some(why) = &before.rejection {
+/// Returns how the action ended for one volume, or `None` while it continues.
+///
+/// `requested` is the volume's state right after the request, so its counters and its operation's number identify this
+/// action. `volumes` is the latest listing.
+fn ending(action: &Action, requested: &VolumeStatus, volumes: &[VolumeStatus]) -> Option<Ending> {
+    if let Some(why) = &requested.rejection {
         return Some(Ending::failure(why));
     }
-    let Some(now) = current.iter().find(|volume| volume.name == before.name) else {
+    let Some(latest) = volumes.iter().find(|volume| volume.name == requested.name) else {
         return Some(Ending::failure("the volume was deleted"));
     };
 
-    let targets = now.record.active_targets();
+    let targets = latest.record.active_targets();
     match action {
+        // These actions are complete once the request returns. A listing is never waited for.
         Action::List | Action::Cancel => Some(Ending::success("cancelled")),
         Action::Accept => Some(Ending::success("accepted its current content; its pods can run")),
         Action::BackUp => {
-            let endings = targets.map(|target| backup(target, before.record.backup_requests));
-            combine(endings).or_else(|| now.obstacle.as_ref().map(Ending::failure))
+            let endings = targets.map(|target| backup_ending(target, requested.record.backup_requests));
+            // While a repository is still pending, an obstacle ends the wait with a failure.
+            combine(endings).or_else(|| latest.obstacle.as_ref().map(Ending::failure))
         }
         Action::Verify => {
             let verifiable = targets.filter(|target| !target.backups.is_empty() || target.verify_failure.is_some());
             let endings: Vec<_> =
-                verifiable.map(|target| verification(target, before.record.verify_requests)).collect();
+                verifiable.map(|target| verification_ending(target, requested.record.verify_requests)).collect();
             if endings.is_empty() {
                 return Some(Ending::failure("its backups are gone"));
             }
-            combine(endings).or_else(|| now.verify_obstacle.as_ref().map(Ending::failure))
+            combine(endings).or_else(|| latest.verify_obstacle.as_ref().map(Ending::failure))
         }
         Action::Move { .. } | Action::Restore(_) | Action::Failover { .. } => {
-            let number = before.record.operation.as_ref().map_or(0, |operation| operation.number);
-            let outcome = now.record.outcome.as_ref().filter(|outcome| outcome.number >= number)?;
+            let number = requested.record.operation.as_ref().map_or(0, |operation| operation.number);
+            // An outcome with a lower number belongs to an earlier operation.
+            let outcome = latest.record.outcome.as_ref().filter(|outcome| outcome.number >= number)?;
             Some(Ending { is_success: outcome.is_success, message: outcome.message.clone() })
         }
     }
 }
 
-/// Returns `None` until the action has ended for every repository.
+/// Combines the endings of a volume's repositories. If any failed, only the failures are reported. Returns `None` if
+/// there are no repositories, or until the action has ended for all of them.
 fn combine(endings: impl IntoIterator<Item = Option<Ending>>) -> Option<Ending> {
     let endings: Vec<Ending> = endings.into_iter().collect::<Option<_>>()?;
     let is_success = endings.iter().all(|ending| ending.is_success);
@@ -138,8 +146,9 @@ fn combine(endings: impl IntoIterator<Item = Option<Ending>>) -> Option<Ending> 
     (!messages.is_empty()).then(|| Ending { is_success, message: messages.join("; ") })
 }
 
-fn backup(target: &Target, requests: u64) -> Option<Ending> {
-    if target.backup_requests < requests {
+/// Returns how the backup to one repository ended, or `None` until the repository has served this request.
+fn backup_ending(target: &Target, request_number: u64) -> Option<Ending> {
+    if target.backup_requests < request_number {
         return None;
     }
     if let Some(why) = &target.failure {
@@ -154,8 +163,10 @@ fn backup(target: &Target, requests: u64) -> Option<Ending> {
     Some(Ending::success(message))
 }
 
-fn verification(target: &Target, requests: u64) -> Option<Ending> {
-    if target.verify_requests < requests && !target.backups.is_empty() {
+/// Returns how the verification of one repository ended, or `None` until the repository has served this request. A
+/// repository without backups is not waited for.
+fn verification_ending(target: &Target, request_number: u64) -> Option<Ending> {
+    if target.verify_requests < request_number && !target.backups.is_empty() {
         return None;
     }
 

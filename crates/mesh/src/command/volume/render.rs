@@ -63,6 +63,7 @@ fn replica(volume: &VolumeStatus) -> String {
     }
 }
 
+/// Returns the text of the STATUS column.
 fn state(volume: &VolumeStatus) -> String {
     let record = &volume.record;
     let problems = volume.problems.join("; ");
