@@ -62,6 +62,8 @@ impl Cluster {
         evacuation
     }
 
+    /// Lists the volumes that keep `node` from leaving: those in an operation that concerns it, and those that must
+    /// move.
     fn add_volumes(&self, node: &str, survey: &Survey, evacuation: &mut Evacuation) {
         for (name, record) in self.records.iter().filter(|(name, _)| *name != STATE) {
             let subject = self.describe(name);
@@ -110,6 +112,7 @@ impl Cluster {
         }
     }
 
+    /// Returns why a repository cannot be handed over to another node, or `None` if waiting is enough.
     fn handover_obstacle(&self, name: &str, target: &Target) -> Option<String> {
         if !self.has_key(target) {
             return Some("their recovery key is lost; supply it with `mesh backup key --import FILE`".into());

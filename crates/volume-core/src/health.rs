@@ -90,6 +90,7 @@ impl Cluster {
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
+    /// Adds the problems with taking and with restoring a volume's backups.
     fn check_backups(&self, name: &str, problems: &mut Vec<String>) {
         if let Some(volume) = self.volumes.get(name)
             && !self.ownership.is_drill
@@ -101,6 +102,7 @@ impl Cluster {
         }
     }
 
+    /// Adds the losses of past failovers, and the reasons why the next one would not work.
     fn check_failover(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
         let record = &self.records[name];
 
@@ -154,6 +156,7 @@ impl Cluster {
         }
     }
 
+    /// Adds the problems of the volume's own directory, such as being unreachable, missing or too large.
     fn check_data(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
         let record = &self.records[name];
         let node = &volume.node;
@@ -179,6 +182,7 @@ impl Cluster {
         problems.extend(record.usage.filter(Usage::is_over).as_ref().map(over_size));
     }
 
+    /// Adds the reasons why the requested backups are missing, failing or stale.
     fn check_schedule(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
         let record = &self.records[name];
         let policy = self.policy(name);
@@ -229,6 +233,7 @@ impl Cluster {
         }
     }
 
+    /// Adds the mismatches between a volume and the other volumes of its pods, in node or in backup settings.
     fn check_group(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
         let record = &self.records[name];
         let policy = self.policy(name);
@@ -275,7 +280,7 @@ impl Cluster {
                 let mut others = selected.iter().filter(|(other, _)| *other != name);
 
                 if let Some((other, _)) =
-                    others.find(|(_, other)| instant.is_none() || other.backup.instant != *instant)
+                    others.find(|(_, candidate)| instant.is_none() || candidate.backup.instant != *instant)
                 {
                     problems.push(format!(
                         "it was not backed up at the same instant as {}, which its pod also uses; run `mesh volume \
@@ -297,6 +302,7 @@ impl Cluster {
     }
 }
 
+/// Describes the damage to a repository, if it has any.
 fn damaged(target: &Target) -> Option<String> {
     let location = &target.location;
     if let Some(damage) = &target.damage {

@@ -53,6 +53,8 @@ pub(crate) fn members<'a>(cluster: &'a Cluster, operation: &Operation) -> Vec<Me
     members
 }
 
+/// Returns the next step of a volume's operation, or the step that starts an automatic one. Returns `None` only if the
+/// volume has no operation and needs no such step.
 pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Option<Step> {
     let record = &cluster.records[name];
     let Some(operation) = &record.operation else {
@@ -145,6 +147,7 @@ pub(crate) fn task(operation: &Operation) -> Option<Task> {
     }
 }
 
+/// Assigns the task of the current phase to its node, or waits if it cannot run now.
 fn run(cluster: &Cluster, name: &str, operation: &Operation, members: &[Member<'_>]) -> Step {
     let Some(task) = task(operation) else { return Step::Wait };
     let node = if matches!(task, Task::Send { .. } | Task::Replicate { .. }) { &operation.from } else { &operation.to };
@@ -187,6 +190,8 @@ fn stopping(cluster: &Cluster, name: &str, volume: &Volume, operation: &Operatio
     Some(Step::Save(changes))
 }
 
+/// Returns the next step after the commit: update the PersistentVolume, stop pods on other nodes, and then end the
+/// operation.
 fn finishing(cluster: &Cluster, name: &str, operation: &Operation) -> Step {
     if let Some(volume) = cluster.volumes.get(name) {
         let hold = cluster.records[name].block.as_ref().map(|_| HOLD_RESTORING);
@@ -244,6 +249,8 @@ fn obstacle(cluster: &Cluster, member: Member<'_>) -> Option<String> {
     None
 }
 
+/// Records a task's result: advances the operation to its next phase, or counts a failure. The result of a task that is
+/// no longer the current one is ignored.
 pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report, changes: &mut Changes) {
     let Some(operation) = &mut changes.edit(cluster, name).operation else { return };
     if task(operation).as_ref() != Some(done) {

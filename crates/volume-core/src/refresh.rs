@@ -79,6 +79,7 @@ impl Cluster {
         settings.keep_deleted = settings.keep_deleted.max(seen.keep_deleted.unwrap_or(0));
     }
 
+    /// Returns the other volumes that this volume's pods use.
     fn companions(&self, name: &str) -> BTreeSet<String> {
         let Some(volume) = self.volumes.get(name).filter(|volume| !volume.is_ephemeral) else { return BTreeSet::new() };
         let mut companions: BTreeSet<String> = volume.pods.iter().flat_map(|pod| pod.volumes.clone()).collect();

@@ -100,6 +100,8 @@ impl Cluster {
         Ok(changes)
     }
 
+    /// Accepts the volume's most pressing irregularity: an unexpected directory, else a block, else all reported
+    /// losses.
     fn accept(&self, name: &str) -> Result<Changes, Rejection> {
         let mut changes = Changes::default();
         let record = changes.edit(self, name);

@@ -69,6 +69,7 @@ struct Rule {
 }
 
 impl Rule {
+    /// Returns the IDs of the backups that this rule keeps.
     fn kept<'a>(&self, newest_first: &[&'a Backup], uptime: i64) -> Vec<&'a str> {
         let Some(newest) = newest_first.first() else { return Vec::new() };
         if self.count == 0 {
@@ -99,6 +100,7 @@ impl Rule {
     }
 }
 
+/// Returns whether the clock and the uptime advanced by very different amounts between two backups.
 fn has_jumped(newer: &Backup, older: &Backup) -> bool {
     let offset = |backup: &Backup| backup.uptime.map(|uptime| backup.time - uptime);
     offset(newer).zip(offset(older)).is_some_and(|(after, before)| (after - before).abs() > JUMP_MIN)

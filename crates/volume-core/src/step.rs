@@ -204,6 +204,7 @@ impl Cluster {
         }
     }
 
+    /// Stores a measurement unless it is nearly the same as the last one. Warns when the volume first exceeds its size.
     fn record_usage(&self, name: &str, usage: Usage, changes: &mut Changes) {
         let previous = self.records[name].usage;
         let was_over = previous.is_some_and(|old| old.is_over());

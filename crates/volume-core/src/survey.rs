@@ -65,6 +65,7 @@ pub(crate) enum Explanation<'a> {
 }
 
 impl Cluster {
+    /// Returns why an item is on a node's disk, or `None` if no record accounts for it.
     pub(crate) fn explain(&self, node: &str, item: &Item) -> Option<Explanation<'_>> {
         match item.kind {
             Kind::SetAside => None,

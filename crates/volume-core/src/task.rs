@@ -299,10 +299,11 @@ impl Cluster {
         Assignment { node: Some(node.to_owned()), task, parts, grounds: None }
     }
 
+    /// Collects what a node needs to know about one volume of a task.
     pub(crate) fn part(&self, name: &str, repository: Option<Repository>) -> Part {
         let record = &self.records[name];
         let policy = self.policy(name);
-        let state = self.volumes.get(name);
+        let current = self.volumes.get(name);
         let target = repository.as_ref().and_then(|repository| record.target(repository));
 
         let replica = record.replica.as_ref();
@@ -314,9 +315,9 @@ impl Cluster {
             handle: record.handle.clone(),
             namespace: record.namespace.clone(),
             claim: record.claim.clone(),
-            capacity: state.map_or(0, |volume| volume.capacity),
-            is_limited: state.is_some_and(|volume| volume.is_limited),
-            is_initialized: state.is_none_or(|volume| volume.is_initialized),
+            capacity: current.map_or(0, |volume| volume.capacity),
+            is_limited: current.is_some_and(|volume| volume.is_limited),
+            is_initialized: current.is_none_or(|volume| volume.is_initialized),
             revision: self.revision,
             generation: record.generation,
             needs_generation: record.generation.is_none() && !self.has_older_member,

@@ -89,7 +89,9 @@ fn superseded(cluster: &Cluster, record: &Record, policy: &Policy, target: &Targ
     Some(still_has(successor, &successor.backups))
 }
 
-/// Marks the expired backups in a repository that has just had a backup. `changes` has the latest listings.
+/// Moves the backups that are no longer needed from a target's `backups` to its `expired`, for a later task to remove.
+///
+/// It is called after each backup. `changes` has the latest listings, so its records take precedence.
 pub(crate) fn mark(cluster: &Cluster, name: &str, repository: &Repository, changes: &mut Changes) {
     if !is_policy_certain(cluster, name) || super::is_being_read(cluster, name) {
         return;
@@ -102,13 +104,13 @@ pub(crate) fn mark(cluster: &Cluster, name: &str, repository: &Repository, chang
 
     // A backup is useless without those that were captured with it, so an instant stays while any volume keeps it.
     let companions: BTreeSet<&String> = target.backups.iter().flat_map(|backup| &backup.companions).collect();
-    let mut instants = BTreeSet::new();
+    let mut kept_instants = BTreeSet::new();
     for companion in companions {
         let Some(record) = latest(companion) else { continue };
         for target in &record.targets {
             let kept = self::kept(cluster, companion, record, target);
             let backups = target.backups.iter().filter(|backup| kept.contains(backup.id.as_str()));
-            instants.extend(backups.filter_map(|backup| backup.instant.as_ref()));
+            kept_instants.extend(backups.filter_map(|backup| backup.instant.as_ref()));
         }
     }
 
@@ -122,7 +124,7 @@ pub(crate) fn mark(cluster: &Cluster, name: &str, repository: &Repository, chang
     let is_needed = |backup: &Backup| {
         kept.contains(backup.id.as_str())
             || Some(backup) == newest_complete
-            || backup.instant.as_ref().is_some_and(|instant| instants.contains(instant))
+            || backup.instant.as_ref().is_some_and(|instant| kept_instants.contains(instant))
     };
     let expired: Vec<String> =
         target.backups.iter().filter(|backup| !is_needed(backup)).map(|backup| backup.id.clone()).collect();
@@ -149,6 +151,7 @@ fn last_full<'a>(record: &Record, target: &'a Target) -> Option<&'a Backup> {
     target.backups.iter().rfind(|backup| backup.pin.is_none() && backup.order() <= full.order())
 }
 
+/// Returns whether a VolumeSnapshot that still exists needs this backup.
 fn is_pinned(cluster: &Cluster, name: &str, backup: &Backup) -> bool {
     cluster.pins(name).iter().any(|pin| backup.pin.as_ref() == Some(&pin.name))
 }

@@ -13,6 +13,7 @@ const SHRINK_FACTOR: u64 = 10;
 /// Smaller backups vary too much for that comparison, in bytes.
 const SHRINK_BYTES_MIN: u64 = 1024;
 
+/// Records the listings in a task's report, and then the outcome of the task itself.
 pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report, changes: &mut Changes) {
     let name = assignment.parts[0].name();
     let Some(repository) = &assignment.parts[0].repository else { return };
@@ -121,15 +122,17 @@ fn add_copy(cluster: &Cluster, original: &Repository, copy: &Part, changes: &mut
     }
 }
 
+/// Replaces a target's recorded backups with a fresh listing. Warns if backups have vanished, or if the volume has
+/// become nearly empty.
 fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listing: &[Backup], changes: &mut Changes) {
     let is_listed = |id: &str| listing.iter().any(|backup| backup.id == id);
     let is_owned = cluster.ownership.owns(&repository.path);
     let record = changes.edit(cluster, name);
     let previous = record.newest().cloned();
 
-    let Some(count) = count_vanished(cluster, record, repository, listing) else { return };
+    let Some(vanished_count) = count_vanished(cluster, record, repository, listing) else { return };
     let Some(target) = record.target_mut(repository) else { return };
-    if count > 0 || !is_owned {
+    if vanished_count > 0 || !is_owned {
         target.expired.clear();
     }
     target.expired.retain(|id| is_listed(id));
@@ -140,7 +143,7 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
     target.listed_at = cluster.now;
 
     // Another incarnation may still be running, and expires its own backups.
-    let has_vanished = count > 0 && (is_owned || listing.is_empty());
+    let has_vanished = vanished_count > 0 && (is_owned || listing.is_empty());
     if has_vanished {
         // This makes a new backup due.
         target.attempted_at = 0;
@@ -154,7 +157,8 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
 
     let full = previous.and_then(|previous| track_size(record, &previous));
     if has_vanished {
-        let vanished = Vanished { location: repository.location.clone(), count, uptime: cluster.uptime };
+        let vanished =
+            Vanished { location: repository.location.clone(), count: vanished_count, uptime: cluster.uptime };
         record.vanished = Some(vanished.clone());
         changes.warn(name, "BackupVanished", vanished.to_string());
     }
@@ -203,6 +207,7 @@ fn track_size(record: &mut Record, previous: &Backup) -> Option<Backup> {
     record.last_full.clone()
 }
 
+/// Records the success or failure of a backup for one of its volumes, and marks the backups that have expired.
 fn record_backup(cluster: &Cluster, part: &Part, is_snapshot: bool, report: &Report, changes: &mut Changes) {
     let name = part.name();
     let Some(repository) = &part.repository else { return };

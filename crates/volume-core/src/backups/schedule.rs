@@ -25,6 +25,7 @@ const YOUNG_INTERVAL: i64 = MINUTE;
 /// The bytes that a small volume can occupy beyond the size of its files.
 const OVERHEAD_BYTES: u64 = 1 << 20;
 
+/// Returns the task that is due on the volume's node: a VolumeSnapshot, else a backup, else a verification.
 pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Assignment> {
     let volume = cluster.volumes.get(name).filter(|volume| cluster.is_up(&volume.node))?;
 
@@ -38,11 +39,14 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Assignment> {
         .or_else(|| targets.iter().find_map(|target| verification::next(cluster, name, Some(&volume.node), target)))
 }
 
+/// Returns the name of a VolumeSnapshotContent whose backup has not been taken yet.
 pub(crate) fn pending_pin<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a String> {
     let is_taken = |pin: &String| cluster.records[name].backups().any(|(_, backup)| backup.pin.as_ref() == Some(pin));
     cluster.pins(name).iter().find(|pin| pin.is_pending && !is_taken(&pin.name)).map(|pin| &pin.name)
 }
 
+/// Returns the backup for a pending VolumeSnapshot, if there is one and it can run now.
+///
 /// A VolumeSnapshot is of one volume. It goes to the last target, which is S3 if the volume is backed up there.
 fn snapshot(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Assignment> {
     if !has_content(volume) {
@@ -60,6 +64,8 @@ fn snapshot(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Assignment
     Some(cluster.assign(Some(&volume.node), task, name, Some(target.repository())))
 }
 
+/// Returns the backup of a volume and its companions. Returns `None` if it is not due at `target`, or if any of the
+/// volumes is not ready for it.
 fn backup(cluster: &Cluster, name: &str, volume: &Volume, target: &Target) -> Option<Assignment> {
     if !is_due(cluster, name, target) || check_capture(cluster, name, volume).is_err() {
         return None;
@@ -132,6 +138,8 @@ fn interval(record: &Record, policy: &Policy, target: &Target) -> i64 {
     age.abs().max(YOUNG_INTERVAL).min(policy.interval)
 }
 
+/// Returns whether the next backup is an extra one between two scheduled ones, which retention does not count.
+///
 /// A recovery causes many backups in a short time. They must not push out those from before the accident.
 fn is_interim(cluster: &Cluster, name: &str, target: &Target) -> bool {
     let is_requested = target.backup_requests < cluster.records[name].backup_requests;
@@ -141,7 +149,8 @@ fn is_interim(cluster: &Cluster, name: &str, target: &Target) -> bool {
     !is_requested && regular.is_some_and(|backup| !cluster.has_passed(backup.time, cluster.policy(name).interval / 2))
 }
 
-/// A restored cluster must know where each volume's data is.
+/// Returns whether a volume has moved or got its first backup in a location since the cluster's state was last backed
+/// up to `target`. A restored cluster must know where each volume's data is.
 fn is_state_outdated(cluster: &Cluster, target: &Target) -> bool {
     let has_changed = |(name, record): (&String, &Record)| {
         name != STATE
@@ -182,6 +191,7 @@ fn check_capture(cluster: &Cluster, name: &str, volume: &Volume) -> Result<(), R
     Ok(())
 }
 
+/// Checks that one volume holds the application's data, and that a pod can write its dump if it needs one.
 fn check_content(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
     let record = &cluster.records[name];
     let volume = &cluster.volumes[name];

@@ -12,6 +12,7 @@ use crate::values::MINUTE;
 /// Seconds for which a member may be unreachable before another one takes over its backups.
 const PEER_TIMEOUT: i64 = 30 * MINUTE;
 
+/// Brings a record's targets in line with its policy and the members. Returns `None` if they need no change.
 pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     let mut changes = Changes::default();
     let record = changes.edit(cluster, name);
@@ -42,6 +43,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     (*record != cluster.records[name]).then_some(Step::Save(changes))
 }
 
+/// Retires or reactivates a target. A retired target keeps its backups, but gets no new ones.
 fn update(cluster: &Cluster, target: &mut Target, is_wanted: bool) {
     // The newer backups may be on the node that the volume has just moved to, so the next one is due at once.
     if target.is_retired && is_wanted {

@@ -20,6 +20,8 @@ const DRIFT_DIVISOR: i64 = 100;
 /// Seconds before a failed message is repeated.
 const RETRY_DELAY: i64 = 3;
 
+/// Returns the step that stores a changed fence or outage, or else the message that the fence is waiting for. Returns
+/// `None` if there is nothing to do.
 pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     let record = &cluster.records[name];
 
@@ -31,12 +33,14 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     let volume = cluster.volumes.get(name)?;
     let mut fence = wanted_fence(cluster, name, volume);
     let mut outage = outage(cluster, name, volume);
+    // The progress of an outage applies to the previous terms, so it starts again.
     if fence != record.fence
         && let Some(outage) = &mut outage
     {
         outage.stage = Stage::Denied;
     }
 
+    // The outage has just ended, and the node may have returned with an older disk.
     if let Some(fence) = &mut fence {
         fence.needs_resending |= record.outage.is_some() && outage.is_none();
     }
@@ -68,6 +72,7 @@ pub(crate) fn has_expired(cluster: &Cluster, name: &str) -> bool {
     held(cluster, name).is_some() && outage.is_some_and(|outage| outage.stage == Stage::Expired)
 }
 
+/// Returns the fence that the record should have, or `None` if the volume needs no lease.
 fn wanted_fence(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Fence> {
     let record = &cluster.records[name];
 
@@ -96,6 +101,8 @@ fn wanted_fence(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Fence>
     Some(current.unwrap_or(Fence { terms, member: node.id, incarnation, ..Fence::default() }))
 }
 
+/// Returns the outage that the record should have: a new one, or the current one at its next stage. Returns `None` if
+/// the volume is not lost or cannot fail over.
 fn outage(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Outage> {
     let record = &cluster.records[name];
     let can_fail_over = record.replica.is_some() || cluster.failover(name).is_some();
@@ -163,6 +170,7 @@ pub(crate) fn task(cluster: &Cluster, name: &str) -> Option<Task> {
     Some(Task::StopWitnessing { outage: outage.number })
 }
 
+/// Records the result of a message about the lease, unless the fence no longer waits for that message.
 pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report, changes: &mut Changes) {
     if task(cluster, name).as_ref() != Some(done) {
         return;

@@ -87,6 +87,7 @@ pub(crate) fn check(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
     group.iter().try_for_each(|member| check_member(cluster, member, failover))
 }
 
+/// Checks that the cluster and the replica's node allow a promotion.
 fn check_replica(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
     let record = &cluster.records[name];
     if cluster.has_older_member {
@@ -111,6 +112,8 @@ fn check_replica(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// Checks one volume of a group: its outage was not planned, its node holds a lease if one is required, and its replica
+/// is recent enough.
 fn check_member(cluster: &Cluster, name: &str, failover: Failover) -> Result<(), Rejection> {
     let record = &cluster.records[name];
     let node = &cluster.volumes[name].node;

@@ -16,6 +16,7 @@ const UNSCHEDULABLE_TIMEOUT: i64 = MINUTE;
 /// The time of an unchanged replica is stored once in this many seconds, to keep an idle cluster's disks quiet.
 const IDLE_WRITE_PERIOD: i64 = MINUTE;
 
+/// Returns the step that drops, places or refreshes a volume's replica, or `None` if none of these is due.
 pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Option<Step> {
     let record = &cluster.records[name];
     let is_wanted = cluster.failover(name).is_some_and(|failover| failover.source == Source::Replica);
@@ -117,6 +118,8 @@ struct Choice {
     unschedulable: Option<Unschedulable>,
 }
 
+/// Chooses the replica's node. If the current one cannot run the pods, it is kept until a timeout has passed and
+/// another node can.
 fn choose(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Choice {
     let record = &cluster.records[name];
     let current = record.replica.as_ref().and_then(|replica| cluster.node(&replica.node));
@@ -129,17 +132,19 @@ fn choose(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Choice {
         Err(reason) => reason,
     };
 
-    let uptime = record.unschedulable.as_ref().map_or(cluster.uptime, |unschedulable| unschedulable.uptime);
+    let unschedulable_since =
+        record.unschedulable.as_ref().map_or(cluster.uptime, |unschedulable| unschedulable.uptime);
     if current.is_some()
-        && cluster.uptime - uptime >= timeout
+        && cluster.uptime - unschedulable_since >= timeout
         && let Ok(node) = placement.choose_node(name, None)
     {
         return Choice { node: Some(node), unschedulable: None };
     }
 
-    Choice { node: current, unschedulable: Some(Unschedulable { reason, uptime }) }
+    Choice { node: current, unschedulable: Some(Unschedulable { reason, uptime: unschedulable_since }) }
 }
 
+/// Records the result of a refresh for each volume whose replica is still on the node `to`.
 pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, to: &str, report: &Report, changes: &mut Changes) {
     for part in &assignment.parts {
         let record = changes.edit(cluster, part.name());

@@ -27,6 +27,7 @@ enum Recovery {
     Necessary,
 }
 
+/// Returns the step that starts an automatic operation, or records why it cannot start. Returns `None` if none is due.
 pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &dyn Placement) -> Option<Step> {
     let record = &cluster.records[name];
 
@@ -97,6 +98,7 @@ fn record_failure(cluster: &Cluster, name: &str, why: &Rejection) -> Changes {
     changes
 }
 
+/// Decides whether a volume must be restored from S3 because the cluster has lost all of its machines.
 fn recovery(cluster: &Cluster, name: &str, volume: &Volume) -> Recovery {
     let record = &cluster.records[name];
     if name == STATE || cluster.total_loss_at == record.recovered {

@@ -16,6 +16,8 @@ const CLEANUPS_MAX: usize = 64;
 /// Where a node keeps the copies that it has set aside, relative to its data directory.
 pub(super) const SET_ASIDE: &str = "volumes/.set-aside";
 
+/// Returns the task of the first cleanup that can run now. A copy that may be the last one is deleted only after the
+/// volume's node has confirmed its own, and is set aside if there is no such node.
 pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     let cleanup = ready(cluster, name).find(|cleanup| cluster.may_retry(cleanup.retry_at))?;
     let assign = |kind| {
@@ -50,6 +52,7 @@ fn holder<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
     cluster.node(&cluster.volumes.get(name)?.node).map(|node| node.name.as_str())
 }
 
+/// Returns each node's oldest cleanup, if the nodes that it needs are reachable.
 fn ready<'a>(cluster: &'a Cluster, name: &'a str) -> impl Iterator<Item = &'a Cleanup> {
     let cleanups = &cluster.records[name].cleanups;
 
@@ -61,8 +64,11 @@ fn ready<'a>(cluster: &'a Cluster, name: &'a str) -> impl Iterator<Item = &'a Cl
     })
 }
 
+/// Removes a cleanup that has succeeded. One that has failed is retried later, or sets its copy aside if the other copy
+/// is missing.
 pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report, changes: &mut Changes) {
     let Some(node) = &assignment.node else { return };
+    // The cleanup of a replica has the operation number 0.
     let operation = if let Task::Clean(operation, _) = assignment.task { operation } else { 0 };
     let name = assignment.parts[0].name();
 

@@ -38,6 +38,7 @@ pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
     changes
 }
 
+/// Notes which period of writes a failover has lost, and where the old copy is. It does nothing for other operations.
 fn record_loss(cluster: &Cluster, record: &mut Record, operation: &Operation) {
     let Some(origin) = operation.origin.as_ref().filter(|_| operation.is_failover) else { return };
     // A restore after a total loss has no outage, and the operator has ordered it.
@@ -65,6 +66,7 @@ fn record_loss(cluster: &Cluster, record: &mut Record, operation: &Operation) {
     });
 }
 
+/// Ends a committed operation: records its outcome and an Event, and schedules the cleanup of the old copy.
 pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Changes {
     let Operation { number, from, to, .. } = operation;
     let mut changes = Changes::default();

@@ -11,6 +11,8 @@ use crate::record::{Backup, Location, Operation, Origin, Phase, Search, Target};
 use crate::rejection::Rejection;
 use crate::requests::RestoreOptions;
 
+/// Starts moving a volume and its group to `to`, or to the best other node. `force` allows stopping pods that no
+/// controller will recreate.
 pub(crate) fn relocate(
     cluster: &Cluster,
     name: &str,
@@ -72,6 +74,9 @@ pub(crate) fn promote(cluster: &Cluster, name: &str, to: &str) -> Result<Changes
     Ok(changes)
 }
 
+/// Starts restoring a volume together with those that were captured with it. If the node changes, the rest of its group
+/// moves along.
+///
 /// `options.from` must be the name of a record.
 pub(crate) fn restore(
     cluster: &Cluster,
@@ -229,6 +234,7 @@ fn destination(
     }
 }
 
+/// Checks that replacing a volume's content loses no working data, unless `force` is set.
 fn check_replaceable(cluster: &Cluster, name: &str, force: bool) -> Result<(), Rejection> {
     let volume = existing(cluster, name)?;
     let has_data = volume.is_initialized && volume.lost_for.is_none() && !cluster.records[name].is_missing();
@@ -262,6 +268,7 @@ fn add_move(cluster: &Cluster, name: &str, to: &str, changes: &mut Changes) -> R
     Ok(())
 }
 
+/// Puts an operation into a volume's record, and fills in its number and its source node.
 fn add(cluster: &Cluster, name: &str, operation: Operation, changes: &mut Changes) -> Result<(), Rejection> {
     let from = existing(cluster, name)?.node.clone();
     let record = changes.edit(cluster, name);
