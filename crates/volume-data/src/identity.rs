@@ -77,8 +77,8 @@ impl VolumeDir {
         };
 
         let mark = String::from_utf8_lossy(&mark);
-        let own = mark.split_once(' ').filter(|(_, handle)| *handle == self.handle());
-        Ok(own.and_then(|(generation, _)| generation.parse().ok()))
+        let mark_of_volume = mark.split_once(' ').filter(|(_, handle)| *handle == self.handle());
+        Ok(mark_of_volume.and_then(|(generation, _)| generation.parse().ok()))
     }
 
     /// Durably marks the live directory as this volume's, with at least this generation. Returns the one that it has.

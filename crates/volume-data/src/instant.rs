@@ -157,6 +157,8 @@ impl<'a> Capturer<'a> {
         })
     }
 
+    /// Alternates between copying ahead and a paused pass, until one of them yields an instant or the pauses are used
+    /// up.
     fn pause_until_captured<P: Passes>(&mut self, passes: &mut P) -> io::Result<Vec<P::Listing>> {
         let mut speedup = PAUSED_SPEEDUP;
         let mut pauses = 0;
@@ -173,6 +175,7 @@ impl<'a> Capturer<'a> {
             pauses += 1;
             let may_retry = pauses < PAUSES_MAX;
             match self.copy_paused(passes, may_retry) {
+                // The paused pass was slower than predicted, so the next prediction assumes no speedup.
                 Err(error) if may_retry && error.kind() == io::ErrorKind::TimedOut => speedup = 1,
                 Err(error) if may_retry && error.kind() == io::ErrorKind::Interrupted => {}
                 result => return result,
@@ -180,6 +183,7 @@ impl<'a> Capturer<'a> {
         }
     }
 
+    /// Makes one pass while the writers are stopped, and records how long they waited, even if the pass fails.
     fn copy_paused<P: Passes>(&mut self, passes: &mut P, may_retry: bool) -> io::Result<Vec<P::Listing>> {
         let mut listings = Vec::new();
         let paused = self.pause.while_paused(&mut |deadline| {
@@ -225,6 +229,7 @@ fn copy_ahead(volumes: &mut [Volume<'_>], goal: Duration) -> io::Result<Ahead<Li
             volume.keep_copies(listing);
         }
 
+        // Another pass is worthwhile only if this one was at least a quarter shorter than the fastest so far.
         let is_improving = elapsed < fastest_pass / 4 * 3;
         fastest_pass = fastest_pass.min(elapsed);
         if elapsed < goal || !is_improving {

@@ -102,6 +102,7 @@ pub fn run<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T
     })
 }
 
+/// Limits this thread to the highest-numbered of the CPUs that it may use.
 fn restrict_cpus() -> rustix::io::Result<()> {
     let allowed = sched_getaffinity(None)?;
     let highest_first = (0..CpuSet::MAX_CPU).rev().filter(|cpu| allowed.is_set(*cpu));
@@ -119,7 +120,9 @@ mod tests {
 
     #[test]
     fn idle_time_earns_only_a_short_burst() {
-        let (job, start, second) = (Job::new(1000), Instant::now() + BURST, Duration::from_secs(1));
+        let job = Job::new(1000);
+        let start = Instant::now() + BURST;
+        let second = Duration::from_secs(1);
         assert_eq!(job.reserve(1000, start), start - BURST + second);
         assert_eq!(job.reserve(1000, start), start - BURST + 2 * second);
         assert_eq!(job.reserve(1000, start + 60 * second), start - BURST + 61 * second);

@@ -24,6 +24,9 @@ const SCRYPT_LOG_N: u8 = 10;
 const SCRYPT_R: u32 = 8;
 const SCRYPT_P: u32 = 1;
 
+/// The length of an AES-256 key.
+const AES_KEY_BYTES: usize = 32;
+
 /// The secret that decrypts the backups of one cluster. Its text form is `mesh-recovery-<cluster ID>-<64 hex digits>`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RecoveryKey {
@@ -133,9 +136,11 @@ impl RecoveryKey {
         let bytes = self.derive(&format!("repository/{name}"));
 
         // restic's master key is an AES-256 key and the two halves of a Poly1305-AES key.
-        let encrypt = STANDARD.encode(&bytes[..32]);
-        let k = STANDARD.encode(&bytes[32..48]);
-        let r = STANDARD.encode(&bytes[48..]);
+        let (aes_key, mac_key) = bytes.split_at(AES_KEY_BYTES);
+        let (mac_k, mac_r) = mac_key.split_at(mac_key.len() / 2);
+        let encrypt = STANDARD.encode(aes_key);
+        let k = STANDARD.encode(mac_k);
+        let r = STANDARD.encode(mac_r);
         let master = json!({ "mac": { "k": k, "r": r }, "encrypt": encrypt }).to_string();
 
         Ok(RepositoryKey { file: self.key_file(&master)?, master })
@@ -145,6 +150,8 @@ impl RecoveryKey {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &self.secret), purpose.as_bytes()).as_ref().to_vec()
     }
 
+    /// Returns a restic key file that holds the master key, with the recovery key as its password.
+    ///
     /// See <https://restic.readthedocs.io/en/stable/100_references.html#keys-encryption-and-mac>. rustic's own function
     /// needs the password on the node that creates the repository, and 128 MiB of memory.
     fn key_file(&self, master: &str) -> io::Result<String> {

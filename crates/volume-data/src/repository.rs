@@ -150,11 +150,14 @@ impl Repository {
         self.run(closed(&self.backend)?.open(&self.credentials))
     }
 
+    /// Converts a result of rustic, and replaces its error with the underlying cause.
     fn run<T>(&self, result: RusticResult<T>) -> io::Result<T> {
         self.backend.explain(result)
     }
 }
 
+/// Checks that the config file exists and can be decrypted. The error distinguishes an empty location, damage and a
+/// wrong key.
 fn check_config(store: &dyn Store, raw: &RawFiles) -> io::Result<()> {
     let config = match store.read(CONFIG, None) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -184,6 +187,7 @@ fn credentials(key: &RepositoryKey) -> io::Result<Credentials> {
     Ok(Credentials::Masterkey(master))
 }
 
+/// Returns rustic's handle for a repository that has not been opened with a key yet.
 fn closed(backend: &Arc<Backend>) -> io::Result<rustic_core::Repository<()>> {
     let backends = RepositoryBackends::new(backend.clone(), None);
     backend.explain(rustic_core::Repository::new(&RepositoryOptions::default().no_cache(true), &backends))

@@ -147,6 +147,7 @@ struct Walk<'a, 'v> {
 }
 
 impl Walk<'_, '_> {
+    /// Visits one entry and, if it is a directory, everything below it.
     fn entry(&mut self, parent: &File, name: &OsStr, path: Vec<u8>, depth: usize) -> io::Result<()> {
         self.job.check()?;
 

@@ -107,6 +107,7 @@ pub fn merge(from: &dyn Store, into: &dyn Store, job: &Job) -> io::Result<()> {
 
 /// Returns whether a path is one that a repository can have.
 pub(crate) fn is_repository_path(path: &str) -> bool {
+    // An ID is a SHA-256 hash in hex. A pack's directory is named after its first two digits.
     let is_id = |name: &str| name.len() == 64 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     match path.split('/').collect::<Vec<_>>()[..] {
         [CONFIG] => true,
@@ -237,7 +238,8 @@ mod tests {
 
     #[test]
     fn rejects_paths_outside_a_repository() {
-        let (dir, id) = (tempfile::tempdir().unwrap(), "ab".repeat(32));
+        let dir = tempfile::tempdir().unwrap();
+        let id = "ab".repeat(32);
         let store = Directory(dir.path().join("repository"));
         for path in [
             "",

@@ -15,7 +15,8 @@ use ring::digest::{SHA256, digest};
 use crate::entry::{Entry, Kind, Time};
 
 pub(crate) fn entry(path: &str, kind: Kind) -> Entry {
-    let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let uid = rustix::process::geteuid().as_raw();
+    let gid = rustix::process::getegid().as_raw();
     Entry { path: path.into(), kind, mode: 0o751, uid, gid, ..Entry::default() }
 }
 
@@ -27,7 +28,8 @@ pub(crate) fn noise(seed: u64, length: usize) -> Vec<u8> {
 
 /// Describes every file below a directory, independently of the code under test.
 pub(crate) fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
-    let (mut found, mut waiting) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut found = BTreeMap::new();
+    let mut waiting = vec![root.to_owned()];
     while let Some(path) = waiting.pop() {
         let meta = fs::symlink_metadata(&path).unwrap();
         let content = match meta.file_type() {
@@ -74,7 +76,8 @@ pub(crate) fn awkward_tree(root: &Path) {
 /// Makes one random change to a tree. Changes that do not apply, such as removing a missing file, do nothing.
 pub(crate) fn change(root: &Path, rng: &mut StdRng) {
     let mut pick = || root.join(["a", "b", "a/x", "a/y", "b/x", "a/x/z", "c"].choose(rng).unwrap());
-    let (one, other) = (pick(), pick());
+    let one = pick();
+    let other = pick();
     let open = || File::options().create(true).truncate(false).write(true).open(&one);
     let _ = match rng.random_range(0..11) {
         0 | 1 => fs::create_dir_all(&one),

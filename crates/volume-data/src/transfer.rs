@@ -153,6 +153,8 @@ impl<R: Read, W: Write, P: Iterator<Item = Entry>> Sender<'_, R, W, P> {
         }
     }
 
+    /// Sends an entry as a hard link, as unchanged or in full, and adds it to the next manifest. A file that has
+    /// vanished is left out.
     fn send_entry(&mut self, entry: &Entry, dir: &File) -> io::Result<()> {
         let is_unchanged = self.is_unchanged(entry);
         let first_link = entry.link_group().and_then(|group| self.links.get(&group)).cloned();

@@ -99,6 +99,8 @@ pub fn compare(tree: Tree<'_>, from: impl Read, manifest: &Path) -> io::Result<O
 /// Receives an entry, and a function that computes its digest.
 type Visit<'a> = dyn FnMut(&Entry, &mut dyn FnMut() -> io::Result<Vec<u8>>) -> io::Result<()> + 'a;
 
+/// Visits a tree in the order of a scan, and replaces its cache of checksums. A file is read only if `visit` requests
+/// its digest and the cache has no current checksum.
 fn walk(tree: Tree<'_>, visit: &mut Visit<'_>) -> io::Result<()> {
     let root = File::open(tree.root)?;
     let settled = settle_tree(&root, tree.work)?;

@@ -259,6 +259,7 @@ impl VolumeDir {
                 self.mark_complete(operation)?;
                 rename(source, &self.live())?;
             }
+            // An earlier attempt has already renamed the source.
             None if self.path(COMPLETE, operation).exists() && self.live().exists() => {}
             None => return Err(io::Error::other("the directory to adopt no longer exists")),
         }
@@ -383,6 +384,7 @@ impl VolumeDir {
         Ok(numbered.filter(|item| item.operation <= operation).map(|item| item.path).collect())
     }
 
+    /// Returns the number of the last operation that finished on this node, or 0.
     fn finished(&self) -> io::Result<u64> {
         let path = self.work().join(FINISHED);
         let text = match fs::read_to_string(&path) {
@@ -393,6 +395,7 @@ impl VolumeDir {
         text.trim().parse().map_err(|_| io::Error::other(format!("{} is damaged; delete it", path.display())))
     }
 
+    /// Checks that an operation is not over, and creates the work directory.
     fn begin(&self, operation: u64) -> io::Result<()> {
         if self.is_finished(operation)? {
             return Err(io::Error::other("this operation is already over"));
@@ -400,6 +403,8 @@ impl VolumeDir {
         create_private(&self.work())
     }
 
+    /// Renames `with` to the live directory. Returns the path to which the previous one was set aside, if there was
+    /// one.
     fn replace_live(&self, with: &Path, operation: u64) -> io::Result<Vec<PathBuf>> {
         let set_aside = self.set_aside(&self.live(), operation)?;
         rename(with, &self.live())?;
@@ -418,6 +423,8 @@ impl VolumeDir {
         self.set_aside_as(path, &operation.to_string())
     }
 
+    /// Moves a directory to `.set-aside/<handle>.<label>.<count>`, and returns that path. Returns `None` if there is no
+    /// such directory.
     fn set_aside_as(&self, path: &Path, label: &str) -> io::Result<Option<PathBuf>> {
         if !path.exists() {
             return Ok(None);

@@ -284,11 +284,13 @@ mod tests {
     #[test]
     fn no_sequence_of_entries_reaches_outside_the_root() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, outside) = (dir.path().join("root"), dir.path().join("outside"));
+        let root = dir.path().join("root");
+        let outside = dir.path().join("outside");
         fs::create_dir_all(&outside).unwrap();
         fs::write(outside.join("secret"), "secret").unwrap();
         fs::create_dir(&root).unwrap();
-        let (before, absolute) = (describe(&outside), outside.join("secret").display().to_string());
+        let before = describe(&outside);
+        let absolute = outside.join("secret").display().to_string();
         let paths = [
             "a",
             "b",
@@ -307,7 +309,8 @@ mod tests {
             let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
             let mut writer = TreeWriter::new(&root, entry("", Kind::Directory)).unwrap();
             for _ in 0..6 {
-                let (path, other) = (*paths.choose(&mut rng).unwrap(), *paths.choose(&mut rng).unwrap());
+                let path = *paths.choose(&mut rng).unwrap();
+                let other = *paths.choose(&mut rng).unwrap();
                 // Errors are expected. Only the effects matter.
                 let _ = match rng.random_range(0..5) {
                     0 => writer.create(entry(path, Kind::Directory)),

@@ -78,6 +78,7 @@ impl<'a> Volume<'a> {
         Ok(())
     }
 
+    /// Writes back the volume's dirty pages, and notes the time from which a change counts as recent.
     pub(super) fn settle(&mut self) -> io::Result<()> {
         self.clock = ClockReading::take(&self.staging.path)?;
         self.settled = settle(&self.staging.path)?;

@@ -56,6 +56,7 @@ impl Blocks<'_> {
         })
     }
 
+    /// Returns the start of the first block from `offset` on that is not in a hole, or `None` at the end of the file.
     fn next_span(self, offset: u64) -> Option<u64> {
         let start = next_data(self.file, offset);
         (start < self.size).then(|| start - start % BLOCK_BYTES as u64)

@@ -117,6 +117,7 @@ fn read_start(from: &mut impl Read, replicas: usize) -> io::Result<()> {
     }
 }
 
+/// Applies the journal that an interrupted round has committed, and prepares the replica for a new round.
 fn finish_previous_round(dir: &mut Directory) -> io::Result<()> {
     if let Err(error) = dir.apply() {
         // The journal still leads to a complete capture once there is space.
@@ -171,6 +172,8 @@ fn receive_changes(
     Ok(Some(pending))
 }
 
+/// Prepares the new capture in all replicas, commits it, and applies it to their trees.
+///
 /// Each step is durable in all replicas before the next begins, because they may be on different disks.
 fn commit(dirs: &mut [Directory], pending: Vec<Pending>) -> io::Result<()> {
     dirs.iter_mut().zip(pending).try_for_each(|(dir, pending)| dir.set_pending(Some(pending)))?;

@@ -43,6 +43,7 @@ struct Files {
 }
 
 impl Files {
+    /// Converts an entry for the archiver. Returns `None` for a file that is left out because it may be changing.
     fn prepare(&self, entry: Entry) -> io::Result<Option<SourceEntry>> {
         let mut prepared = source_entry(&entry, None)?;
         if entry.kind != Kind::File {

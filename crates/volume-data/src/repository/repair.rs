@@ -105,6 +105,7 @@ impl<'a> Repair<'a> {
         self.damaged.push(DamagedFile { kind, id: *id, hash: file_name(content) });
     }
 
+    /// Reads each damaged file again, and fails if the content differs, because then the read was at fault.
     fn confirm_damage(&self) -> io::Result<()> {
         for DamagedFile { kind, id, hash } in &self.damaged {
             if file_name(&self.raw.read(*kind, id)?) != *hash {
@@ -114,7 +115,7 @@ impl<'a> Repair<'a> {
         Ok(())
     }
 
-    /// Returns whether a file can be decrypted.
+    /// Returns whether a file can be decrypted, and records it as damaged if not.
     fn visit_encrypted(&mut self, kind: FileType, id: &Id) -> io::Result<bool> {
         let content = self.raw.read(kind, id)?;
         let is_intact = self.raw.decrypt(&content).is_some();
@@ -171,6 +172,8 @@ impl<'a> Repair<'a> {
         Ok(())
     }
 
+    /// Adds a pack to the new index. The intact blobs of a damaged pack are stored in a new one. `indexed` is the old
+    /// index's list of its blobs, which replaces a lost header.
     fn visit_pack(&mut self, id: &Id, indexed: &[IndexBlob]) -> io::Result<()> {
         if !self.visited_packs.insert(*id) {
             return Ok(());

@@ -154,7 +154,8 @@ fn mesh_and_stock_restic_restore_every_kind_of_file_as_root() {
 #[test]
 fn quiet_volume_is_not_paused_and_swapped_directories_are_noticed() {
     let fixture = Fixture::new();
-    let (repository, at) = (fixture.open(), |path: &str| fixture.volume.join(path));
+    let repository = fixture.open();
+    let at = |path: &str| fixture.volume.join(path);
     // Files that are written within one tick of the kernel's clock differ only in their inodes.
     ["a", "b"].iter().for_each(|dir| fs::create_dir(at(dir)).unwrap());
     (0..40)
@@ -180,7 +181,8 @@ fn file_of_a_quiet_volume_that_changes_before_it_is_read_causes_a_capture() {
     fs::write(fixture.volume.join("z"), "old").unwrap();
     fixture.open();
     wait_until_settled(fixture.dir.path());
-    let (volume, is_first) = (fixture.volume.clone(), AtomicBool::new(true));
+    let volume = fixture.volume.clone();
+    let is_first = AtomicBool::new(true);
     let hook = move |is_change| match is_change && is_first.swap(false, Ordering::Relaxed) {
         true => ["a", "z"].iter().try_for_each(|name| fs::write(volume.join(name), "new")),
         false => Ok(()),
@@ -193,7 +195,8 @@ fn file_of_a_quiet_volume_that_changes_before_it_is_read_causes_a_capture() {
 #[test]
 fn recent_file_is_read_again_even_if_its_size_and_mtime_are_unchanged() {
     let fixture = Fixture::new();
-    let (repository, file) = (fixture.open(), File::create(fixture.volume.join("file")).unwrap());
+    let repository = fixture.open();
+    let file = File::create(fixture.volume.join("file")).unwrap();
     // A write to a dirty page of an `mmap` looks the same to a backup.
     for content in [b"old", b"new"] {
         file.write_all_at(content, 0).unwrap();
@@ -270,7 +273,8 @@ fn wrong_key_and_damage_are_reported() {
 
 #[test]
 fn stream_is_stored_only_if_complete() {
-    let (fixture, mut read) = (Fixture::new(), Vec::new());
+    let fixture = Fixture::new();
+    let mut read = Vec::new();
     let repository = fixture.open();
     repository.back_up_stream("state", 5, &b"whole"[..], &Label { pin: Some("p".into()), ..Label::default() }).unwrap();
     assert!(repository.back_up_stream("state", 5, &b"who"[..], &Label::default()).is_err());

@@ -53,6 +53,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// Returns whether the index has every blob that the tree at `root` refers to, directly or through subtrees.
     fn is_complete(&mut self, root: TreeId) -> io::Result<bool> {
         let mut visited = HashSet::new();
         let mut pending = vec![root];
@@ -77,7 +78,7 @@ impl Search<'_> {
         Ok(true)
     }
 
-    /// Returns whether a blob or its twin is indexed.
+    /// Returns whether a blob or its twin is indexed. If only the twin is, it notes the blob in `missing_twins`.
     fn find(&mut self, blob: Blob) -> bool {
         if self.blobs.contains(blob) {
             return true;

@@ -18,7 +18,8 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (source, target) = (dir.path().join("source"), dir.path().join("target"));
+        let source = dir.path().join("source");
+        let target = dir.path().join("target");
         [&source, &target].iter().for_each(|path| fs::create_dir(path).unwrap());
         Self { dir, source, target }
     }
@@ -99,7 +100,8 @@ const STORED: &str = "0112000000010001fbed01000001000000000000000000140000000301
 
 #[test]
 fn reads_version_1_and_survives_any_damage_to_it_as_root() {
-    let (pair, mut stored) = (Pair::new(), vec![0; STORED.len() / 2]);
+    let pair = Pair::new();
+    let mut stored = vec![0; STORED.len() / 2];
     hex::decode_to_slice(STORED, &mut stored).unwrap();
     receive(Ok(pair.target.clone()), &stored[..], io::sink(), || Ok(())).unwrap();
     assert_eq!(fs::read(pair.target.join("f")).unwrap(), b"hi");

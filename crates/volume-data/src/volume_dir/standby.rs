@@ -102,6 +102,7 @@ impl VolumeDir {
         Ok(path)
     }
 
+    /// Stores the leader's instruction about the lease. Fails if a later one has arrived first.
     fn instruct(&self, new: &Witness, is_closing: bool) -> io::Result<()> {
         let _exclusive = WITNESSING.lock();
         let current = self.witness()?;

@@ -115,6 +115,7 @@ impl Directory {
         }
     }
 
+    /// Returns the instant of the latest committed capture, even if it is not in the tree yet.
     pub(super) fn committed_instant(&self) -> Option<u128> {
         match self.record.pending {
             Some(pending) if pending.is_committed => Some(pending.id.instant),

@@ -60,9 +60,11 @@ impl<'a> Intake<'a> {
         self.journal.is_none() && self.base().is_some()
     }
 
+    /// Checks one change, and journals it if it affects the tree.
     pub(super) fn push(&mut self, change: Change) -> io::Result<()> {
         let step = match change {
             Change::Entry { entry, slot } => Some(self.entry(entry, slot)?),
+            // All content precedes the first entry.
             _ if self.validator.has_root() => return Err(unexpected()),
             Change::Open { slot, size, path } => self.open(slot, size, &path)?,
             Change::Write { offset, content } => self.write(offset, content)?,
@@ -102,6 +104,8 @@ impl<'a> Intake<'a> {
         Ok(self.journal.insert(journal))
     }
 
+    /// Makes a file the target of the following writes. Returns a step for the journal if the file is in the tree. Any
+    /// other file is resized at once.
     fn open(&mut self, slot: Slot, size: u64, path: &[u8]) -> io::Result<Option<Step>> {
         let mut file = self.dir.pool.open_or_create(slot, path, &self.dir.tree)?;
 
@@ -118,6 +122,7 @@ impl<'a> Intake<'a> {
         Ok(is_in_tree.then_some(Step::Open { slot, size }))
     }
 
+    /// Returns a step for the journal if the current file is in the tree. Any other file is written at once.
     fn write(&mut self, offset: u64, content: Content) -> io::Result<Option<Step>> {
         let current = self.current.as_ref().ok_or_else(unexpected)?;
         let end = offset.saturating_add(content.length() as u64);
@@ -137,6 +142,7 @@ impl<'a> Intake<'a> {
         Ok(Some(Step::Write { offset, content }))
     }
 
+    /// Checks an entry of the new tree against the content that was received, and returns its step for the journal.
     fn entry(&mut self, entry: Entry, slot: Option<Slot>) -> io::Result<Step> {
         self.validator.push(&entry)?;
         if entry.kind != Kind::File {
@@ -155,6 +161,7 @@ impl<'a> Intake<'a> {
         Ok(Step::File { entry, slot, has_changed: new_size.is_some() })
     }
 
+    /// Checks that the disk and the replica's quota have space for applying the journal.
     fn check_growth(&self) -> io::Result<()> {
         space::ensure(File::open(&self.dir.state)?, self.growth_bytes)?;
 

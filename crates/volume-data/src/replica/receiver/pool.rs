@@ -36,6 +36,7 @@ impl Pool {
         File::options().read(true).write(true).open(self.path(slot))
     }
 
+    /// Opens the file of a slot. If there is none, it creates an empty one and notes `path` as its hint.
     pub(super) fn open_or_create(&self, slot: Slot, path: &[u8], tree: &Path) -> io::Result<File> {
         match self.open(slot) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -47,10 +47,12 @@ pub(super) fn diff(
     for batch in blocks.hashes() {
         check()?;
         for block in batch? {
+            // A block of zeros has no hash, so an old row without a new hash is a block that has become zeros.
             while let Some(zeroed) = old.next_before(block.offset)? {
                 diff.add_to_run(zeroed.offset)?;
             }
 
+            // This takes the old row at exactly this offset, if there is one.
             if old.next_before(block.offset + 1)? == Some(block) {
                 diff.write_run()?;
                 diff.tables.push(&mut diff.table, block)?;
@@ -78,6 +80,7 @@ struct Diff<'a, 'w> {
 }
 
 impl Diff<'_, '_> {
+    /// Adds a changed block to the run. The run is written first if it is full, or if the block is not adjacent to it.
     fn add_to_run(&mut self, offset: u64) -> io::Result<()> {
         if offset != self.run.end || self.run.end - self.run.start >= RUN_BYTES_MAX as u64 {
             self.write_run()?;
@@ -88,6 +91,7 @@ impl Diff<'_, '_> {
         Ok(())
     }
 
+    /// Reads the blocks of the run, adds their hashes to the new table, and writes them as data and holes.
     fn write_run(&mut self) -> io::Result<()> {
         let run = std::mem::take(&mut self.run);
         if run.is_empty() {

@@ -137,6 +137,7 @@ impl State {
         index.flush()
     }
 
+    /// Rewrites the hash tables without the rows that no file uses any more.
     fn compact(&mut self) -> io::Result<()> {
         let mut old = std::mem::replace(&mut self.tables, create_tables(&self.dir)?);
 

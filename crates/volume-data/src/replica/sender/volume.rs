@@ -119,6 +119,7 @@ impl<'a> Volume<'a> {
         Ok(())
     }
 
+    /// Scans the volume once, and updates the copies of its changed files as far as `mode` allows.
     pub(super) fn pass(&mut self, mode: Mode, link: &mut Link<'_>) -> io::Result<Listing> {
         let mut manifest = ManifestWriter::new(tempfile::tempfile_in(&self.staging.path)?);
         let mut digest = Digest::default();
@@ -196,6 +197,7 @@ impl<'a> Volume<'a> {
         Ok(is_current)
     }
 
+    /// Returns whether a pass ahead of the pause should skip this file, because the pause must read it in any case.
     fn is_left_for_pause(&self, entry: &Entry, mode: Mode) -> bool {
         let Mode::Ahead { skips_busy_files } = mode else { return false };
         if !entry.is_recent {

@@ -27,7 +27,8 @@ impl Store for Metered {
 fn restore_reads_each_byte_about_once_in_few_requests() {
     // Half of the files are in the first backup, and each later one adds files between them.
     for (files, bytes, later_backups, requests_max) in [(2000, 4000, 10, 80), (2, 12 << 20, 1, 20)] {
-        let (fixture, reads) = (Fixture::new(), Arc::<Mutex<Vec<usize>>>::default());
+        let fixture = Fixture::new();
+        let reads = Arc::<Mutex<Vec<usize>>>::default();
         let repository = fixture.open_in(Metered(fixture.store(), reads.clone())).unwrap();
         for backup in 0..=later_backups {
             for index in (0..files).filter(|index| index % 2 * (1 + index / 2 % later_backups) == backup) {
