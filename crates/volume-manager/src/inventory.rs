@@ -229,6 +229,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
+    /// Returns for how many seconds a node and its pods have been unreachable, or `None` if either is reachable.
     fn lost_for(&self, node: &str) -> Option<i64> {
         // Former members may be about to rejoin a restored cluster, so their time counts from this node's start. That
         // is monotonic time, because a wrong clock must not trigger a restore.
@@ -301,6 +302,8 @@ fn keys(view: &View) -> Keys {
     Keys { generation, is_redundant: recovery_key::survives_machine_loss(view), lost }
 }
 
+/// Returns whether a member runs a release without volume failover.
+///
 /// A member that has just joined has not reported its level yet, and must not end everyone's leases.
 fn has_older_member(members: &Members, view: &View) -> bool {
     let peers = members.peers.load();
@@ -336,6 +339,7 @@ fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
     Ok(nodes)
 }
 
+/// Returns whether a Node's label allows it to store backups, or `None` if it has no such label.
 fn backup_target_label(view: &View, node: &str) -> Option<bool> {
     // Most clusters do not use the label, and a record lists its labels without being decoded.
     let record = view.get(&object::key(&NODE, "", node))?;

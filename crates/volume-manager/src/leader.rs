@@ -99,6 +99,7 @@ impl Coordinator {
         }
     }
 
+    /// Runs one pass over the volumes if this node is the leader, and returns when the next one is due.
     async fn sync(&self) -> Result<Next, Error> {
         let store = &self.handles.inventory.store;
         let mut leadership = self.leadership.lock().await;
@@ -134,6 +135,7 @@ impl Coordinator {
     }
 }
 
+/// Returns the delay until the next pass, which is shorter while something time-critical is in progress.
 fn period(cluster: &Cluster) -> Duration {
     // Changes to pods do not wake this actor.
     let waits_for_pods = cluster.volumes.iter().any(|(name, volume)| {

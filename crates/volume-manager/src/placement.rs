@@ -128,6 +128,8 @@ impl Inventory<'_> {
         self.cluster.records[name].replica.as_ref().map(|replica| &replica.node)
     }
 
+    /// Returns whether the template of a pod's controller sets `nodeName`, so that a new pod could not follow the
+    /// volume.
     fn is_pinned(&self, pod: &Pod) -> bool {
         let Some(owner) = controller_of(pod.metadata()) else { return false };
         let namespace = pod.metadata().namespace();

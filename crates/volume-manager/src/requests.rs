@@ -155,6 +155,7 @@ fn select(inventory: &Inventory<'_>, selector: &Selector) -> Result<Vec<String>,
     }
 }
 
+/// Returns the name of the record for `name`, which is a claim in `namespace` or a PersistentVolume.
 fn find(inventory: &Inventory<'_>, namespace: &str, name: &str) -> Result<String, RequestError> {
     if let Some(volume) = inventory.volume_of(namespace, name) {
         return Ok(volume.to_owned());

@@ -172,6 +172,7 @@ struct Reconciler<'a> {
 }
 
 impl Reconciler<'_> {
+    /// Creates the content of a new VolumeSnapshot, or copies the status of its existing content.
     async fn sync_snapshot(&self, snapshot: &Snapshot) -> Result<(), ApiError> {
         if meta::is_being_deleted(&snapshot.0) {
             return Ok(());
@@ -196,6 +197,7 @@ impl Reconciler<'_> {
         }
     }
 
+    /// Binds a content to its VolumeSnapshot, deletes it after that snapshot, or else updates its status.
     async fn sync_content(&self, content: &Content) -> Result<(), ApiError> {
         if meta::is_being_deleted(&content.0) {
             return self.remove_finalizer(content).await;

@@ -54,6 +54,8 @@ impl Grants {
 }
 
 impl Dispatcher {
+    /// Runs a task on its node. If the task deletes data, it first gets the permit, which may take a query to the node
+    /// or repository with the other copy.
     pub(super) async fn run(&self, assignment: &Assignment, settings: &Settings) -> Report {
         let permit = match &assignment.grounds {
             None => None,
@@ -95,6 +97,7 @@ impl Dispatcher {
         }
     }
 
+    /// Sends a task to its node, and holds the grants that it needs until the report arrives.
     async fn send(
         &self,
         assignment: &Assignment,
@@ -154,6 +157,7 @@ impl Dispatcher {
         Ok(grants)
     }
 
+    /// Adds what a node needs to use a part: the peer's member ID, and the repository's path, key and S3 settings.
     async fn resolve(&self, task: &Task, part: &Part, settings: &Settings) -> Result<PartRef, Error> {
         let mut resolved = PartRef { subject: part.subject.clone(), peer: None, repository: None };
         if let Task::Send { to, .. } | Task::Replicate { to, .. } = task {
@@ -187,6 +191,7 @@ impl Dispatcher {
     }
 }
 
+/// Returns the access to a peer's disk that one of a task's `parts` needs, if any.
 fn access(task: &Task, part: &PartRef, parts: &[PartRef]) -> Option<Access> {
     if let Task::Replicate { .. } = task {
         return Some(Access::Replicas(parts.iter().map(|part| part.subject.volume.clone()).collect()));

@@ -118,6 +118,7 @@ impl Surveyor {
         Surveys::new()
     }
 
+    /// Returns the names of the nodes to survey now, and notes them as surveyed.
     fn take_due(&mut self, cluster: &Cluster) -> Vec<String> {
         let targets = cluster.records.values().flat_map(|record| &record.targets);
         let holders: BTreeSet<&str> = targets.filter_map(|target| target.location.peer()).collect();

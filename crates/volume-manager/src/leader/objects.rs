@@ -62,6 +62,7 @@ impl Objects {
         }
     }
 
+    /// Sets or clears the annotation that keeps new pods from using a volume.
     pub(super) async fn hold(&self, inventory: &Inventory<'_>, name: &str, hold: Option<&str>) -> Result<(), Error> {
         let mut annotations = json!({ LOCAL_HOLD: hold });
         if hold == Some(HOLD_MOVING) {
@@ -71,6 +72,7 @@ impl Objects {
         self.patch(inventory, name, json!({ "metadata": { "annotations": annotations } })).await
     }
 
+    /// Points a PersistentVolume at `node`, replaces its hold, and clears its source.
     pub(super) async fn place(
         &self,
         inventory: &Inventory<'_>,
@@ -91,7 +93,8 @@ impl Objects {
         self.patch(inventory, name, patch).await
     }
 
-    /// Returns why a pod cannot be stopped yet, such as a PodDisruptionBudget.
+    /// Evicts or deletes a volume's pods, except those on the node `except`. Returns the first reason why one cannot be
+    /// stopped yet, such as a PodDisruptionBudget.
     pub(super) async fn stop_pods(
         &self,
         inventory: &Inventory<'_>,

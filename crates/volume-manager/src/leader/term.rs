@@ -71,6 +71,8 @@ impl Term {
         }
     }
 
+    /// Stores the results that have arrived, and advances each volume by one step. It ends early with `Reload` once a
+    /// write has outdated the inventory.
     pub(super) async fn pass(&mut self, inventory: &mut Inventory<'_>, objects: &Objects) -> Result<Progress, Error> {
         if self.advance_uptime(inventory).await? == Progress::Reload {
             return Ok(Progress::Reload);
@@ -104,6 +106,7 @@ impl Term {
         Ok(Progress::Continue)
     }
 
+    /// Sets the inventory's uptime to the current value, and stores it if that is due.
     async fn advance_uptime(&mut self, inventory: &mut Inventory<'_>) -> Result<Progress, Error> {
         let stored = inventory.cluster.uptime;
         let initial = *self.initial_uptime.get_or_insert_with(|| inventory.cluster.latest_uptime());
@@ -150,6 +153,7 @@ impl Term {
         Ok(progress)
     }
 
+    /// Requests listings for the repositories that finished surveys contradict, or starts the surveys that are due.
     async fn survey(&mut self, inventory: &Inventory<'_>) -> Progress {
         let mut progress = Progress::Continue;
 
@@ -172,6 +176,7 @@ impl Term {
         progress
     }
 
+    /// Stores a volume's refreshed record if it has changed, and otherwise carries out its next step in each lane.
     async fn advance(&mut self, inventory: &Inventory<'_>, objects: &Objects, name: &str) -> Result<Progress, Error> {
         let record = &inventory.cluster.records[name];
         if inventory.stored.get(name) != Some(record) {

@@ -42,6 +42,8 @@ pub(super) async fn decide(store: &Store, caller: NodeId, request: &VoterRequest
     decide_once(store, caller, request).await
 }
 
+/// Decides each lease from one linearizable read, and stores the suspensions. Fails with `WriteRejected` if a record
+/// has changed since the read.
 async fn decide_once(store: &Store, caller: NodeId, request: &VoterRequest) -> Result<Rulings, Error> {
     let view = store.raft.read(Freshness::Linearizable).await?;
     let caller = member::member(&view, caller).ok_or("the caller is not a member")?;

@@ -53,6 +53,7 @@ impl Freezer<'_> {
         Ok(cgroups)
     }
 
+    /// Runs `work` while these cgroups are frozen, and returns how long they were.
     fn freeze(
         &self,
         directories: &[PathBuf],

@@ -78,6 +78,7 @@ pub(super) async fn prepare(node: &LocalNode, grant: &Grant) -> Result<Option<Sh
     Ok(spawn_blocking(preparing).await??)
 }
 
+/// Serves one call to a repository on this node, if the leader has granted it to the caller.
 pub(super) async fn serve(
     runner: TaskRunner,
     caller: NodeId,
@@ -115,6 +116,7 @@ pub(super) async fn serve(
     timeout(CALL_TIMEOUT, send(sender, &response, &content)).await?
 }
 
+/// Returns the grant that allows a call. A grant to write also allows reading.
 fn granted(volumes: &LocalVolumes, caller: NodeId, path: &str, call: &Call) -> Option<Granted> {
     let find = |is_writable| volumes.granted(caller, &Access::Repository { path: path.to_owned(), is_writable });
 

@@ -160,6 +160,7 @@ impl Evacuator {
         });
     }
 
+    /// On a voter, returns what is left on the member `id`, and starts the moves and handovers that it requests.
     async fn evacuate(&self, id: NodeId, call: &Call) -> Result<Evacuation, Error> {
         let reader = &self.inventory;
         let node =
@@ -188,6 +189,8 @@ impl Evacuator {
     }
 }
 
+/// Plans the move of a volume off `node`, unless it has left or is busy. Fails if an operation on it has failed since
+/// the revision `since`.
 fn plan_move(inventory: &Inventory<'_>, name: &str, node: &str, since: u64, force: bool) -> Result<Changes, Error> {
     let cluster = &inventory.cluster;
 

@@ -206,6 +206,9 @@ pub async fn list(reader: &InventoryReader, surveys: &SurveyClient) -> Result<Li
     Ok(listing)
 }
 
+/// Adds the backups that a node's disk lacks to the problems of `volumes`, and appends the data that no record
+/// explains.
+///
 /// A survey overlaps with the leader's work, so a difference counts only against the records before and after it.
 fn compare(node: &str, survey: &Survey, before: &Cluster, after: &Cluster, volumes: &mut Vec<VolumeStatus>) {
     for status in volumes.iter_mut() {
