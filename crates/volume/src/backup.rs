@@ -13,6 +13,8 @@ use crate::{identity, tags};
 /// restic and release 0.2.0 order backups by time, so a time is raised past the previous one by up to this many seconds.
 const TIME_SLACK: i64 = 10;
 
+/// Repairs any damaged repository, takes the backup, and lists all repositories in `report`. `pin` names the
+/// VolumeSnapshotContent that the backup is for.
 pub(crate) fn back_up(
     host: &dyn Host,
     subjects: &[Subject],
@@ -29,6 +31,7 @@ pub(crate) fn back_up(
     let saved = if pin.is_some() && existing[0].iter().any(|snapshot| snapshot.pin.as_ref() == pin) {
         Ok(())
     } else if subjects[0].volume.handle.is_empty() {
+        // Only the cluster's state has no handle.
         host.back_up_state(&labels[0])
     } else {
         capture(host, subjects, labels).map(|pause| {
@@ -56,6 +59,7 @@ pub(crate) fn list(host: &dyn Host, parts: usize, report: &mut Report) -> io::Re
     Ok(())
 }
 
+/// Returns the label of each volume's new backup. `existing` has the snapshots of each volume's repository.
 fn labels(host: &dyn Host, subjects: &[Subject], existing: &[Vec<Snapshot>], pin: Option<&String>) -> Vec<Label> {
     let latest: Vec<Option<Backup>> = existing.iter().map(|snapshots| tags::decode(snapshots).pop()).collect();
     let options = &subjects[0].backup;
@@ -102,11 +106,12 @@ fn labels(host: &dyn Host, subjects: &[Subject], existing: &[Vec<Snapshot>], pin
     labels
 }
 
-/// A VolumeSnapshot is always of the whole volume.
+/// Returns the directory with the dump, or `None` to back up the whole volume, as a VolumeSnapshot always does.
 fn dump(subject: &Subject, pin: Option<&String>) -> Option<PathBuf> {
     (pin.is_none() && !subject.backup.path.is_empty()).then(|| PathBuf::from(&subject.backup.path))
 }
 
+/// Backs up the volumes between their pre and post hooks, and returns how long the pods were paused.
 fn capture(host: &dyn Host, subjects: &[Subject], labels: Vec<Label>) -> io::Result<Duration> {
     let mut captures = Vec::new();
     let mut needs_hook = false;

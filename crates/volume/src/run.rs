@@ -129,6 +129,8 @@ impl Runner<'_> {
         Ok(dir)
     }
 
+    /// Measures the volume's directory and applies its quota. It also gives the directory its first generation, and
+    /// notes its claim.
     fn measure(&self, report: &mut Report) -> io::Result<Usage> {
         let VolumeRef { capacity, namespace, claim, is_limited, .. } = self.volume;
         let mut usage = Usage { capacity: *capacity, ..Usage::default() };
@@ -164,8 +166,11 @@ impl Runner<'_> {
         Ok(Usage { bytes: volume_data::disk_usage(&dir.live(), self.host.job())?, ..usage })
     }
 
+    /// Copies the volume to another node in passes until little is left. With `is_last`, it detaches the volume and
+    /// makes one exact pass.
     fn send(&self, operation: u64, is_last: bool) -> io::Result<()> {
         let dir = identity::movable(self.host, self.volume)?;
+        // This first call only checks the operation, and creates the directory of a volume that no pod has used.
         dir.to_send(operation, !self.volume.is_initialized)?;
 
         if is_last {
@@ -209,6 +214,7 @@ impl Runner<'_> {
         self.unused_dir(operation)?.install_beside(operation, revision, name, is_limited, self.host.job())
     }
 
+    /// Makes the directory at `path` the volume's, and returns the paths of the copies that were set aside.
     fn adopt(&self, operation: u64, path: &str) -> io::Result<Vec<PathBuf>> {
         let dir = self.unused_dir(operation)?;
         let disk = self.host.disk();
@@ -232,6 +238,7 @@ impl Runner<'_> {
         Ok(set_aside)
     }
 
+    /// Finishes an earlier operation on this node, and returns the paths of the copies that were set aside.
     fn clean(&self, operation: u64, kind: CleanupKind) -> io::Result<Vec<PathBuf>> {
         let dir = self.dir()?;
         match kind {

@@ -98,6 +98,7 @@ impl Trash {
         Ok(slots)
     }
 
+    /// Moves each non-empty copy of a volume into a new slot, which expires after `keep`.
     fn move_copies(&self, dir: &VolumeDir, keep: Duration) -> io::Result<()> {
         let _changing = CHANGING.lock();
 
@@ -129,6 +130,7 @@ impl Trash {
         Ok(())
     }
 
+    /// Advances the clock by one tick, and erases the slots that have expired or exceed the limit on their number.
     fn expire(&self) -> io::Result<()> {
         let _changing = CHANGING.lock();
         let now = self.clock().saturating_add(TICK.as_secs());
