@@ -103,16 +103,7 @@ pub(crate) fn mark(cluster: &Cluster, name: &str, repository: &Repository, chang
     let kept = kept(cluster, name, record, target);
 
     // A backup is useless without those that were captured with it, so an instant stays while any volume keeps it.
-    let companions: BTreeSet<&String> = target.backups.iter().flat_map(|backup| &backup.companions).collect();
-    let mut kept_instants = BTreeSet::new();
-    for companion in companions {
-        let Some(record) = latest(companion) else { continue };
-        for target in &record.targets {
-            let kept = self::kept(cluster, companion, record, target);
-            let backups = target.backups.iter().filter(|backup| kept.contains(backup.id.as_str()));
-            kept_instants.extend(backups.filter_map(|backup| backup.instant.as_ref()));
-        }
-    }
+    let kept_instants = instants_kept_by_companions(cluster, target, latest);
 
     // Crashes can leave the newest instants incomplete.
     let is_complete = |backup: &&Backup| {
@@ -133,6 +124,28 @@ pub(crate) fn mark(cluster: &Cluster, name: &str, repository: &Repository, chang
         target.backups.retain(|backup| !expired.contains(&backup.id));
         target.expired.extend(expired);
     }
+}
+
+/// Returns the instants that are kept by the other volumes that were captured together with a target's backups.
+/// `record_of` looks up a volume's record.
+fn instants_kept_by_companions<'a>(
+    cluster: &Cluster,
+    target: &Target,
+    record_of: impl Fn(&str) -> Option<&'a Record>,
+) -> BTreeSet<&'a String> {
+    let companions: BTreeSet<&String> = target.backups.iter().flat_map(|backup| &backup.companions).collect();
+
+    let mut instants = BTreeSet::new();
+    for companion in companions {
+        let Some(record) = record_of(companion.as_str()) else { continue };
+        for other in &record.targets {
+            let kept_ids = kept(cluster, companion, record, other);
+            let backups = other.backups.iter().filter(|backup| kept_ids.contains(backup.id.as_str()));
+            instants.extend(backups.filter_map(|backup| backup.instant.as_ref()));
+        }
+    }
+
+    instants
 }
 
 /// Returns the IDs of the backups that a volume needs for its own sake.

@@ -56,7 +56,7 @@ pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Opt
     }
 
     match select(cluster, &searches).and_then(|selection| check_loss(cluster, &searches, selection)) {
-        Ok(selection) => Some(Step::Save(record(cluster, members, &searches, &selection))),
+        Ok(selection) => Some(Step::Save(start_copying(cluster, members, &searches, &selection))),
         // The last location gets the remaining attempts.
         Err(_) if has_failed => None,
         Err(why) => Some(Step::Save(end::abort(cluster, members, &why.to_string()))),
@@ -82,7 +82,7 @@ fn check_loss<'a>(
 }
 
 /// Starts copying from the selected backups.
-fn record(cluster: &Cluster, members: &[Member<'_>], searches: &[Search], selection: &Selection<'_>) -> Changes {
+fn start_copying(cluster: &Cluster, members: &[Member<'_>], searches: &[Search], selection: &Selection<'_>) -> Changes {
     let mut changes = Changes::default();
     let is_fallback = searches.iter().any(|search| search.is_done);
     let mut searches = searches.iter();

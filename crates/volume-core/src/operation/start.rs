@@ -105,7 +105,8 @@ pub(crate) fn restore(
 
     for (member, source) in &sources {
         let id = if member == name { options.backup.as_str() } else { "" };
-        let operation = search(cluster, source, id, &mut changes).map_err(|why| blame(cluster, name, member, why))?;
+        let operation =
+            restore_with_search(cluster, source, id, &mut changes).map_err(|why| blame(cluster, name, member, why))?;
         let operation = Operation { to: to.clone(), is_failover, ..operation };
         add(cluster, member, operation, &mut changes).map_err(|why| blame(cluster, name, member, why))?;
     }
@@ -203,7 +204,12 @@ fn sources(cluster: &Cluster, name: &str, options: &RestoreOptions) -> Result<BT
 }
 
 /// Returns a restore that first lists all of a volume's repositories, because they may differ from the record.
-fn search(cluster: &Cluster, source: &str, id: &str, changes: &mut Changes) -> Result<Operation, Rejection> {
+fn restore_with_search(
+    cluster: &Cluster,
+    source: &str,
+    id: &str,
+    changes: &mut Changes,
+) -> Result<Operation, Rejection> {
     let record = changes.edit(cluster, source);
     for target in &mut record.targets {
         target.request_listing();
