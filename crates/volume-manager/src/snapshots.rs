@@ -52,13 +52,13 @@ pub fn scope() -> Scope {
     Scope { prefix: format!("{SNAPSHOT_GROUP}/").into(), index: None }
 }
 
-fn all(view: &View, plural: &str) -> Vec<Value> {
+fn list_resource(view: &View, plural: &str) -> Vec<Value> {
     list(view, &api::key::resource(SNAPSHOT_GROUP, plural)).collect()
 }
 
 /// Returns the VolumeSnapshotContents of local volumes.
 pub(crate) fn contents(view: &View) -> Vec<Content> {
-    all(view, "volumesnapshotcontents").into_iter().map(Content).filter(Content::is_local).collect()
+    list_resource(view, "volumesnapshotcontents").into_iter().map(Content).filter(Content::is_local).collect()
 }
 
 impl Inventory<'_> {
@@ -139,7 +139,8 @@ impl Inventory<'_> {
 
     /// Returns the class that a snapshot names, or else the default class if there is one.
     fn snapshot_class(&self, snapshot: &Snapshot) -> Result<Option<Class>, UnknownClass> {
-        let mut classes = all(&self.view, "volumesnapshotclasses").into_iter().map(Class).filter(Class::is_local);
+        let mut classes =
+            list_resource(&self.view, "volumesnapshotclasses").into_iter().map(Class).filter(Class::is_local);
         let Some(name) = snapshot.class_name() else { return Ok(classes.find(Class::is_default)) };
 
         let class = classes.find(|class| class.name() == name).ok_or_else(|| UnknownClass(name.to_owned()))?;
@@ -158,7 +159,7 @@ pub(crate) async fn sync(inventory: &Inventory<'_>, server: &ApiServer, client: 
     for content in &inventory.contents {
         result = result.and(reconciler.sync_content(content).await);
     }
-    for snapshot in all(&inventory.view, "volumesnapshots") {
+    for snapshot in list_resource(&inventory.view, "volumesnapshots") {
         result = result.and(reconciler.sync_snapshot(&Snapshot(snapshot)).await);
     }
     result
