@@ -86,9 +86,30 @@ pub fn evaluate(view: &dyn View, observations: &Observations, previous: &Evaluat
     evaluation
 }
 
-/// Such a cause must be found again, or a pod that is still starting would keep blaming a node that has returned.
+/// Returns whether a verdict blames a node that is reachable now. Such a cause must be found again, or a pod that is
+/// still starting would keep blaming a node that has returned.
 fn blames_reachable_node(context: &Context<'_>, verdict: &Verdict) -> bool {
     verdict.cause.as_ref().and_then(Cause::node).is_some_and(|node| !context.is_lost(node))
+}
+
+/// Assesses a pod by its own status, then by the `services` that select it, and then by the faults of its node.
+///
+/// With `had_failing_pod`, a container that has only just restarted does not count as recovered yet.
+fn assess_pod(
+    context: &Context<'_>,
+    exposure: &Exposure,
+    pod: &Pod,
+    services: &[&api_views::Service],
+    had_failing_pod: bool,
+) -> PodState {
+    match pods::assess(context, pod) {
+        PodState::Serving if had_failing_pod && containers::may_crash_again(context, pod) => PodState::Changing,
+        PodState::Serving => match exposure.assess(context, pod, services) {
+            state @ (PodState::Serving | PodState::PartlyServing(_)) => hosts::assess(context, pod).unwrap_or(state),
+            state => state,
+        },
+        state => state,
+    }
 }
 
 /// The findings about one workload.
@@ -104,6 +125,8 @@ struct Tally {
 }
 
 impl Tally {
+    /// Counts the pods that serve, and collects why the others do not. `earlier` is the previous verdict if it had a
+    /// cause.
     fn of(context: &Context<'_>, exposure: &Exposure, workload: &Workload, earlier: Option<&Verdict>) -> Self {
         let mut tally = Self::default();
         if workload.desired == 0 {
@@ -119,18 +142,7 @@ impl Tally {
             let services = if workload.is_batch { Vec::new() } else { exposure.index.selecting(pod) };
             tally.services.extend(services.iter().map(|service| service.name().to_owned()));
 
-            let state = match pods::assess(context, pod) {
-                PodState::Serving if had_failing_pod && containers::may_crash_again(context, pod) => PodState::Changing,
-                PodState::Serving => match exposure.assess(context, pod, &services) {
-                    state @ (PodState::Serving | PodState::PartlyServing(_)) => {
-                        hosts::assess(context, pod).unwrap_or(state)
-                    }
-                    state => state,
-                },
-                state => state,
-            };
-
-            match state {
+            match assess_pod(context, exposure, pod, &services, had_failing_pod) {
                 PodState::Serving => tally.serving += 1,
                 PodState::PartlyServing(cause) => {
                     tally.serving += 1;
@@ -174,6 +186,7 @@ impl Tally {
         is_stopping
     }
 
+    /// Returns whether too few pods serve, although none is failing or changing.
     fn lacks_pods(&self, workload: &Workload) -> bool {
         self.serving < workload.desired && !self.is_changing && self.causes.is_empty() && !workload.may_lack_pods
     }
@@ -226,6 +239,8 @@ impl Tally {
     }
 }
 
+/// Reports that a workload's controller does not create its pods, once it has had enough time `since` they were first
+/// missing.
 fn missing_pods(context: &Context<'_>, id: &WorkloadId, workload: &Workload, since: Timestamp) -> Option<Cause> {
     // A StatefulSet creates its pods one by one, and waits for `minReadySeconds` after each.
     let created = |pod: &Pod| meta::parse_time(pod.metadata().creation_timestamp());

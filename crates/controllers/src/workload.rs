@@ -61,6 +61,7 @@ impl Hash {
         (self.0 as usize).checked_rem(count)
     }
 
+    /// Encodes the hash as the five letters that end a generated name.
     fn suffix(self) -> String {
         let base = LETTERS.len() as u32;
         let letter = |position: u32| char::from(LETTERS[(self.0 / base.pow(position) % base) as usize]);

@@ -35,6 +35,7 @@ const DESCRIPTION: &str = "Contains a CA bundle that can be used to verify the k
                            endpoints such as the internal service IP or kubernetes.default.svc. No other usage is \
                            guaranteed across distributions of Kubernetes clusters.";
 
+/// Enqueues the namespace of a CA ConfigMap that was changed or deleted.
 fn published(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.name() == NAME {
         keys.push(Key::new("", change.namespace()));
@@ -65,6 +66,8 @@ fn create(namespace: &str, data: &Value) -> Action {
     Action::Create { kind: &CONFIG_MAP, namespace: namespace.to_owned(), object }
 }
 
+/// Restores the data and the description of a ConfigMap that was changed.
+///
 /// Uses an update, because the controller's role cannot patch.
 fn repair(existing: &ConfigMap, data: Value) -> Action {
     let mut annotations = existing.metadata().annotations().clone();

@@ -24,6 +24,7 @@ pub const CONTROLLER: Controller = Controller {
 /// The ServiceAccount of pods that do not specify one.
 const DEFAULT: &str = "default";
 
+/// Enqueues the namespace whose `default` ServiceAccount was deleted.
 fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() && change.name() == DEFAULT {
         keys.push(Key::new("", change.namespace()));

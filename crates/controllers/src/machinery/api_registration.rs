@@ -25,6 +25,7 @@ pub const CONTROLLER: Controller = Controller {
 /// The value of the `automanaged` label on APIServices that are created and deleted with their CRDs.
 const MANAGED_BY_CRD: &str = "true";
 
+/// Enqueues the APIService of each version that a CRD has, or had before the change.
 fn versions(change: &dyn Change, keys: &mut Vec<Key>) {
     for definition in
         change.before_as::<CustomResourceDefinition>().iter().chain(&change.after_as::<CustomResourceDefinition>())

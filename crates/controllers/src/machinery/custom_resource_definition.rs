@@ -181,6 +181,7 @@ fn patch(definition: &CustomResourceDefinition, patch: Value) -> Action {
     Action::Patch { target, part: "status", patch: Patch::Merge(patch), only }
 }
 
+/// Sets the condition of type `kind` in a status.
 fn set(status: &mut Value, kind: &str, value: &str, reason: &str, message: &str, now: Timestamp) {
     condition::set(status, json!({ "type": kind, "status": value, "reason": reason, "message": message }), now);
 }

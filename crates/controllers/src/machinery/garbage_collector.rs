@@ -47,6 +47,8 @@ fn key_of(kind: &Kind, namespace: &str, name: &str) -> Option<Key> {
     Some(Key::new(if kind.namespaced { namespace } else { "" }, format!("{prefix}/{name}")))
 }
 
+/// Enqueues the work that a change causes: the dependents of a deleted object, the owners that it no longer blocks, and
+/// the object itself if it has new owners or waits for its dependents.
 fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
     // This watch sees the writes of almost every kind, so most of them must be dismissed without decoding.
     if !change.removed() && !change.may_have("ownerReferences") && !change.may_have("deletionTimestamp") {
@@ -92,6 +94,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions, wake_at }
 }
 
+/// Returns the object for a key that `key_of` built.
 fn find(view: &dyn View, key: &Key) -> Option<Object> {
     let (prefix, name) = key.name.rsplit_once('/')?;
     let kind =
@@ -136,8 +139,8 @@ fn delete_foreground(view: &dyn View, owner: &Value) -> Vec<Action> {
 
 /// Collects one batch of the objects that are not already terminating.
 fn collect_all(view: &dyn View, objects: impl Iterator<Item = Object>, deleted: Option<&str>) -> Vec<Action> {
-    let staying = objects.filter(|object| !meta::is_being_deleted(object)).take(MAX_DEPENDENTS);
-    staying.flat_map(|object| collect(view, &object, deleted)).collect()
+    let live = objects.filter(|object| !meta::is_being_deleted(object)).take(MAX_DEPENDENTS);
+    live.flat_map(|object| collect(view, &object, deleted)).collect()
 }
 
 /// Deletes an object or prunes its references, depending on its owners. `deleted` is the UID of an owner whose deletion
@@ -157,7 +160,8 @@ fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action
         return keep_owners(view, object, keep).into_iter().collect();
     }
 
-    // The object stays. Dropping its other references also unblocks the owners that wait for it.
+    // An owner still exists, so the object stays. Dropping its other references also unblocks the owners that wait
+    // for it.
     if owners.any_solid() {
         let solid = owners.solid();
         return keep_owners(view, object, |reference| solid.contains(reference.as_ref())).into_iter().collect();

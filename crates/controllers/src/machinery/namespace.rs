@@ -43,7 +43,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let terminating = view.namespaces().get("", &key.name).filter(|namespace| namespace.is_being_deleted());
     let Some(namespace) = terminating else { return Plan::default() };
 
-    let (mut actions, remaining) = contents(view, &key.name);
+    let (mut actions, remaining) = delete_contents(view, &key.name);
+    // There is more to delete than fits in this run, so the next one follows at once.
     let Some(remaining) = remaining else { return Plan { actions, wake_at: Some(now) } };
 
     // A deletion in this run may still fail or leave its object behind, so only a later run may finalize.
@@ -60,11 +61,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Returns the deletions, and the objects that will remain for a while after deletion. Those are unknown if
 /// there is more to delete than fits in one run.
-fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Option<RemainingContent>) {
+fn delete_contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Option<RemainingContent>) {
     let mut deletes = Vec::new();
     let mut remaining = RemainingContent::default();
     let has_pods = view.pods().list(namespace).next().is_some();
 
+    // No other kind is deleted until all pods are gone.
     for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || std::ptr::eq(*kind, &raw const POD)) {
         for object in view.list(kind, namespace) {
             let is_terminating = meta::is_being_deleted(&object);

@@ -54,6 +54,7 @@ fn of_reduced_usage(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
+/// Returns whether an update may have lowered an object's usage of a quota.
 fn shrank(change: &dyn Change, limit: &ResourceQuota) -> bool {
     let Some(before) = change.before() else { return false };
     let Some(after) = change.after() else { return false };

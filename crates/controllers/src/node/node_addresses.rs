@@ -36,6 +36,7 @@ pub(crate) fn of_service(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
 /// Returns the addresses of all nodes that serve traffic.
 pub(crate) fn list(view: &dyn View) -> Vec<IngressAddress> {
     let mut occupied_ports = occupied_ports(&view.services().selected("spec.type", "LoadBalancer").collect::<Vec<_>>());
+    // The proxy shares ports 80 and 443 with Traefik, so Traefik's Service does not count as occupying them.
     if let Some(shared) = crate::ingress::shared_ports(view) {
         for ports in occupied_ports.values_mut() {
             ports.retain(|port, service| *service != shared.service || !ingress_core::ingress::PORTS.contains(port));
@@ -54,6 +55,7 @@ pub(crate) fn list(view: &dyn View) -> Vec<IngressAddress> {
     published
 }
 
+/// Returns the TCP ports that these Services occupy at each of their load balancer addresses.
 fn occupied_ports(services: &[Service]) -> OccupiedPorts {
     let mut occupied_ports = OccupiedPorts::new();
     for service in services {

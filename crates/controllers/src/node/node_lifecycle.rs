@@ -30,7 +30,7 @@ pub const CONTROLLER: Controller = Controller {
     account: "node-controller",
     watches: &[
         Watch { kinds: Kinds::One(&NODE), keys: change::itself },
-        Watch { kinds: Kinds::One(&LEASE), keys: leases },
+        Watch { kinds: Kinds::One(&LEASE), keys: of_lease },
     ],
     on_cluster_change: of_members,
     reconcile,
@@ -59,7 +59,7 @@ fn of_members(cluster: &Cluster, keys: &mut Vec<Key>) {
 }
 
 /// Enqueues a Lease's node. This matters only for a node that is marked down; otherwise a timer rechecks it.
-fn leases(change: &dyn Change, keys: &mut Vec<Key>) {
+fn of_lease(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.namespace() == LEASES {
         keys.push(Key::new("", change.name()));
     }
@@ -76,29 +76,31 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let wake_at = down_at.filter(|at| *at > now);
 
     let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
-    let reachable = outage.is_some_and(|outage| outage.data_plane_reachable);
-    let grace_ends = outage.filter(|outage| outage.is_site_cut_off).map(|outage| after(outage.since, SITE_GRACE));
-    let grace_ends = grace_ends.filter(|at| *at > now);
+    let has_data_plane = outage.is_some_and(|outage| outage.data_plane_reachable);
+    let site_grace_end = outage.filter(|outage| outage.is_site_cut_off).map(|outage| after(outage.since, SITE_GRACE));
+    let site_grace_end = site_grace_end.filter(|at| *at > now);
 
     let mut actions = Vec::new();
     if is_down && let Some(unknown) = conditions::unknown(&node, now) {
         let patch = Patch::Merge(json!({ "status": { "conditions": unknown } }));
         actions.push(patched(&node, "status", patch));
         actions.push(not_ready_event(&node));
-    } else if let Some(desired) = taints::desired(&node, reachable, grace_ends.is_none(), taint_time(outage, now)) {
+    } else if let Some(desired) =
+        taints::desired(&node, has_data_plane, site_grace_end.is_none(), taint_time(outage, now))
+    {
         // Two writes to one object would conflict. Write the conditions first, and the taints in the run that this
         // triggers.
         actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } }))));
     }
 
-    if is_down && !reachable {
+    if is_down && !has_data_plane {
         actions.extend(view.pods().by_index(NODE_INDEX, &key.name).filter_map(|pod| not_ready(&pod, now)));
     }
 
-    let expiry = outage.map(|outage| lease::shorten(view, &key.name, outage, now)).unwrap_or_default();
-    actions.extend(expiry.actions);
+    let lease_plan = outage.map(|outage| lease::shorten(view, &key.name, outage, now)).unwrap_or_default();
+    actions.extend(lease_plan.actions);
 
-    Plan { actions, wake_at: [wake_at, grace_ends, expiry.wake_at].into_iter().flatten().min() }
+    Plan { actions, wake_at: [wake_at, site_grace_end, lease_plan.wake_at].into_iter().flatten().min() }
 }
 
 /// Returns whether the node's member has left or was removed.

@@ -61,6 +61,7 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if !key.namespace.is_empty() {
+        // Only the key of a single pod has a namespace.
         let lost = view.pods().get(&key.namespace, &key.name).filter(is_replica_lost_to_shutdown);
         return Plan { actions: lost.iter().map(remove).collect(), wake_at: None };
     }
@@ -70,7 +71,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         "" => Plan::default(),
         node => match view.nodes().get("", node) {
             Some(object) => Plan { actions: collect_out_of_service(view, &object), wake_at: None },
-            None if is_gone(view, node) => orphaned(view, node, now),
+            None if is_gone(view, node) => collect_orphaned(view, node, now),
             None => Plan::default(),
         },
     }
@@ -87,14 +88,15 @@ fn collect_out_of_service(view: &dyn View, node: &Node) -> Vec<Action> {
     pods.take(BURST).map(|pod| remove(&pod)).collect()
 }
 
-/// The membership must be known, because a wrong guess would delete running pods.
+/// Returns whether a node is certainly not a member. The membership must be known, because a wrong guess would delete
+/// running pods.
 fn is_gone(view: &dyn View, node: &str) -> bool {
     let cluster = view.cluster();
     !cluster.members.is_empty() && cluster.member(node).is_none()
 }
 
 /// Marks the pods of a deleted node as Failed, then deletes them.
-fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
+fn collect_orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     for pod in view.pods().by_index(NODE_INDEX, node).take(BURST) {
         if is_terminal(pod.as_value()) && condition::of(pod.as_value(), "DisruptionTarget").is_some() {

@@ -162,6 +162,8 @@ fn patch_status(claim: &ResourceClaim, change: Value) -> Action {
     Action::Patch { target: Target::of(&RESOURCE_CLAIM, claim.as_value()), part: "status", patch, only }
 }
 
+/// Creates the claim that a pod requests from a template, or reports that the template is missing. `index` is the
+/// request's position in the pod, and makes the generated name unique.
 fn create(view: &dyn View, pod: &Pod, requested: &PodResourceClaim, index: usize) -> Vec<Action> {
     let name = requested.name();
     let template = requested.resource_claim_template_name();

@@ -26,7 +26,10 @@ use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Precon
 pub const CONTROLLER: Controller = Controller {
     name: "taint-eviction",
     account: "node-controller",
-    watches: &[Watch { kinds: Kinds::One(&NODE), keys: change::itself }, Watch { kinds: Kinds::One(&POD), keys: pods }],
+    watches: &[
+        Watch { kinds: Kinds::One(&NODE), keys: change::itself },
+        Watch { kinds: Kinds::One(&POD), keys: of_pod },
+    ],
     on_cluster_change: of_members,
     reconcile,
 };
@@ -38,7 +41,7 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
 /// A node's key handles all its pods, so enqueue it only when a pod is bound to it or changes its tolerations.
-fn pods(change: &dyn Change, keys: &mut Vec<Key>) {
+fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after_as::<Pod>() else { return };
     let node = pod.spec().node_name();
     let is_same = |old: Pod| {
@@ -54,6 +57,7 @@ fn of_members(cluster: &Cluster, keys: &mut Vec<Key>) {
     keys.extend(cluster.members.iter().map(|member| Key::new("", &member.name)));
 }
 
+/// Evicts the pods of one node whose toleration has ended, as far as the rate limit allows, and wakes up for the next.
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(node) = view.nodes().get("", &key.name) else { return Plan::default() };
     let taints: Vec<&Taint> = node.spec().taints().iter().filter(|taint| evicts(view, key, taint)).collect();

@@ -71,6 +71,8 @@ fn kind(catalog: &Catalog, plural: &str) -> Option<&'static Kind> {
     catalog.stored().find(|kind| kind.group == GROUP && kind.plural == plural)
 }
 
+/// Updates the status of one object, or of all Gateways for the key `ALL`. A single Gateway's key also syncs its
+/// Service.
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let evaluator = view.gateway_evaluator();
     let names: Vec<(&str, Name)> = match key.name.split_once('/') {

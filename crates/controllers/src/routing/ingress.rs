@@ -94,6 +94,8 @@ pub fn class_problems(view: &dyn View) -> Vec<(Value, &'static str, String)> {
     problems.into_iter().map(|problem| (problem.object, problem.reason, problem.message)).collect()
 }
 
+/// Enqueues the Ingress. A change of its spec or annotations also enqueues its namespace, whose Ingresses are handed
+/// over together.
 fn of_ingress(change: &dyn Change, keys: &mut Vec<Key>) {
     change::itself(change, keys);
 

@@ -162,6 +162,8 @@ fn new_service(address: SocketAddr) -> Value {
     })
 }
 
+/// Returns the Service's EndpointSlice, or `None` if no voter has an address of that family.
+///
 /// Lists the reachable voters. Other members would only forward to them.
 fn endpoint_slice(cluster: &Cluster, service: &Service, is_ipv4: bool) -> Option<Value> {
     let voters: Vec<_> = cluster.members.iter().filter(|member| cluster.voters.contains(&member.id)).cloned().collect();

@@ -88,6 +88,7 @@ pub(super) fn range(view: &dyn View) -> Option<IpAddr> {
     api::address::range(first).ok().map(|(address, _)| address)
 }
 
+/// Returns the desired DNS Service.
 fn dns(addresses: &[IpAddr]) -> Value {
     let port = |name: &str, protocol: &str| json!({ "name": name, "port": 53, "protocol": protocol, "targetPort": 53 });
     let policy = if addresses.len() > 1 { "PreferDualStack" } else { "SingleStack" };
@@ -111,6 +112,8 @@ fn dns(addresses: &[IpAddr]) -> Value {
     })
 }
 
+/// Returns the writes that the API's Service, EndpointSlice and Endpoints need. `range` is the network address of the
+/// default ServiceCIDR.
 fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     let by_port = addresses(&view.cluster().members, range.is_ipv4());
     // A slice has one port for all its endpoints, so members that listen on a less common port are left out.
@@ -145,6 +148,8 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     actions
 }
 
+/// Returns the EndpointSlice entry for an API address.
+///
 /// The hint keeps a pod's connection at its own site, whose members forward it to the nearest voter.
 pub(super) fn api_endpoint(cluster: &Cluster, ip: &IpAddr) -> Value {
     let mut endpoint = json!({ "addresses": [ip.to_string()], "conditions": { "ready": true } });

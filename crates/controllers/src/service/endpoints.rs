@@ -69,6 +69,7 @@ fn is_managed(endpoints: &Endpoints) -> bool {
     endpoints.label(MANAGED_BY) == Some(MANAGER)
 }
 
+/// Returns the creation or update that a Service's Endpoints need, if any.
 fn write(view: &dyn View, service: &Service, existing: Option<&Endpoints>) -> Option<Action> {
     let (subsets, is_truncated) = subsets(service, &service_pods::of_service(view, service));
 

@@ -71,6 +71,8 @@ fn settings_key() -> Key {
     Key::new("", "settings")
 }
 
+/// Enqueues the assignment if a field that affects it has changed. Enqueues the Service itself if it needs a cleanup,
+/// or an Event about being private.
 fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
     let before = change.before_as::<Service>();
     let after = change.after_as::<Service>();
@@ -92,6 +94,7 @@ fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
+/// Returns whether a Service is exposed on the nodes, but must stay off their public addresses.
 fn is_kept_private(service: &Service) -> bool {
     let is_on_nodes = matches!(service.spec().type_(), "LoadBalancer" | "NodePort");
     is_on_nodes && !is_api_service(service) && exposure::is_private(service.as_value()) && !service.is_being_deleted()
@@ -200,6 +203,7 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
     withdrawals.chain(written).filter(|actions| !actions.is_empty()).collect()
 }
 
+/// Writes a Service's addresses and its finalizer, with upstream's Events. Returns nothing if it already has both.
 fn publish(service: &Service, addresses: &[IpAddr]) -> Vec<Action> {
     let points: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip.to_string(), "ipMode": "VIP" })).collect();
     let mut status = service.status().to_value();

@@ -170,6 +170,8 @@ fn is_managed(object: &Value) -> bool {
     meta::label(object, MANAGED_BY.0) == Some(MANAGED_BY.1)
 }
 
+/// Returns the endpoint address of each voter.
+///
 /// Includes unreachable voters, so that their targets are reported as down.
 fn voters(view: &dyn View) -> Vec<Value> {
     let cluster = view.cluster();
@@ -178,6 +180,8 @@ fn voters(view: &dyn View) -> Vec<Value> {
     addresses.map(|ip| json!({ "ip": ip })).collect()
 }
 
+/// Returns the endpoint address of each member's Node.
+///
 /// Omits Nodes that are not members, such as virtual kubelets, because they run no DNS server.
 fn nodes(view: &dyn View) -> Vec<Value> {
     let endpoint = |name: &str| {

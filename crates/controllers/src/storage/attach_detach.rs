@@ -128,7 +128,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     let volume = view.persistent_volumes().get("", name);
     let users = volume.as_ref().map(|volume| users(view, volume)).unwrap_or_default();
-    let (attachments, foreign): (Vec<VolumeAttachment>, Vec<VolumeAttachment>) =
+    let (attachments, unmanaged): (Vec<VolumeAttachment>, Vec<VolumeAttachment>) =
         view.volume_attachments().by_index(BY_VOLUME, name).partition(is_managed);
 
     let mut plan = Plan::default();
@@ -142,19 +142,19 @@ fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     }
 
     let Some(volume) = volume else { return plan };
-    let mut taken = !attachments.is_empty();
+    let mut is_attached = !attachments.is_empty();
     for (node, pods) in &users {
         if attachments.iter().any(|attachment| attachment.spec().node_name() == node) {
             continue;
         }
 
-        let is_elsewhere = foreign.iter().any(|attachment| attachment.spec().node_name() != node);
-        if (taken || is_elsewhere) && is_exclusive(&volume) {
-            plan.actions.extend(multi_attach(name, pods, node, &users));
+        let is_elsewhere = unmanaged.iter().any(|attachment| attachment.spec().node_name() != node);
+        if (is_attached || is_elsewhere) && is_exclusive(&volume) {
+            plan.actions.extend(report_multi_attach(name, pods, node, &users));
             continue;
         }
 
-        taken = true;
+        is_attached = true;
         plan.actions.push(attach(&volume, node));
     }
     plan
@@ -231,7 +231,8 @@ fn failed(pod: &Pod, message: String) -> Action {
     PendingEvent::warning("FailedAttachVolume", message).record(pod, COMPONENT)
 }
 
-fn multi_attach(volume: &str, pods: &[Pod], node: &str, users: &BTreeMap<String, Vec<Pod>>) -> Vec<Action> {
+/// Warns the pods on `node` that an exclusive volume is attached to another node.
+fn report_multi_attach(volume: &str, pods: &[Pod], node: &str, users: &BTreeMap<String, Vec<Pod>>) -> Vec<Action> {
     let others = users.iter().filter(|(other, _)| *other != node).flat_map(|(_, pods)| pods).map(|pod| pod.name());
     let others: Vec<&str> = others.collect();
     let why = match others.as_slice() {
@@ -295,7 +296,7 @@ fn unique_name(volume: &PersistentVolume) -> String {
 /// Updates the node's `volumesAttached`, which lists the volumes it may mount.
 fn sync_volumes_attached(view: &dyn View, name: &str) -> Vec<Action> {
     let Some(node) = view.nodes().get("", name) else { return Vec::new() };
-    let before = node.status().volumes_attached();
+    let listed = node.status().volumes_attached();
 
     let mut attached = BTreeMap::new();
     let mut events = Vec::new();
@@ -307,7 +308,7 @@ fn sync_volumes_attached(view: &dyn View, name: &str) -> Vec<Action> {
         let Some(pods) = users(view, &volume).remove(name) else { continue };
 
         let unique = unique_name(&volume);
-        if !before.iter().any(|entry| entry.name() == unique) {
+        if !listed.iter().any(|entry| entry.name() == unique) {
             let message = format!("AttachVolume.Attach succeeded for volume \"{}\" ", volume.name());
             let event = PendingEvent::normal("SuccessfulAttachVolume", message);
             events.extend(pods.first().map(|pod| event.record(pod, COMPONENT)));
@@ -316,7 +317,7 @@ fn sync_volumes_attached(view: &dyn View, name: &str) -> Vec<Action> {
     }
 
     let attached: Vec<Value> = attached.into_values().collect();
-    if attached == before {
+    if attached == listed {
         return Vec::new();
     }
 

@@ -105,6 +105,7 @@ struct Run<'a> {
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut run = Run { view, now, taken: BTreeSet::new() };
     match (key.namespace.as_str(), key.name.as_str()) {
+        // The keys `class/NAME` and `volume/NAME` stand for the claims that wait for that class or volume.
         ("", awaited) if awaited.contains('/') => run.sync_pending(awaited),
         ("", name) => {
             view.persistent_volumes().get("", name).map(|volume| plan(run.volume(&volume))).unwrap_or_default()

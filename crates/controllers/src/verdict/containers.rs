@@ -83,6 +83,7 @@ fn crash_loop(pod: &Pod, status: &ContainerStatus) -> Cause {
     cause(pod, status, &what).with_fix(fix)
 }
 
+/// Reports a running container that has failed its readiness probe for longer than its grace period.
 pub(super) fn failing_readiness(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     statuses(pod).filter(|status| !status.ready()).find_map(|status| {
         let running = status.state().running_opt()?;

@@ -64,6 +64,7 @@ fn lost_node(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
         .then(|| Cause::of_node(node, format!("pod {} is on {node}, which is unreachable", pod.name())))
 }
 
+/// Returns why a pod has no node, or `None` while it may still wait for one.
 fn unscheduled(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     // A queueing system holds the pod back on purpose.
     if !pod.spec().scheduling_gates().is_empty() {
@@ -92,6 +93,7 @@ fn unscheduled(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
         .or_else(|| Some(Cause::of_pod(pod, format!("pod {} is unschedulable: {why:.200}", pod.name()))))
 }
 
+/// Returns why a bound pod is not ready, or `None` while it still has time to start.
 fn unready(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     if !context.is_older_than(pod, FAULT_GRACE) {
         return None;

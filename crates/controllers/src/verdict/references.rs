@@ -19,6 +19,7 @@ struct Reference<'a> {
     keys: Vec<&'a str>,
 }
 
+/// Reports the first Secret, ConfigMap or key that a pod needs in order to start, and that does not exist.
 pub(super) fn missing(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     // A running container does not notice that an object was deleted.
     let has_config_error =
@@ -42,6 +43,7 @@ pub(super) fn missing(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     })
 }
 
+/// Returns the pod's references to Secrets and ConfigMaps that are not optional.
 fn required<'a>(pod: &'a Pod) -> Vec<Reference<'a>> {
     let keys = |items: &'a [KeyToPath]| items.iter().map(KeyToPath::key).collect::<Vec<_>>();
 

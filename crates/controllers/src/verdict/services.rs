@@ -123,11 +123,15 @@ impl Exposure {
         if serves_any { PodState::PartlyServing(cause) } else { PodState::Failing(cause) }
     }
 
+    /// Returns whether clients are expected to connect to a Service's ports.
+    ///
     /// A headless Service only provides names, so its port is often a placeholder.
     fn carries_traffic(&self, service: &Service) -> bool {
         service.spec().cluster_ip() != "None" || self.routed_ports.contains_key(&name_of(service))
     }
 
+    /// Returns why a Service does not work for a pod.
+    ///
     /// Charts often declare ports for features that are off. So one working port is enough, unless a route uses another.
     fn check_service(&self, context: &Context<'_>, pod: &Pod, service: &Service) -> Option<Cause> {
         let mut first_fault = None;
@@ -149,6 +153,8 @@ impl Exposure {
         routed.any(|routed| targets::is_port(port, routed))
     }
 
+    /// Returns why a Service's port does not reach a listener in the pod. Returns `None` if it does, or if that is
+    /// unknown.
     fn check_port(&self, context: &Context<'_>, pod: &Pod, service: &Service, port: &ServicePort) -> Option<Cause> {
         let Some(number) = target_port(port, pod) else { return self.unknown_port_name(service, port) };
 
@@ -165,6 +171,7 @@ impl Exposure {
         Some(Cause { layer: Layer::Listener, ..Cause::of_pod(pod, message) }.with_fix(fix))
     }
 
+    /// Reports a named `targetPort` that none of the Service's pods declares.
     fn unknown_port_name(&self, service: &Service, port: &ServicePort) -> Option<Cause> {
         // A name is also a way to send a port's traffic to only some of the selected pods.
         if self.resolved_ports.get(&name_of(service))?.contains(port.name()) {

@@ -86,15 +86,19 @@ impl Listener {
 
 /// Parses a row of `/proc/net/tcp`, `tcp6`, `udp` or `udp6`. Returns the local address if the socket has no peer.
 pub fn parse_listener(row: &str) -> Option<SocketAddr> {
+    const HEX_DIGITS_PER_WORD: usize = 8;
+
+    // The first column is the row's number.
     let mut columns = row.split_whitespace().skip(1);
     let (address, port) = columns.next()?.split_once(':')?;
+    // The next column is the remote address, whose port is 0 if there is no peer.
     if !columns.next()?.ends_with(":0000") {
         return None;
     }
 
     // The kernel prints each 32-bit word of the address as a number in the host's byte order.
     let mut octets = Vec::new();
-    for word in address.as_bytes().chunks(8) {
+    for word in address.as_bytes().chunks(HEX_DIGITS_PER_WORD) {
         octets.extend(u32::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok()?.to_ne_bytes());
     }
 

@@ -27,6 +27,7 @@ pub(super) fn has_local(context: &Context<'_>, pod: &Pod) -> bool {
     volumes.any(|volume| volume.spec().csi().driver() == LOCAL)
 }
 
+/// Reports a claim whose pods the node has stopped, because it holds no lease for the volume.
 pub(super) fn fenced(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     let node = pod.spec().node_name();
     let fenced = context.observations.fenced_claims.get(node);

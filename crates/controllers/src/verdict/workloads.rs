@@ -164,6 +164,7 @@ impl Groups {
         }
     }
 
+    /// Adds a Job to its CronJob's workload, or as a workload by itself. A running Job should have at least one pod.
     fn add_job(&mut self, job: &Job) {
         let cron_job = self.owner_of(job.as_value()).filter(|owner| owner.kind == "CronJob");
         let workload = self.attach(job.as_value(), cron_job.unwrap_or_else(|| id_of(job.as_value())));

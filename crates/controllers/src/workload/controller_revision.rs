@@ -112,6 +112,7 @@ impl<'a> History<'a> {
         actions
     }
 
+    /// Plans the creation of the revision with this `data`, unless an object already has its name.
     fn create(&self, data: &Value, number: i64) -> CurrentRevision {
         let hash = Hash::new().add(data.to_string());
         let hash = match count(self.owner, "/status/collisionCount") {

@@ -96,7 +96,7 @@ fn sync(view: &dyn View, set: &DaemonSet, now: Timestamp) -> Plan {
         actions.extend(relabelings);
         return Plan { actions, wake_at: None };
     }
-    actions.extend(outdated(&history, &revision, &pods));
+    actions.extend(prune_revisions(&history, &revision, &pods));
 
     let daemons = Daemons::new(view, set, now, hash_of(&revision), pods);
     let plan = daemons.plan();
@@ -111,7 +111,7 @@ fn hash_of(revision: &ControllerRevision) -> &str {
 }
 
 /// Deletes unused revisions beyond the history limit, oldest first.
-fn outdated(history: &History<'_>, current: &ControllerRevision, pods: &[Pod]) -> Vec<Action> {
+fn prune_revisions(history: &History<'_>, current: &ControllerRevision, pods: &[Pod]) -> Vec<Action> {
     let old: Vec<&ControllerRevision> = history.except(current.name()).collect();
     let surplus = old.len().saturating_sub(history.limit());
 

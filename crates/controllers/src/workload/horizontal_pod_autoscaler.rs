@@ -290,10 +290,12 @@ impl Outcome {
         })
     }
 
+    /// Sets the AbleToScale condition.
     fn able(&mut self, status: &str, reason: &str, message: String) {
         self.set("AbleToScale", status, reason, message);
     }
 
+    /// Sets the ScalingActive condition.
     fn active(&mut self, status: &str, reason: &str, message: String) {
         self.set("ScalingActive", status, reason, message);
     }

@@ -204,6 +204,8 @@ fn is_new(job: &Job) -> bool {
     job.status().ready_opt().is_none()
 }
 
+/// Plans a run for a Job whose set of pods is settled: creates or deletes pods, writes the status, and releases the
+/// pods that it has recorded.
 fn sync_pods(view: &dyn View, job: &Job, owned: &[Pod], now: Timestamp) -> Plan {
     let state = JobState::of(view, job, owned, now);
     let verdict = verdict::of(&state);

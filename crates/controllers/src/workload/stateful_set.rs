@@ -96,7 +96,7 @@ fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
     }
 
     let current = history.named(set.status().current_revision()).unwrap_or_else(|| update.clone());
-    actions.extend(outdated(&history, &current, &update, &pods));
+    actions.extend(prune_revisions(&history, &current, &update, &pods));
 
     let run = Set { view, set, now, current: &current, update: &update, pods: &pods };
     let plan = run.plan();
@@ -106,7 +106,7 @@ fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
 }
 
 /// Deletes the revisions beyond the history limit that are not in use, oldest first.
-fn outdated(
+fn prune_revisions(
     history: &History<'_>,
     current: &ControllerRevision,
     update: &ControllerRevision,

@@ -24,6 +24,8 @@ const RECHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 const REPLACEMENT_TIME: SignedDuration = SignedDuration::from_secs(5);
 
 /// Returns whether a pod that has been due since `due` would still stay if it had the ordinary default toleration.
+///
+/// An eviction is early if it is due only because of the short toleration that admission gives to replaceable pods.
 pub(super) fn is_early(view: &dyn View, pod: &Pod, taints: &[&Taint], due: Timestamp, now: Timestamp) -> bool {
     let defaults = view.cluster().default_tolerations;
     let (unreachable, others): (Vec<&Taint>, Vec<&Taint>) = taints.iter().partition(|taint| taint.key() == UNREACHABLE);
@@ -70,6 +72,7 @@ fn is_replaced_at_once(pod: &Pod) -> bool {
     pod.controller_ref().is_some_and(|owner| matches!(owner.kind(), "ReplicaSet" | "ReplicationController"))
 }
 
+/// Returns whether a pod was evicted so recently that its replacement may not be bound yet.
 fn is_being_replaced(view: &dyn View, pod: &Pod, now: Timestamp) -> bool {
     let evicted_at = pod.condition("DisruptionTarget").and_then(|mark| meta::parse_time(mark.last_transition_time()));
     let is_recent = evicted_at.is_some_and(|at| now.duration_since(view.rebase(at)) < REPLACEMENT_TIME);
@@ -86,6 +89,7 @@ fn load_snapshot(view: &dyn View) -> ClusterSnapshot {
     snapshot
 }
 
+/// Reserves space in the snapshot for a pod's replacement. Fails if it fits on no other node.
 fn reserve(pod: &Pod, snapshot: &mut ClusterSnapshot) -> Result<(), Box<scheduler::Unschedulable>> {
     match scheduler::Pod::read(pod.as_value()) {
         Ok(pod) => scheduler::reserve_replacement(&pod, snapshot),

@@ -109,6 +109,7 @@ fn zone_of(node: &Node) -> String {
     node.label(ZONE).unwrap_or_default().to_owned()
 }
 
+/// Returns since when a node has been tainted as unhealthy, or `None` if it is not.
 fn lost_since(view: &dyn View, node: &Node) -> Option<Timestamp> {
     let lost = |taint: &&Taint| KEYS.contains(&taint.key()) && taint.effect() == "NoExecute";
     let taint = node.spec().taints().iter().find(lost)?;
@@ -130,7 +131,8 @@ mod tests {
 
     /// Checks when the last unhealthy node may be drained, in seconds after all of them failed together.
     fn check(zones: &[(usize, usize)], expect: Option<i64>) {
-        let (mut world, mut last) = (World::default(), String::new());
+        let mut world = World::default();
+        let mut last = String::new();
         for (zone, (nodes, lost)) in zones.iter().enumerate() {
             for at in 0..*nodes {
                 let name = format!("z{zone}-{at:02}");

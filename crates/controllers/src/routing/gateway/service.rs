@@ -42,7 +42,7 @@ pub(crate) fn sync_owned(view: &dyn View, owner: &Value, name: Name, desired: Op
         return is_owned.then_some(Action::Delete { target, only, propagation: None });
     };
 
-    if has(&existing, &desired_service) {
+    if has_fields(&existing, &desired_service) {
         return None;
     }
     Some(Action::Patch { target, part: "", patch: Patch::Merge(patch(&existing, desired_service)), only })
@@ -59,18 +59,19 @@ fn completed(mut service: Value) -> Value {
 }
 
 /// Returns whether the existing value contains all desired fields. Extra fields are ignored.
-fn has(existing: &Value, desired: &Value) -> bool {
+fn has_fields(existing: &Value, desired: &Value) -> bool {
     match desired {
-        Value::Object(fields) => fields.iter().all(|(name, desired)| has(&existing[name], desired)),
+        Value::Object(fields) => fields.iter().all(|(name, desired)| has_fields(&existing[name], desired)),
         Value::Array(elements) => {
             let existing = items(existing, "");
             existing.len() == elements.len()
-                && existing.iter().zip(elements).all(|(existing, desired)| has(existing, desired))
+                && existing.iter().zip(elements).all(|(existing, desired)| has_fields(existing, desired))
         }
         _ => existing == desired,
     }
 }
 
+/// Returns the merge patch that applies `desired`, and removes the labels and annotations that are no longer in it.
 fn patch(existing: &Value, mut desired: Value) -> Value {
     let applied = meta::annotation(existing, APPLIED).and_then(|text| serde_json::from_str(text).ok());
     let applied: Value = applied.unwrap_or_default();

@@ -37,6 +37,8 @@ impl BlindAllowlists {
         Self::of(kinds.flat_map(|kind| view.list(kind, "")).collect())
     }
 
+    /// Finds the allowlists among the Middlewares, and the chains that include one. Each pass follows one more level of
+    /// chains.
     fn of(mut middlewares: Vec<Arc<Value>>) -> Self {
         let mut allowlists = Self::default();
 
@@ -79,6 +81,8 @@ impl BlindAllowlists {
     }
 }
 
+/// Returns whether Traefik, which has these Services, sees the real addresses of its clients.
+///
 /// With only ClusterIP Services, Traefik uses host ports or a tunnel. Without any Service, it is still being installed.
 fn sees_clients(services: &[Service]) -> bool {
     !services.is_empty() && services.iter().all(|service| service.spec().external_traffic_policy() != "Cluster")
@@ -98,6 +102,7 @@ fn references<'a>(owner: &'a Value, holder: &'a Value) -> impl Iterator<Item = S
     })
 }
 
+/// Returns the name by which Traefik knows a Middleware.
 fn identifier(namespace: &str, name: &str) -> String {
     let joined = name.strip_suffix(PROVIDER).map_or_else(|| format!("{namespace}-{name}"), str::to_owned);
 

@@ -22,6 +22,8 @@ const FORWARDING_ANNOTATIONS: [&str; 5] =
     ["rewrite-target", "use-regex", "backend-protocol", "ssl-passthrough", "canary"];
 
 /// Returns the class changes and warnings for the Ingresses of a namespace.
+///
+/// An Ingress is retained by changing its class to one that Mesh serves. An annotation stores the original class.
 pub(super) fn plan(view: &dyn View, classes: &Classes, namespace: &str, now: Timestamp) -> Vec<Action> {
     let ingresses: Vec<Ingress> = view.ingresses().list(namespace).collect();
     let is_retained = |ingress: &Ingress| handover::original_class(ingress.as_value(), classes).is_some();
@@ -109,6 +111,8 @@ fn needed_feature(view: &dyn View, ingress: &Ingress, allowlists: &BlindAllowlis
     annotations.any(|name| FORWARDING_ANNOTATIONS.contains(&name)).then_some("the annotations of ingress-nginx")
 }
 
+/// Gives an Ingress a class that Mesh serves. If that is not possible, it only warns about any protection that Traefik
+/// ignores.
 fn retain(ingress: &Ingress, classes: &Classes, reason: &Reason) -> Option<Action> {
     let Some(retained) = handover::retained(ingress, classes) else {
         return ignored_protection(ingress, classes).map(Problem::into_event);

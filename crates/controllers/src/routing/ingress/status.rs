@@ -41,9 +41,9 @@ impl<'a> StatusInputs<'a> {
                     .get(&service.namespace, &service.name)
                     .is_some_and(|service| service.label(gateway::service::LABEL).is_some())
         };
-        let is_left = |node: &IngressAddress| !node.taken.values().any(is_of_class);
-        if nodes.iter().any(is_left) {
-            nodes.retain(is_left);
+        let is_shared = |node: &IngressAddress| !node.taken.values().any(is_of_class);
+        if nodes.iter().any(is_shared) {
+            nodes.retain(is_shared);
         }
 
         Self {
@@ -132,6 +132,7 @@ impl<'a> StatusInputs<'a> {
         lost.or_else(|| self.reused_connection(ingress))
     }
 
+    /// Reports a host whose requests a browser may send to Traefik, because one of Traefik's certificates covers it.
     fn reused_connection(&self, ingress: &Ingress) -> Option<Problem> {
         let (host, other) =
             handover::hosts(ingress).find_map(|host| self.findings.misdirected_hosts.get_key_value(host))?;

@@ -80,6 +80,7 @@ fn node_addresses(view: &dyn View, service: &Service) -> BTreeSet<IpAddr> {
     addresses
 }
 
+/// Returns whether a Service is Traefik's, and can receive ports 80 and 443 through the proxy.
 fn can_share(service: &Service) -> bool {
     let spec = service.spec();
 

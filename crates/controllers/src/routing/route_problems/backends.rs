@@ -46,6 +46,7 @@ fn service_ports(source: &Source) -> BTreeSet<(&Name, &Port)> {
     backends.into_iter().map(|backend| (&backend.service, &backend.port)).collect()
 }
 
+/// Returns the first obstacle between the proxy and the pods behind a Service's port.
 fn check_port(view: &dyn View, name: &Name, port: &Port, policies: &policies::Checker<'_>) -> Option<Problem> {
     let subject = format!("Service {}/{}", name.namespace, name.name);
     let port_text = match port {

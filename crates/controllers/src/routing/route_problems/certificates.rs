@@ -69,6 +69,7 @@ impl<'a> Checker<'a> {
         problems
     }
 
+    /// Returns whether the object requests a certificate from an issuer that is available.
     fn has_issuer(&self, object: &Value) -> bool {
         if requests_acme(object) {
             return self.has_acme || self.has_cert_manager;
@@ -76,6 +77,7 @@ impl<'a> Checker<'a> {
         self.has_cert_manager && cert_manager_annotation(object).is_some()
     }
 
+    /// Reports an object that requests a certificate from an issuer that is not available.
     fn check_issuer(&self, object: &Value) -> Option<Problem> {
         if self.has_issuer(object) {
             return None;
@@ -97,6 +99,7 @@ impl<'a> Checker<'a> {
         Some(Problem::new("CertificateIssuerMissing", message))
     }
 
+    /// Reports a TLS Secret that is missing, unusable or expired, or that does not cover the host `pattern`.
     fn check_secret(&self, name: &Name, pattern: &str, reporting: Reporting) -> Option<Problem> {
         let subject = format!("TLS Secret {}/{}", name.namespace, name.name);
         let invalid =

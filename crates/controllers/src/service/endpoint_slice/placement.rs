@@ -48,16 +48,16 @@ pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<EndpointSlice>, 
         by_ports.entry(ports.to_string()).or_default().push(slice);
     }
 
-    let mut existing = 0;
+    let mut remaining_slices = 0;
     for (ports, group) in desired {
         let slices = by_ports.remove(&ports).unwrap_or_default();
-        existing += slices.len();
+        remaining_slices += slices.len();
         distribute_group(&ports, group, slices, labels, &mut changes);
     }
-    existing -= changes.deletes.len();
+    remaining_slices -= changes.deletes.len();
     changes.deletes.extend(by_ports.into_values().flatten());
 
-    if existing == 0 && changes.creates.is_empty() {
+    if remaining_slices == 0 && changes.creates.is_empty() {
         // A Service without endpoints has one empty slice.
         changes.creates.push(Content { endpoints: Vec::new(), ports: None });
     }
@@ -73,6 +73,8 @@ struct ExistingSlice {
     changed: bool,
 }
 
+/// Distributes the endpoints that have the same `ports` over the slices with those ports, and adds the writes to
+/// `changes`.
 fn distribute_group(
     ports: &str,
     mut desired: BTreeMap<String, Value>,
@@ -111,7 +113,7 @@ fn distribute_group(
     }
 }
 
-/// Removes the endpoints that are already in this slice from the desired set.
+/// Returns the slice with the desired endpoints that it already has, and removes those from `desired`.
 fn keep(slice: EndpointSlice, desired: &mut BTreeMap<String, Value>, labels: &Map) -> ExistingSlice {
     let stored = slice.endpoints();
     let endpoints: Vec<Value> =

@@ -140,6 +140,8 @@ impl<'w, 'a> Allocator<'w, 'a> {
         }
     }
 
+    /// Returns the addresses together with the others at which their traffic can arrive.
+    ///
     /// Nodes behind a NAT also serve a Service at their LAN addresses if it is on any node's public address.
     fn with_aliases(&self, addresses: &[IpAddr]) -> Vec<IpAddr> {
         let mut aliased = addresses.to_vec();
@@ -149,6 +151,7 @@ impl<'w, 'a> Allocator<'w, 'a> {
         aliased
     }
 
+    /// Assigns one pool address per IP family. One family is enough unless the Service requires dual-stack.
     fn assign_from_pool(&self, request: &AddressRequest<'a>, pool: &[Range]) -> Result<Vec<IpAddr>, AssignError> {
         let mut addresses = Vec::new();
         let mut first_error = None;
@@ -166,6 +169,7 @@ impl<'w, 'a> Allocator<'w, 'a> {
         }
     }
 
+    /// Returns a pool address of one family: the requested one, else the current one, else the first free one.
     fn of_family(&self, request: &AddressRequest<'a>, pool: &[Range], family: &str) -> Result<IpAddr, AssignError> {
         if !request.requested.is_empty() {
             return self.requested_address(request, pool, family);

@@ -138,6 +138,8 @@ fn is_alive(node: &Node, cluster: &Cluster) -> bool {
     outage.map_or_else(|| condition::holds(node.as_value(), "Ready"), |outage| outage.data_plane_reachable)
 }
 
+/// Returns the addresses at which a node serves load balancers: its external ones if its internal ones are overlay
+/// addresses.
 fn addresses(node: &Node) -> Vec<IpAddr> {
     let kind = if crate::node::node_labels::is_private(node) { "ExternalIP" } else { "InternalIP" };
     let listed = node.status().addresses().iter().filter(|entry| entry.type_() == kind);

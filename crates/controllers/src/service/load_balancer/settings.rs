@@ -82,6 +82,7 @@ impl Settings {
         settings
     }
 
+    /// Parses one pool, and reports its invalid entries. `ranges_left` counts down the limit that all pools share.
     fn ranges(&mut self, key: &str, pool: &str, ranges_left: &mut usize) -> Vec<Range> {
         let mut ranges = Vec::new();
 

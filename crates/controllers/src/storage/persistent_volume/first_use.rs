@@ -48,6 +48,7 @@ pub(super) fn record(view: &dyn View, namespace: &str, name: &str) -> Option<Act
     bind::changed(&PERSISTENT_VOLUME, volume.as_value(), new)
 }
 
+/// Returns whether a pod has started a container with this volume.
 fn has_mounted(pod: &Pod, volume: &PersistentVolume) -> bool {
     let Some(started) = last_start(pod) else { return false };
 

@@ -86,6 +86,7 @@ pub(super) fn credible(stored: Timestamp, calendar: Calendar) -> Timestamp {
     if is_future(stored, calendar) { calendar.steady_since } else { stored }
 }
 
+/// Returns the last scheduled time, or else when the CronJob was created.
 fn since(cron_job: &CronJob, scheduled: Option<Timestamp>) -> Timestamp {
     let created = || meta::parse_time(cron_job.metadata().creation_timestamp());
     scheduled.or_else(created).unwrap_or(Timestamp::UNIX_EPOCH)
@@ -100,6 +101,7 @@ fn back(now: Timestamp, by: SignedDuration) -> Timestamp {
     now.saturating_sub(by).unwrap_or(Timestamp::MIN)
 }
 
+/// Finds the scheduled times after `earliest` and up to `now`. A single one gives a count of 0.
 fn missed(earliest: Timestamp, schedule: &Schedule, now: Timestamp) -> Result<Missed, ZeroInterval> {
     let first = schedule.next(earliest).ok_or(ZeroInterval)?;
     if now < first {

@@ -38,6 +38,7 @@ impl Daemons<'_> {
         self.pods.keys().chain(without_pods).map(|node| (node.as_str(), self.pair(node)))
     }
 
+    /// Returns a node's up-to-date and outdated pod, or `None` if it has several of either.
     fn pair(&self, node: &str) -> Option<Pair<'_>> {
         let mut pair = Pair { new: None, old: None };
         for pod in self.on(node).iter().filter(|pod| !pod.is_being_deleted()) {
@@ -50,6 +51,7 @@ impl Daemons<'_> {
         Some(pair)
     }
 
+    /// Deletes old pods so that at most `max` nodes lack an available pod.
     fn roll_in_place<'s>(&'s self, max: usize, changes: &mut PodChanges<'s>) {
         let mut unavailable = 0;
         let mut candidates = Vec::new();
@@ -69,6 +71,8 @@ impl Daemons<'_> {
         changes.delete.extend(candidates.into_iter().take(max.saturating_sub(unavailable)));
     }
 
+    /// Creates new pods beside the old ones, on at most `max` nodes at a time. An old pod is deleted once the new one
+    /// is available.
     fn roll_with_surge<'s>(&'s self, max: usize, changes: &mut PodChanges<'s>) {
         let mut surging = 0;
         let mut available = 0usize;

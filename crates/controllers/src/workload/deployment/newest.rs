@@ -84,12 +84,14 @@ impl Rollout<'_> {
             set.annotations.insert(key.to_owned(), value.to_owned());
         }
 
-        let Ok(before) = set.annotations.get(REVISION).map_or("0", String::as_str).parse::<i64>() else { return };
-        if before >= revision {
+        let Ok(previous_revision) = set.annotations.get(REVISION).map_or("0", String::as_str).parse::<i64>() else {
+            return;
+        };
+        if previous_revision >= revision {
             return;
         }
         if set.annotations.insert(REVISION.to_owned(), revision.to_string()).is_some() {
-            append_revision_history(&mut set.annotations, before);
+            append_revision_history(&mut set.annotations, previous_revision);
         }
     }
 
@@ -124,6 +126,8 @@ impl Rollout<'_> {
         self.revision = self.sets[index].annotations.get(REVISION).cloned();
     }
 
+    /// Adds the Events and the condition for a ReplicaSet that this run creates, or for the failure of the last
+    /// attempt.
     fn report_created(&mut self, name: &str, index: usize) {
         let size = self.sets[index].size;
         if size > 0 {

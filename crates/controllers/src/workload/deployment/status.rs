@@ -76,6 +76,7 @@ impl Rollout<'_> {
         self.wake_at_deadline();
     }
 
+    /// Sets the Progressing condition if the rollout is complete, has advanced or has timed out.
     fn update_progress(&mut self) {
         let subject = match self.new_set() {
             Some(set) => format!("ReplicaSet {:?}", set.name),
@@ -127,13 +128,13 @@ impl Rollout<'_> {
 
     /// Returns whether the counts have improved compared with the stored status.
     fn progresses(&self) -> bool {
-        let now = &self.status;
-        let before = self.deployment.status();
+        let computed = &self.status;
+        let stored = self.deployment.status();
 
-        now.updated_replicas() > before.updated_replicas()
-            || now.ready_replicas() > before.ready_replicas()
-            || now.available_replicas() > before.available_replicas()
-            || now.replicas() - now.updated_replicas() < before.replicas() - before.updated_replicas()
+        computed.updated_replicas() > stored.updated_replicas()
+            || computed.ready_replicas() > stored.ready_replicas()
+            || computed.available_replicas() > stored.available_replicas()
+            || computed.replicas() - computed.updated_replicas() < stored.replicas() - stored.updated_replicas()
     }
 
     fn has_timed_out(&self) -> bool {

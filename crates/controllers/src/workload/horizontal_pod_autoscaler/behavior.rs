@@ -21,8 +21,9 @@ const ALWAYS_ALLOWED: i64 = 4;
 #[derive(Clone, Debug, Default)]
 pub struct ScalingHistory {
     recommendations: Vec<(Timestamp, i64)>,
-    /// Scale-up events, followed by scale-down events, each with its change in replicas.
+    /// The time of each scale-up, and the replicas that it added.
     scale_ups: Vec<(Timestamp, i64)>,
+    /// The time of each scale-down, and the replicas that it removed.
     scale_downs: Vec<(Timestamp, i64)>,
 }
 
@@ -164,6 +165,8 @@ impl ScalingHistory {
         current.max(lowest).min(highest)
     }
 
+    /// Returns the replica counts that the scaling policies and the bounds allow in the direction of the
+    /// recommendation.
     fn allowed_range(
         &self,
         behavior: &HorizontalPodAutoscalerBehavior,
@@ -235,6 +238,7 @@ fn step_down(from: i64, policy: &HPAScalingPolicy) -> i64 {
     }
 }
 
+/// Returns the replica counts that one step can reach without `spec.behavior`.
 fn default_range(Counts { current, min, max }: Counts, recommendation: i64) -> AllowedRange {
     let limit = (current * 2).max(ALWAYS_ALLOWED);
     let reason = if recommendation < min {

@@ -31,7 +31,7 @@ const MAX_REPLICAS: f64 = i32::MAX as f64;
 pub(super) struct ReplicaCalculator<'a> {
     pods: &'a [Pod],
     now: Timestamp,
-    /// The replica count in the target's spec, followed by the one in its status.
+    /// The replica count in the target's spec.
     current: i64,
     status_replicas: i64,
     /// The range of usage ratios that causes no scaling.
@@ -117,6 +117,8 @@ impl<'a> ReplicaCalculator<'a> {
         self.by_pods(samples, &grouped, |_| target, ratio)
     }
 
+    /// Scales on per-pod samples. `ratio` returns their usage divided by the target, and the value to report.
+    ///
     /// Treats pods without samples conservatively: they are assumed to use `full` when scaling down, and nothing when
     /// scaling up.
     fn by_pods<T>(

@@ -124,6 +124,7 @@ impl IndexFailures {
     }
 }
 
+/// Returns when the backoff ends after this many consecutive `failures`, of which the latest was at `last`.
 fn after(last: Timestamp, failures: i64) -> Timestamp {
     let doublings = u32::try_from(failures - 1).unwrap_or_default().min(LONGEST_SECONDS.ilog2());
     let seconds = (FIRST_SECONDS << doublings).min(LONGEST_SECONDS);

@@ -104,6 +104,7 @@ pub(super) fn stop(state: &JobState<'_>) -> Vec<Action> {
     state.active.iter().take(BURST).map(stop_pod).collect()
 }
 
+/// Creates one batch of the `missing` pods, or waits until the backoff has ended.
 fn create(view: &dyn View, state: &JobState<'_>, missing: usize) -> Plan {
     let create_error = view.failure().map(|why| strip_generated_suffix(why, state.job.as_value()));
     let mut actions = Vec::new();
@@ -181,7 +182,7 @@ pub(super) fn replaced<'a>(state: &JobState<'a>) -> BTreeMap<i64, &'a Pod> {
         }
 
         let order = |pod: &Pod| (IndexFailures::before(pod).total(), backoff::finished(pod));
-        if last.get(&index).is_none_or(|before| order(before) <= order(pod)) {
+        if last.get(&index).is_none_or(|latest| order(latest) <= order(pod)) {
             last.insert(index, pod);
         }
     }

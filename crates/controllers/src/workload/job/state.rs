@@ -92,6 +92,7 @@ impl<'a> JobState<'a> {
         state
     }
 
+    /// Computes `succeeded`, `failed` and `done` from the stored status and the pods that it does not record yet.
     fn count(&mut self) {
         let is_unrecorded = |pod: &&Pod| is_tracked(pod) && self.has_valid_index(pod) && !self.uncounted.has(pod.uid());
         let unrecorded: Vec<&Pod> = self.pods.iter().copied().filter(is_unrecorded).collect();

@@ -34,6 +34,9 @@ enum TrackingStep {
 }
 
 /// Returns the next step for a tracked pod. Unfinished pods are left alone until the Job's verdict is stored.
+///
+/// `retained` is set for the latest failed pod of an index, which must stay until its replacement has its failure
+/// count.
 fn next_step(state: &JobState<'_>, pod: &Pod, outcome: Option<&Verdict>, retained: bool) -> TrackingStep {
     if !is_tracked(pod) {
         return TrackingStep::Wait;
@@ -75,8 +78,8 @@ fn is_success_recorded(state: &JobState<'_>, pod: &Pod) -> bool {
 fn next_steps<'a>(state: &JobState<'a>, outcome: Option<&Verdict>) -> Vec<(&'a Pod, TrackingStep)> {
     let replaced = pods::replaced(state);
     let retained = |pod: &Pod| {
-        let before = index_of(pod).and_then(|index| replaced.get(&index));
-        before.is_some_and(|before| before.uid() == pod.uid())
+        let to_replace = index_of(pod).and_then(|index| replaced.get(&index));
+        to_replace.is_some_and(|to_replace| to_replace.uid() == pod.uid())
     };
     state.pods.iter().map(|pod| (*pod, next_step(state, pod, outcome, retained(pod)))).collect()
 }
@@ -147,6 +150,7 @@ fn uncounted(status: &Value) -> usize {
     lists.succeeded().len() + lists.failed().len()
 }
 
+/// Sets `startTime`, unless it is set or the Job is suspended.
 fn start(state: &JobState<'_>, status: &mut Value, suspended: bool) {
     if !suspended && JobStatus::of(status).start_time().is_empty() {
         status["startTime"] = meta::time(state.now).into();
@@ -223,6 +227,7 @@ fn is_over(state: &JobState<'_>, status: &Value) -> bool {
         && !state.pods.iter().any(|pod| is_tracked(pod))
 }
 
+/// Sets the Job's terminal condition, and adds its Events.
 fn finish(state: &JobState<'_>, status: &mut Value, verdict: &Verdict, events: &mut Vec<PendingEvent>) {
     let condition = if verdict.failed { "Failed" } else { "Complete" };
     set_condition(status, condition, "True", &verdict.reason, &verdict.message, state.now);

@@ -47,6 +47,7 @@ pub(super) fn of(state: &JobState<'_>) -> Option<Verdict> {
     by_failures(state).or_else(|| by_indexes(state)).or_else(|| complete(state))
 }
 
+/// Fails a Job by its pod failure policy, its backoff limit or its deadline.
 fn by_failures(state: &JobState<'_>) -> Option<Verdict> {
     let failed = state.pods.iter().filter(|pod| state.is_failed(pod));
     let rule = failed.filter_map(|pod| policy::matched(state.job, pod)).find(|rule| rule.action == "FailJob");
@@ -91,6 +92,7 @@ pub(super) fn deadline(state: &JobState<'_>) -> Option<Timestamp> {
     Some(state.view.rebase(start).saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }
 
+/// Decides an Indexed Job by its failed indexes or its success policy.
 fn by_indexes(state: &JobState<'_>) -> Option<Verdict> {
     if !state.indexed {
         return None;

@@ -32,6 +32,7 @@ pub(super) struct ObservedSet<'a> {
 }
 
 impl ObservedSet<'_> {
+    /// Returns when each ready pod became, or will become, available.
     fn available(&self) -> impl Iterator<Item = Timestamp> {
         let min_ready = self.set.spec().min_ready_seconds();
         self.active.iter().filter_map(move |pod| available_at(self.view, pod, min_ready))

@@ -192,6 +192,8 @@ impl Set<'_> {
         self.view.pods().get(self.set.namespace(), &name_of(self.set, ordinal)).is_some()
     }
 
+    /// Deletes a terminal pod so that it is recreated, or else repairs its claims and labels. A pod that is not healthy
+    /// yet blocks the later ones of an ordered set.
     fn sync_pod(&self, pod: &Pod) -> Step {
         if is_terminal(pod.as_value()) {
             return if pod.is_being_deleted() { Step::blocking([]) } else { Step::blocking([self.delete_pod(pod)]) };
@@ -277,6 +279,7 @@ impl Set<'_> {
     fn revision(&self, ordinal: i64) -> &ControllerRevision {
         let rolling = self.set.spec().update_strategy().rolling_update_opt();
         let is_rolling = self.set.spec().update_strategy().type_() == "RollingUpdate";
+        // This many of the lowest ordinals stay on the current revision.
         let below = match rolling {
             Some(rolling) => rolling.partition(),
             None if is_rolling => self.of_revision(self.current),
