@@ -1,5 +1,5 @@
 //! The aggregation layer: connects to extension API servers, fetches their discovery data and proxies requests to them.
-//! `controllers::api_registration` tracks their availability.
+//! `controllers::api_services` tracks their availability.
 //!
 //! See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 
@@ -90,6 +90,8 @@ impl ExtensionServer {
         Err(status.unwrap_or_else(from_text).into())
     }
 
+    /// Fetches a JSON document as the aggregator's own user. The error becomes the message of the `Available`
+    /// condition.
     async fn get(&self, shared: &ServerState, path: &str) -> Result<Value, String> {
         let at = format!("failing or missing response from https://{}{path}", self.host());
         let request = Request::get(path)

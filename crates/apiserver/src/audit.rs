@@ -25,6 +25,7 @@ use crate::status::ApiError;
 /// Maximum number of addresses taken from a request's headers.
 const MAX_FORWARDED: usize = 8;
 
+/// Returns how the audit policy records a request, or `None` if auditing is off or the policy omits the request.
 async fn treatment(shared: &ServerState, request: &Attributes<'_>) -> Option<Treatment> {
     let treatment = shared.access.audit.get(shared).await?.policy.evaluate(request);
     (treatment.level != Level::None).then_some(treatment)
@@ -106,6 +107,7 @@ pub(crate) async fn begin_internal(shared: &ServerState, request: &mut Request, 
 pub(crate) fn record_request(request: &Request) {
     request.audit.set_request(|| match &request.body {
         Body::Encoded(bytes) if bytes.is_empty() => Some(Value::Null),
+        // `None` means that the body is too large to record.
         Body::Encoded(bytes) if bytes.len() > MAX_BODY_BYTES => None,
         _ => Some(decode::parse(request).unwrap_or_default()),
     });

@@ -53,7 +53,7 @@ pub(crate) async fn check_with_retry<T, E>(
 
 /// Runs a check with all authorizers, including webhooks.
 pub(crate) async fn decide<T>(shared: &ServerState, check: impl Fn(&dyn Authorizer) -> T) -> T {
-    Decisions::prepare(shared, |all| drop(check(all))).await.apply(shared, &check)
+    Decisions::prepare(shared, |chain| drop(check(chain))).await.apply(shared, &check)
 }
 
 /// Like [`decide`], but runs the check again on the latest state if it fails.
@@ -73,7 +73,7 @@ pub(crate) async fn decide_with_retry<T, E>(
 
 /// Evaluates a client's request.
 pub(crate) async fn authorize(shared: &ServerState, attrs: &Attributes<'_>) -> AuthzResult {
-    decide_with_retry(shared, attrs.user, |all| granted(all.authorize(attrs))).await.unwrap_or_else(|denied| denied)
+    decide_with_retry(shared, attrs.user, |chain| granted(chain.authorize(attrs))).await.unwrap_or_else(|denied| denied)
 }
 
 /// Evaluates a request from one of Mesh's own components.
@@ -81,6 +81,7 @@ pub(crate) async fn authorize_internal(shared: &ServerState, attrs: &Attributes<
     check_with_retry(shared, attrs.user, |rules| granted(rules.authorize(attrs))).await.unwrap_or_else(|denied| denied)
 }
 
+/// Turns a denial into an `Err`, which makes the caller retry on the latest state.
 fn granted(result: AuthzResult) -> Result<AuthzResult, AuthzResult> {
     if result.is_allowed() { Ok(result) } else { Err(result) }
 }

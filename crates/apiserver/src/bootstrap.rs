@@ -70,7 +70,7 @@ impl ApiServer {
             apply_rank(&client, &changes, rank).await?;
         }
 
-        namespaces(&client).await?;
+        ensure_namespaces(&client).await?;
         apply_rank(&client, &changes, NAMESPACED).await?;
 
         for (name, value, description) in priority_class::SYSTEM {
@@ -86,14 +86,14 @@ impl ApiServer {
             ensure(&client, &SERVICE_ACCOUNT, namespace, "default", json!({ "metadata": { "name": "default" } }))
                 .await?;
         }
-        service_ranges(&client, &self.config().service_ranges).await?;
+        ensure_service_cidr(&client, &self.config().service_ranges).await?;
 
         // An upgraded cluster may have a policy or webhook that rejects them, and works without them.
-        if let Err(error) = runtime_classes(&client).await {
+        if let Err(error) = create_runtime_classes_once(&client).await {
             warn!(%error, "cannot create the default RuntimeClasses; the next leader tries again");
         }
 
-        self.system_objects(&client, client_ca_pem).await
+        self.ensure_system_objects(&client, client_ca_pem).await
     }
 
     /// Recreates the deleted objects that kube-apiserver also maintains while it runs. Does nothing if `view` has them all.
@@ -106,17 +106,18 @@ impl ApiServer {
         }
 
         let client = self.bootstrap_client();
-        namespaces(&client).await?;
-        self.system_objects(&client, client_ca_pem).await
+        ensure_namespaces(&client).await?;
+        self.ensure_system_objects(&client, client_ca_pem).await
     }
 
-    async fn system_objects(&self, client: &Client, client_ca_pem: &str) -> Result<(), ApiError> {
+    /// Creates the objects that [`Self::restore_system_objects`] also restores, except for the namespaces.
+    async fn ensure_system_objects(&self, client: &Client, client_ca_pem: &str) -> Result<(), ApiError> {
         let today = clock::now().strftime("%Y-%m-%d").to_string();
         let tracking = json!({ "metadata": { "name": TRACKING }, "data": { "since": today } });
         ensure(client, &CONFIG_MAP, "kube-system", TRACKING, tracking).await?;
 
-        api_services(client).await?;
-        flow_control_defaults(client).await?;
+        ensure_api_services(client).await?;
+        ensure_flow_control_defaults(client).await?;
         publish_cas(client, client_ca_pem, self.front_proxy().as_deref()).await
     }
 
@@ -138,7 +139,7 @@ fn system_keys() -> Vec<Key> {
     keys
 }
 
-async fn namespaces(client: &Client) -> Result<(), ApiError> {
+async fn ensure_namespaces(client: &Client) -> Result<(), ApiError> {
     for name in NAMESPACES {
         ensure(client, &NAMESPACE, "", name, json!({ "metadata": { "name": name } })).await?;
     }
@@ -147,7 +148,7 @@ async fn namespaces(client: &Client) -> Result<(), ApiError> {
 }
 
 /// Creates [`RUNTIME_CLASSES`] only once, so that a user can delete one to make way for a chart's own.
-async fn runtime_classes(client: &Client) -> Result<(), ApiError> {
+async fn create_runtime_classes_once(client: &Client) -> Result<(), ApiError> {
     const CREATED_ANNOTATION: &str = "mesh.dev/runtime-classes";
 
     let system = client.get(&NAMESPACE, "", "kube-system").await?;
@@ -185,10 +186,10 @@ async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy
     ensure(client, &CONFIG_MAP, "kube-system", AUTHENTICATION, object).await?;
 
     let mut object = client.get(&CONFIG_MAP, "kube-system", AUTHENTICATION).await?;
-    let before = object.clone();
+    let stored = object.clone();
     // Keep keys that others have added.
     data.as_object().into_iter().flatten().for_each(|(field, value)| object["data"][field] = value.clone());
-    if object == before {
+    if object == stored {
         return Ok(());
     }
 
@@ -196,10 +197,11 @@ async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy
 }
 
 /// Creates an APIService for each built-in group version.
-async fn api_services(client: &Client) -> Result<(), ApiError> {
+async fn ensure_api_services(client: &Client) -> Result<(), ApiError> {
     // The APIService group itself does not need one.
     let groups = GROUPS.iter().filter(|group| group.name != API_SERVICE.group);
     let entries = groups.flat_map(|group| {
+        // The preferred version is listed first, and gets the highest `versionPriority`.
         let versions = group.versions.iter().rev().zip(1..);
         versions.map(move |(version, version_rank)| (group.name, *version, group.priority, 15 * version_rank))
     });
@@ -223,7 +225,7 @@ fn flow_control_objects() -> impl Iterator<Item = (&'static Kind, Value)> {
 }
 
 /// Creates the default FlowSchemas and PriorityLevelConfigurations.
-async fn flow_control_defaults(client: &Client) -> Result<(), ApiError> {
+async fn ensure_flow_control_defaults(client: &Client) -> Result<(), ApiError> {
     try_join_all(flow_control_objects().map(|(kind, object)| async move {
         let name = meta::name(&object).to_owned();
         ensure(client, kind, "", &name, object).await
@@ -276,7 +278,7 @@ async fn ingress_class(client: &Client) -> Result<(), ApiError> {
 }
 
 /// Creates the default ServiceCIDR.
-async fn service_ranges(client: &Client, ranges: &[String]) -> Result<(), ApiError> {
+async fn ensure_service_cidr(client: &Client, ranges: &[String]) -> Result<(), ApiError> {
     const NAME: &str = "kubernetes";
     let object = json!({ "metadata": { "name": NAME }, "spec": { "cidrs": ranges } });
     ensure(client, &SERVICE_CIDR, "", NAME, object).await?;
@@ -317,7 +319,8 @@ fn object_of(change: &Change) -> &Value {
     object
 }
 
-/// Returns the creation order: bindings, roles, aggregated roles, then namespaced objects.
+/// Returns the round in which a change is applied: 0 for ClusterRoleBindings, 1 for plain ClusterRoles, 2 for
+/// aggregated ClusterRoles, and [`NAMESPACED`] for Roles and RoleBindings.
 fn rank(change: &Change) -> usize {
     let object = object_of(change);
     match (meta::namespace(object).is_empty(), object.get("roleRef"), object.get("aggregationRule")) {
@@ -353,6 +356,7 @@ async fn apply_change(client: &Client, change: &Change) -> Result<(), ApiError> 
     }
 }
 
+/// Creates the object unless one of that name exists. It is not an error if another writer creates it first.
 async fn ensure(
     client: &Client,
     kind: &'static Kind,
@@ -370,6 +374,7 @@ async fn ensure(
     }
 }
 
+/// Returns an object's kind, namespace and name.
 fn identify(object: &Value) -> Result<(&'static Kind, String, String), ApiError> {
     let (group, version) = meta::api_version(object).split_once('/').unwrap_or(("", meta::api_version(object)));
     let kind = kinds::by_kind(group, version, meta::kind(object));

@@ -43,8 +43,8 @@ impl Conversions {
             // Also cache the reverse conversion, which yields the original object.
             let source_version =
                 object.pointer("/apiVersion").and_then(Value::as_str).and_then(|version| version.rsplit('/').next());
-            let siblings = [Some(*kind), Some(kind.stored())].into_iter().flatten();
-            if let Some(source) = siblings.map(|kind| kind.version).find(|version| Some(*version) == source_version) {
+            let known_versions = [kind.version, kind.stored().version];
+            if let Some(source) = known_versions.into_iter().find(|version| Some(*version) == source_version) {
                 cache.done.insert((source, converted.to_string()), object.clone());
             }
 
@@ -57,50 +57,59 @@ impl Conversions {
 /// Converts the objects in a reply to the requested version.
 pub(crate) async fn reply(shared: &ServerState, kind: &'static Kind, mut reply: Reply) -> Result<Reply, ApiError> {
     match &mut reply.payload {
-        Payload::Object(Object::Stored(record)) => records(shared, kind, vec![record]).await?,
-        Payload::List(items) => records(shared, kind, items.records.iter_mut().collect()).await?,
+        Payload::Object(Object::Stored(record)) => convert_in_place(shared, kind, vec![record]).await?,
+        Payload::List(items) => convert_in_place(shared, kind, items.records.iter_mut().collect()).await?,
         _ => {}
     }
     Ok(reply)
 }
 
-/// Converts the objects in watch events to the requested version.
+/// Converts the objects in watch events to the requested version. If that fails, the batch becomes one error event.
 pub(crate) async fn changes(shared: &ServerState, kind: &'static Kind, mut changes: Vec<Change>) -> Vec<Change> {
     let changed = changes.iter_mut().filter_map(|change| match change {
         Change::Added(record) | Change::Modified(record) | Change::Deleted(record, _) => Some(record),
         _ => None,
     });
-    match records(shared, kind, changed.collect()).await {
+    match convert_in_place(shared, kind, changed.collect()).await {
         Ok(()) => changes,
         Err(error) => vec![Change::Failed(error)],
     }
 }
 
-/// Converts records and recomputes their fields for this version, so that field selectors apply to it.
+/// Returns the records in `kind`'s version, ready to be matched against a field selector.
+///
+/// A selector is matched against a record's `fields`, which were extracted from the stored version. They are therefore
+/// extracted again from the converted object.
 ///
 /// # Errors
 /// Fails if a conversion fails.
 pub(crate) async fn convert_for_selection(
     shared: &ServerState,
     kind: &'static Kind,
-    mut all: Vec<Arc<Record>>,
+    mut records: Vec<Arc<Record>>,
 ) -> Result<Vec<Arc<Record>>, ApiError> {
-    records(shared, kind, all.iter_mut().collect()).await?;
-    for record in &mut all {
+    convert_in_place(shared, kind, records.iter_mut().collect()).await?;
+    for record in &mut records {
         let object = object::served(kind, record);
         let body = object::encode(&object);
         let fields = object::fields(kind, &object);
         *record = Arc::new(Record { body, fields, ..Record::clone(record) });
     }
-    Ok(all)
+    Ok(records)
 }
 
-async fn records(shared: &ServerState, kind: &'static Kind, all: Vec<&mut Arc<Record>>) -> Result<(), ApiError> {
+/// Replaces each record that needs conversion to `kind`'s version with a converted copy, in one webhook call. Does
+/// nothing for a kind without a conversion webhook.
+async fn convert_in_place(
+    shared: &ServerState,
+    kind: &'static Kind,
+    records: Vec<&mut Arc<Record>>,
+) -> Result<(), ApiError> {
     if kind.hooks.custom.is_none_or(|custom| !custom.converts) {
         return Ok(());
     }
 
-    let (slots, objects): (Vec<&mut Arc<Record>>, Vec<Value>) = all
+    let (slots, objects): (Vec<&mut Arc<Record>>, Vec<Value>) = records
         .into_iter()
         .map(|record| (object::decode(record), record))
         .filter(|(object, _)| needs_conversion(kind, object))
@@ -116,7 +125,8 @@ async fn records(shared: &ServerState, kind: &'static Kind, all: Vec<&mut Arc<Re
     Ok(())
 }
 
-/// Calls the conversion webhook of the kind's CustomResourceDefinition.
+/// Calls the conversion webhook of the kind's CustomResourceDefinition, and returns the objects in `kind`'s version and
+/// in the same order. `objects` must not be empty.
 async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, ApiError> {
     let source = format!("{}, Kind={}", text(&objects[0], "/apiVersion"), kind.kind);
     let failed = |why: String| ApiError::internal(format!("conversion webhook for {source} failed: {why}"));
@@ -129,12 +139,12 @@ async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Resu
     let supported = items(webhook, "/conversionReviewVersions")
         .iter()
         .find_map(|version| REVIEW_VERSIONS.iter().find(|known| version == **known));
-    let review =
+    let review_version =
         supported.ok_or_else(|| failed("the webhook supports no known ConversionReview version".to_owned()))?;
 
     let uid = uuid::Uuid::new_v4().to_string();
     let review_request = json!({
-        "apiVersion": format!("apiextensions.k8s.io/{review}"), "kind": "ConversionReview",
+        "apiVersion": format!("apiextensions.k8s.io/{review_version}"), "kind": "ConversionReview",
         "request": { "uid": uid, "desiredAPIVersion": kind.api_version(), "objects": objects },
     });
 
@@ -142,11 +152,11 @@ async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Resu
     let trust = TlsOptions { ca_bundle: &ca_bundle, ..TlsOptions::default() };
     let server = ExternalServer::of(&webhook["clientConfig"]);
     let body = server.post_json(shared, trust, TIMEOUT_SECONDS, &review_request).await.map_err(failed)?;
-    read(&body, &uid, kind, objects).map_err(failed)
+    parse_response(&body, &uid, kind, objects).map_err(failed)
 }
 
 /// Parses the webhook's response. Of the metadata, only labels and annotations may change.
-fn read(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, String> {
+fn parse_response(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, String> {
     let mut review: Value =
         serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
     let mut response = review["response"].take();
@@ -159,7 +169,7 @@ fn read(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<
     }
 
     let converted = match response.get_mut("convertedObjects").map(Value::take) {
-        Some(Value::Array(all)) if all.len() == objects.len() => all,
+        Some(Value::Array(returned)) if returned.len() == objects.len() => returned,
         other => {
             let count = other.as_ref().and_then(Value::as_array).map_or(0, Vec::len);
             return Err(format!("it returned {count} objects, expected {}", objects.len()));
@@ -176,6 +186,8 @@ fn read(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<
         .collect()
 }
 
+/// Checks that the webhook returned the same object in the requested version. Returns `new` with the metadata of `old`,
+/// except for the labels and annotations, which a webhook may change.
 fn validate_converted(kind: &Kind, mut new: Value, mut old: Value) -> Result<Value, String> {
     if text(&new, "/apiVersion") != kind.api_version() || text(&new, "/kind") != kind.kind {
         return Err(format!("it is {} of {}", text(&new, "/kind"), text(&new, "/apiVersion")));
@@ -207,7 +219,7 @@ mod tests {
         let read = |status: &str, objects: Value| {
             let result = json!({ "status": status, "message": "no" });
             let review = json!({ "response": { "uid": "x", "result": result, "convertedObjects": objects } });
-            read(review.to_string().as_bytes(), "x", &CONFIG_MAP, vec![old()])
+            parse_response(review.to_string().as_bytes(), "x", &CONFIG_MAP, vec![old()])
         };
         let new = |name: &str| json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name, "uid": "u", "finalizers": ["f"] }, "data": {} });
         let made = read("Success", json!([new("a")])).unwrap();

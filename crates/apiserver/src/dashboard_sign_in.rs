@@ -36,6 +36,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits the requests that anonymous clients can make this server send to the provider.
 static CALLS: Semaphore = Semaphore::const_new(8);
 
+/// Serves [`PATH`]. Every `POST` is audited as a sign-in attempt.
 pub(crate) async fn handle(
     shared: &Arc<ServerState>,
     session: &Session,
@@ -73,12 +74,13 @@ async fn record_attempt(shared: &Arc<ServerState>, session: &Session, result: &R
     audit::sign_in::record(shared, session, "oidc", user.as_ref()).await;
 }
 
-/// The details can name internal hosts, so they go only to the log.
+/// Logs why the provider could not be called, and returns a generic error. The details can name internal hosts.
 fn unreachable(error: String) -> ApiError {
     debug!(error, "dashboard sign-in failed");
     ApiError::unavailable("the identity provider is unreachable")
 }
 
+/// Returns the HTTPS URL that the provider's discovery document has in the field `name`.
 async fn endpoint(shared: &ServerState, client: &DashboardClient, name: &str) -> Result<String, ApiError> {
     let published = provider::published(shared, &client.provider).await.map_err(unreachable)?;
     let url = published.metadata[name].as_str().filter(|url| url.starts_with("https://"));
@@ -90,6 +92,7 @@ async fn describe(shared: &ServerState, client: &DashboardClient) -> Result<Valu
     Ok(json!({ "authorizationEndpoint": url, "clientId": client.id, "scope": client.scopes }))
 }
 
+/// Exchanges the authorization code in the body for an ID token at the provider.
 async fn redeem(shared: &ServerState, client: &DashboardClient, body: Incoming) -> Result<Value, ApiError> {
     let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
     let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();

@@ -49,23 +49,23 @@ pub(crate) async fn handle(
     let segments: Vec<&str> = head.segments.iter().map(String::as_str).collect();
     let served = shared.catalogs.current();
     match segments.as_slice() {
-        [] => value(head, &json!({ "paths": PATHS })).map(indent::always),
-        ["version"] => value(head, &version()).map(indent::always),
+        [] => document_response(head, &json!({ "paths": PATHS })).map(indent::always),
+        ["version"] => document_response(head, &version()).map(indent::always),
         ["healthz" | "livez" | "readyz", ..] => health(shared, head, &segments).await,
         ["metrics"] => Ok(metrics(shared.metrics.text(&shared.flow))),
         ["metrics", "slis"] => Ok(metrics(shared.health.slis())),
         ["api"] | ["apis"] if groups::aggregated_version(head).is_some() => {
             Ok(groups::aggregated(&served, head, segments[0]))
         }
-        ["api"] => value(head, &groups::core_versions(&shared.config, client)),
-        ["apis"] => value(head, &groups::groups(&served)),
-        ["api", version] => found(head, groups::resources(&served, "", version)),
-        ["apis", group] => found(head, groups::group(&served, group)),
-        ["apis", group, version] => found(head, groups::resources(&served, group, version)),
+        ["api"] => document_response(head, &groups::core_versions(&shared.config, client)),
+        ["apis"] => document_response(head, &groups::groups(&served)),
+        ["api", version] => document_or_not_found(head, groups::resources(&served, "", version)),
+        ["apis", group] => document_or_not_found(head, groups::group(&served, group)),
+        ["apis", group, version] => document_or_not_found(head, groups::resources(&served, group, version)),
         ["openapi", "v2"] => openapi::v2(&served, head),
-        ["openapi", "v3"] => value(head, &openapi::index(shared)),
+        ["openapi", "v3"] => document_response(head, &openapi::index(shared)),
         ["openapi", "v3", path @ ..] => openapi::v3(shared, head, &path.join("/")),
-        [".well-known", "openid-configuration"] => value(head, &shared.tokens.discovery(&shared.config)),
+        [".well-known", "openid-configuration"] => document_response(head, &shared.tokens.discovery(&shared.config)),
         ["openid", "v1", "jwks"] => jwks(shared),
         _ => Err(ApiError::no_such_path()),
     }
@@ -73,7 +73,7 @@ pub(crate) async fn handle(
 
 /// Encodes a document in the format that the client accepts. Documents without a kind, such as `/version`, have no
 /// protobuf encoding.
-fn value(head: &Head, document: &Value) -> Result<Response<ReplyBody>, ApiError> {
+fn document_response(head: &Head, document: &Value) -> Result<Response<ReplyBody>, ApiError> {
     let encoding = match head.encoding() {
         Encoding::Protobuf if document.get("kind").is_none() => Encoding::Json,
         encoding => encoding,
@@ -82,8 +82,8 @@ fn value(head: &Head, document: &Value) -> Result<Response<ReplyBody>, ApiError>
     Ok(indent::maybe(head, plain(200, encoding.media_type(), body)))
 }
 
-fn found(head: &Head, document: Option<Value>) -> Result<Response<ReplyBody>, ApiError> {
-    value(head, &document.ok_or_else(ApiError::no_such_path)?)
+fn document_or_not_found(head: &Head, document: Option<Value>) -> Result<Response<ReplyBody>, ApiError> {
+    document_response(head, &document.ok_or_else(ApiError::no_such_path)?)
 }
 
 fn version() -> Value {
@@ -100,6 +100,7 @@ fn metrics(text: String) -> Response<ReplyBody> {
     plain(200, "text/plain; version=0.0.4; charset=utf-8", text.into_bytes().into())
 }
 
+/// Serves `/healthz`, `/livez` or `/readyz`. A second path segment selects a single check.
 async fn health(shared: &Arc<ServerState>, head: &Head, segments: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
     let only = match segments {
         [_] => None,

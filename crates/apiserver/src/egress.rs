@@ -159,6 +159,7 @@ async fn call(
     };
 
     match timeout(limit, async { read(response.await?).await }).await {
+        // The outer timeout and the HTTP client's timeout are reported as the same error.
         Err(_) | Ok(Err(EgressError::Http(http_client::Error::TimedOut(_)))) => Err(EgressError::Deadline),
         Ok(result) => result,
     }

@@ -107,7 +107,8 @@ pub(crate) async fn run(
     Ok(Accepted { caller, user, seats, timeout })
 }
 
-/// Resolves the request's target. For an unknown kind and an authenticated user, retries with the latest CRDs.
+/// Routes the request again with the latest CRDs. That costs a linearizable read, so it is skipped for an anonymous
+/// user and if impersonation is denied.
 async fn refresh_route(shared: &ServerState, caller: &Arc<User>, head: &mut Head, route: &mut Route) {
     let attributes = Attributes::path(caller, "get", &head.path);
     let user = impersonation::impersonated(shared, Arc::clone(caller), head, &attributes).await;

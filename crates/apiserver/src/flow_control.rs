@@ -43,6 +43,7 @@ impl FlowControl {
         flow
     }
 
+    /// Replaces the FlowSchemas and the priority levels.
     pub(crate) fn set(&self, schemas: impl Iterator<Item = api_json::Value>, levels: &[api_json::Value]) {
         let mut schemas: Vec<_> = schemas.map(|schema| Arc::new(FlowSchema::read(&schema, levels))).collect();
         schemas.sort_by(|one, other| (one.precedence, &one.name).cmp(&(other.precedence, &other.name)));

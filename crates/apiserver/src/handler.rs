@@ -56,6 +56,7 @@ pub struct HttpHandler(pub Arc<ServerState>);
 impl Handler for HttpHandler {
     type Session = Session;
 
+    /// Starts the session of a connection. Its client certificate is parsed here, once for all requests.
     fn connected(&self, peer: Peer) -> Session {
         let certificate = peer.certificates.first().map(|leaf| {
             // The holder of a CA's key can name any authority in a certificate, and a handshake can outlast its CA.
@@ -83,6 +84,7 @@ impl Handler for HttpHandler {
     }
 }
 
+/// Serves one request, and records it in the audit log and the metrics. Errors become Status responses.
 async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<Incoming>) -> Response<ReplyBody> {
     let started = Instant::now();
     let (mut parts, body) = request.into_parts();
@@ -134,8 +136,8 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     response
 }
 
-/// Authenticates and authorizes the request before anything else, so that the server never waits for an unauthorized
-/// body.
+/// Runs the filters, and then the handler of the request's destination. Authentication and authorization come first, so
+/// that the server never waits for an unauthorized body.
 async fn dispatch(
     shared: &Arc<ServerState>,
     session: &Session,
@@ -203,9 +205,16 @@ async fn dispatch(
             }
 
             let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
-            let response =
-                object(shared, (user, lifetime), head, (target, verb, *format), body, timeout, (warnings, audit))
-                    .await?;
+            let response = handle_resource(
+                shared,
+                (user, lifetime),
+                head,
+                (target, verb, *format),
+                body,
+                timeout,
+                (warnings, audit),
+            )
+            .await?;
             if is_websocket_watch { streams::events::handle(shared, head, upgrade, response) } else { Ok(response) }
         }
     }
@@ -217,7 +226,7 @@ fn discard_body(body: Incoming) {
 }
 
 /// Handles an authorized request on an object or collection.
-async fn object(
+async fn handle_resource(
     shared: &Arc<ServerState>,
     (user, lifetime): (Arc<User>, RequestLifetime),
     head: &Head,

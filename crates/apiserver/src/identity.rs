@@ -44,17 +44,19 @@ pub(crate) async fn review(shared: &Arc<ServerState>, token: &str, audiences: &[
     match (settings.providers.iter().find(|provider| provider.issuer.url == issuer), &jwt) {
         (Some(provider), Some(jwt)) => {
             let user = provider::authenticate(shared, provider, token, jwt).await;
-            Some(user.and_then(|user| Ok((user, common(audiences, shared.tokens.audiences())?))))
+            Some(user.and_then(|user| Ok((user, common_audiences(audiences, shared.tokens.audiences())?))))
         }
         _ => Some(call_webhook(shared, &settings, settings.webhook.as_ref()?, token, audiences).await),
     }
 }
 
-fn common(requested: &[String], valid: &[String]) -> Result<Vec<String>, String> {
+/// Returns the requested audiences that are also valid. Fails if there are none.
+fn common_audiences(requested: &[String], valid: &[String]) -> Result<Vec<String>, String> {
     let common: Vec<String> = requested.iter().filter(|audience| valid.contains(audience)).cloned().collect();
     if common.is_empty() { Err(format!("the token is not valid for the audiences {requested:?}")) } else { Ok(common) }
 }
 
+/// Sends a TokenReview to the token webhook, unless its verdict on this token and these audiences is cached.
 async fn call_webhook(
     shared: &ServerState,
     settings: &Authentication,
@@ -83,8 +85,9 @@ async fn call_webhook(
     review
 }
 
-/// A webhook that returns no audiences vouches only for the API's `own`.
-fn read_status(status: &Value, requested: &[String], own: &[String]) -> Review {
+/// Parses the status of the webhook's TokenReview. If it lists no audiences, the token is valid only for
+/// `api_audiences`.
+fn read_status(status: &Value, requested: &[String], api_audiences: &[String]) -> Review {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let texts = |value: &Value| value.as_array().into_iter().flatten().map(text).collect::<Vec<_>>();
 
@@ -100,5 +103,5 @@ fn read_status(status: &Value, requested: &[String], own: &[String]) -> Review {
     user.authenticated();
 
     let audiences = texts(&status["audiences"]);
-    Ok((user, common(requested, if audiences.is_empty() { own } else { &audiences })?))
+    Ok((user, common_audiences(requested, if audiences.is_empty() { api_audiences } else { &audiences })?))
 }

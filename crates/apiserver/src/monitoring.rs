@@ -45,7 +45,7 @@ use crate::streams::events::Socket;
 /// Total length of the parameters of one request, from its URL and its form.
 const PARAMETER_BYTES_MAX: usize = 128 << 10;
 
-/// Their number. Each `match[]` is compiled and evaluated by itself.
+/// Maximum number of parameters of one request. Each `match[]` is compiled and evaluated by itself.
 const PARAMETERS_MAX: usize = 128;
 
 /// An authorized request.
@@ -72,7 +72,7 @@ impl MonitoringRequest<'_> {
     }
 }
 
-/// Handles a request for a path that `serves` accepts.
+/// Handles a request for one of the monitoring routes.
 pub(crate) async fn handle(
     shared: &Arc<ServerState>,
     user: Arc<User>,

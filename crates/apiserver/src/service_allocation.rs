@@ -104,6 +104,7 @@ fn port_claim(protocol: &str, port: i64) -> store::Key {
     format!("nodeport/{}/{port}", protocol.to_ascii_lowercase()).into()
 }
 
+/// Returns the name under which a Service holds its claims.
 fn owner(service: &Value) -> String {
     format!("services/{}/{}", meta::namespace(service), meta::name(service))
 }

@@ -98,8 +98,9 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
 
     if req.target.is_proxy() {
         // The path is /api/v1/[namespaces/NAMESPACE/]RESOURCE/NAME/proxy/REST.
-        let before = if req.target.kind.namespaced { 8 } else { 6 };
-        if let Some(rest) = req.head.path.splitn(before + 1, '/').nth(before) {
+        // The parts before REST include the empty one before the leading slash.
+        let prefix_parts = if req.target.kind.namespaced { 8 } else { 6 };
+        if let Some(rest) = req.head.path.splitn(prefix_parts + 1, '/').nth(prefix_parts) {
             options["path"] = format!("/{rest}").into();
         }
     }

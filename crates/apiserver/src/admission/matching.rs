@@ -267,6 +267,8 @@ impl MatchCriteria {
         served.catalog.kinds().find(|kind| storage_prefix(kind) == storage_prefix(target.kind) && has_rule(kind))
     }
 
+    /// Returns whether `namespaceSelector` matches. A Namespace is matched by its own labels. Other cluster-scoped
+    /// objects always match, and so does an object whose namespace does not exist.
     fn matches_namespace(&self, input: &AdmissionRequest<'_>, view: &View) -> bool {
         let target = &input.request.target;
         if std::ptr::eq(target.kind, &NAMESPACE) {

@@ -55,7 +55,7 @@ impl Activation {
         }
     }
 
-    /// Evaluates the match conditions of a policy and, if they hold, its variables.
+    /// Evaluates the match conditions of a policy and, if they hold, its variables. Returns whether the policy applies.
     fn enter(&mut self, policy: &Policy) -> Result<bool, String> {
         if !conditions_hold(&policy.conditions, &self.bindings())? {
             return Ok(false);
@@ -146,16 +146,16 @@ fn run_mutating_policy(
     object: &mut Value,
 ) -> Result<bool, ApiError> {
     let Some(version) = policy.matching.matching_version(input, view) else { return Ok(false) };
-    let before = input.in_version(version, object)?;
+    let original = input.in_version(version, object)?;
     let old = input.in_version(version, input.change.old)?;
 
-    let mut mutated = before.clone();
+    let mut mutated = original.clone();
     for binding in &policy.bindings {
         let input = AdmissionRequest { change: Change { new: &mutated, old: &old }, version, ..*input };
         mutated = run_mutating_binding(view, &input, policy, binding)?;
     }
 
-    let is_changed = mutated != before;
+    let is_changed = mutated != original;
     *object = input.convert_back(version, mutated)?;
     Ok(is_changed)
 }
@@ -348,11 +348,11 @@ fn audit_annotations(request: &Request, policy: &Policy, binding: &Binding, acti
 
 impl policies::Validation {
     /// Returns the message and reason if the validation fails.
-    fn failure(&self, activation: &Activation, may_fail: bool) -> Option<Failure> {
+    fn failure(&self, activation: &Activation, ignore_errors: bool) -> Option<Failure> {
         match activation.evaluate(&self.rule) {
             Ok(evaluated) if evaluated.as_bool() == Some(true) => None,
             Ok(_) => Some(Failure { message: self.failure_message(activation), reason: self.reason }),
-            Err(_) if may_fail => None,
+            Err(_) if ignore_errors => None,
             Err(why) => Some(Failure::invalid(format!("expression '{}' resulted in error: {why}", self.text))),
         }
     }

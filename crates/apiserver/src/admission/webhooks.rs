@@ -142,6 +142,7 @@ impl<'a> DynamicAdmission<'a> {
             }
         }
 
+        // For `scale`, admission saw only the Scale, so its changes must be applied to the whole object.
         if !self.is_scale() {
             return Ok(object);
         }

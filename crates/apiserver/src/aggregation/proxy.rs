@@ -74,7 +74,8 @@ pub(crate) async fn handle(
     Ok(client_response)
 }
 
-/// A client would follow an extension server's redirect, and might send its credentials along (CVE-2022-3172).
+/// Fails with 502 for a redirect, because a client would follow it and might send its credentials along
+/// (CVE-2022-3172).
 fn reject_redirect<B>(response: &Response<B>) -> Result<(), ApiError> {
     if response.status().is_redirection() && response.headers().contains_key(header::LOCATION) {
         let message = "the extension API server responded with a redirect, which is not permitted";

@@ -58,6 +58,7 @@ impl Decisions {
         self.run(shared, check).0
     }
 
+    /// Runs a check with the known decisions. Returns its result, and the webhook calls whose decisions it lacked.
     fn run<T>(&self, shared: &ServerState, check: impl FnOnce(&dyn Authorizer) -> T) -> (T, BTreeSet<Call>) {
         let missing = RefCell::default();
         let result = shared.authorizers.with(|_, built_in| {
@@ -83,6 +84,7 @@ struct Hook<'a> {
 }
 
 impl Authorizer for Hook<'_> {
+    /// Returns the known decision. Without one, records the call as missing and denies the request.
     fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         let call = match self.settings.config.webhooks[self.position].review(request) {
             Ok(review) => (self.position, review),
@@ -95,6 +97,7 @@ impl Authorizer for Hook<'_> {
     }
 }
 
+/// Returns a webhook's decision from the cache, or else by calling it. If the call fails, its failure policy decides.
 async fn decide(shared: &ServerState, settings: &Authorization, call: Call) -> (Call, AuthzResult) {
     let hook = &settings.config.webhooks[call.0];
     let key = format!("{} {}", call.0, call.1);

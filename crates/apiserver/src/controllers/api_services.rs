@@ -61,7 +61,8 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
     }
 }
 
-/// Probes all extension servers. Returns the delay until the next probe.
+/// Probes all extension servers, and updates discovery and their conditions. Returns the delay until the next probe, or
+/// `None` if there is no server to probe.
 async fn probe_all(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
     let remotes = shared.aggregation.0.load_full();
     let results = join_all(remotes.iter().map(|remote| remote.discover(shared))).await;
@@ -89,7 +90,7 @@ async fn probe_all(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
     (!remotes.is_empty()).then_some(wait)
 }
 
-/// Updates the `Available` condition of an APIService if it changed.
+/// Updates the `Available` condition of an APIService if it changed. `why` is the probe's error, if it failed.
 async fn update_availability(shared: &Arc<ServerState>, view: &View, name: &str, why: Option<&String>) {
     let Some(record) = view.get(&object::key(&API_SERVICE, "", name)) else { return };
     let mut service = object::decode(record);

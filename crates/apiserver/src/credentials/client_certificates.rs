@@ -150,6 +150,8 @@ impl ClientTrust {
         self.state.borrow().trusted.clone()
     }
 
+    /// Replaces the trust state. A CA that is no longer trusted is remembered as dropped, so that its open requests
+    /// end.
     fn renew(&self, revoked: Revoked, trusted: BTreeSet<Vec<u8>>, retiring: Option<Vec<u8>>) {
         if retiring.is_none() {
             self.usage.lock().clear();

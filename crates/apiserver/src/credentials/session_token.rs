@@ -49,13 +49,14 @@ impl SessionToken {
         Some(URL_SAFE_NO_PAD.encode(bytes))
     }
 
+    /// Decrypts the result of [`Self::seal`]. Returns `None` if it is malformed or was sealed with another secret.
     pub(crate) fn open(&self, sealed: &str) -> Option<String> {
         let (key, nonce) = self.cipher()?;
         let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
         String::from_utf8(key.open_in_place(nonce, Aad::empty(), &mut bytes).ok()?.to_vec()).ok()
     }
 
-    /// The nonce can be constant, because each secret encrypts one message.
+    /// Returns the key and nonce for this secret. The nonce can be constant, because each secret encrypts one message.
     fn cipher(&self) -> Option<(LessSafeKey, Nonce)> {
         let key = UnboundKey::new(&CHACHA20_POLY1305, &self.0).ok()?;
         Some((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; NONCE_LEN])))

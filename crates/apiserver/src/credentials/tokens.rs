@@ -144,9 +144,9 @@ impl Tokens {
     /// `/.well-known/openid-configuration`.
     #[must_use]
     pub fn discovery(&self, config: &Config) -> Value {
-        let own = || format!("https://{}/openid/v1/jwks", config.advertised());
+        let local_uri = || format!("https://{}/openid/v1/jwks", config.advertised());
         let elsewhere = Some(&config.service_account_jwks_uri).filter(|uri| !uri.is_empty()).cloned();
-        self.keys.load().verifier.openid_configuration(&elsewhere.unwrap_or_else(own))
+        self.keys.load().verifier.openid_configuration(&elsewhere.unwrap_or_else(local_uri))
     }
 }
 
@@ -178,6 +178,7 @@ impl Lookup for StoreLookup<'_> {
     }
 }
 
+/// Reads an object of the core API group.
 pub(crate) fn stored(view: &View, plural: &str, namespace: &str, name: &str) -> Option<Value> {
     let kind = kinds::by_resource("", "v1", plural)?;
     view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))

@@ -4,15 +4,17 @@ use api::kinds::read::{is_true, text};
 use api_json::{Value, json};
 
 /// Converts the entries of an `APIResourceList`, nesting subresources under their resource.
-pub(super) fn resources(group: &str, version: &str, all: &[Value]) -> Vec<Value> {
-    let (parts, whole): (Vec<&Value>, Vec<&Value>) = all.iter().partition(|one| text(one, "/name").contains('/'));
-    whole.into_iter().map(|one| resource((group, version), one, &parts)).collect()
+pub(super) fn resources(group: &str, version: &str, entries: &[Value]) -> Vec<Value> {
+    let (subresources, main_entries): (Vec<&Value>, Vec<&Value>) =
+        entries.iter().partition(|entry| text(entry, "/name").contains('/'));
+    main_entries.into_iter().map(|entry| resource((group, version), entry, &subresources)).collect()
 }
 
-fn resource(of: (&str, &str), main: &Value, parts: &[&Value]) -> Value {
+/// Converts the entry `main`, and nests those of `parts` that are its subresources.
+fn resource(group_version: (&str, &str), main: &Value, parts: &[&Value]) -> Value {
     let name = text(main, "/name");
     let mut entry = json!({
-        "resource": name, "responseKind": kind(of, main), "singularResource": text(main, "/singularName"),
+        "resource": name, "responseKind": kind(group_version, main), "singularResource": text(main, "/singularName"),
         "scope": if is_true(main, "/namespaced") { "Namespaced" } else { "Cluster" }, "verbs": main["verbs"],
     });
     for list in ["shortNames", "categories"] {
@@ -24,7 +26,10 @@ fn resource(of: (&str, &str), main: &Value, parts: &[&Value]) -> Value {
     let subresources =
         parts.iter().filter_map(|part| Some((text(part, "/name").strip_prefix(name)?.strip_prefix('/')?, part)));
     let subresources: Vec<Value> = subresources
-        .map(|(name, part)| json!({ "subresource": name, "responseKind": kind(of, part), "verbs": part["verbs"] }))
+        .map(|(name, part)| {
+            let response_kind = kind(group_version, part);
+            json!({ "subresource": name, "responseKind": response_kind, "verbs": part["verbs"] })
+        })
         .collect();
     if !subresources.is_empty() {
         entry["subresources"] = subresources.into();
@@ -32,10 +37,12 @@ fn resource(of: (&str, &str), main: &Value, parts: &[&Value]) -> Value {
     entry
 }
 
-fn kind((group, version): (&str, &str), one: &Value) -> Value {
+/// Returns the `responseKind` of an entry. Its group and version default to those of the list.
+fn kind((group, version): (&str, &str), entry: &Value) -> Value {
     let or = |given: &str, fallback: &str| if given.is_empty() { fallback.to_owned() } else { given.to_owned() };
-    let of = (or(text(one, "/group"), group), or(text(one, "/version"), version));
-    json!({ "group": of.0, "version": of.1, "kind": text(one, "/kind") })
+    let group = or(text(entry, "/group"), group);
+    let version = or(text(entry, "/version"), version);
+    json!({ "group": group, "version": version, "kind": text(entry, "/kind") })
 }
 
 #[cfg(test)]

@@ -56,16 +56,16 @@ pub(super) fn group(served: &Served, name: &str) -> Option<Value> {
 
 /// Returns all groups except core, each with its versions (preferred first). Local groups precede aggregated ones.
 fn named_groups(served: &Served) -> Vec<(&str, Vec<&str>)> {
-    let own = served.catalog.groups().iter().filter(|group| !group.name.is_empty());
-    let mut all: Vec<(&str, Vec<&str>)> = own.map(|group| (group.name, group.versions.clone())).collect();
+    let local = served.catalog.groups().iter().filter(|group| !group.name.is_empty());
+    let mut groups: Vec<(&str, Vec<&str>)> = local.map(|group| (group.name, group.versions.clone())).collect();
     for offer in served.extensions.iter() {
-        match all.iter_mut().find(|(name, _)| *name == offer.group) {
+        match groups.iter_mut().find(|(name, _)| *name == offer.group) {
             Some((_, versions)) if versions.contains(&offer.version.as_str()) => {}
             Some((_, versions)) => versions.push(&offer.version),
-            None => all.push((&offer.group, vec![&offer.version])),
+            None => groups.push((&offer.group, vec![&offer.version])),
         }
     }
-    all
+    groups
 }
 
 fn group_body(name: &str, versions: &[&str]) -> Value {
@@ -83,7 +83,7 @@ pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<V
     let catalog = &served.catalog;
     let is_in_catalog = catalog.group(group).is_some_and(|group| group.versions.contains(&version));
     let mut resources: Vec<Value> = match is_in_catalog {
-        true => kinds_in(catalog, group, version).flat_map(entries).collect(),
+        true => kinds_in(catalog, group, version).flat_map(legacy_entries).collect(),
         false => served
             .extensions
             .iter()
@@ -99,21 +99,22 @@ pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<V
     }))
 }
 
-fn entries(kind: &'static Kind) -> Vec<Value> {
+/// Returns the `APIResourceList` entries of a kind: one for the resource, and one for each subresource.
+fn legacy_entries(kind: &'static Kind) -> Vec<Value> {
     let mut entry = Map::new();
     entry.insert("name", kind.plural.into());
     entry.insert("singularName", kind.singular.into());
     entry.insert("namespaced", kind.namespaced.into());
     entry.insert("kind", kind.kind.into());
     entry.insert("verbs", json!(kind.verbs));
-    lists(&mut entry, kind);
+    add_short_names_and_categories(&mut entry, kind);
     if let Some(storage) = &kind.storage {
         let stored = storage.other.as_ref().map_or(kind, |other| other.kind);
         entry.insert("storageVersionHash", storage_hash(stored).into());
     }
 
     let mut all = vec![Value::Object(entry)];
-    all.extend(kind.subresources.iter().map(|sub| part(kind, sub)));
+    all.extend(kind.subresources.iter().map(|sub| legacy_subresource(kind, sub)));
     all
 }
 
@@ -123,7 +124,7 @@ fn storage_hash(stored: &Kind) -> String {
     STANDARD.encode(&hash[..STORAGE_HASH_BYTES])
 }
 
-fn lists(entry: &mut Map, kind: &Kind) {
+fn add_short_names_and_categories(entry: &mut Map, kind: &Kind) {
     if !kind.short_names.is_empty() {
         entry.insert("shortNames", json!(kind.short_names));
     }
@@ -132,7 +133,7 @@ fn lists(entry: &mut Map, kind: &Kind) {
     }
 }
 
-fn part(kind: &Kind, sub: &Subresource) -> Value {
+fn legacy_subresource(kind: &Kind, sub: &Subresource) -> Value {
     let mut entry = json!({
         "name": format!("{}/{}", kind.plural, sub.name), "singularName": "", "namespaced": kind.namespaced,
         "kind": sub.kind, "verbs": sub.verbs,
@@ -162,6 +163,7 @@ pub(super) fn aggregated_version(head: &Head) -> Option<&'static str> {
 }
 
 impl Aggregated {
+    /// Encodes all four documents with their ETags. [`aggregated`] relies on their order.
     fn new(served: &Served) -> Self {
         Self([(true, "v2"), (true, "v2beta1"), (false, "v2"), (false, "v2beta1")].map(|(core, version)| {
             let bytes = render::encode(Encoding::Json, &document(served, core, version));
@@ -175,6 +177,7 @@ impl Aggregated {
 pub(super) fn aggregated(served: &Served, head: &Head, root: &str) -> Response<ReplyBody> {
     let documents = served.aggregated.get_or_init(|| Aggregated::new(served));
     let beta = aggregated_version(head) == Some("v2beta1");
+    // The order is `/api` in v2 and v2beta1, then `/apis` in v2 and v2beta1.
     let (bytes, etag) = &documents.0[usize::from(root != "api") * 2 + usize::from(beta)];
     let media = match beta {
         true => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
@@ -183,20 +186,22 @@ pub(super) fn aggregated(served: &Served, head: &Head, root: &str) -> Response<R
     tagged(head, media, bytes.clone(), etag)
 }
 
+/// Builds the aggregated document of `/api` if `core` is set, and otherwise that of `/apis`.
 fn document(served: &Served, core: bool, version: &str) -> Value {
     let items: Vec<Value> = match core {
-        true => vec![discovered(served, "", &["v1"])],
-        false => named_groups(served).iter().map(|(name, versions)| discovered(served, name, versions)).collect(),
+        true => vec![aggregated_group(served, "", &["v1"])],
+        false => named_groups(served).iter().map(|(name, versions)| aggregated_group(served, name, versions)).collect(),
     };
     let api_version = format!("apidiscovery.k8s.io/{version}");
     json!({ "kind": "APIGroupDiscoveryList", "apiVersion": api_version, "metadata": {}, "items": items })
 }
 
-fn discovered(served: &Served, group: &str, versions: &[&str]) -> Value {
+/// Describes a group in the aggregated format. A version is `Stale` if its extension server's resources are unknown.
+fn aggregated_group(served: &Served, group: &str, versions: &[&str]) -> Value {
     let version = |v: &&str| {
         let offered = served.extensions.iter().find(|offer| offer.group == group && offer.version == **v);
         let (freshness, resources) = match offered {
-            None => ("Current", kinds_in(&served.catalog, group, v).map(resource).collect()),
+            None => ("Current", kinds_in(&served.catalog, group, v).map(aggregated_resource).collect()),
             Some(GroupDiscovery { resources: Some(all), .. }) => ("Current", convert::resources(group, v, all)),
             Some(_) => ("Stale", Vec::new()),
         };
@@ -210,7 +215,7 @@ fn discovered(served: &Served, group: &str, versions: &[&str]) -> Value {
     json!({ "metadata": metadata, "versions": versions.iter().map(version).collect::<Vec<_>>() })
 }
 
-fn resource(kind: &'static Kind) -> Value {
+fn aggregated_resource(kind: &'static Kind) -> Value {
     let response_kind = json!({ "group": kind.group, "version": kind.version, "kind": kind.kind });
     let mut entry = Map::new();
     entry.insert("resource", kind.plural.into());
@@ -218,7 +223,7 @@ fn resource(kind: &'static Kind) -> Value {
     entry.insert("scope", if kind.namespaced { "Namespaced" } else { "Cluster" }.into());
     entry.insert("singularResource", kind.singular.into());
     entry.insert("verbs", json!(kind.verbs));
-    lists(&mut entry, kind);
+    add_short_names_and_categories(&mut entry, kind);
 
     let subresource = |sub: &Subresource| {
         let response_kind = match sub.version {

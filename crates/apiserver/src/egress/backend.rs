@@ -97,6 +97,7 @@ pub(crate) async fn of_port(shared: &ServerState, namespace: &str, name: &str, p
     let named = ProxyId { tls: false, name, port: &port.to_string() };
     let slices = slices(&view, namespace, name);
     let external = external_endpoints(&slices, &service_port(&service, named)?);
+    // `max(1)` keeps the range from being empty. Without external endpoints, `get` then finds nothing.
     match external.get(rand::rng().random_range(0..external.len().max(1))) {
         Some((ip, port)) => Ok(Server::External(ip.to_string(), *port)),
         None => of_service(&view, namespace, name, named).map(|pod| Server::Pod(Box::new(pod))),
@@ -108,7 +109,7 @@ fn external_endpoints(slices: &[Value], port: &str) -> Vec<(IpAddr, u16)> {
     let ready = slices.iter().flat_map(|slice| endpoints(slice, port));
     let foreign = ready.filter(|(endpoint, _)| endpoint.get("targetRef").is_none());
     let dialable = foreign.flat_map(|(endpoint, port)| {
-        let addresses = items(endpoint, "/addresses").iter().filter_map(|one| one.as_str()?.parse().ok());
+        let addresses = items(endpoint, "/addresses").iter().filter_map(|address| address.as_str()?.parse().ok());
         addresses.filter(is_dialable).map(move |ip| (ip, port))
     });
     dialable.collect()
@@ -134,13 +135,14 @@ fn of_node(view: &View, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     port_of_node(&node, named)
 }
 
+/// Returns the backend for a port on the node's internal IP. In the result, port 0 stands for the kubelet API.
 fn port_of_node(node: &Value, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     let kubelet_port = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
     let internal = items(node, "/status/addresses").iter().find(|address| text(address, "/type") == "InternalIP");
     let ip = internal.and_then(|address| text(address, "/address").parse().ok());
     let ip = ip.ok_or_else(|| dial::unreachable("no preferred addresses found; known addresses: []"))?;
 
-    let port = if named.port.is_empty() { 0 } else { number(named.port)? };
+    let port = if named.port.is_empty() { 0 } else { parse_port(named.port)? };
     let is_kubelet = port == 0 || kubelet_port == Some(port.into());
 
     let destination = PodTarget { node: named.name.to_owned(), ..PodTarget::default() };
@@ -149,20 +151,24 @@ fn port_of_node(node: &Value, named: ProxyId<'_>) -> Result<Backend, ApiError> {
 
 /// Returns the given port number, or else the first container port, or else the scheme's default.
 fn pod_port(pod: &Value, named: ProxyId<'_>) -> Result<u16, ApiError> {
-    let first =
-        || items(pod, "/spec/containers").iter().find_map(|one| one.pointer("/ports/0/containerPort")?.as_u64());
-    let usual = if named.tls { 443 } else { 80 };
+    let first = || {
+        items(pod, "/spec/containers")
+            .iter()
+            .find_map(|container| container.pointer("/ports/0/containerPort")?.as_u64())
+    };
+    let default_port = if named.tls { 443 } else { 80 };
     match named.port {
-        "" => Ok(first().and_then(|port| u16::try_from(port).ok()).unwrap_or(usual)),
-        port => number(port),
+        "" => Ok(first().and_then(|port| u16::try_from(port).ok()).unwrap_or(default_port)),
+        port => parse_port(port),
     }
 }
 
-fn number(port: &str) -> Result<u16, ApiError> {
+fn parse_port(port: &str) -> Result<u16, ApiError> {
     let unknown = || dial::unreachable(format_args!("dial tcp: lookup tcp/{port}: unknown port"));
     port.parse().ok().filter(|port| *port > 0).ok_or_else(unknown)
 }
 
+/// Picks a random ready pod of a Service. `id` is the name as the client wrote it, for the error message.
 fn of_service(view: &View, namespace: &str, id: &str, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     let service =
         get(view, &SERVICE, namespace, named.name).ok_or_else(|| ApiError::not_found(&SERVICE, named.name))?;
@@ -221,10 +227,10 @@ fn candidates<'a>(slices: &'a [Value], namespace: &str, port: &str) -> Vec<Candi
 
 /// Returns the ready endpoints of a slice, each with the number of the named port.
 fn endpoints<'a>(slice: &'a Value, port: &str) -> impl Iterator<Item = (&'a Value, u16)> + use<'a> {
-    let numbered = items(slice, "/ports").iter().find(|one| text(one, "/name") == port);
-    let number = numbered.and_then(|one| one.get("port")?.as_u64()).and_then(|port| u16::try_from(port).ok());
+    let numbered = items(slice, "/ports").iter().find(|entry| text(entry, "/name") == port);
+    let number = numbered.and_then(|entry| entry.get("port")?.as_u64()).and_then(|port| u16::try_from(port).ok());
     let ready = |endpoint: &&Value| endpoint.pointer("/conditions/ready") != Some(&Value::Bool(false));
-    let all = number.map(|port| items(slice, "/endpoints").iter().filter(ready).map(move |one| (one, port)));
+    let all = number.map(|port| items(slice, "/endpoints").iter().filter(ready).map(move |entry| (entry, port)));
     all.into_iter().flatten()
 }
 

@@ -122,8 +122,8 @@ fn in_header(head: &Head) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)
 }
 
-/// Browsers cannot set headers on a WebSocket, so they pass the token as a subprotocol. It must appear once, together
-/// with the real subprotocol.
+/// Returns the bearer token in the WebSocket subprotocols, where browsers pass it because they cannot set headers.
+/// Fails with 401 unless a token is well-formed, appears once, and comes with a real subprotocol.
 fn in_protocols(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let all = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let named = all.flat_map(|value| value.split(',')).map(str::trim);

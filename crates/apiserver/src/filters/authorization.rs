@@ -13,7 +13,8 @@ use crate::router::Destination;
 use crate::state::ServerState;
 use crate::status::ApiError;
 
-/// Authorizes the request. Monitoring handlers also restrict their results to the namespaces that the user may read.
+/// Authorizes the request, and fails with 405 if the resource does not support its verb. Monitoring handlers also
+/// restrict their results to the namespaces that the user may read.
 pub(super) async fn check(
     shared: &ServerState,
     user: &User,

@@ -23,6 +23,7 @@ pub(super) async fn apply(
     impersonated(shared, caller, head, &destination.attributes(&User::default(), head)).await
 }
 
+/// Returns the impersonated user if `user` may act as it for this request, or `user` if there are no such headers.
 pub(super) async fn impersonated(
     shared: &ServerState,
     user: Arc<User>,

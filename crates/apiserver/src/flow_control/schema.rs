@@ -60,15 +60,16 @@ struct Paths {
     paths: Vec<String>,
 }
 
-fn string_list(of: &Value, pointer: &str) -> Vec<String> {
-    items(of, pointer).iter().filter_map(Value::as_str).map(str::to_owned).collect()
+fn string_list(object: &Value, pointer: &str) -> Vec<String> {
+    items(object, pointer).iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn has(all: &[String], value: &str) -> bool {
-    all.iter().any(|one| one == "*" || one == value)
+fn contains_or_wildcard(allowed: &[String], value: &str) -> bool {
+    allowed.iter().any(|entry| entry == "*" || entry == value)
 }
 
 impl FlowSchema {
+    /// Parses a FlowSchema. `levels` are all priority levels, from which it takes the UID of the one that it refers to.
     pub(super) fn read(schema: &Value, levels: &[Value]) -> Self {
         let level = levels.iter().find(|level| meta::name(level) == flow_control::level(schema));
         let owners = [("x-kubernetes-pf-flowschema-uid", Some(schema)), ("x-kubernetes-pf-prioritylevel-uid", level)];
@@ -96,21 +97,23 @@ impl FlowSchema {
 
     /// Returns a hash that identifies the request's flow.
     pub(super) fn flow(&self, attrs: &Attributes<'_>) -> u64 {
-        let of = match self.distinguisher {
+        let distinguisher = match self.distinguisher {
             Distinguisher::None => "",
             Distinguisher::User => &attrs.user.name,
             Distinguisher::Namespace => attrs.namespace,
         };
         let mut hasher = DefaultHasher::new();
-        (&self.name, of).hash(&mut hasher);
+        (&self.name, distinguisher).hash(&mut hasher);
         hasher.finish()
     }
 }
 
 impl Rule {
     fn read(rule: &Value) -> Self {
-        let paths =
-            |one: &Value| Paths { verbs: string_list(one, "/verbs"), paths: string_list(one, "/nonResourceURLs") };
+        let paths = |path_rule: &Value| Paths {
+            verbs: string_list(path_rule, "/verbs"),
+            paths: string_list(path_rule, "/nonResourceURLs"),
+        };
         Self {
             subjects: items(rule, "/subjects").iter().filter_map(Subject::read).collect(),
             resources: items(rule, "/resourceRules").iter().map(Resources::read).collect(),
@@ -119,25 +122,29 @@ impl Rule {
     }
 
     fn matches(&self, attrs: &Attributes<'_>) -> bool {
-        let what = match attrs.is_resource {
-            true => self.resources.iter().any(|one| one.matches(attrs)),
-            false => self.paths.iter().any(|one| has(&one.verbs, attrs.verb) && one.matches_path(attrs.path)),
+        let is_target_matched = match attrs.is_resource {
+            true => self.resources.iter().any(|entry| entry.matches(attrs)),
+            false => self
+                .paths
+                .iter()
+                .any(|entry| contains_or_wildcard(&entry.verbs, attrs.verb) && entry.matches_path(attrs.path)),
         };
-        what && self.subjects.iter().any(|one| one.is(attrs))
+        is_target_matched && self.subjects.iter().any(|entry| entry.is(attrs))
     }
 }
 
 impl Subject {
     fn read(subject: &Value) -> Option<Self> {
-        let of = |pointer: &str| text(subject, pointer).to_owned();
+        let field = |pointer: &str| text(subject, pointer).to_owned();
         match text(subject, "/kind") {
-            "User" => Some(Self::User(of("/user/name"))),
-            "Group" => Some(Self::Group(of("/group/name"))),
-            "ServiceAccount" => Some(Self::Account(of("/serviceAccount/namespace"), of("/serviceAccount/name"))),
+            "User" => Some(Self::User(field("/user/name"))),
+            "Group" => Some(Self::Group(field("/group/name"))),
+            "ServiceAccount" => Some(Self::Account(field("/serviceAccount/namespace"), field("/serviceAccount/name"))),
             _ => None,
         }
     }
 
+    /// Returns whether the request's user is this subject.
     fn is(&self, attrs: &Attributes<'_>) -> bool {
         match self {
             Self::User(name) => name == "*" || *name == attrs.user.name,
@@ -145,7 +152,9 @@ impl Subject {
             Self::Account(namespace, name) => {
                 let account =
                     attrs.user.name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
-                account.is_some_and(|(of, own)| of == namespace && (name == "*" || own == name))
+                account.is_some_and(|(user_namespace, user_name)| {
+                    user_namespace == namespace && (name == "*" || user_name == name)
+                })
             }
         }
     }
@@ -165,26 +174,26 @@ impl Resources {
     fn matches(&self, attrs: &Attributes<'_>) -> bool {
         let in_scope = match attrs.namespace {
             "" => self.cluster_scope,
-            namespace => has(&self.namespaces, namespace),
+            namespace => contains_or_wildcard(&self.namespaces, namespace),
         };
-        let resource = |one: &String| match (one.split_once('/'), attrs.subresource) {
-            _ if one == "*" => true,
-            (Some((resource, part)), own) => resource == attrs.resource && part == own,
-            (None, "") => one == attrs.resource,
+        let resource = |pattern: &String| match (pattern.split_once('/'), attrs.subresource) {
+            _ if pattern == "*" => true,
+            (Some((resource, part)), requested_part) => resource == attrs.resource && part == requested_part,
+            (None, "") => pattern == attrs.resource,
             (None, _) => false,
         };
         in_scope
-            && has(&self.verbs, attrs.verb)
-            && has(&self.groups, attrs.group)
+            && contains_or_wildcard(&self.verbs, attrs.verb)
+            && contains_or_wildcard(&self.groups, attrs.group)
             && self.resources.iter().any(resource)
     }
 }
 
 impl Paths {
     fn matches_path(&self, path: &str) -> bool {
-        let fits = |one: &String| match one.strip_suffix('*') {
+        let fits = |pattern: &String| match pattern.strip_suffix('*') {
             Some(beginning) => path.starts_with(beginning),
-            None => one == path,
+            None => pattern == path,
         };
         self.paths.iter().any(fits)
     }

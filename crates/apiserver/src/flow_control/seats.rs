@@ -84,7 +84,7 @@ impl SeatPool {
         };
 
         let mut known = self.levels.lock();
-        let mut before = std::mem::take(&mut *known);
+        let mut previous_levels = std::mem::take(&mut *known);
         for level in levels {
             let (own_shares, lendable_percent) = shares(level);
             let nominal = fraction_rounded_up(self.total, own_shares, total_shares);
@@ -94,7 +94,7 @@ impl SeatPool {
             };
             let borrowing_percent = level.pointer("/spec/limited/borrowingLimitPercent").and_then(Value::as_i64);
 
-            let old = before.remove(meta::name(level)).unwrap_or_default();
+            let old = previous_levels.remove(meta::name(level)).unwrap_or_default();
             let mut new = Level {
                 exempt: text(level, "/spec/type") == "Exempt",
                 nominal,
@@ -210,8 +210,8 @@ impl Level {
 
 /// Returns whether a level can run another request, in a nominal seat or a borrowed one.
 fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
-    let Some(own) = levels.get(name) else { return true };
-    if own.running < own.nominal {
+    let Some(requester) = levels.get(name) else { return true };
+    if requester.running < requester.nominal {
         return true;
     }
 
@@ -219,10 +219,11 @@ fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
     let others = levels.iter().filter(|(other, level)| ***other != *name && !level.exempt);
     let lendable: usize =
         others.map(|(_, level)| level.lendable.min(level.nominal.saturating_sub(level.running))).sum();
-    own.running - own.nominal < own.borrow_limit && lent < lendable
+    requester.running - requester.nominal < requester.borrow_limit && lent < lendable
 }
 
-/// Deals the flow a hand of distinct queues and returns the shortest.
+/// Returns the index of the queue that a flow joins, or `None` if there is none to choose from. This is shuffle
+/// sharding: the flow's hash selects `hand` distinct queues, like cards dealt from a deck, and the shortest is used.
 fn shortest<T>(queues: &[VecDeque<T>], hand: usize, flow: u64) -> Option<usize> {
     let mut entropy = flow;
     let mut dealt = Vec::with_capacity(hand);

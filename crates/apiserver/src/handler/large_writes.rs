@@ -46,8 +46,8 @@ async fn is_large(shared: &ServerState, Request { verb, target, body, .. }: &Req
     stored.is_some_and(|record| record.body.rendered_bound() > LARGE_BYTES)
 }
 
-/// Hands this thread's other tasks to another thread whenever `future` is polled. No permit is held while it waits, so a slow
-/// webhook or quorum does not delay other large writes.
+/// Runs `future` without blocking this thread's other tasks, which move to another thread whenever it is polled. No
+/// permit is held while it waits, so a slow webhook or quorum does not delay other large writes.
 async fn off_thread<T>(future: impl Future<Output = T>) -> T {
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return future.await;

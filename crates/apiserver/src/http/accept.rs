@@ -116,6 +116,7 @@ impl Range<'_> {
         self.media.matches('*').count()
     }
 
+    /// Returns the format that this range asks for, or `None` if it cannot be served. `tables` says whether Tables can.
     fn format(&self, tables: bool) -> Option<Format> {
         let encoding = self.encoding()?;
         match self.parameter("stream") {
@@ -146,6 +147,7 @@ pub fn ranges(header: &str) -> Vec<Range<'_>> {
     ranges
 }
 
+/// Parses one entry of `Accept`. Returns `None` if it is empty or its quality is zero.
 fn range(entry: &str) -> Option<Range<'_>> {
     let mut parts = entry.split(';').map(str::trim);
     let media = parts.next().filter(|media| !media.is_empty())?.to_ascii_lowercase();

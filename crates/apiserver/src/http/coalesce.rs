@@ -50,6 +50,7 @@ where
 {
     let mut waited = false;
     let turn = poll_fn(move |context| {
+        // Every other poll only reschedules this task, which lets the other ready tasks run first.
         waited = !waited;
         if waited {
             context.waker().wake_by_ref();
@@ -60,6 +61,7 @@ where
         let mut inner = gather.0.lock();
         inner.direct = ended.is_ready();
         match (ended, inner.poll_sent(context)) {
+            // The connection cannot see that a deferred write failed, so the error ends it here.
             (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
             (ended, _) => ended,
         }
@@ -68,6 +70,7 @@ where
 }
 
 impl<S: AsyncWrite + Unpin> Inner<S> {
+    /// Writes the whole buffer to the stream, without flushing the stream.
     fn poll_drained(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.buffer.is_empty() {
             let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer))?;
@@ -79,12 +82,14 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
         Poll::Ready(Ok(()))
     }
 
+    /// Writes the whole buffer, frees its memory and flushes the stream.
     fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_drained(context))?;
         self.buffer = BytesMut::new();
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
+    /// Buffers as much of `parts` as fits, and returns that number of bytes. A full buffer is written out first.
     fn poll_gather(&mut self, context: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         if self.buffer.len() >= MAX_BUFFERED {
             ready!(self.poll_drained(context))?;

@@ -153,6 +153,8 @@ pub(super) async fn serve<H: Handler>(
     Box::pin(serve_http(handler, stream, peer, timeouts.header, shutdown)).await;
 }
 
+/// Serves HTTP over an established TLS session until the client closes it, the server shuts down, or the client takes
+/// too long to authenticate.
 async fn serve_http<H: Handler>(
     handler: Arc<H>,
     stream: Box<TlsStream<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>>,
@@ -192,6 +194,8 @@ async fn serve_http<H: Handler>(
             () = closing.cancelled() => {}
         }
 
+        // Shutdown waits only for the GOAWAY to an HTTP/2 client that has sent a request. Otherwise the token is
+        // dropped here.
         let pending_notice = Some(pending_notice).filter(|_| multiplexed && got_request.is_cancelled());
         tokio::select! {
             outcome = drive(connection.as_mut(), &gather) => return outcome,
@@ -210,8 +214,9 @@ async fn serve_http<H: Handler>(
     }
 }
 
-/// HTTP/2 can send GOAWAY at any time and still serve requests that were already sent (RFC 9113 §6.8). HTTP/1.1 can only
-/// announce the close in a response, so this waits to avoid a race with the client's next request.
+/// Waits until the connection can be closed without losing a request. HTTP/2 can send GOAWAY at any time and still
+/// serve requests that were already sent (RFC 9113 §6.8). HTTP/1.1 can only announce the close in a response, so it
+/// waits longer, to avoid a race with the client's next request.
 async fn wait_until_closable(got_request: &CancellationToken, multiplexed: bool) {
     let _ = timeout(FIRST_REQUEST_GRACE, got_request.cancelled()).await;
     if !multiplexed {
@@ -240,7 +245,8 @@ fn with_connection_close(mut response: Response<ReplyBody>) -> Response<ReplyBod
     response
 }
 
-/// Closes a connection that does not authenticate in time: gracefully through `closing`, and then by resolving.
+/// Resolves when the caller should drop a connection that has not authenticated in time. Before that, it cancels
+/// `closing` and lets running requests finish. Never resolves for an authenticated connection.
 async fn expire_unauthenticated(
     permit: &Permit,
     header_timeout: Duration,
@@ -292,10 +298,10 @@ async fn handle_catching_panics<H: Handler>(
     session: Arc<H::Session>,
     request: Request<Incoming>,
 ) -> Response<ReplyBody> {
-    let is_bare = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+    let must_strip_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
     let response = AssertUnwindSafe(Arc::clone(&handler).handle(session, request));
     let response = response.catch_unwind().await.unwrap_or_else(|_| handler.on_panic());
-    if is_bare { without_body(response) } else { response }
+    if must_strip_body { without_body(response) } else { response }
 }
 
 /// Strips the body for HEAD. The library does this for HTTP/1 but not for HTTP/2, where clients abort if they get a

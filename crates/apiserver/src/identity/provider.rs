@@ -136,8 +136,8 @@ pub(crate) async fn call(
     webhook::fetch(shared, trust, request, REQUEST_TIMEOUT).await
 }
 
-/// A provider in the cluster advertises its public name, which nodes may be unable to resolve. If discovery goes through
-/// its Service, so do the other requests to that name.
+/// Returns the URL to call for one of the provider's endpoints. A provider in the cluster advertises its public name,
+/// which nodes may be unable to resolve. If discovery goes through its Service, so do the other requests to that name.
 fn reachable(url: &str, issuer: &str, discovery: &str) -> Result<Uri, String> {
     let parse = |url: &str| {
         let parsed = url.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));

@@ -109,6 +109,7 @@ enum Failure {
     Memory(ApiError),
 }
 
+/// Queries one node, and merges the parts of its response. Their size is charged to the tenant.
 async fn query_node<T: Default>(
     (records, tenant): (&dyn MonitoringBackend, &Arc<Tenant>),
     node: &str,

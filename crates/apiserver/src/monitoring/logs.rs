@@ -74,7 +74,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     });
 
     let live = live.map(|(live, deleted)| {
-        live.updates().map(|update| text(&update)).take_until(deleted).chain(end_warning()).boxed()
+        live.updates().map(|update| encode_update(&update)).take_until(deleted).chain(end_warning()).boxed()
     });
     let live = live.unwrap_or_else(|| stream::empty().boxed());
 
@@ -157,6 +157,7 @@ struct Page {
 }
 
 impl Page {
+    /// Fetches and encodes one page. `reported` holds the warnings that earlier pages have already sent.
     async fn read(
         from: (&dyn MonitoringBackend, &Arc<Tenant>),
         log_query: LogQuery,
@@ -170,7 +171,7 @@ impl Page {
             .into_iter()
             .filter(|warning| reported.insert(warning.clone()))
             .for_each(|warning| warn(&warning, &mut text));
-        write(&found, &mut text);
+        write_lines(&found, &mut text);
 
         // A page never splits lines that have the same timestamp.
         let last = found.lines.last().filter(|_| found.more && !log_query.newest);
@@ -182,6 +183,7 @@ impl Page {
 }
 
 impl Page {
+    /// Returns a last page that holds only a warning about the error.
     fn failed(error: &ApiError) -> Self {
         let mut text = Vec::new();
         warn(&format!("the remaining logs are missing: {error}"), &mut text);
@@ -189,24 +191,25 @@ impl Page {
     }
 }
 
-fn text(update: &live::LogUpdate) -> Bytes {
+fn encode_update(update: &live::LogUpdate) -> Bytes {
     let mut text = Vec::new();
     match update {
-        live::LogUpdate::Lines(found) => write(found, &mut text),
+        live::LogUpdate::Lines(found) => write_lines(found, &mut text),
         live::LogUpdate::Warning(warning) => warn(warning, &mut text),
     }
     text.into()
 }
 
-fn write(found: &SearchResult, text: &mut Vec<u8>) {
+fn write_lines(found: &SearchResult, text: &mut Vec<u8>) {
     found.lines.iter().for_each(|line| push(&object(line, &found.sources[line.source]), text));
 }
 
 /// The warning that ends a followed stream.
 pub(super) fn end_warning() -> impl futures::Stream<Item = Bytes> {
-    stream::iter([text(&live::LogUpdate::Warning(permissions::STREAM_ENDED.to_owned()))])
+    stream::iter([encode_update(&live::LogUpdate::Warning(permissions::STREAM_ENDED.to_owned()))])
 }
 
+/// Appends a warning to a response, as a line of JSON.
 pub(super) fn warn(warning: &str, text: &mut Vec<u8>) {
     push(&json!({ "warning": warning }), text);
 }

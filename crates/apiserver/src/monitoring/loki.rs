@@ -37,13 +37,13 @@ pub(super) async fn handle(req: MonitoringRequest<'_>, path: &[&str]) -> Result<
         // Grafana's query editor requests the fields that parsers would detect.
         ["detected_fields"] => encoded(json!({ "fields": [] })),
         ["detected_field", _, "values"] => encoded(json!({ "values": [] })),
-        ["query" | "query_range"] if !logql::is_metric_query(query) => lines(&req, query).await?,
+        ["query" | "query_range"] if !logql::is_metric_query(query) => query_lines(&req, query).await?,
         ["query"] => metric_queries::instant(&req, query).await?,
         ["query_range"] => metric_queries::range(&req, query).await?,
         ["index", "volume"] => metric_queries::volume(&req, query).await?,
         ["index", "volume_range"] => metric_queries::volume_range(&req, query).await?,
-        ["labels" | "label"] => sources(&req, "query").await?.encode(names),
-        ["label", name, "values"] => sources(&req, "query").await?.encode(|all| values(&all, name)),
+        ["labels" | "label"] => sources(&req, "query").await?.encode(label_names),
+        ["label", name, "values"] => sources(&req, "query").await?.encode(|all| label_values(&all, name)),
         ["series"] => sources(&req, "match[]").await?.encode(|all| json!(all)),
         ["format_query"] => encoded(success((json!(query), Vec::new()))),
         _ => return Err(ApiError::no_such_path()),
@@ -54,7 +54,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>, path: &[&str]) -> Result<
 /// A result, and warnings about nodes that are missing from it.
 type DataWithWarnings = (Value, Vec<String>);
 
-/// Grafana shows warnings only if they are next to `data`, not inside it.
+/// Builds the body of a successful response. Grafana shows warnings only if they are next to `data`, not inside it.
 fn success((data, all_warnings): DataWithWarnings) -> Value {
     let mut body = json!({ "status": "success" });
     body["data"] = data;
@@ -72,7 +72,8 @@ struct Scope {
 }
 
 impl Scope {
-    /// Events are included if the matchers select their `job`, or if an unfiltered request lists labels.
+    /// Authorizes a query and returns its scope. Events are included if the matchers select their `job`, or if an
+    /// unfiltered request lists labels.
     async fn of(
         req: &MonitoringRequest<'_>,
         matchers: Vec<Matcher>,
@@ -140,7 +141,8 @@ impl Scope {
 
 /// Whether matchers select the stream of events. Compiling a regex is too slow for a serving thread.
 async fn selects_events(req: &MonitoringRequest<'_>, matchers: &[Matcher]) -> Result<bool, ApiError> {
-    if !matchers.iter().any(|one| one.label == ::monitoring_logs::events::JOB.0 && one.operator.is_regex()) {
+    if !matchers.iter().any(|matcher| matcher.label == ::monitoring_logs::events::JOB.0 && matcher.operator.is_regex())
+    {
         return Ok(::monitoring_logs::events::are_selected(matchers));
     }
     let matchers = matchers.to_vec();
@@ -164,7 +166,8 @@ fn limit(req: &MonitoringRequest<'_>) -> Result<usize, ApiError> {
     Ok(limit.map_err(|_| ApiError::bad_request("limit: must be a number"))?.min(LINES_MAX))
 }
 
-async fn lines(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+/// Runs a log query, and returns the encoded response with the lines grouped by stream.
+async fn query_lines(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     let (matchers, filters) = logql::parse(query).map_err(|error| parse_error(&error))?;
     let limit = limit(req)?;
     let newest = !req.query.get("direction").is_some_and(|direction| direction.eq_ignore_ascii_case("forward"));
@@ -276,11 +279,11 @@ async fn stats(req: &MonitoringRequest<'_>) -> Result<Value, ApiError> {
     Ok(json!({ "streams": sources.len(), "chunks": sources.len(), "entries": 0, "bytes": bytes }))
 }
 
-fn names(sources: BTreeSet<BTreeMap<String, String>>) -> Value {
+fn label_names(sources: BTreeSet<BTreeMap<String, String>>) -> Value {
     json!(sources.into_iter().flat_map(BTreeMap::into_keys).collect::<BTreeSet<_>>())
 }
 
-fn values(sources: &BTreeSet<BTreeMap<String, String>>, name: &str) -> Value {
+fn label_values(sources: &BTreeSet<BTreeMap<String, String>>, name: &str) -> Value {
     json!(sources.iter().filter_map(|labels| labels.get(name)).collect::<BTreeSet<_>>())
 }
 

@@ -20,7 +20,8 @@ pub(super) async fn handle_timeline(req: MonitoringRequest<'_>) -> Result<Respon
     req.respond(200, "application/json", req.shared.monitoring.records()?.timeline())
 }
 
-/// Like Events, both name objects of every namespace.
+/// Requires the cluster-wide permissions to list Nodes and Events, because both responses name objects of every
+/// namespace.
 async fn authorize(req: &MonitoringRequest<'_>) -> Result<(), ApiError> {
     for permission in [NODES, EVENTS] {
         authorizer::request(req.shared, &permissions::within(&req.user, permission, "")).await?;

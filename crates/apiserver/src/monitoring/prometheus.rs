@@ -175,18 +175,19 @@ async fn run(req: &MonitoringRequest<'_>, kind: QueryKind) -> Result<Vec<u8>, Fa
 
 /// A query to the nodes that selects nothing yet, restricted to what the user may read.
 async fn permitted(req: &MonitoringRequest<'_>) -> Result<monitoring_tsdb::SampleQuery, ApiError> {
-    let of_nodes =
+    let node_access =
         authorizer::request(req.shared, &permissions::within(&req.user, permissions::NODE_METRICS, "")).await;
     let Readable { namespaces, created } =
         match permissions::namespaces(req, permissions::POD_METRICS, BTreeSet::new()).await {
-            Err(_) if of_nodes.is_ok() => Readable { namespaces: Some(BTreeSet::new()), ..Readable::default() },
+            // A user who may read only node metrics gets no namespace instead of an error.
+            Err(_) if node_access.is_ok() => Readable { namespaces: Some(BTreeSet::new()), ..Readable::default() },
             readable => readable?,
         };
     let created = created.into_iter().map(|(name, created)| (name, created.time.as_millisecond())).collect();
     Ok(monitoring_tsdb::SampleQuery {
         namespaces,
         created,
-        without_nodes: of_nodes.is_err(),
+        without_nodes: node_access.is_err(),
         ..monitoring_tsdb::SampleQuery::default()
     })
 }
@@ -212,6 +213,7 @@ fn sample_query(
     Ok(sample_query)
 }
 
+/// Collects the samples from all nodes, still encoded. A query without selectors needs none.
 async fn fetch(req: &MonitoringRequest<'_>, sample_query: monitoring_tsdb::SampleQuery) -> Result<Encoded, ApiError> {
     if sample_query.any_of.is_empty() {
         return Ok(Encoded::default());
@@ -259,8 +261,8 @@ async fn labels(
 }
 
 /// Infers metric types from their names.
-fn metadata(all: &BTreeSet<Labels>) -> Value {
-    let names: BTreeSet<&String> = all.iter().filter_map(|labels| labels.get(NAME)).collect();
+fn metadata(label_sets: &BTreeSet<Labels>) -> Value {
+    let names: BTreeSet<&String> = label_sets.iter().filter_map(|labels| labels.get(NAME)).collect();
     let kind = |name: &str| if name.ends_with("_total") { "counter" } else { "gauge" };
     let entry = |name: &String| (name.clone(), json!([{ "type": kind(name), "help": "", "unit": "" }]));
     Value::Object(names.into_iter().map(entry).collect())

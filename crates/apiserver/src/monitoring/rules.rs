@@ -72,7 +72,12 @@ impl Store {
             }
         }
 
-        let lookup = Lookup { cluster_wide: self.cached(&cluster_wide), namespaced, read: RefCell::default(), budget };
+        let lookup = Lookup {
+            cluster_wide: self.cluster_wide_rules(&cluster_wide),
+            namespaced,
+            read: RefCell::default(),
+            budget,
+        };
         query.expand_rules(&lookup, budget)
     }
 
@@ -82,7 +87,8 @@ impl Store {
         namespace == FILES.0 || self.view.get(&object::key(&NAMESPACE, "", namespace)).is_some_and(is_labeled)
     }
 
-    fn cached(&self, objects: &Objects<'_>) -> Arc<Rules> {
+    /// Returns the rules in `objects`. They are parsed again only if an object has changed since the last call.
+    fn cluster_wide_rules(&self, objects: &Objects<'_>) -> Arc<Rules> {
         let versions: Vec<(Key, Revision)> =
             objects.iter().map(|(_, record)| (record.key.clone(), record.modified)).collect();
 
@@ -105,6 +111,7 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
+    /// Parses the rules of one object, and charges their size to the query's budget.
     fn decode(&self, kind: &Kind, record: &Record) -> Result<Rules, QueryError> {
         let mut rules = Rules::new();
         read(&object::served(kind, record), &mut rules);

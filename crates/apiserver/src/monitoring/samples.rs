@@ -11,23 +11,23 @@ use super::state_metrics::Visibility;
 /// Memory of one sample while it is loaded: as a value of a block, and as a point of a series.
 const SAMPLE_BYTES: usize = size_of::<f64>() + POINT_BYTES;
 
-/// The series that the user may see. They stay reserved in `budget`.
+/// Decodes and merges the nodes' blocks, and returns the series that the user may see. They stay reserved in `budget`.
 pub(super) fn load(
     encoded: &mut Encoded,
     visibility: &mut Visibility,
     budget: &Budget,
 ) -> Result<Vec<Series>, QueryError> {
-    let mut all: BTreeMap<Labels, Series> = BTreeMap::new();
+    let mut by_labels: BTreeMap<Labels, Series> = BTreeMap::new();
     for (parts, _reservation) in std::mem::take(&mut encoded.nodes) {
-        let mut whole = Block::default();
+        let mut node_block = Block::default();
         for block in decoded(parts, &mut encoded.warnings) {
             budget.reserve(block.runs.iter().map(|run| run.values.len() * SAMPLE_BYTES).sum())?;
-            let previous_runs = whole.runs.len();
-            whole.extend(block);
+            let previous_runs = node_block.runs.len();
+            node_block.extend(block);
             // A series that continues from the previous hour is charged for its labels only once.
-            budget.reserve(whole.runs[previous_runs..].iter().map(|run| 2 * labels_bytes(&labels(run))).sum())?;
+            budget.reserve(node_block.runs[previous_runs..].iter().map(|run| 2 * labels_bytes(&labels(run))).sum())?;
         }
-        add(whole, &mut all);
+        add_node_series(node_block, &mut by_labels);
     }
 
     let visible = |mut series: Series| {
@@ -35,7 +35,7 @@ pub(super) fn load(
         series.points.retain(|(at, _)| *at >= since);
         Some(series)
     };
-    Ok(all.into_values().filter_map(visible).collect())
+    Ok(by_labels.into_values().filter_map(visible).collect())
 }
 
 /// The distinct label sets that the user may see.
@@ -44,20 +44,21 @@ pub(super) fn label_sets(
     visibility: &mut Visibility,
     budget: &Budget,
 ) -> Result<BTreeSet<Labels>, QueryError> {
-    let mut all = BTreeSet::new();
+    let mut visible = BTreeSet::new();
     for (parts, _reservation) in std::mem::take(&mut encoded.nodes) {
         for run in decoded(parts, &mut encoded.warnings).flat_map(|block| block.runs) {
             let labels: Labels = run.labels.into_iter().collect();
-            if !all.contains(&labels) && visibility.visible_since(&labels).is_some() {
+            if !visible.contains(&labels) && visibility.visible_since(&labels).is_some() {
                 // Once here, and once more for the response.
                 budget.reserve(2 * labels_bytes(&labels))?;
-                all.insert(labels);
+                visible.insert(labels);
             }
         }
     }
-    Ok(all)
+    Ok(visible)
 }
 
+/// Decodes one node's blocks. A block that cannot be decoded is skipped with a warning.
 fn decoded(parts: Vec<Vec<u8>>, warnings: &mut Vec<String>) -> impl Iterator<Item = Block> {
     parts.into_iter().filter_map(|part| {
         let decoded = Block::decode(&part, None).map(|(block, _)| block);
@@ -78,7 +79,7 @@ const HANDOVER: i64 = 65_000;
 
 /// Adds one node's series. The end of a series becomes a staleness marker, so that its last value does not linger for
 /// minutes.
-fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
+fn add_node_series(block: Block, by_labels: &mut BTreeMap<Labels, Series>) {
     let Block { ticks, runs } = block;
     let mut node_series: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
     for run in runs {
@@ -100,7 +101,7 @@ fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
     }
 
     for (labels, points) in node_series {
-        let series = all.entry(labels.clone()).or_insert_with(|| Series { labels, points: Vec::new() });
+        let series = by_labels.entry(labels.clone()).or_insert_with(|| Series { labels, points: Vec::new() });
         join(&mut series.points, points);
     }
 }
@@ -136,7 +137,7 @@ mod tests {
         let run = |first, values: &[f64]| Run { labels: labels(), first, values: values.to_vec() };
         let check = |runs: Vec<Run>, expect: &[(i64, Option<f64>)]| {
             let mut all = BTreeMap::new();
-            add(Block { ticks: vec![1, 2, 3, 4], runs }, &mut all);
+            add_node_series(Block { ticks: vec![1, 2, 3, 4], runs }, &mut all);
             assert_eq!(all.values().next().expect("a series").points, expect);
         };
         check(vec![run(0, &[1.0, 2.0])], &[(1, Some(1.0)), (2, Some(2.0)), (3, None)]);
@@ -153,7 +154,7 @@ mod tests {
         let mut all = BTreeMap::new();
         let mut add_block = |ticks: &[i64], values: &[f64]| {
             let runs = vec![Run { labels: labels(), first: 0, values: values.to_vec() }];
-            add(Block { ticks: ticks.to_vec(), runs }, &mut all);
+            add_node_series(Block { ticks: ticks.to_vec(), runs }, &mut all);
         };
         add_block(&[70_000, 100_000], &[3.0, 4.0]);
         add_block(&[0, 30_000, 60_000], &[1.0, 2.0]);

@@ -133,13 +133,14 @@ impl Text {
         self.packed.is_empty() && self.open.is_empty()
     }
 
+    /// Returns the text in parts. Each is decompressed only when it is read.
     fn parts(self) -> impl Iterator<Item = Bytes> {
-        let whole = |packed: Vec<u8>| {
+        let decompress = |packed: Vec<u8>| {
             let mut text = Vec::new();
             let read = zstd::Decoder::new(&packed[..]).and_then(|mut from| from.read_to_end(&mut text));
             read.map(|_| Bytes::from(text)).unwrap_or_default()
         };
-        self.packed.into_iter().map(whole).chain([Bytes::from(self.open)]).filter(|part| !part.is_empty())
+        self.packed.into_iter().map(decompress).chain([Bytes::from(self.open)]).filter(|part| !part.is_empty())
     }
 }
 
@@ -160,14 +161,16 @@ impl Visibility {
         let view = req.shared.storage.read(Freshness::Any).await?;
         let shared = req.shared.clone();
         let user = req.user.clone();
-        let check = |all: &dyn Authorizer| KINDS.iter().for_each(|one| drop(namespaces(all, &view, &user, one.kind)));
+        let check = |authorizer: &dyn Authorizer| {
+            KINDS.iter().for_each(|metrics| drop(namespaces(authorizer, &view, &user, metrics.kind)));
+        };
         let decisions = Decisions::prepare(&shared, check).await;
         Ok(Self { shared, user, view, decisions, kinds: HashMap::new(), readable: BTreeMap::new() })
     }
 
     /// The namespaces in which the user may list a kind; `None` means all.
     fn namespaces(&self, kind: &'static Kind) -> Option<BTreeSet<String>> {
-        self.decisions.apply(&self.shared, |all| namespaces(all, &self.view, &self.user, kind))
+        self.decisions.apply(&self.shared, |authorizer| namespaces(authorizer, &self.view, &self.user, kind))
     }
 
     /// The time from which the user may see a series, in Unix milliseconds; `None` if the user may not see it at all.
@@ -195,6 +198,7 @@ fn described_kind(metric: &str) -> Option<&'static Kind> {
     Some(objects.kind)
 }
 
+/// Returns the namespaces in which the user may list a kind. `None` means all.
 fn namespaces(authorizer: &dyn Authorizer, view: &View, user: &User, kind: &'static Kind) -> Option<BTreeSet<String>> {
     let permission = ["list", kind.group, kind.plural, ""];
     match (permissions::is_cluster_wide(authorizer, user, permission), kind.namespaced) {

@@ -149,6 +149,8 @@ impl AuditTrail {
         }
     }
 
+    /// Returns a body as it is recorded: with tokens redacted, and without managed fields if the policy omits them.
+    /// Returns `None` for a null body, and for one that is too large, which also annotates the event as truncated.
     fn prepared(&self, body: Option<Value>) -> Option<Value> {
         let trail = self.0.as_ref()?;
         let caller = trail.event.lock().caller;
@@ -180,6 +182,7 @@ impl Trail {
 }
 
 impl Drop for Trail {
+    /// Queues the last event. If no status was recorded, the handler panicked or the client left.
     fn drop(&mut self) {
         let (stage, code, message) = match std::thread::panicking() {
             true => (Stage::Panic, 500, "the request handler panicked"),

@@ -279,21 +279,21 @@ const LENIENT: [&str; 3] = ["admissionregistration.k8s.io", "apiextensions.k8s.i
 pub fn validate(kind: &Kind, object: &Value) -> Result<(), ApiError> {
     let mut errors = Errors::new();
     object_meta::validate(object, kind.namespaced, name_check(kind), &mut errors);
-    if is_strict(kind) {
+    if restricts_finalizer_names(kind) {
         object_meta::check_finalizer_names(object, None, &mut errors);
     }
     kind.validate(object, None, &mut errors);
     reject_if_invalid(kind, meta::name(object), &errors)
 }
 
-fn is_strict(kind: &Kind) -> bool {
+fn restricts_finalizer_names(kind: &Kind) -> bool {
     kind.hooks.custom.is_none() && !LENIENT.contains(&kind.group)
 }
 
 /// Validates an update. `part` is the subresource, or empty.
 pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     object_meta::validate_update(new, old, errors);
-    if is_strict(kind) {
+    if restricts_finalizer_names(kind) {
         object_meta::check_finalizer_names(new, Some(old), errors);
     }
     kind.validate(new, Some(old), errors);
@@ -333,8 +333,8 @@ pub fn reject_if_invalid(kind: &Kind, name: &str, errors: &Errors) -> Result<(),
 
 fn name_check(kind: &Kind) -> NameCheck {
     match kind.name_rule {
-        NameRule::DnsLabel => |name, prefix| names::dns1123_label(&base(name, prefix)),
-        NameRule::DnsSubdomain => |name, prefix| names::dns1123_subdomain(&base(name, prefix)),
+        NameRule::DnsLabel => |name, prefix| names::dns1123_label(&name_to_validate(name, prefix)),
+        NameRule::DnsSubdomain => |name, prefix| names::dns1123_subdomain(&name_to_validate(name, prefix)),
         NameRule::PathSegment => |name, prefix| match prefix {
             true => names::path_segment_prefix(name),
             false => names::path_segment(name),
@@ -343,7 +343,7 @@ fn name_check(kind: &Kind) -> NameCheck {
     }
 }
 
-/// A `generateName` prefix may end in a dash, because a suffix follows.
-fn base(name: &str, prefix: bool) -> String {
+/// Returns the text to validate for a name. A `generateName` prefix may end in a dash, because a suffix follows.
+fn name_to_validate(name: &str, prefix: bool) -> String {
     if prefix { names::mask_trailing_dash(name) } else { name.to_owned() }
 }

@@ -11,6 +11,9 @@ use super::route;
 use crate::http::accept::{self, Encoding};
 use crate::http::query::{Query, decode};
 
+/// Maximum length of a client's `Audit-Id`. A longer one is replaced.
+const AUDIT_ID_BYTES_MAX: usize = 64;
+
 /// Per-connection state.
 #[derive(Debug, Default)]
 pub struct Session {
@@ -56,7 +59,7 @@ impl Head {
     pub(crate) fn of(parts: http::request::Parts) -> Self {
         let path = parts.uri.path();
         let audit_id = parts.headers.get("audit-id").and_then(|id| id.to_str().ok());
-        let audit_id = audit_id.filter(|id| (1..=64).contains(&id.len()));
+        let audit_id = audit_id.filter(|id| (1..=AUDIT_ID_BYTES_MAX).contains(&id.len()));
         Self {
             audit_id: audit_id.map_or_else(crate::object::uid, str::to_owned),
             received: clock::now(),

@@ -125,6 +125,7 @@ pub fn segments(path: &str) -> Vec<String> {
 
 /// Removes the `watch` segment from a legacy watch path such as `/api/v1/watch/...`. Returns whether it was present.
 pub fn strip_watch_segment(segments: &mut Vec<String>) -> bool {
+    // The segment follows `api/<version>` or `apis/<group>/<version>`.
     let at = if segments.first().is_some_and(|first| first == "api") { 2 } else { 3 };
     let found = segments.get(at).is_some_and(|segment| segment == "watch");
     if found {
@@ -144,6 +145,8 @@ pub fn target(catalog: &Catalog, segments: &[String]) -> Option<Target> {
     }
 }
 
+/// Resolves the path segments that follow the group and version. As upstream, a Namespace's own name is also its
+/// namespace.
 fn in_group(catalog: &Catalog, group: &str, version: &str, rest: &[&str]) -> Option<Target> {
     let (namespace, plural, rest) = match rest {
         ["namespaces"] => ("", "namespaces", &[][..]),
@@ -172,6 +175,7 @@ fn in_group(catalog: &Catalog, group: &str, version: &str, rest: &[&str]) -> Opt
             with_subresource(target(name).filter(|found| !kind.namespaced || !found.namespace.is_empty())?, sub)
         }
         // The remaining segments are the proxied path.
+        // The path must have a namespace exactly if the kind is namespaced.
         [name, sub @ PROXY, ..] if kind.namespaced != namespace.is_empty() => with_subresource(target(name)?, sub),
         _ => None,
     }

@@ -113,6 +113,7 @@ fn fields(kind: &'static Kind, text: &str) -> Result<Fields, ApiError> {
     Ok(fields)
 }
 
+/// Returns the name under which records store a selectable field, or `None` if the kind does not support it.
 fn stored_label(kind: &'static Kind, label: &str) -> Option<&'static str> {
     match label {
         "metadata.name" => Some("metadata.name"),

@@ -50,6 +50,7 @@ impl UsageCache {
     }
 }
 
+/// Fetches the usage of all reachable nodes. A node that fails or times out is left out.
 async fn fetch_all(shared: &ServerState) -> Result<ClusterUsage, ApiError> {
     let kubelets = shared.streams.kubelets()?;
     let view = shared.storage.read(Freshness::Any).await?;
@@ -71,6 +72,7 @@ async fn fetch_all(shared: &ServerState) -> Result<ClusterUsage, ApiError> {
 
 async fn fetch_node(kubelets: &dyn Kubelets, node: &str) -> Result<NodeUsage, String> {
     let target = PodTarget { node: node.to_owned(), ..PodTarget::default() };
+    // Port 0 stands for the kubelet API.
     let connection = kubelets.port_forward(&target, 0).await.map_err(|error| error.to_string())?;
 
     let request = Request::get(PATH).header(header::HOST, node).body(Full::new(Bytes::new()));

@@ -57,11 +57,13 @@ struct Indent {
 impl Indent {
     fn indent_chunk(&mut self, json: &[u8]) -> Bytes {
         let mut out = Vec::with_capacity(json.len() * 2);
-        json.iter().for_each(|byte| self.byte(*byte, &mut out));
+        json.iter().for_each(|byte| self.push_byte(*byte, &mut out));
         out.into()
     }
 
-    fn byte(&mut self, byte: u8, out: &mut Vec<u8>) {
+    /// Writes one byte of JSON with the whitespace that belongs around it. Existing whitespace outside strings is
+    /// dropped.
+    fn push_byte(&mut self, byte: u8, out: &mut Vec<u8>) {
         if self.within_string {
             out.push(byte);
             self.within_string = self.escaped || byte != b'"';
@@ -78,11 +80,11 @@ impl Indent {
         match (std::mem::take(&mut self.opened), closes) {
             (true, false) => {
                 self.depth += 1;
-                self.line(out);
+                self.start_line(out);
             }
             (false, true) => {
                 self.depth = self.depth.saturating_sub(1);
-                self.line(out);
+                self.start_line(out);
             }
             _ => {}
         }
@@ -90,14 +92,14 @@ impl Indent {
         out.push(byte);
         match byte {
             b'{' | b'[' => self.opened = true,
-            b',' => self.line(out),
+            b',' => self.start_line(out),
             b':' => out.push(b' '),
             b'"' => self.within_string = true,
             _ => {}
         }
     }
 
-    fn line(&self, out: &mut Vec<u8>) {
+    fn start_line(&self, out: &mut Vec<u8>) {
         out.push(b'\n');
         out.extend(std::iter::repeat_n(b' ', 2 * self.depth));
     }

@@ -75,6 +75,7 @@ impl Renderer {
         }
     }
 
+    /// Renders a served object in the negotiated shape and encoding.
     fn value(&self, object: &Value) -> Bytes {
         match self.format.shape {
             Shape::Table(version) if is_kind(self.kind, object) => {

@@ -14,12 +14,12 @@ use crate::status::ApiError;
 
 const SPEC: Path<'static> = Path::new("spec");
 
-fn full(what: &str) -> ApiError {
+fn range_full_error(what: &str) -> ApiError {
     ApiError::internal(format!("failed to allocate a {what}: range is full"))
 }
 
-/// Returns whether the claim is unheld or already held by `owner`.
-fn free(view: &View, claim: &str, owner: &str) -> bool {
+/// Returns whether `owner` may use an address or port. A claim is the store's record of which Service holds one.
+fn is_available(view: &View, claim: &str, owner: &str) -> bool {
     view.claim(claim).is_none_or(|holder| &**holder == owner)
 }
 
@@ -35,8 +35,9 @@ pub(super) fn addresses(pools: &Pools, view: &View, old: Option<&Value>, new: &m
     let families_are_ipv4: Vec<bool> = fields::families(new).iter().map(|family| *family == "IPv4").collect();
 
     for is_ipv4 in families_are_ipv4.into_iter().skip(ips.len()) {
-        let free = |ip: std::net::IpAddr| free(view, &ip_claim(&ip.to_string()), &owner);
-        let allocated = pools.allocate_address(is_ipv4, rand::random(), free).ok_or_else(|| full("serviceIP"))?;
+        let usable = |ip: std::net::IpAddr| is_available(view, &ip_claim(&ip.to_string()), &owner);
+        let allocated =
+            pools.allocate_address(is_ipv4, rand::random(), usable).ok_or_else(|| range_full_error("serviceIP"))?;
         ips.push(allocated.to_string());
     }
 
@@ -45,13 +46,14 @@ pub(super) fn addresses(pools: &Pools, view: &View, old: Option<&Value>, new: &m
     Ok(())
 }
 
+/// Rejects the first newly requested cluster IP that is outside the Service ranges or belongs to another Service.
 fn check_requested_ips(pools: &Pools, view: &View, old: Option<&Value>, new: &Value) -> Result<(), ApiError> {
     let held = old.map(super::addresses).unwrap_or_default();
     let mut errors = Errors::new();
     for ip in cluster_ips(new).into_iter().filter(|ip| !held.contains(ip)) {
         let why = match ip.parse() {
             Ok(address) if !pools.has_address(address) => "the provided network does not match the current range",
-            _ if !free(view, &ip_claim(ip), &owner(new)) => "provided IP is already allocated",
+            _ if !is_available(view, &ip_claim(ip), &owner(new)) => "provided IP is already allocated",
             _ => continue,
         };
         let why = format!("failed to allocate IP {ip}: {why}");
@@ -89,14 +91,14 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
             continue;
         }
 
-        let usable = |port: i64| free(view, &port_claim(&protocol, port), &owner);
+        let usable = |port: i64| is_available(view, &port_claim(&protocol, port), &owner);
         let shared =
             node_port_of.get(&service_port).copied().filter(|port| !clashes(&ports, *port, &protocol) && usable(*port));
         let allocated = match shared {
             Some(port) => port,
             None => {
                 let usable = |port: i64| !taken.contains(&port) && usable(port);
-                pools.allocate_port(rand::random(), usable).ok_or_else(|| full("nodePort"))?
+                pools.allocate_port(rand::random(), usable).ok_or_else(|| range_full_error("nodePort"))?
             }
         };
 
@@ -115,6 +117,7 @@ fn explicit_node_ports(ports: &[Value]) -> BTreeMap<i64, i64> {
     pairs.filter(|(_, node_port)| *node_port != 0).collect()
 }
 
+/// Returns whether one of `ports` already uses the node port with this protocol.
 fn clashes(ports: &[Value], node_port: i64, protocol: &str) -> bool {
     ports.iter().any(|port| number(port, "nodePort") == node_port && text(port, "/protocol") == protocol)
 }
@@ -135,12 +138,13 @@ fn check_port(
     reject_if_invalid(service, errors)
 }
 
+/// Returns why the Service cannot have this node port, or `None` if it can.
 fn port_error(pools: &Pools, view: &View, service: &Value, port: i64, protocol: &str) -> Option<String> {
     if !pools.has_port(port) {
         let range = &pools.ports_text;
         return Some(format!("provided port is not in the valid range. The range of valid ports is {range}"));
     }
-    let taken = !free(view, &port_claim(protocol, port), &owner(service));
+    let taken = !is_available(view, &port_claim(protocol, port), &owner(service));
     taken.then(|| "provided port is already allocated".to_owned())
 }
 
@@ -161,7 +165,7 @@ pub(super) fn health_check_port(
         let held = port_claims(new);
         let usable = |port: i64| {
             let claim = port_claim("tcp", port);
-            !held.contains(&claim) && free(view, &claim, &owner)
+            !held.contains(&claim) && is_available(view, &claim, &owner)
         };
         let allocated = pools.allocate_port(rand::random(), usable);
         let allocated = allocated

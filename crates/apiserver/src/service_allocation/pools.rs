@@ -13,6 +13,9 @@ const ADDRESS_BAND: (u128, u128) = (256, 16);
 /// Maximum size of the lower band for node ports, and the divisor of the range size.
 const PORT_BAND: (u128, u128) = (128, 32);
 
+/// How many host bits an address range may have.
+const HOST_BITS: std::ops::RangeInclusive<u32> = 2..=64;
+
 /// Number of values to try in a band before it is considered full.
 const MAX_PROBES: u128 = 65_536;
 
@@ -131,8 +134,8 @@ fn number(ip: IpAddr) -> u128 {
 }
 
 impl Range {
-    fn new(is_ipv4: bool, first: u128, count: u128, (most, part): (u128, u128)) -> Self {
-        let band = if count <= BAND_MIN { 0 } else { (count / part).clamp(BAND_MIN, most) };
+    fn new(is_ipv4: bool, first: u128, count: u128, (band_max, band_divisor): (u128, u128)) -> Self {
+        let band = if count <= BAND_MIN { 0 } else { (count / band_divisor).clamp(BAND_MIN, band_max) };
         Self { is_ipv4, first, count, band }
     }
 
@@ -144,7 +147,7 @@ impl Range {
         let is_ipv4 = address.is_ipv4();
         let width = if address.is_ipv4() { 32 } else { 128 };
         let host_bits = width - u32::from(bits);
-        if !(2..=64).contains(&host_bits) {
+        if !HOST_BITS.contains(&host_bits) {
             return Err(error("its prefix leaves too few or too many addresses"));
         }
 

@@ -40,12 +40,13 @@ impl<'a> Ranges<'a> {
     /// Returns preconditions on the ServiceCIDRs that contain these addresses. A ServiceCIDR is only removed after a
     /// check for allocated addresses, and that check must not miss a concurrent allocation.
     pub(super) fn guards<'b>(&self, taken: impl Iterator<Item = &'b str>) -> Vec<Guard> {
-        let foreign = taken.filter_map(|ip| ip.parse::<IpAddr>().ok()).filter(|ip| !self.configured.has_address(*ip));
+        let outside_configured =
+            taken.filter_map(|ip| ip.parse::<IpAddr>().ok()).filter(|ip| !self.configured.has_address(*ip));
         let holder = |ip: IpAddr| {
             let holds = |range: &String| range.parse::<IpNet>().is_ok_and(|range| range.contains(&ip));
             let (record, _) = self.added.iter().find(|(_, ranges)| ranges.iter().any(holds))?;
             Some(Guard::Unchanged(Arc::clone(&record.key), record.modified))
         };
-        foreign.filter_map(holder).collect()
+        outside_configured.filter_map(holder).collect()
     }
 }

@@ -127,7 +127,8 @@ impl<T: Settings> Stored<T> {
         self.loaded.load().settings.clone()
     }
 
-    /// Admission rejects invalid settings, so only a voter of an older release can have stored them.
+    /// Parses the Secret. If it is invalid, logs that and returns the previous settings. Admission rejects invalid
+    /// settings, so only a voter of an older release can have stored them.
     fn parse(&self, secret: &Value, config: &Config) -> Option<Arc<T>> {
         match T::parse(secret, config) {
             Ok(settings) => {

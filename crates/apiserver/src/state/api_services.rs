@@ -33,8 +33,9 @@ impl Registry {
     /// Returns the extension server that serves a path, if any.
     pub(crate) fn server_for(&self, segments: &[String]) -> Option<Arc<ExtensionServer>> {
         let [root, group, version, ..] = segments else { return None };
-        let all = self.0.load();
-        let found = all.iter().find(|one| root == "apis" && one.group == *group && one.version == *version);
+        let servers = self.0.load();
+        let found =
+            servers.iter().find(|server| root == "apis" && server.group == *group && server.version == *version);
         found.cloned()
     }
 
@@ -47,7 +48,7 @@ impl Registry {
             .filter(is_remote)
             .map(|service| {
                 let unchanged =
-                    known.iter().find(|known| known.name == meta::name(&service) && known.spec == service["spec"]);
+                    known.iter().find(|server| server.name == meta::name(&service) && server.spec == service["spec"]);
                 unchanged.cloned().unwrap_or_else(|| Arc::new(ExtensionServer::read(&service)))
             })
             .collect();
@@ -61,13 +62,13 @@ impl Registry {
 }
 
 impl ExtensionServer {
-    fn read(one: &Value) -> Self {
+    fn read(api_service: &Value) -> Self {
         Self {
-            group: text(one, "/spec/group").to_owned(),
-            version: text(one, "/spec/version").to_owned(),
-            name: meta::name(one).to_owned(),
-            spec: one["spec"].clone(),
-            ca_bundle: STANDARD.decode(text(one, "/spec/caBundle")).unwrap_or_default(),
+            group: text(api_service, "/spec/group").to_owned(),
+            version: text(api_service, "/spec/version").to_owned(),
+            name: meta::name(api_service).to_owned(),
+            spec: api_service["spec"].clone(),
+            ca_bundle: STANDARD.decode(text(api_service, "/spec/caBundle")).unwrap_or_default(),
         }
     }
 }

@@ -168,7 +168,8 @@ pub(crate) fn target(shared: &ServerState, segments: &[String]) -> Option<Target
     route::target(&shared.catalogs.current().catalog, segments)
 }
 
-/// Returns whether a path could refer to a kind that is not known yet.
+/// Returns whether a path could refer to a kind that is not known yet, which takes at least
+/// `apis/<group>/<version>/<resource>`.
 pub(crate) fn may_be_new(segments: &[String]) -> bool {
     segments.len() >= 4 && segments[0] == "apis"
 }

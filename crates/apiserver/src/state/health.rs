@@ -65,16 +65,16 @@ impl Health {
     }
 
     /// Runs the checks of an endpoint, or only the named one. Returns `None` if there is no check with that name.
-    pub async fn report(&self, document: &str, only: Option<&str>, excluded: &[&str]) -> Option<Report> {
+    pub async fn report(&self, endpoint: &str, only: Option<&str>, excluded: &[&str]) -> Option<Report> {
         if only.is_none_or(|name| name == "ping") {
-            self.observe("ping", document, true);
+            self.observe("ping", endpoint, true);
         }
 
         if only == Some("ping") {
             return Some(Report { ok: true, text: "ok".into() });
         }
 
-        let includes_readiness = document != "livez";
+        let includes_readiness = endpoint != "livez";
         let checks: Vec<_> = self
             .checks
             .read()
@@ -91,7 +91,7 @@ impl Health {
             let mut result = Ok(());
             if !excluded.contains(name) {
                 result = check().await;
-                self.observe(name, document, result.is_ok());
+                self.observe(name, endpoint, result.is_ok());
             }
 
             ok &= result.is_ok();
@@ -101,7 +101,7 @@ impl Health {
             };
         }
 
-        _ = write!(text, "{document} check {}", if ok { "passed" } else { "failed" });
+        _ = write!(text, "{endpoint} check {}", if ok { "passed" } else { "failed" });
         found.then_some(Report { ok, text })
     }
 

@@ -17,18 +17,19 @@ pub(crate) struct MatchCriteria {
 
 impl MatchCriteria {
     /// Reads `rules` (or `resourceRules` and `excludeResourceRules`), `namespaceSelector` and `objectSelector`.
-    pub(crate) fn read(of: &Value) -> Self {
+    pub(crate) fn read(source: &Value) -> Self {
         let labels = |field: &str| {
-            let written = of.get(field).filter(|selector| selector.as_object().is_some_and(|all| !all.is_empty()));
+            let written =
+                source.get(field).filter(|selector| selector.as_object().is_some_and(|fields| !fields.is_empty()));
             written.map_or_else(Labels::default, |written| {
                 Labels::from_object(written).unwrap_or_else(|_| Labels::nothing())
             })
         };
-        let rules = [items(of, "/rules"), items(of, "/resourceRules")].concat();
+        let rules = [items(source, "/rules"), items(source, "/resourceRules")].concat();
         Self {
-            exact: text(of, "/matchPolicy") == "Exact",
+            exact: text(source, "/matchPolicy") == "Exact",
             rules,
-            excluded: items(of, "/excludeResourceRules").to_vec(),
+            excluded: items(source, "/excludeResourceRules").to_vec(),
             namespaces: labels("namespaceSelector"),
             objects: labels("objectSelector"),
         }

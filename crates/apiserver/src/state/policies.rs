@@ -111,14 +111,16 @@ impl Registry {
 }
 
 /// Returns the expression in `field`, if it is set.
-fn rule(of: &Value, field: &str) -> Option<Rule> {
-    of.get(field)?.as_str().map(Rule::stored_untyped)
+fn rule(entry: &Value, field: &str) -> Option<Rule> {
+    entry.get(field)?.as_str().map(Rule::stored_untyped)
 }
 
 impl Policy {
+    /// Parses a policy together with those of `bindings` that refer to it. Returns `None` if none does.
     fn read(policy: &Value, bindings: &[Value]) -> Option<Self> {
-        let own = bindings.iter().filter(|binding| text(binding, "/spec/policyName") == meta::name(policy));
-        let bindings: Vec<Binding> = own.map(Binding::read).collect();
+        let matching_bindings =
+            bindings.iter().filter(|binding| text(binding, "/spec/policyName") == meta::name(policy));
+        let bindings: Vec<Binding> = matching_bindings.map(Binding::read).collect();
         if bindings.is_empty() {
             return None;
         }
@@ -151,17 +153,17 @@ impl Policy {
     }
 }
 
-fn mutation(one: &Value) -> Option<(MutationType, Rule)> {
-    match text(one, "/patchType") {
-        "JSONPatch" => Some((MutationType::Patch, rule(one.get("jsonPatch")?, "expression")?)),
-        _ => Some((MutationType::Merge, rule(one.get("applyConfiguration")?, "expression")?)),
+fn mutation(entry: &Value) -> Option<(MutationType, Rule)> {
+    match text(entry, "/patchType") {
+        "JSONPatch" => Some((MutationType::Patch, rule(entry.get("jsonPatch")?, "expression")?)),
+        _ => Some((MutationType::Merge, rule(entry.get("applyConfiguration")?, "expression")?)),
     }
 }
 
 impl Binding {
     fn read(binding: &Value) -> Self {
         let actions = items(binding, "/spec/validationActions");
-        let does = |action: &str| actions.iter().any(|one| one == action);
+        let does = |action: &str| actions.iter().any(|listed| listed == action);
         let given = |field: &str| binding["spec"].get(field).filter(|value| value.is_object());
         Self {
             name: meta::name(binding).to_owned(),
@@ -175,14 +177,14 @@ impl Binding {
 }
 
 impl Validation {
-    fn read(one: &Value) -> Option<Self> {
+    fn read(validation: &Value) -> Option<Self> {
         const REASONS: [&str; 4] = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
-        let configured = text(one, "/reason");
+        let configured = text(validation, "/reason");
         Some(Self {
-            rule: rule(one, "expression")?,
-            text: text(one, "/expression").trim().to_owned(),
-            message: text(one, "/message").trim().to_owned(),
-            message_expression: rule(one, "messageExpression"),
+            rule: rule(validation, "expression")?,
+            text: text(validation, "/expression").trim().to_owned(),
+            message: text(validation, "/message").trim().to_owned(),
+            message_expression: rule(validation, "messageExpression"),
             reason: REASONS.into_iter().find(|reason| *reason == configured).unwrap_or("Invalid"),
         })
     }

@@ -219,7 +219,7 @@ impl Reservation {
     /// 429 if the tenant's share is used up, and 422 if this reservation could never fit.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), ApiError> {
         if self.bytes + bytes > BUFFER_BYTES_MAX / 2 {
-            let why = format!("the query needs more than {} MiB of data: select less", BUFFER_BYTES_MAX >> 21);
+            let why = format!("the query needs more than {} MiB of data: select less", (BUFFER_BYTES_MAX / 2) >> 20);
             return Err(Status::failure(422, "Invalid", why, None).into());
         }
 

@@ -76,7 +76,7 @@ impl Authorizers {
     /// Runs the authorizer chain.
     #[must_use]
     pub fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
-        self.with(|_, all| all.authorize(request))
+        self.with(|_, chain| chain.authorize(request))
     }
 
     /// Calls `run` with the RBAC index and the authorizer chain.
@@ -102,6 +102,7 @@ impl Authorizers {
         _ = self.completed_syncs.subscribe().wait_for(|reached| *reached >= sync_id).await;
     }
 
+    /// Applies a store event to the index that tracks its kind.
     fn apply(&self, event: &Event) {
         let object = object::decode(event.subject());
         let namespace = meta::namespace(&object);
@@ -143,6 +144,7 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
     }
 }
 
+/// Rebuilds the indexes, and then applies store events to them. Returns `Ok` if the watches end without an error.
 async fn sync_until_error(shared: &ServerState) -> Result<(), ApiError> {
     let rules = &shared.authorizers;
     let mut sync_requests = rules.requested_syncs.subscribe();

@@ -32,16 +32,17 @@ pub(super) fn find(pod: &Value, requested: Option<&str>) -> Result<PodTarget, Ap
     Ok(PodTarget { container: container(pod, requested)?, ..of_pod(pod) })
 }
 
+/// Returns the name of the requested container, or of the pod's only container if none is requested.
 fn container(pod: &Value, requested: Option<&str>) -> Result<String, ApiError> {
     let name = text(pod, "/metadata/name");
     if let Some(requested) = requested {
-        return match LISTS.iter().any(|(list, _)| names(pod, list).any(|name| name == requested)) {
+        return match LISTS.iter().any(|(list, _)| names(pod, list).any(|known| known == requested)) {
             true => Ok(requested.to_owned()),
             false => Err(ApiError::bad_request(format!("container {requested} is not valid for pod {name}"))),
         };
     }
 
-    let containers: Vec<&str> = names(pod, LISTS[0].0).collect();
+    let containers: Vec<&str> = names(pod, "/spec/containers").collect();
     if let [only] = containers[..] {
         return Ok(only.to_owned());
     }
@@ -49,7 +50,7 @@ fn container(pod: &Value, requested: Option<&str>) -> Result<String, ApiError> {
     let mut message = format!("a container name must be specified for pod {name}");
     if !containers.is_empty() {
         message += &format!(", choose one of: [{}]", containers.join(" "));
-        let init: Vec<&str> = names(pod, LISTS[1].0).collect();
+        let init: Vec<&str> = names(pod, "/spec/initContainers").collect();
         if !init.is_empty() {
             message += &format!(" or one of the init containers: [{}]", init.join(" "));
         }

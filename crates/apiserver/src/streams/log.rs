@@ -64,19 +64,19 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
     }
 }
 
-/// Opens the log of the current container, or of the previous one if `before` is set.
+/// Opens the log of the current container, or of the previous one if `wants_previous` is set.
 async fn open(
     kubelets: &dyn Kubelets,
     pod: &Value,
     destination: &PodTarget,
     mut options: LogOptions,
-    before: bool,
+    wants_previous: bool,
 ) -> Result<BoxStream<'static, Bytes>, ApiError> {
-    if before {
-        options.container_id = Some(previous(pod, &destination.container)?);
+    if wants_previous {
+        options.container_id = Some(previous_container_id(pod, &destination.container)?);
     }
     kubelets.logs(destination, &options).await.map_err(|error| match error {
-        StreamError::NotStarted => waiting(pod, &destination.container),
+        StreamError::NotStarted => not_started_error(pod, &destination.container),
         // No `Retry-After`, because an unreachable node is unlikely to return that soon.
         StreamError::Unreachable(_) => Status::service_unavailable(error.to_string()).into(),
         other => ApiError::internal(other),
@@ -161,7 +161,7 @@ fn time(text: &str) -> Result<Timestamp, ApiError> {
 }
 
 /// Returns the ID of the previous instance of the container.
-fn previous(pod: &Value, container: &str) -> Result<String, ApiError> {
+fn previous_container_id(pod: &Value, container: &str) -> Result<String, ApiError> {
     let status = container::status(pod, container).ok_or_else(|| unavailable(pod, container))?;
     match text(status, "/lastState/terminated/containerID") {
         "" => {
@@ -173,7 +173,7 @@ fn previous(pod: &Value, container: &str) -> Result<String, ApiError> {
 }
 
 /// Returns the error that explains why a container has no log yet.
-fn waiting(pod: &Value, container: &str) -> ApiError {
+fn not_started_error(pod: &Value, container: &str) -> ApiError {
     let Some(status) = container::status(pod, container) else { return unavailable(pod, container) };
     let what = format!("container {container:?} in pod {:?}", text(pod, "/metadata/name"));
     ApiError::bad_request(match text(status, "/state/waiting/reason") {
@@ -228,7 +228,7 @@ mod tests {
     fn why(state: Value, expect: &str) {
         let status = json!({ "name": "c", "state": state });
         let pod = json!({ "metadata": { "name": "p" }, "status": { "containerStatuses": [status] } });
-        assert_eq!(waiting(&pod, "c").to_string(), expect);
+        assert_eq!(not_started_error(&pod, "c").to_string(), expect);
     }
 
     #[test]
@@ -241,7 +241,7 @@ mod tests {
         why(json!({}), &format!("{what} waiting to start - no logs yet"));
         why(json!({ "terminated": {} }), &format!("{what} terminated"));
         let pod = json!({ "metadata": { "name": "p" } });
-        assert_eq!(waiting(&pod, "c").to_string(), format!("{what} not available"));
-        assert_eq!(previous(&pod, "c").expect_err("none").to_string(), format!("{what} not available"));
+        assert_eq!(not_started_error(&pod, "c").to_string(), format!("{what} not available"));
+        assert_eq!(previous_container_id(&pod, "c").expect_err("none").to_string(), format!("{what} not available"));
     }
 }

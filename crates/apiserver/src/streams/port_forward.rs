@@ -155,6 +155,7 @@ async fn forward<S: AsyncRead + AsyncWrite>(
             while connections.try_join_next().is_some() {}
 
             let id = format!("{} {}", stream.header("port"), stream.header("requestid"));
+            // The first stream of a pair waits in `halves` for the second. At either limit, the stream is reset.
             let (Some(other), Ok(slot)) = (halves.remove(&id), slots.clone().try_acquire_owned()) else {
                 match halves.len() < HALVES_MAX && slots.available_permits() > 0 {
                     true => drop(halves.insert(id, stream)),
@@ -171,7 +172,7 @@ async fn forward<S: AsyncRead + AsyncWrite>(
             connections.spawn(async move {
                 let _slot = slot;
                 let port = data.header("port").to_owned();
-                if let Err(why) = join(&*kubelets, &destination, &port, data, &idle).await {
+                if let Err(why) = forward_connection(&*kubelets, &destination, &port, data, &idle).await {
                     error.output.data(forward_error(&destination, &port, &why)).await;
                 }
                 error.output.finish().await;
@@ -195,7 +196,9 @@ fn forward_error(destination: &PodTarget, port: &str, why: &str) -> Bytes {
     format!("error forwarding port {port} to pod {uid}, uid : {why}").into()
 }
 
-async fn join(
+/// Forwards one connection's data stream to a port of the pod, and then closes the stream. The error is the reason to
+/// send on the error stream.
+async fn forward_connection(
     kubelets: &dyn Kubelets,
     destination: &PodTarget,
     port: &str,

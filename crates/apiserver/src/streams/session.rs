@@ -168,6 +168,7 @@ async fn feed(
     }
 }
 
+/// Sends a command's output to the client as stream `number`, until the output ends or the client disconnects.
 async fn copy(
     number: u8,
     from: Option<Box<dyn AsyncRead + Send + Unpin>>,

@@ -87,6 +87,8 @@ pub(super) fn serve<S: AsyncRead + AsyncWrite>(
     (streams, running)
 }
 
+/// Reads frames until the client closes the connection. Passes each new stream to `new`, data to its stream, and
+/// replies to `to`.
 async fn read<R: AsyncRead + Unpin>(mut from: R, new: mpsc::Sender<Stream>, to: mpsc::Sender<Frame>) -> io::Result<()> {
     let mut unpacker = HeaderDecompressor::default();
     let mut open: HashMap<u32, mpsc::Sender<Bytes>> = HashMap::new();

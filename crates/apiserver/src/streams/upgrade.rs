@@ -41,14 +41,14 @@ pub(super) fn negotiate(
         let protocol = choose(head, header::SEC_WEBSOCKET_PROTOCOL.as_str(), over_websocket)?;
         headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, header_value(&websocket::accept(key)));
-        name(headers, header::SEC_WEBSOCKET_PROTOCOL, protocol);
+        set_subprotocol_header(headers, header::SEC_WEBSOCKET_PROTOCOL, protocol);
         return Ok((Transport::WebSocket(protocol), response));
     }
 
     if upgrade == "spdy/3.1" {
         let protocol = choose(head, STREAM_PROTOCOL, over_spdy)?;
         headers.insert(header::UPGRADE, HeaderValue::from_static("SPDY/3.1"));
-        name(headers, HeaderName::from_static(STREAM_PROTOCOL), protocol);
+        set_subprotocol_header(headers, HeaderName::from_static(STREAM_PROTOCOL), protocol);
         return Ok((Transport::Spdy(protocol), response));
     }
 
@@ -57,12 +57,13 @@ pub(super) fn negotiate(
 
 /// Sets the subprotocol header, unless the client named none. A client disconnects if it gets one that it did not
 /// offer.
-fn name(headers: &mut HeaderMap, header: HeaderName, protocol: &'static str) {
+fn set_subprotocol_header(headers: &mut HeaderMap, header: HeaderName, protocol: &'static str) {
     if protocol != UNNAMED {
         headers.insert(header, HeaderValue::from_static(protocol));
     }
 }
 
+/// Returns the first subprotocol in the header `name` that the server supports, or fails with 403.
 fn choose(head: &Head, name: &str, supported: &[&'static str]) -> Result<&'static str, ApiError> {
     let named = head.headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     let mut offered: Vec<&str> = named.flat_map(|value| value.split(',')).map(str::trim).collect();

@@ -72,8 +72,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         }
     }
 
-    /// The library buffers a pong for every ping. Its own limit on that buffer would also limit the size of the
-    /// messages that are sent, so stop reading instead.
+    /// Counts a ping, and waits for the buffered pongs to be sent if there are too many. The library buffers a pong for
+    /// every ping, and its own limit on that buffer would also limit the size of the messages that are sent.
     async fn limit_pongs(&self) -> io::Result<()> {
         if self.unsent_pongs.fetch_add(1, Ordering::Relaxed) >= UNSENT_PONGS_MAX {
             self.flush().await?;

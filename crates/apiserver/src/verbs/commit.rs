@@ -111,18 +111,21 @@ pub async fn run_with_admission(
     mut decide: impl FnMut(&View, Mutation<'_>) -> Result<Step, ApiError> + Send,
 ) -> Result<Reply, ApiError> {
     let mut freshness = Freshness::Any;
+    // The result of mutating admission and the resource version that it is based on. Retries reuse it while that
+    // version is current.
     let mut mutated = None::<(Value, String)>;
     for _ in 0..MAX_TRIES {
         let view = shared.storage.read(freshness).await?;
-        let applies = admission.as_ref().is_some_and(|admission| admission.may_apply(shared, &view));
-        let unmutated = if applies { Mutation::Pending } else { Mutation::NotNeeded };
+        let has_dynamic_admission = admission.as_ref().is_some_and(|admission| admission.may_apply(shared, &view));
+        let unmutated = if has_dynamic_admission { Mutation::Pending } else { Mutation::NotNeeded };
         let mut decided = decide(&view, mutated.as_ref().map_or(unmutated, |(new, base)| Mutation::Done(new, base)));
 
-        let objects = match &mut decided {
+        // If the decision asks for mutating admission, run it and decide again with its result.
+        let to_mutate = match &mut decided {
             Ok(Step::Mutate(new, old)) => Some((new.take(), old.take())),
             _ => None,
         };
-        if let (Some((new, old)), Some(admission)) = (objects, &admission)
+        if let (Some((new, old)), Some(admission)) = (to_mutate, &admission)
             && !admission.needs_conversion()
         {
             let base = meta::resource_version(&old).to_owned();
@@ -152,7 +155,8 @@ pub async fn run_with_admission(
             Box::pin(change.authorize(shared)).await?;
         }
 
-        if let Some(active) = admission.as_mut().filter(|_| applies) {
+        // Run validating admission. Its verdict counts only if it lacked no conversion.
+        if let Some(active) = admission.as_mut().filter(|_| has_dynamic_admission) {
             let reviewed = step.reviewed();
             let verdict = Box::pin(review(shared, &view, active, reviewed)).await;
             if convert_pending(shared, admission.as_ref()).await? {
@@ -188,7 +192,8 @@ async fn convert_pending(shared: &ServerState, admission: Option<&DynamicAdmissi
     }
 }
 
-/// Runs validating admission on a decision.
+/// Runs validating admission on a decision. Returns `Ok` without validating if an object must be converted first, so
+/// the caller must check for pending conversions.
 async fn review(
     shared: &ServerState,
     view: &View,

@@ -70,11 +70,11 @@ async fn create_named(
     let kind = request.target.kind;
     // If the result does not depend on other objects, compute it once instead of on every attempt.
     let is_independent = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
-    let early = is_independent.then(|| finish(request, options, object.clone(), managed_fields::record_create));
+    let precomputed = is_independent.then(|| finish(request, options, object.clone(), managed_fields::record_create));
 
     let contended = || ApiError::contended(kind, meta::name(&object));
     let settle = |view: &View, mutation: Mutation<'_>| {
-        if let (Some(finished), Mutation::NotNeeded) = (&early, mutation) {
+        if let (Some(finished), Mutation::NotNeeded) = (&precomputed, mutation) {
             return decide(shared, view, (request, options), finished.as_ref().map_err(ApiError::clone)?, Vec::new());
         }
 
@@ -119,6 +119,8 @@ pub(super) fn complete_and_decide(
 
     // Report a missing namespace before any other error.
     namespace_lifecycle::check_namespace_active(view, kind, meta::namespace(&object), meta::name(&object))?;
+    // Continue with the object that mutating admission returned. It may have changed the fields that the server
+    // controls, so they are set again.
     if let Mutation::Done(mutated, _) = mutation {
         let original = std::mem::take(&mut object);
         object = prepare(request, mutated.clone(), meta::uid(&original))?;
@@ -202,7 +204,8 @@ fn finish(
     Ok(object)
 }
 
-/// Decides the write, with the precondition that the name is unused.
+/// Decides the write, with the precondition that the name is unused. A conflict is returned inside [`Step::Skip`]
+/// instead of as an error, so that validating admission still runs first.
 fn decide(
     shared: &Arc<ServerState>,
     view: &View,

@@ -74,16 +74,17 @@ pub(super) fn step(
 ) -> Result<Step, ApiError> {
     let kind = request.target.kind;
     let old = object::decode(record);
-    preconditions(kind, options, &old)?;
+    check_preconditions(kind, options, &old)?;
 
     let mut guards = admission::delete(shared, view, request, &old)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
 
     let mut new = old.clone();
+    // `hooks.cleanup` is a finalizer that the first deletion adds for some kinds, such as a CRD.
     let starts_cleanup = !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old);
     // Events have no dependents. They ignore the propagation policy, and so does the first deletion of a CRD.
     if !starts_cleanup && (kind.plural != "events" || kind.hooks.custom.is_some()) {
-        finalizers(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
+        set_propagation_finalizer(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
     }
     if starts_cleanup {
         let others = meta::finalizers(&new).filter(|finalizer| *finalizer != kind.hooks.cleanup);
@@ -94,7 +95,7 @@ pub(super) fn step(
     if lifecycle::begin_deletion(kind, &mut new, options.grace_seconds, request.now) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
         ops.extend(service_allocation::on_delete(kind, &old));
-        let reply = if is_returned(kind) { returned(new) } else { removed(kind, &old) };
+        let reply = if replies_with_object(kind) { object_reply(new) } else { status_reply(kind, &old) };
         return Ok(Step::Write(Write { guards, ops, reply }));
     }
 
@@ -113,7 +114,7 @@ pub(super) fn step(
     Ok(Step::Write(Write { guards, ops: vec![put], reply }))
 }
 
-fn preconditions(kind: &Kind, options: &DeleteOptions, old: &Value) -> Result<(), ApiError> {
+fn check_preconditions(kind: &Kind, options: &DeleteOptions, old: &Value) -> Result<(), ApiError> {
     let checks =
         [("UID", &options.uid, meta::uid(old)), ("ResourceVersion", &options.version, meta::resource_version(old))];
     for (what, expected, actual) in checks {
@@ -131,12 +132,12 @@ const ORPHANING: [(&str, &str); 2] = [("", "replicationcontrollers"), ("batch", 
 
 /// Returns the kind's default propagation policy, unless the object's finalizers already specify one.
 fn default_propagation(kind: &Kind, object: &Value) -> Option<Propagation> {
-    let has_policy = meta::finalizers(object).any(|one| one == ORPHAN || one == FOREGROUND);
+    let has_policy = meta::finalizers(object).any(|finalizer| finalizer == ORPHAN || finalizer == FOREGROUND);
     (!has_policy && ORPHANING.contains(&(kind.group, kind.plural))).then_some(Propagation::Orphan)
 }
 
 /// Sets the garbage collector's finalizers for `propagation`. `None` leaves them unchanged.
-fn finalizers(object: &mut Value, propagation: Option<Propagation>) {
+fn set_propagation_finalizer(object: &mut Value, propagation: Option<Propagation>) {
     let Some(propagation) = propagation else { return };
     let others = meta::finalizers(object).filter(|finalizer| *finalizer != ORPHAN && *finalizer != FOREGROUND);
     let mut all: Vec<Value> = others.map(Value::from).collect();
@@ -168,12 +169,12 @@ const RETURNED: [(&str, &str); 15] = [
     ("storage.k8s.io", "volumeattributesclasses"),
 ];
 
-fn is_returned(kind: &Kind) -> bool {
+fn replies_with_object(kind: &Kind) -> bool {
     kind.hooks.grace.is_some() || RETURNED.contains(&(kind.group, kind.plural))
 }
 
 /// Replies with the object's final state. Used for kinds with a grace period and for [`RETURNED`].
-fn returned(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
+fn object_reply(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     Box::new(move |revision, _| {
         meta::set_resource_version(&mut last, revision.0.to_string());
         Reply::ok(Object::Served(last))
@@ -181,7 +182,7 @@ fn returned(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Repl
 }
 
 /// Replies with a success Status.
-fn removed(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
+fn status_reply(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     let name = meta::name(old).to_owned();
     let uid = meta::uid(old).to_owned();
     Box::new(move |_, _| {

@@ -63,6 +63,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(reply)
 }
 
+/// Returns whether the cluster already has the StorageClass, or a Node with the label.
 fn exists(view: &View, prerequisite: Prerequisite) -> bool {
     match prerequisite {
         Prerequisite::StorageClass => view.get(&object::key(&STORAGE_CLASS, "", CLASS)).is_some(),

@@ -23,7 +23,7 @@ pub(crate) fn is_removal_blocked(kind: &Kind, object: &Value) -> bool {
     let spec = object.pointer("/spec/finalizers").and_then(Value::as_array);
     meta::finalizers(object).next().is_some()
         || (is_namespace(kind) && spec.is_some_and(|f| !f.is_empty()))
-        || (kind.hooks.grace.is_some() && meta::is_being_deleted(object) && seconds_left(object) > 0)
+        || (kind.hooks.grace.is_some() && meta::is_being_deleted(object) && grace_period_seconds(object) > 0)
 }
 
 /// Starts deletion or shortens the grace period. Returns `true` if the object can be removed now.
@@ -39,14 +39,14 @@ pub(crate) fn begin_deletion(kind: &Kind, object: &mut Value, requested: Option<
     !is_removal_blocked(kind, object)
 }
 
-fn seconds_left(object: &Value) -> i64 {
+fn grace_period_seconds(object: &Value) -> i64 {
     let seconds = meta::get(object).and_then(|metadata| metadata.get("deletionGracePeriodSeconds"));
     seconds.and_then(Value::as_i64).unwrap_or_default()
 }
 
-/// A grace period can only be shortened.
+/// Brings the deletion deadline closer if `requested` is shorter than the current grace period. Otherwise does nothing.
 fn shorten_grace_period(object: &mut Value, requested: Option<i64>) {
-    let given = seconds_left(object);
+    let given = grace_period_seconds(object);
     let Some(seconds) = requested.filter(|seconds| *seconds < given) else { return };
     let Some(deadline) = meta::parse_time(meta::deletion_timestamp(object)) else { return };
     set_deadline(object, shifted(deadline, seconds - given), seconds);
@@ -66,7 +66,8 @@ fn shifted(time: Timestamp, seconds: i64) -> Timestamp {
     time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
-/// As upstream, namespaces and CRDs get neither a grace period nor a new generation.
+/// Marks an object as being deleted while it waits for its finalizers. As upstream, namespaces and CRDs get neither a
+/// grace period nor a new generation.
 fn mark_for_finalization(kind: &Kind, object: &mut Value, now: Timestamp) {
     meta::set_deletion_timestamp(object, meta::time(now));
     if is_namespace(kind) {

@@ -105,13 +105,18 @@ pub(crate) async fn select(
 
     if limit > 0 && items.records.len() > limit {
         items.records.truncate(limit);
-        items.continue_token = next(view, items.records.last(), position, now).token();
+        items.continue_token = next_page_token(view, items.records.last(), position, now).token();
     }
     Ok(items)
 }
 
 /// Returns the token for the page after `last`.
-fn next(view: &View, last: Option<&Arc<Record>>, position: Option<&ContinueToken>, now: Timestamp) -> ContinueToken {
+fn next_page_token(
+    view: &View,
+    last: Option<&Arc<Record>>,
+    position: Option<&ContinueToken>,
+    now: Timestamp,
+) -> ContinueToken {
     // A list that continues after its revision expired is consistent from this page on.
     let started = position.and_then(|position| Some((position.revision?, position.since)));
     let (revision, since) = started.unwrap_or_else(|| (view.revision(), now.as_second()));
@@ -131,7 +136,7 @@ fn page(view: &View, selection: &Selection, limit: usize, position: Option<&Cont
     let records: Vec<Arc<Record>> = selected.by_ref().take(max).cloned().collect();
     let has_more = limit > 0 && records.len() == limit && selected.next().is_some();
 
-    let next = next(view, records.last(), position, now);
+    let next = next_page_token(view, records.last(), position, now);
     let revision = next.revision.unwrap_or_else(|| view.revision());
     let remaining = (has_more && selection.is_all()).then(|| view.count(&selection.scope.prefix, Some(&next.after)));
     Items { revision, records, continue_token: if has_more { next.token() } else { String::new() }, remaining }
@@ -145,6 +150,7 @@ fn candidates<'a>(
 ) -> Box<dyn Iterator<Item = &'a Arc<Record>> + 'a> {
     let scope = &selection.scope;
     match &scope.index {
+        // Without a trailing slash, the prefix is the whole key of one object.
         _ if !scope.prefix.ends_with('/') => {
             Box::new(view.get(&scope.prefix).into_iter().filter(move |_| after.is_none()))
         }

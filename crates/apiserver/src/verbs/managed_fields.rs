@@ -15,7 +15,7 @@ use crate::status::ApiError;
 
 /// Records the creator as the manager of a new object's fields.
 pub(crate) fn record_create(request: &Request, options: &WriteOptions, object: &mut Value) -> Result<(), ApiError> {
-    record(request, options, |ty, writer| managed::update(None, object, ty, writer))
+    with_writer(request, options, |ty, writer| managed::update(None, object, ty, writer))
 }
 
 /// Records the writer as the manager of the fields that it changed.
@@ -25,7 +25,7 @@ pub(crate) fn record_update(
     old: &Value,
     new: &mut Value,
 ) -> Result<(), ApiError> {
-    record(request, options, |ty, writer| managed::update(Some(old), new, ty, writer))
+    with_writer(request, options, |ty, writer| managed::update(Some(old), new, ty, writer))
 }
 
 /// Replaces the managed fields of `to` with those of `from`.
@@ -44,7 +44,7 @@ pub(crate) fn applied(
     config: &Value,
 ) -> Result<Value, ApiError> {
     decode::check_lists(request.target.kind, config, live)?;
-    let mut object = record(request, options, |ty, writer| {
+    let mut object = with_writer(request, options, |ty, writer| {
         api::apply::apply(live, config, ty, writer, options.force).map_err(ApiError::from)
     })??;
 
@@ -72,7 +72,8 @@ pub(crate) fn discard_time_only_change(old: &Value, new: &mut Value) {
     }
 }
 
-fn record<T>(
+/// Calls `run` with the kind's schema and a description of who is writing. Fails only if the kind has no schema.
+fn with_writer<T>(
     request: &Request,
     options: &WriteOptions,
     run: impl FnOnce(&'static Type, &Writer<'_>) -> T,
@@ -88,13 +89,13 @@ fn record<T>(
         api_version: &api_version,
         subresource,
         time: &time,
-        ignored: ignored(kind, subresource),
+        ignored: unwritable_fields(kind, subresource),
     };
     Ok(run(ty, &writer))
 }
 
 /// Returns the top-level fields that a write to this subresource cannot change.
-fn ignored(kind: &Kind, subresource: &str) -> &'static [&'static str] {
+fn unwritable_fields(kind: &Kind, subresource: &str) -> &'static [&'static str] {
     match subresource {
         // The server fills in the requester, and nothing in the spec can change afterwards.
         "" if std::ptr::eq(kind, &CERTIFICATE_SIGNING_REQUEST) => &["spec", "status"],

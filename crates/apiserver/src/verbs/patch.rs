@@ -26,6 +26,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     }
 
     let patch = match request.body_type {
+        // A JSON Patch is parsed from the body when it is applied.
         BodyType::JsonPatch => (Value::Null, Vec::new()),
         // Custom resources have no patch strategy for lists, except in server-side apply.
         BodyType::StrategicPatch if request.target.kind.hooks.custom.is_some() => {

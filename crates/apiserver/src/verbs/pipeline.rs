@@ -72,6 +72,6 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 fn deprecated(request: &Request) -> Option<String> {
     const WARNING: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
     let kind = request.target.kind;
-    let own = kind.hooks.custom.and_then(|custom| custom.deprecation);
-    own.or_else(|| std::ptr::eq(kind, &ENDPOINTS).then_some(WARNING)).map(str::to_owned)
+    let custom_warning = kind.hooks.custom.and_then(|custom| custom.deprecation);
+    custom_warning.or_else(|| std::ptr::eq(kind, &ENDPOINTS).then_some(WARNING)).map(str::to_owned)
 }

@@ -72,6 +72,7 @@ pub fn of_list(query: &Query) -> Result<ListRevision, ApiError> {
             "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
         )),
         (Some(version), Some("Exact")) => Ok(ListRevision::Exactly(parse(version)?)),
+        // As upstream, a paginated list with a resource version and no match rule is served at exactly that version.
         (Some(version), None) if version != "0" && query.get("limit").is_some_and(|limit| limit != "0") => {
             Ok(ListRevision::Exactly(parse(version)?))
         }

@@ -46,12 +46,13 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(Reply::created(Object::Served(reviewed)))
 }
 
+/// Returns the review with its `status` filled in.
 async fn evaluate(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
     let user = &request.user;
     match request.target.kind.kind {
         "SelfSubjectReview" => Ok(review::self_subject(object, user)),
-        "TokenReview" => token(shared, request, object).await,
-        "SelfSubjectRulesReview" => rules(shared, object, user).await,
+        "TokenReview" => review_token(shared, request, object).await,
+        "SelfSubjectRulesReview" => review_rules(shared, object, user).await,
         "SelfSubjectAccessReview" => {
             validate_access_review(request, &object)?;
             authorizer::catch_up(shared, user).await;
@@ -72,7 +73,7 @@ fn validate_access_review(request: &Request, object: &Value) -> Result<(), ApiEr
     decode::reject_if_invalid(request.target.kind, "", &errors)
 }
 
-async fn rules(shared: &ServerState, object: Value, user: &User) -> Result<Value, ApiError> {
+async fn review_rules(shared: &ServerState, object: Value, user: &User) -> Result<Value, ApiError> {
     if text(&object, "/spec/namespace").is_empty() {
         return Err(ApiError::bad_request("no namespace on request"));
     }
@@ -84,7 +85,9 @@ async fn rules(shared: &ServerState, object: Value, user: &User) -> Result<Value
     Ok(review)
 }
 
-async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
+/// Evaluates a TokenReview: first as a ServiceAccount token, and then with the external authenticators. An invalid
+/// token is reported in the review's status, not as an error.
+async fn review_token(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
     let bearer = text(&object, "/spec/token").to_owned();
     if bearer.is_empty() {
         return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
@@ -94,8 +97,8 @@ async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> R
     let requested: Vec<String> = requested.map(str::to_owned).collect();
 
     let view = shared.storage.read(Freshness::Linearizable).await?;
-    let found = shared.tokens.user(&view, &bearer, &requested, request.now);
-    Ok(match found {
+    let service_account = shared.tokens.user(&view, &bearer, &requested, request.now);
+    Ok(match service_account {
         Ok((user, claims)) => {
             if let Some(stale) = token_use::record(shared, &view, &bearer, &claims, request.now) {
                 stale.annotate(&request.audit);
@@ -109,6 +112,7 @@ async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> R
         Err(error) => match Box::pin(identity::review(shared, &bearer, &requested)).await {
             Some(Ok((user, audiences))) => review::token(object, Ok((&user, &audiences))),
             Some(Err(why)) => review::token(object, Err(&why)),
+            // No external authenticator handles this token, so the first error stands.
             None => review::token(object, Err(&error.to_string())),
         },
     })

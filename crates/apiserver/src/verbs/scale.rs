@@ -39,11 +39,12 @@ async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, 
     let options = WriteOptions::of(request, "UpdateOptions")?;
     let mut desired = decode::object(request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut desired)?;
-    check(&desired, &request.target.name)?;
-    let change = |old: &Value| Ok(scaled(request.target.kind, old, &desired));
+    validate_scale(&desired, &request.target.name)?;
+    let change = |old: &Value| Ok(with_scale(request.target.kind, old, &desired));
     update::change(shared, request, &options, change, managed_fields::record_update).await
 }
 
+/// Patches the object's Scale, and writes the result back to the object.
 async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(request, "PatchOptions")?;
     let kind = request.target.kind;
@@ -51,12 +52,12 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
     let takes_ownership = is_apply && decode::parse(request)?["spec"]["replicas"].is_number();
 
     let change = |old: &Value| {
-        let desired = patched(request, &options, old)?;
-        check(&desired, &request.target.name)?;
+        let desired = patched_scale(request, &options, old)?;
+        validate_scale(&desired, &request.target.name)?;
         match takes_ownership {
             // Ownership is recorded on the object, so this applies the one field that the Scale stands for.
-            true => managed_fields::applied(request, &options, Some(old), &scaled(kind, &json!({}), &desired)),
-            false => Ok(scaled(kind, old, &desired)),
+            true => managed_fields::applied(request, &options, Some(old), &with_scale(kind, &json!({}), &desired)),
+            false => Ok(with_scale(kind, old, &desired)),
         }
     };
 
@@ -65,7 +66,7 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
 }
 
 /// Applies the patch to the current scale.
-fn patched(request: &Request, options: &WriteOptions, old: &Value) -> Result<Value, ApiError> {
+fn patched_scale(request: &Request, options: &WriteOptions, old: &Value) -> Result<Value, ApiError> {
     let kind = request.target.kind;
     let mut desired = scale::of(kind, old);
     match request.body_type {
@@ -86,13 +87,14 @@ fn patched(request: &Request, options: &WriteOptions, old: &Value) -> Result<Val
     Ok(desired)
 }
 
-fn scaled(kind: &Kind, old: &Value, desired: &Value) -> Value {
+/// Returns a copy of `old` with the Scale `desired` applied to it.
+fn with_scale(kind: &Kind, old: &Value, desired: &Value) -> Value {
     let mut new = old.clone();
     scale::apply(kind, &mut new, desired);
     new
 }
 
-fn check(desired: &Value, name: &str) -> Result<(), ApiError> {
+fn validate_scale(desired: &Value, name: &str) -> Result<(), ApiError> {
     let mut errors = Errors::new();
     scale::validate(desired, &mut errors);
     let named = Some(meta::name(desired)).filter(|name| !name.is_empty()).unwrap_or(name);

@@ -36,7 +36,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 
     node_restriction::token(shared, &request, &token_request).await?;
     let view = shared.storage.read(Freshness::Linearizable).await?;
-    let account = stored(&view, "serviceaccounts", &request.target.namespace, &request.target.name)?;
+    let account = get_core_object(&view, "serviceaccounts", &request.target.namespace, &request.target.name)?;
 
     let prepare = |mutated: Value| prepare(shared, &request, &account, mutated);
     let mut token_request = webhooks::prepare_and_admit_unstored(
@@ -101,6 +101,8 @@ fn expiry(now: Timestamp, seconds: i64) -> Timestamp {
     now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
+/// Signs a token for the account. If `spec` binds the token to an object, checks that object and writes its UID into
+/// `spec`. A token that is bound to a pod also names the pod's node.
 fn mint(
     shared: &ServerState,
     request: &Request,
@@ -116,7 +118,7 @@ fn mint(
             "Secret" => ("secrets", target.namespace.as_str()),
             _ => ("nodes", ""),
         };
-        let bound = stored(view, plural, namespace, &reference.name)?;
+        let bound = get_core_object(view, plural, namespace, &reference.name)?;
         if kind == "Pod" && text(&bound, "/spec/serviceAccountName") != target.name {
             let why = format!(
                 "cannot bind token for serviceaccount {:?} to pod running with different serviceaccount name.",
@@ -128,7 +130,10 @@ fn mint(
         check_uid(target.kind, &target.name, reference, meta::uid(&bound))?;
         reference.uid = meta::uid(&bound).to_owned();
         let node_name = text(&bound, "/spec/nodeName");
-        node = stored(view, "nodes", "", node_name).ok().filter(|_| kind == "Pod").map(|node| reference_to(&node));
+        node = get_core_object(view, "nodes", "", node_name)
+            .ok()
+            .filter(|_| kind == "Pod")
+            .map(|node| reference_to(&node));
     }
 
     let id = uuid::Uuid::new_v4().to_string();
@@ -143,6 +148,7 @@ fn mint(
     shared.tokens.mint(&claims).map_err(ApiError::internal)
 }
 
+/// Rejects a bound object reference whose UID is set and differs from `actual`.
 fn check_uid(kind: &kinds::Kind, name: &str, reference: &Reference, actual: &str) -> Result<(), ApiError> {
     if reference.uid.is_empty() || reference.uid == actual {
         return Ok(());
@@ -160,7 +166,8 @@ fn reference_to(object: &Value) -> Reference {
     Reference { name: meta::name(object).to_owned(), uid: meta::uid(object).to_owned() }
 }
 
-fn stored(view: &View, plural: &str, namespace: &str, name: &str) -> Result<Value, ApiError> {
+/// Reads an object of the core API group, or fails with 404.
+fn get_core_object(view: &View, plural: &str, namespace: &str, name: &str) -> Result<Value, ApiError> {
     let Some(kind) = kinds::by_resource("", "v1", plural) else {
         return Err(ApiError::bad_request(format!("{plural} are not served by this cluster yet")));
     };

@@ -56,9 +56,9 @@ fn new_object(request: &Request, mut object: Value, uid: &str) -> Result<Value, 
 }
 
 /// Checks the object's optional UID. It is a precondition in an update, and an immutable field in a patch.
-fn check_uid(request: &Request, object: &Value, found: &str) -> Result<(), ApiError> {
+fn check_uid(request: &Request, object: &Value, stored_uid: &str) -> Result<(), ApiError> {
     let uid = meta::uid(object);
-    if uid.is_empty() || uid == found {
+    if uid.is_empty() || uid == stored_uid {
         return Ok(());
     }
 
@@ -68,12 +68,12 @@ fn check_uid(request: &Request, object: &Value, found: &str) -> Result<(), ApiEr
         return decode::reject_if_invalid(request.target.kind, &request.target.name, &errors);
     }
 
-    let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {found}");
+    let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {stored_uid}");
     Err(ApiError::conflict(request.target.kind, &request.target.name, &why))
 }
 
 /// Checks the object's resource version, which is required unless the kind allows unconditional updates.
-fn check_version(kind: &Kind, name: &str, object: &Value, found: &str) -> Result<(), ApiError> {
+fn check_version(kind: &Kind, name: &str, object: &Value, stored_version: &str) -> Result<(), ApiError> {
     match meta::resource_version(object) {
         "" | "0" if kind.hooks.unconditional_update => Ok(()),
         "" | "0" => {
@@ -81,7 +81,7 @@ fn check_version(kind: &Kind, name: &str, object: &Value, found: &str) -> Result
             errors.invalid(&Path::new("metadata").child("resourceVersion"), 0, "must be specified for an update");
             Err(ApiError::invalid(kind.group, kind.plural, name, &errors))
         }
-        version if version == found => Ok(()),
+        version if version == stored_version => Ok(()),
         _ => Err(ApiError::modified(kind, name)),
     }
 }
@@ -118,7 +118,8 @@ pub(crate) async fn change(
     commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, decide).await
 }
 
-/// Decides the update of a stored object. `make` computes the new served form from the old one.
+/// Decides the update of a stored object. `make` computes the new served form from the old one. If mutating admission
+/// has yet to run, returns [`Step::Mutate`], and the write loop calls this again with the mutated object.
 pub(super) fn decide(
     shared: &Arc<ServerState>,
     view: &View,
@@ -258,8 +259,8 @@ fn step(
 /// Returns the kind's warnings about the updated object.
 fn warnings(request: &Request, old: &Value, new: &Value) -> Vec<String> {
     let hooks = &request.target.kind.hooks;
-    let again = request.target.sub.is_none() && (hooks.warns_on_update)(new, old);
-    if again { (hooks.warnings)(new) } else { Vec::new() }
+    let should_warn = request.target.sub.is_none() && (hooks.warns_on_update)(new, old);
+    if should_warn { (hooks.warnings)(new) } else { Vec::new() }
 }
 
 /// Replies with the object's final state.

@@ -49,6 +49,8 @@ where
 
     let create = attributes(&request.user, Some(Verb::Create), target, &request.query);
     // Webhooks cannot be called while deciding, and a newly granted permission may require waiting for the index.
+    // `authorized` is the decision on creating the object. It is `None` if the object exists, so that none is needed
+    // yet.
     let authorized = match (target.sub, &request.body) {
         // A write to a subresource never creates the object.
         (Some(_), _) => Some(Ok(())),

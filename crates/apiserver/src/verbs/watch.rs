@@ -79,6 +79,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(Reply { code: 200, payload: Payload::Watch(Box::new(feed)), warnings: Vec::new() })
 }
 
+/// Decides from the query after which revision the watch starts, and whether it first sends the existing objects.
 async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiError> {
     let streaming = query.has("sendInitialEvents").then(|| query.flag("sendInitialEvents"));
     match (streaming, query.get("resourceVersionMatch")) {
@@ -115,7 +116,7 @@ async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiErr
 impl ChangeStream for WatchStream {
     /// Returns the next non-empty batch of changes, or `None` when the watch has ended.
     async fn next(&mut self) -> Option<Vec<Change>> {
-        let changes = self.stored().await?;
+        let changes = self.next_unconverted().await?;
         Some(conversion::changes(&self.shared, self.kind, changes).await)
     }
 }
@@ -151,8 +152,8 @@ impl WatchStream {
     }
 
     /// Like `next`, but without converting the objects.
-    async fn stored(&mut self) -> Option<Vec<Change>> {
-        if let Some(changes) = self.initial() {
+    async fn next_unconverted(&mut self) -> Option<Vec<Change>> {
+        if let Some(changes) = self.next_initial_batch() {
             return Some(changes);
         }
         if let Some(error) = self.failed.take() {
@@ -166,7 +167,7 @@ impl WatchStream {
                 biased;
                 () = self.lifetime.as_mut() => return None,
                 batch = watch.next() => batch?,
-                () = self.deadline.as_mut() => return self.last().await,
+                () = self.deadline.as_mut() => return self.end_with_bookmark().await,
                 () = tick(self.bookmarks.as_mut()) => match self.bookmark().await {
                     Some(changes) => return Some(changes),
                     None => continue,
@@ -179,8 +180,9 @@ impl WatchStream {
         }
     }
 
-    /// Returns the next batch of initial events, followed by the bookmark that ends them.
-    fn initial(&mut self) -> Option<Vec<Change>> {
+    /// Returns the next batch of initial events, followed by the bookmark that ends them. Returns `None` once all are
+    /// sent.
+    fn next_initial_batch(&mut self) -> Option<Vec<Change>> {
         if self.initial.is_empty() && self.initial_end.is_none() {
             return None;
         }
@@ -225,30 +227,33 @@ impl WatchStream {
         self.seen = events.last().map_or(self.seen, |event| event.revision);
 
         if !self.selection.needs_conversion {
-            return events.iter().filter_map(|event| change(&self.selection, event)).collect();
+            return events.iter().filter_map(|event| visible_change(&self.selection, event)).collect();
         }
 
         let records = events.iter().flat_map(|event| [&event.old, &event.new]).flatten().cloned().collect();
-        let mut restored = match conversion::convert_for_selection(&self.shared, self.kind, records).await {
+        let mut converted = match conversion::convert_for_selection(&self.shared, self.kind, records).await {
             Ok(records) => records.into_iter(),
             Err(error) => return self.fail(error),
         };
 
-        let mut next = |record: &Option<Arc<Record>>| record.as_ref().and_then(|_| restored.next());
+        // The converted records are in the order in which they were collected: old, then new, for each event.
+        let mut next = |record: &Option<Arc<Record>>| record.as_ref().and_then(|_| converted.next());
         let events = events.iter().map(|event| {
             let old = next(&event.old);
             let new = next(&event.new);
             Event { revision: event.revision, old, new }
         });
-        events.filter_map(|event| change(&self.selection, &event)).collect()
+        events.filter_map(|event| visible_change(&self.selection, &event)).collect()
     }
 
+    /// Ends the watch, and returns the error as its last event.
     fn fail(&mut self, error: ApiError) -> Vec<Change> {
         self.watch = None;
         vec![Change::Failed(error)]
     }
 
-    /// Returns a bookmark at the local revision, or the pending events if there are any.
+    /// Returns a bookmark at the local revision, or the pending events if there are any. Returns `None` if there is
+    /// nothing to send: the store is unreadable, the watch has ended, or no pending event is selected.
     async fn bookmark(&mut self) -> Option<Vec<Change>> {
         let view = self.shared.storage.read(Freshness::Any).await.ok()?;
         if let Some(batch) = self.watch.as_mut()?.next().now_or_never() {
@@ -259,7 +264,7 @@ impl WatchStream {
     }
 
     /// Ends the watch at its timeout. The last bookmark is at the newest revision, so that the client can resume from it.
-    async fn last(&mut self) -> Option<Vec<Change>> {
+    async fn end_with_bookmark(&mut self) -> Option<Vec<Change>> {
         if self.bookmarks.is_none() {
             self.watch = None;
             return None;
@@ -275,7 +280,7 @@ impl WatchStream {
 }
 
 /// Converts a store event to the change that a watcher with this selection sees.
-fn change(selection: &Selection, event: &Event) -> Option<Change> {
+fn visible_change(selection: &Selection, event: &Event) -> Option<Change> {
     let selected = |record: &Option<Arc<Record>>| record.as_ref().filter(|r| selection.matches(r)).cloned();
     match (selected(&event.old), selected(&event.new)) {
         (None, None) => None,
@@ -285,6 +290,8 @@ fn change(selection: &Selection, event: &Event) -> Option<Change> {
     }
 }
 
+/// Returns how long a watch lasts. Without `timeoutSeconds` it is between one and two times the default, so that
+/// clients do not all reconnect at once.
 fn timeout(text: Option<&str>, default_seconds: u64) -> Result<Duration, ApiError> {
     let Some(text) = text else {
         let spread = 1.0 + rand::random::<f64>();
@@ -305,6 +312,7 @@ fn bookmarks(period_seconds: u64) -> Interval {
     interval
 }
 
+/// Waits for the next tick, or forever if there is no interval.
 async fn tick(interval: Option<&mut Interval>) {
     match interval {
         Some(interval) => _ = interval.tick().await,

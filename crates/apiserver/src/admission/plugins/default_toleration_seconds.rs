@@ -47,7 +47,8 @@ fn names_one_node(requirement: &NodeSelectorRequirement) -> bool {
         && requirement.values().len() == 1
 }
 
-/// A claim that is not bound yet counts as node-bound, because it may get a local volume.
+/// Returns whether a volume ties the pod to a node. A claim that is not bound yet counts, because it may get a local
+/// volume.
 fn has_node_bound_volume(view: &View, pod: &Pod) -> bool {
     let volumes = pod.spec().volumes();
     if volumes.iter().any(|volume| volume.host_path_opt().is_some()) {

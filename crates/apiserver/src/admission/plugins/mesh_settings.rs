@@ -41,7 +41,8 @@ fn is_access_settings(cx: &Context<'_>, object: &Value) -> bool {
         && access::is_settings(meta::name(object))
 }
 
-/// Whoever writes these settings can become any user, or turn off the audit log.
+/// Fails with 403 unless the user has every permission. A user who writes these settings can become any user, or turn
+/// off the audit log.
 fn require_administrator(cx: &Context<'_>, secret: &Value) -> Result<(), ApiError> {
     if cx.shared.authorizers.authorize(&Attributes::resource(&cx.request.user, "*", "*", "*", "", "")).is_allowed() {
         return Ok(());

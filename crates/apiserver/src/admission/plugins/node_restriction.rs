@@ -22,7 +22,7 @@ pub(crate) fn check_node_restriction(
     new: Option<&Value>,
     old: Option<&Value>,
 ) -> Result<Vec<Guard>, ApiError> {
-    let write = write(request, new, old);
+    let write = describe_write(request, new, old);
     let checked = shared.authorizers.with_nodes(|index| restrict(&request.user, &write, index));
 
     // For a create, the name is only in the object.
@@ -30,7 +30,7 @@ pub(crate) fn check_node_restriction(
     checked.map(|()| Vec::new()).map_err(|why| ApiError::forbidden(request.target.kind, name, why))
 }
 
-fn write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<&'a Value>) -> Write<'a> {
+fn describe_write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<&'a Value>) -> Write<'a> {
     let target = &request.target;
     let operation = match (new, old) {
         (_, None) => Operation::Create,
@@ -57,6 +57,7 @@ fn drivers_of(view: &View, pod: &Pod) -> Vec<Value> {
     records.map(|record| object::decode(record)).collect()
 }
 
+/// Returns the CSI driver of an inline volume, or of the PersistentVolume that the volume's claim is bound to.
 fn driver_name(view: &View, pod: &Pod, volume: &Volume) -> Option<String> {
     let inline_driver = volume.csi().driver();
     if !inline_driver.is_empty() {
@@ -78,7 +79,7 @@ pub(crate) async fn token(shared: &ServerState, request: &Request, token_request
     let account = &request.target.name;
     let forbidden = |why: String| ApiError::forbidden(request.target.kind, account, why);
 
-    let write = write(request, Some(token_request), None);
+    let write = describe_write(request, Some(token_request), None);
     let result =
         authorizer::check_with_retry(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index)))
             .await;

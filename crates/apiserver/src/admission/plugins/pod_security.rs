@@ -154,6 +154,8 @@ fn settings<'a>(shared: &'a ServerState, view: &View) -> Cow<'a, Settings> {
     if hardening::is_on(view) { Cow::Owned(hardening::pod_security(configured)) } else { Cow::Borrowed(configured) }
 }
 
+/// Validates the pod security labels of a namespace. If they become stricter, its existing pods are checked after the
+/// write, for warnings.
 fn check_namespace_labels(
     settings: &Settings,
     request: &Request,

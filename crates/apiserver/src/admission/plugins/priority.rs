@@ -8,6 +8,7 @@ use super::pod::{Guards, forbidden, read};
 use crate::object;
 use crate::status::ApiError;
 
+/// Sets a new pod's priority and preemption policy from the class that it names, or else from the default class.
 pub(super) fn priority(view: &View, pod: &mut Pod) -> Guards {
     let (class, guards) = match pod.spec().priority_class_name() {
         "" => (default_class(view), Vec::new()),

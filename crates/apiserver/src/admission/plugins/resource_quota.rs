@@ -85,7 +85,8 @@ impl quota::Lookup for Stored<'_> {
     }
 }
 
-fn flag(namespace: &str) -> Key {
+/// Returns the key of the flag that changes whenever the namespace gets a new quota.
+fn flag_key(namespace: &str) -> Key {
     format!("quota/{namespace}").into()
 }
 
@@ -109,11 +110,11 @@ pub fn charge(
         return Ok((Vec::new(), Vec::new()));
     }
 
-    let flag_value = view.flag(&flag(namespace));
-    let mut guards = vec![Guard::Flag(flag(namespace), flag_value.into())];
+    let flag_value = view.flag(&flag_key(namespace));
+    let mut guards = vec![Guard::Flag(flag_key(namespace), flag_value.into())];
     let mut ops = Vec::new();
     if old.is_none() && std::ptr::eq(kind, &RESOURCE_QUOTA) {
-        ops.push(Op::SetFlag(flag(namespace), meta::uid(new).into()));
+        ops.push(Op::SetFlag(flag_key(namespace), meta::uid(new).into()));
     }
 
     for record in view.range(&object::prefix(&RESOURCE_QUOTA, namespace), None) {

@@ -21,6 +21,7 @@ const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Name prefix of the token volume.
 const TOKEN_VOLUME: &str = "kube-api-access-";
 
+/// Sets a new pod's ServiceAccount, and adds that account's token volume and image pull secrets.
 pub(super) fn service_account(view: &View, pod: &mut Pod) -> Guards {
     if meta::annotation(pod.as_value(), MIRROR).is_some() {
         return check_mirror_pod(pod).map(|()| Vec::new());
@@ -83,6 +84,7 @@ fn mounts_token(pod: &Pod, account: &ServiceAccount) -> bool {
     pod.spec().automount_service_account_token_opt().or(account.automount_service_account_token_opt()).unwrap_or(true)
 }
 
+/// Mounts the token in the pod's containers, and adds its volume if the pod has none and a container needs it.
 fn mount_token(pod: &mut Pod) {
     let spec = pod.spec_mut();
     let existing = spec.volumes().iter().find(|volume| volume.name().starts_with(TOKEN_VOLUME));

@@ -28,6 +28,7 @@ pub(super) async fn run(shared: &Arc<ServerState>) {
         shared.audit.events.filled().await;
         sleep(WRITE_DELAY).await;
 
+        // Log only the changes between working and failing.
         match (with_writer(shared, write_queued).await, was_failing) {
             (Err(error), false) => {
                 warn!(%error, directory = ?shared.config.audit_log.directory, "audit events are being lost");
@@ -78,6 +79,7 @@ impl Writer<'_> {
         }
     }
 
+    /// Counts lost events in the metrics, and schedules a report. The webhook still receives events whose write failed.
     fn count_lost(&self, loss: Loss, events: u64) {
         self.state.count_lost("log", events);
         if self.has_webhook && loss != Loss::WriteFailed {
@@ -114,6 +116,8 @@ async fn with_writer(shared: &Arc<ServerState>, write: fn(&mut Writer<'_>) -> io
     writing.await?
 }
 
+/// Writes the queued events to the files and forwards them to the webhook. Fails if the queue overflowed or a write
+/// failed.
 fn write_queued(writer: &mut Writer<'_>) -> io::Result<()> {
     let batch = writer.state.events.take();
     writer.state.recorded.inc_by(batch.overflowed + batch.rate_limited);
@@ -135,6 +139,7 @@ fn write_queued(writer: &mut Writer<'_>) -> io::Result<()> {
     result
 }
 
+/// Writes one event for each cause of loss, with the number of lost events. A report that fails is tried again later.
 fn write_losses(writer: &mut Writer<'_>) -> io::Result<()> {
     let losses = std::mem::take(&mut *writer.state.unreported.lock());
 

@@ -22,8 +22,8 @@ pub(super) fn authenticate<'a>(
     Box::pin(async move {
         let settings = shared.access.authentication.get(shared).await;
         let is_allowed = settings.is_none_or(|settings| settings.anonymous.allows(&credentials.head.path));
-        let is_open = hardening::ANONYMOUS_PATHS.contains(&&*credentials.head.path)
+        let is_allowed_by_profile = hardening::ANONYMOUS_PATHS.contains(&&*credentials.head.path)
             || shared.storage.read(Freshness::Any).await.is_ok_and(|view| !hardening::is_on(&view));
-        Ok((is_allowed && is_open && !presented).then(|| Arc::new(User::anonymous())))
+        Ok((is_allowed && is_allowed_by_profile && !presented).then(|| Arc::new(User::anonymous())))
     })
 }

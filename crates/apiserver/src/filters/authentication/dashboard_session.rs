@@ -15,7 +15,8 @@ use crate::request::User;
 use crate::state::ServerState;
 use crate::status::ApiError;
 
-/// An invalid session ends the chain, so that its token does not reach a webhook.
+/// Returns the session's user, or `None` if the token is not a session token. An invalid session is an error, which
+/// ends the chain of authenticators, so that its token does not reach a webhook.
 pub(super) fn authenticate<'a>(
     shared: &'a Arc<ServerState>,
     credentials: &'a Credentials<'a>,
@@ -38,6 +39,7 @@ pub(super) fn check(shared: Arc<ServerState>, token: SessionToken) -> SessionChe
     })
 }
 
+/// Returns the user who started the session, or `None` if the session or that user's token is no longer valid.
 async fn owner(shared: &Arc<ServerState>, token: &SessionToken) -> Result<Option<User>, ApiError> {
     let id = token.id();
     let mut view = shared.storage.read(Freshness::Any).await?;

@@ -9,7 +9,8 @@ use super::{Credentials, Outcome};
 use crate::identity;
 use crate::state::ServerState;
 
-/// The client is not told why its token is rejected. A TokenReview returns the reason.
+/// Accepts a token that a provider or the webhook vouches for. The client is not told why its token is rejected, but a
+/// TokenReview returns the reason.
 pub(super) fn authenticate<'a>(
     shared: &'a Arc<ServerState>,
     credentials: &'a Credentials<'a>,

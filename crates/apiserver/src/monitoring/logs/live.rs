@@ -108,14 +108,15 @@ impl LogFollower {
                     });
                 }
                 Err(NodeQueryError::Invalid(why)) => return Err(ApiError::bad_request(why)),
-                Err(error) => self.lost(&node, &error.to_string()),
+                Err(error) => self.mark_disconnected(&node, &error.to_string()),
             }
         }
 
         Ok(())
     }
 
-    fn lost(&mut self, node: &str, why: &str) {
+    /// Marks a node for reconnection, and queues a warning unless this outage has already been reported.
+    fn mark_disconnected(&mut self, node: &str, why: &str) {
         let Some(state) = self.nodes.get_mut(node) else { return };
         state.is_open = false;
         if !std::mem::replace(&mut state.is_reported, true) {
@@ -147,12 +148,14 @@ impl LogFollower {
         })
     }
 
+    /// Decodes a part of a node's stream, and advances the time to resume from. Returns `None` and marks the node as
+    /// disconnected if the stream has failed or ended.
     fn take(&mut self, node: &str, part: Option<Result<Bytes, NodeQueryError>>) -> Option<SearchResult> {
         let read = match part {
             Some(part) => part.and_then(|part| fan_out::read::<SearchResult>(&part)).map_err(|error| error.to_string()),
             None => Err("its stream ended".to_owned()),
         };
-        let result = read.inspect_err(|why| self.lost(node, why)).ok()?;
+        let result = read.inspect_err(|why| self.mark_disconnected(node, why)).ok()?;
 
         // After a reconnection, the node continues behind the last line that was received.
         let last =

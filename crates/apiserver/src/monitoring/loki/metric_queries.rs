@@ -24,6 +24,9 @@ const STEPS_DEFAULT: i64 = 250;
 /// The maximum number of steps in a range, as in Loki.
 const STEPS_MAX: i64 = 11_000;
 
+/// The default number of series in the result of a volume request.
+const VOLUME_LIMIT_DEFAULT: usize = 100;
+
 const NANOS_PER_MILLI: i64 = 1_000_000;
 
 /// Evaluates an instant query.
@@ -39,6 +42,7 @@ pub(super) async fn range(req: &MonitoringRequest<'_>, query: &str) -> Result<Ve
     run(req, query, (QueryKind::Range, grid(req)?)).await
 }
 
+/// Returns the steps of a range query, in milliseconds. The default step is at least one second.
 fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, ApiError> {
     let (since, until) = span(req)?;
     let start = since.as_millisecond();
@@ -76,20 +80,24 @@ pub(super) async fn volume_range(req: &MonitoringRequest<'_>, query: &str) -> Re
     range(req, &volume_query(req, query, (grid(req)?.step / 1000).max(1))?).await
 }
 
+/// Builds the LogQL query for a volume request: the label sets that logged the most bytes in the last `seconds`.
 fn volume_query(req: &MonitoringRequest<'_>, query: &str, seconds: i64) -> Result<String, ApiError> {
     let (matchers, _) = logql::parse(query).map_err(|error| parse_error(&error))?;
     let named = req.query.get("targetLabels").filter(|labels| !labels.is_empty()).map(ToOwned::to_owned);
-    let labels = named.unwrap_or_else(|| matchers.iter().map(|one| one.label.as_str()).collect::<Vec<_>>().join(","));
-    let limit = req.query.get("limit").and_then(|limit| limit.parse::<usize>().ok()).unwrap_or(100);
+    let labels =
+        named.unwrap_or_else(|| matchers.iter().map(|matcher| matcher.label.as_str()).collect::<Vec<_>>().join(","));
+    let limit = req.query.get("limit").and_then(|limit| limit.parse::<usize>().ok()).unwrap_or(VOLUME_LIMIT_DEFAULT);
     Ok(format!("topk({limit}, sum by ({labels}) (bytes_over_time({query}[{seconds}s])))"))
 }
 
+/// Fetches the counts of each range aggregation in the query, evaluates the rest as PromQL, and encodes the result.
 async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind, Grid)) -> Result<Vec<u8>, ApiError> {
     let (promql, counts) = logql::parse_metric_query(query).map_err(|error| parse_error(&error))?;
     let bad_query = |error: QueryError| ApiError::bad_request(error.to_string());
     let parsed = Query::parse(&promql).map_err(bad_query)?;
 
     let level = ["detected_level", "level"].into_iter().find(|label| promql.contains(label));
+    // Any word of the query may be a label name. An aggregation without `by` asks the nodes for all of them.
     let words = promql.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
     let named: BTreeSet<&str> = words.collect();
 
@@ -134,6 +142,7 @@ struct Fetched {
     events: Option<(SearchResult, Reservation)>,
 }
 
+/// Collects the data of one range aggregation: the nodes' counts of log lines, and the matching Events.
 async fn fetch(
     req: &MonitoringRequest<'_>,
     counted: RangeAggregation,

@@ -30,7 +30,8 @@ pub(in crate::monitoring) async fn messages(req: MonitoringRequest<'_>) -> Resul
     let now = clock::now();
     let lines = tail_query(&req).await?;
     let pipeline = compile(&req, lines.filters.clone()).await?.map(Arc::new);
-    let before = LogQuery { limit: limit(&req)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
+    let history_query =
+        LogQuery { limit: limit(&req)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
     let records = req.shared.monitoring.records()?;
     let permit = req.tenant.stream()?;
     let deleted = permissions::any_deleted(&req, &lines.created).await?;
@@ -41,7 +42,7 @@ pub(in crate::monitoring) async fn messages(req: MonitoringRequest<'_>) -> Resul
             LogUpdate::Warning(_) => None,
         })
     });
-    let (first, _) = logs::search((&*records, &req.tenant), &before).await?;
+    let (first, _) = logs::search((&*records, &req.tenant), &history_query).await?;
     let first = encode(first, pipeline.clone()).await.map(|first| req.tenant.buffer(first.into())).transpose()?;
     let all = stream::iter(first).chain(live.filter_map(move |found| {
         let _held = &permit;
@@ -59,6 +60,7 @@ async fn tail_query(req: &MonitoringRequest<'_>) -> Result<LogQuery, ApiError> {
     }
 }
 
+/// Like [`message`], but runs a pipeline on a thread that may block.
 async fn encode(found: SearchResult, pipeline: Option<Arc<Pipeline>>) -> Option<Bytes> {
     match pipeline {
         None => message(found, None),
@@ -66,6 +68,7 @@ async fn encode(found: SearchResult, pipeline: Option<Arc<Pipeline>>) -> Option<
     }
 }
 
+/// Encodes lines as one tail message. Returns `None` if there are no lines, or if the pipeline's output is too large.
 fn message(found: SearchResult, pipeline: Option<&Pipeline>) -> Option<Bytes> {
     let used = Cell::new(0);
     let reserve = |bytes: usize| used.replace(used.get() + bytes) + bytes <= OUTPUT_BYTES_MAX;

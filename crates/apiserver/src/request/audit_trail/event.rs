@@ -70,6 +70,7 @@ pub(crate) struct Event {
 }
 
 impl Event {
+    /// Encodes the fields that the events of all stages share.
     pub(crate) fn new(level: Level, request: &Attributes<'_>, origin: &Origin<'_>) -> Self {
         let uri_limit = limit(origin.caller, MAX_URI_BYTES);
         let text_limit = limit(origin.caller, MAX_TEXT_BYTES);
@@ -152,6 +153,7 @@ impl Event {
     }
 }
 
+/// Returns the maximum length of a text: `authenticated`, or a small limit for an anonymous caller.
 fn limit(caller: Caller, authenticated: usize) -> usize {
     if caller.is_anonymous() { MAX_ANONYMOUS_BYTES } else { authenticated }
 }

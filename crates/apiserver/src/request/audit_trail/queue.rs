@@ -27,7 +27,8 @@ pub(crate) enum Caller {
 }
 
 impl Caller {
-    /// The user of a request that failed authentication has no name.
+    /// Classifies a request's user. The user of a request that failed authentication has no name, and counts as
+    /// anonymous.
     pub(crate) fn of(user: &User, address: Option<IpAddr>) -> Self {
         if user.name.is_empty() || user.name == ANONYMOUS { Self::Anonymous(address) } else { Self::Authenticated }
     }

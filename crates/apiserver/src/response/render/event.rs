@@ -31,16 +31,16 @@ impl EventWriter {
     #[must_use]
     pub fn write(&mut self, changes: &[Change]) -> Bytes {
         match changes {
-            [one] => self.one(one),
-            many => many.iter().map(|c| self.one(c)).collect::<Vec<_>>().concat().into(),
+            [one] => self.render_change(one),
+            many => many.iter().map(|c| self.render_change(c)).collect::<Vec<_>>().concat().into(),
         }
     }
 
-    fn one(&mut self, change: &Change) -> Bytes {
+    fn render_change(&mut self, change: &Change) -> Bytes {
         match change {
-            Change::Added(record) => self.event("ADDED", record, record.modified),
-            Change::Modified(record) => self.event("MODIFIED", record, record.modified),
-            Change::Deleted(record, revision) => self.event("DELETED", record, *revision),
+            Change::Added(record) => self.record_event("ADDED", record, record.modified),
+            Change::Modified(record) => self.record_event("MODIFIED", record, record.modified),
+            Change::Deleted(record, revision) => self.record_event("DELETED", record, *revision),
             Change::Bookmark { revision, initial } => {
                 let bookmark = self.bookmark(*revision, *initial);
                 self.synthetic_event("BOOKMARK", &bookmark)
@@ -57,7 +57,8 @@ impl EventWriter {
         }
     }
 
-    fn event(&mut self, kind: &'static str, record: &std::sync::Arc<Record>, revision: Revision) -> Bytes {
+    /// Renders an event whose object is a store record. The result is shared through the cache, except for Tables.
+    fn record_event(&mut self, kind: &'static str, record: &std::sync::Arc<Record>, revision: Revision) -> Bytes {
         if let Shape::Table(version) = self.renderer.format.shape {
             let mut value = object::decode_at(record, revision);
             self.renderer.kind.from_storage(&mut value);
@@ -80,6 +81,7 @@ impl EventWriter {
         })
     }
 
+    /// Renders an object as a Table with one row. Only the first Table of a watch has the column definitions.
     fn table(&mut self, version: MetaVersion, object: &Value) -> Value {
         self.renderer.now = clock::now();
         let mut table = table::of_one(&self.renderer, version, object);

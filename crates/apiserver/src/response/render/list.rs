@@ -21,7 +21,7 @@ impl Renderer {
                 ReplyBody::Full(encode(encoding, &table::of_list(&self, version, &items)))
             }
             (_, Encoding::Yaml) => ReplyBody::Full(self.yaml(items)),
-            (_, Encoding::Json) => self.joined(items),
+            (_, Encoding::Json) => self.json_body(items),
             (_, Encoding::Protobuf) => super::protobuf::list(self, items),
         }
     }
@@ -40,7 +40,8 @@ impl Renderer {
         encode(Encoding::Yaml, &value)
     }
 
-    fn joined(self, items: Items) -> ReplyBody {
+    /// Renders a JSON list: as a complete body if it fits in the first chunk, and otherwise as a stream.
+    fn json_body(self, items: Items) -> ReplyBody {
         let mut chunks = Chunks::new(self, items);
         let first = chunks.next().unwrap_or_default();
         if chunks.done {
@@ -64,10 +65,12 @@ impl Renderer {
         self.kind.hooks.custom.is_some() || matches!(self.format.shape, Shape::Partial(_))
     }
 
+    /// Returns the JSON of the list up to the opening bracket of `items`.
     fn list_head(&self, items: &Items) -> Vec<u8> {
         let (kind, version) = self.list_kind();
         let head = json!({ "apiVersion": version, "kind": kind, "metadata": list_metadata(items) });
         let mut out = serde_json::to_vec(&head).expect("a Value is always JSON");
+        // Reopen the object by removing its closing brace.
         out.pop();
         out.extend_from_slice(b",\"items\":[");
         out
@@ -89,6 +92,7 @@ impl Chunks {
         Self { renderer, items, at: 0, head, done: false }
     }
 
+    /// Renders the next chunk, or returns `None` after the one that closed the list.
     fn next(&mut self) -> Option<Bytes> {
         if self.done {
             return None;
@@ -96,7 +100,7 @@ impl Chunks {
 
         let bytes = if self.at == 0 { WHOLE_BYTES } else { CHUNK_BYTES };
         let mut out = self.head.take().unwrap_or_default();
-        out.reserve(self.bound(bytes) + 1024);
+        out.reserve(self.size_bound(bytes) + 1024);
 
         while out.len() < bytes {
             let Some(record) = self.items.records.get(self.at) else {
@@ -120,7 +124,7 @@ impl Chunks {
     }
 
     /// Returns an upper bound on the size of the next records, up to the one that reaches `bytes`.
-    fn bound(&self, bytes: usize) -> usize {
+    fn size_bound(&self, bytes: usize) -> usize {
         let mut total = 0;
         for record in &self.items.records[self.at..] {
             if total >= bytes {

@@ -97,6 +97,7 @@ impl List {
         true
     }
 
+    /// Returns the encoded list in chunks. All items must have been encoded.
     fn chunks(self) -> impl Iterator<Item = Bytes> + Send {
         let (kind, version) = self.renderer.list_kind();
         let lengths = self.messages.iter().map(Bytes::len);

@@ -5,8 +5,8 @@ use memchr::memchr2;
 /// Removes the top-level `apiVersion` and `kind` from the compact JSON object that fills `out` from `start`.
 pub(super) fn remove(out: &mut Vec<u8>, start: usize) {
     let mut at = start + 1;
-    let mut remaining = 2;
-    while remaining > 0 {
+    let mut fields_to_remove = 2;
+    while fields_to_remove > 0 {
         let Some(colon) = value_end(out, at) else { return };
         let Some(end) = value_end(out, colon + 1) else { return };
         if !matches!(&out[at..colon], b"\"apiVersion\"" | b"\"kind\"") {
@@ -14,7 +14,7 @@ pub(super) fn remove(out: &mut Vec<u8>, start: usize) {
             continue;
         }
 
-        remaining -= 1;
+        fields_to_remove -= 1;
         if out.get(end) == Some(&b',') {
             out.drain(at..=end);
         } else {
@@ -41,12 +41,14 @@ fn value_end(json: &[u8], mut at: usize) -> Option<usize> {
     }
 }
 
+/// Returns the offset of the quote that ends the string whose content begins at `at`.
 fn closing_quote(json: &[u8], mut at: usize) -> Option<usize> {
     loop {
         at += memchr2(b'"', b'\\', json.get(at..)?)?;
         if json[at] == b'"' {
             return Some(at);
         }
+        // Skip the backslash and the character that it escapes.
         at += 2;
     }
 }

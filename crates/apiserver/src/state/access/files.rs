@@ -38,16 +38,19 @@ impl<'a> SecretFiles<'a> {
         Self { secret, known: RefCell::default(), errors: RefCell::default() }
     }
 
+    /// Returns the content of a key, and records the key as expected.
     fn get(&self, name: &str) -> Option<Vec<u8>> {
         self.known.borrow_mut().insert(name.to_owned());
         secret::decoded(self.secret, name)
     }
 
-    /// The file's content is left out of the error, because it can hold credentials.
+    /// Records an error about a key. The file's content is left out of the error, because it can hold credentials.
     pub(super) fn error(&self, name: &str, why: impl Into<String>) {
         self.errors.borrow_mut().push(api::field::Kind::Invalid, &Path::new("data").key(name), None, why);
     }
 
+    /// Parses the content of a key. Returns `None` if the key is absent, or if it is invalid, which is recorded as an
+    /// error.
     fn parse<T>(&self, name: &str, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Option<T> {
         parse(&self.get(name)?).map_err(|why| self.error(name, why)).ok()
     }

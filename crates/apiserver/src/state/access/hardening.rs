@@ -59,7 +59,9 @@ pub(crate) fn is_on(view: &View) -> bool {
 pub(crate) fn pod_security(configured: &PodSecurity) -> PodSecurity {
     let mut settings = configured.clone();
     let defaults = &mut settings.defaults;
-    (defaults.enforce, defaults.warn, defaults.audit) = (Level::Restricted, Level::Restricted, Level::Restricted);
+    defaults.enforce = Level::Restricted;
+    defaults.warn = Level::Restricted;
+    defaults.audit = Level::Restricted;
     settings.exemptions.namespaces.push(NAMESPACE.to_owned());
     settings
 }

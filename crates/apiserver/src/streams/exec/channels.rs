@@ -61,12 +61,14 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         // "Unknown stream id" if a message arrives before it has set up its streams (kubernetes/kubernetes#131189).
         let waits_for_start = protocol == V5;
         if !waits_for_start {
-            socket.send_numbered(first(command), &[], is_text).await?;
+            socket.send_numbered(first_output_stream(command), &[], is_text).await?;
         }
 
         while let Some(message) = output.recv().await {
             match message {
-                Outgoing::Started if waits_for_start => socket.send_numbered(first(command), &[], is_text).await?,
+                Outgoing::Started if waits_for_start => {
+                    socket.send_numbered(first_output_stream(command), &[], is_text).await?;
+                }
                 Outgoing::Started => {}
                 Outgoing::Data(number, data) => socket.send_numbered(number, &data, is_text).await?,
                 Outgoing::Ended(status) => {
@@ -93,7 +95,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Returns the first stream that the client reads.
-fn first(command: &Command) -> u8 {
+fn first_output_stream(command: &Command) -> u8 {
     match (command.stdout, command.stderr) {
         (true, _) => STDOUT,
         (_, true) => STDERR,
@@ -101,6 +103,7 @@ fn first(command: &Command) -> u8 {
     }
 }
 
+/// Parses a client's message. Returns `None` if it is malformed or for a stream that takes no input.
 fn incoming(data: &Bytes, is_text: bool) -> Option<Incoming> {
     let (number, data) = numbered(data, is_text)?;
     match number {

@@ -137,8 +137,9 @@ async fn accept(
 /// for the URL and for the streams, and the second decides between `resize` and `stderr`. Clients where the two differ
 /// work with upstream's kubelet, which only counts streams.
 fn take_expected(expected: &mut Vec<&'static str>, name: &str) -> bool {
-    let is_last = |name: &str| matches!(name, "stderr" | "resize");
-    let index = expected.iter().position(|one| *one == name || is_last(one) && is_last(name));
+    let depends_on_tty = |name: &str| matches!(name, "stderr" | "resize");
+    let index =
+        expected.iter().position(|candidate| *candidate == name || depends_on_tty(candidate) && depends_on_tty(name));
     index.map(|index| expected.remove(index)).is_some()
 }
 

@@ -94,12 +94,14 @@ pub(crate) fn for_client(mut headers: HeaderMap, upgrades: bool, location: impl 
     headers
 }
 
+/// Removes the hop-by-hop headers, including those that `Connection` names.
 fn drop_hops(headers: &mut HeaderMap) {
     let named: Vec<String> = tokens(headers, header::CONNECTION).map(str::to_ascii_lowercase).collect();
     let named = named.iter().map(String::as_str);
     named.chain(HOP_BY_HOP).for_each(|name| _ = headers.remove(name));
 }
 
+/// Removes the WebSocket subprotocols that carry the client's bearer token.
 fn drop_tokens(headers: &mut HeaderMap) {
     let name = header::SEC_WEBSOCKET_PROTOCOL;
     if !tokens(headers, name.clone()).any(|protocol| protocol.starts_with(TOKEN_PROTOCOL)) {

@@ -64,8 +64,8 @@ impl LinkRewriter {
     pub(super) fn read(&mut self, part: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) {
         for byte in part {
             self.state = match self.state {
-                TokenizerState::Text if *byte == b'<' => self.hold(*byte),
-                TokenizerState::Tag { quote, value } => self.tag(*byte, quote, value, link, out),
+                TokenizerState::Text if *byte == b'<' => self.start_tag(*byte),
+                TokenizerState::Tag { quote, value } => self.continue_tag(*byte, quote, value, link, out),
                 other => {
                     out.push(*byte);
                     other.after(*byte)
@@ -79,12 +79,14 @@ impl LinkRewriter {
         out.append(&mut self.buffer);
     }
 
-    fn hold(&mut self, byte: u8) -> TokenizerState {
+    fn start_tag(&mut self, byte: u8) -> TokenizerState {
         self.buffer.push(byte);
         TokenizerState::Tag { quote: None, value: false }
     }
 
-    fn tag(
+    /// Processes a byte inside a tag, and returns the next state. `quote` and `value` are the fields of the current
+    /// state. A complete tag is rewritten and written to `out`.
+    fn continue_tag(
         &mut self,
         byte: u8,
         quote: Option<u8>,
@@ -92,10 +94,11 @@ impl LinkRewriter {
         link: &impl Fn(&str) -> String,
         out: &mut Vec<u8>,
     ) -> TokenizerState {
+        // Only `<` is buffered. If this byte cannot start a tag, the `<` was text.
         if self.buffer.len() == 1 && !(byte.is_ascii_alphabetic() || b"/!?".contains(&byte)) {
             self.end(out);
             if byte == b'<' {
-                return self.hold(byte);
+                return self.start_tag(byte);
             }
             out.push(byte);
             return TokenizerState::Text;
@@ -135,7 +138,7 @@ impl TokenizerState {
             (Self::Element(name, seen), _) => {
                 let expected = b"</".iter().chain(name.as_bytes()).nth(seen);
                 match expected == Some(&byte.to_ascii_lowercase()) {
-                    true if seen + 1 == name.len() + 2 => Self::Text,
+                    true if seen + 1 == "</".len() + name.len() => Self::Text,
                     true => Self::Element(name, seen + 1),
                     false => Self::Element(name, usize::from(byte == b'<')),
                 }
@@ -155,7 +158,7 @@ fn rewrite(tag: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) -> Opt
     let mut at = end;
     let mut copied_until = 0;
     while let Some((attribute, value)) = attribute(tag, &mut at).filter(|_| !links.is_empty()) {
-        let is_link = links.iter().any(|link| link.as_bytes().eq_ignore_ascii_case(&tag[attribute.clone()]));
+        let is_link = links.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(&tag[attribute.clone()]));
         if let Some(text) = std::str::from_utf8(&tag[value.clone()]).ok().filter(|text| is_link && !text.is_empty()) {
             out.extend_from_slice(&tag[copied_until..value.start]);
             out.extend_from_slice(link(text).as_bytes());
@@ -169,7 +172,8 @@ fn rewrite(tag: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) -> Opt
 
 type Range = std::ops::Range<usize>;
 
-/// Returns the ranges of the next attribute's name and value. The value may be empty.
+/// Returns the ranges of the next attribute's name and value, and moves `at` past them. The value may be empty. Returns
+/// `None` at the end of the tag.
 fn attribute(tag: &[u8], at: &mut usize) -> Option<(Range, Range)> {
     let until = |from: usize, ends: &dyn Fn(u8) -> bool| {
         from + tag[from..].iter().position(|byte| ends(*byte)).unwrap_or(tag.len() - from)
@@ -193,6 +197,7 @@ fn attribute(tag: &[u8], at: &mut usize) -> Option<(Range, Range)> {
         Some(quote @ (b'"' | b'\'')) => open + 1..until(open + 1, &|byte| byte == *quote),
         _ => open..until(open, &|byte| byte.is_ascii_whitespace() || byte == b'>'),
     };
+    // Also skip the closing quote of a quoted value.
     *at = (value.end + usize::from(value.start > open)).min(tag.len());
     Some((name, value))
 }

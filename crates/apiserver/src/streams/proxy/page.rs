@@ -68,6 +68,7 @@ struct Page<L> {
 }
 
 impl<L: Fn(&str) -> String> Page<L> {
+    /// Rewrites the next chunk of the page, and returns the output that is ready. That can be empty.
     fn part(&mut self, part: &[u8]) -> io::Result<Bytes> {
         let mut out = Vec::with_capacity(part.len() + 256);
         let Some(coding) = &mut self.coding else {
@@ -87,6 +88,7 @@ impl<L: Fn(&str) -> String> Page<L> {
         Ok(coding.pack.take().into())
     }
 
+    /// Finishes the page, and returns the output that was still buffered.
     fn end(&mut self) -> io::Result<Bytes> {
         let mut out = Vec::new();
         let Some(coding) = &mut self.coding else {

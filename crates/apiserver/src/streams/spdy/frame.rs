@@ -43,6 +43,16 @@ const HEADERS: u16 = 8;
 /// The FIN flag: the sender has finished with this stream.
 const END: u8 = 1;
 
+/// The size of the header that starts every frame.
+const FRAME_HEADER_BYTES: usize = 8;
+
+/// The size of the stream ID or ping ID that starts the body of a control frame.
+const ID_BYTES: usize = 4;
+
+/// Where the headers start in a `SYN_STREAM` body: after the stream ID, the associated stream ID, the priority and the
+/// slot.
+const SYN_STREAM_HEADERS_OFFSET: usize = 10;
+
 /// The status code of a stream reset.
 const REFUSED_STREAM: u32 = 3;
 
@@ -79,12 +89,14 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
     from: &mut R,
     unpacker: &mut HeaderDecompressor,
 ) -> io::Result<Option<Frame>> {
-    let mut head = [0; 8];
+    let mut head = [0; FRAME_HEADER_BYTES];
     match from.read_exact(&mut head).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => read.map(|_| ())?,
     }
 
+    // The first four bytes are a data frame's stream ID, or a control frame's version and type. The last three are the
+    // length of the body.
     let [a, b, c, d, flags, x, y, z] = head;
     let length = u32::from_be_bytes([0, x, y, z]) as usize;
     if length > FRAME_BYTES_MAX {
@@ -105,24 +117,25 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
         return Err(invalid("unsupported version"));
     }
 
-    let number = || body.get(..4).map(|id| u32::from_be_bytes([id[0] & 0x7f, id[1], id[2], id[3]]));
-    let number = number().ok_or_else(|| invalid("frame is too short"));
+    // The top bit of a stream ID is reserved.
+    let stream_id = || body.get(..ID_BYTES).map(|id| u32::from_be_bytes([id[0] & 0x7f, id[1], id[2], id[3]]));
+    let stream_id = stream_id().ok_or_else(|| invalid("frame is too short"));
     Ok(Some(match u16::from_be_bytes([c, d]) {
         SYN_STREAM => {
-            let packed = body.get(10..).ok_or_else(|| invalid("frame is too short"))?;
-            Frame::Open { stream: number?, end, headers: parse(&unpacker.unpack(packed)?)? }
+            let packed = body.get(SYN_STREAM_HEADERS_OFFSET..).ok_or_else(|| invalid("frame is too short"))?;
+            Frame::Open { stream: stream_id?, end, headers: parse(&unpacker.unpack(packed)?)? }
         }
         // The compression context spans the connection, so every header block must be decompressed.
         SYN_REPLY => {
-            unpacker.unpack(body.get(4..).unwrap_or_default())?;
-            Frame::Reply { stream: number? }
+            unpacker.unpack(body.get(ID_BYTES..).unwrap_or_default())?;
+            Frame::Reply { stream: stream_id? }
         }
         HEADERS => {
-            unpacker.unpack(body.get(4..).unwrap_or_default())?;
+            unpacker.unpack(body.get(ID_BYTES..).unwrap_or_default())?;
             Frame::Other
         }
-        RST_STREAM => Frame::Reset { stream: number? },
-        PING => Frame::Ping(body.get(..4).map_or(0, |id| u32::from_be_bytes([id[0], id[1], id[2], id[3]]))),
+        RST_STREAM => Frame::Reset { stream: stream_id? },
+        PING => Frame::Ping(body.get(..ID_BYTES).map_or(0, |id| u32::from_be_bytes([id[0], id[1], id[2], id[3]]))),
         GOAWAY => Frame::GoAway,
         _ => Frame::Other,
     }))
@@ -131,9 +144,10 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
 /// Encodes a frame into its header and its data.
 pub(super) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<(Bytes, Bytes)> {
     let control = |kind: u16, flags: u8, body: &[u8]| {
-        let mut head = BytesMut::with_capacity(8 + body.len());
+        let mut head = BytesMut::with_capacity(FRAME_HEADER_BYTES + body.len());
         head.put_u16(CONTROL);
         head.put_u16(kind);
+        // One byte of flags, then three of length.
         head.put_u32((u32::from(flags) << 24) | body.len() as u32);
         head.put_slice(body);
         (head.freeze(), Bytes::new())
@@ -141,13 +155,14 @@ pub(super) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<
 
     Ok(match frame {
         Frame::Data { stream, end, data } => {
-            let mut head = BytesMut::with_capacity(8);
+            let mut head = BytesMut::with_capacity(FRAME_HEADER_BYTES);
             head.put_u32(stream);
             head.put_u32((u32::from(end) << 24) | data.len() as u32);
             (head.freeze(), data)
         }
         Frame::Open { stream, end, headers } => {
-            let rest = [&stream.to_be_bytes()[..], &[0; 6], &packer.pack(&headers)?].concat();
+            let rest = [&stream.to_be_bytes()[..], &[0; SYN_STREAM_HEADERS_OFFSET - ID_BYTES], &packer.pack(&headers)?]
+                .concat();
             control(SYN_STREAM, u8::from(end), &rest)
         }
         Frame::Reply { stream } => {
@@ -157,6 +172,7 @@ pub(super) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<
             control(RST_STREAM, 0, &[stream.to_be_bytes(), REFUSED_STREAM.to_be_bytes()].concat())
         }
         Frame::Ping(id) => control(PING, 0, &id.to_be_bytes()),
+        // The last accepted stream ID and the status code, both zero.
         Frame::GoAway => control(GOAWAY, 0, &[0; 8]),
         Frame::Other => (Bytes::new(), Bytes::new()),
     })
@@ -197,6 +213,7 @@ impl Default for HeaderDecompressor {
 }
 
 impl HeaderDecompressor {
+    /// Decompresses one header block. zlib asks for SPDY's dictionary during the first block of a connection.
     fn unpack(&mut self, packed: &[u8]) -> io::Result<Vec<u8>> {
         let mut plain = Vec::new();
         let mut rest = packed;
@@ -227,6 +244,7 @@ impl HeaderDecompressor {
     }
 }
 
+/// Parses a decompressed header block: a count, then names and values that each follow their 32-bit length.
 fn parse(plain: &[u8]) -> io::Result<Headers> {
     let mut rest = plain;
     let truncated = || invalid("headers are truncated");

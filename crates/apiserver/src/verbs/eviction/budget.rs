@@ -52,7 +52,7 @@ impl Budget {
             view.range(&prefix, None).map(|record| Self { record: Arc::clone(record), value: object::decode(record) });
         let mut fitting = all.filter(|budget| selects(&budget.value, pod));
         match (fitting.next(), fitting.next()) {
-            (Some(_), Some(_)) => Err(several()),
+            (Some(_), Some(_)) => Err(multiple_budgets_error()),
             (only, _) => Ok(only),
         }
     }
@@ -92,6 +92,7 @@ impl Budget {
         always || (current >= desired && desired > 0)
     }
 
+    /// Fails unless the budget's status is current and allows another disruption.
     fn check(&self) -> Result<(), ApiError> {
         if self.count("observedGeneration") < meta::generation(&self.value) {
             return Err(busy(self.name()));
@@ -115,7 +116,8 @@ impl Budget {
 
         let has_message =
             |condition: &&Value| text(condition, "/status") == "False" && !text(condition, "/message").is_empty();
-        let cause = condition(&self.value).filter(has_message).map(|one| (text(one, "/reason"), text(one, "/message")));
+        let cause =
+            condition(&self.value).filter(has_message).map(|entry| (text(entry, "/reason"), text(entry, "/message")));
         match cause {
             Some((SYNC_FAILED, why)) => format!(
                 "The disruption budget {name} does not allow evicting pods currently because it failed sync: {why}"
@@ -152,7 +154,7 @@ fn violation(retry_seconds: u32, why: String) -> ApiError {
     status.into()
 }
 
-fn several() -> ApiError {
+fn multiple_budgets_error() -> ApiError {
     let why = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
     Status::failure(500, "", why, None).into()
 }

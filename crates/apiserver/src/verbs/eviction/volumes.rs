@@ -34,8 +34,8 @@ pub(super) async fn check(
     let volumes = to_move(&view, &pod);
     let Some(first) = volumes.first() else { return Ok(()) };
 
-    let requested = volumes.iter().filter(|volume| !dry_run && meta::annotation(volume, LOCAL_DRAINING) != Some(node));
-    let (guards, ops): (Vec<Guard>, Vec<Op>) = requested.filter_map(|volume| mark(&view, volume, node)).unzip();
+    let unmarked = volumes.iter().filter(|volume| !dry_run && meta::annotation(volume, LOCAL_DRAINING) != Some(node));
+    let (guards, ops): (Vec<Guard>, Vec<Op>) = unmarked.filter_map(|volume| mark(&view, volume, node)).unzip();
     drop(view);
     if !ops.is_empty() {
         // If a volume has changed in the meantime, the client's next attempt marks it.
@@ -63,13 +63,15 @@ fn get(view: &View, kind: &Kind, namespace: &str, name: &str) -> Option<Value> {
     view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))
 }
 
-/// A claim can name any volume, including another namespace's. Only the volume's reference to the claim binds them.
+/// Returns the volume that is bound to a claim. A claim can name any volume, including another namespace's, so the
+/// volume must also refer to the claim.
 fn bound_volume(view: &View, claim: &Value) -> Option<Value> {
     let volume = get(view, &PERSISTENT_VOLUME, "", PersistentVolumeClaim::of(claim).spec().volume_name())?;
     (PersistentVolume::of(&volume).spec().claim_ref().uid() == meta::uid(claim)).then_some(volume)
 }
 
-/// Returns the volumes that must be copied first. One that is on hold already has been.
+/// Returns the pod's local volumes that must be copied before it is evicted from a cordoned node. Returns none if one
+/// of them is on hold, which means that the copy is done.
 fn to_move(view: &View, pod: &Value) -> Vec<Value> {
     if !get(view, &NODE, "", text(pod, "/spec/nodeName")).is_some_and(|node| is_true(&node, "/spec/unschedulable")) {
         return Vec::new();

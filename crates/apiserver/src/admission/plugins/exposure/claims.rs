@@ -65,6 +65,7 @@ fn of_service(service: &Service) -> Claims {
             let requests = meta::annotations(service.as_value()).filter(|(key, _)| key.starts_with("metallb."));
             claims.extend(requests.map(|(key, value)| format!("{key}={value}")));
         }
+        // Without external IPs the Service has no claim, so its selector and ports do not matter.
         _ if claims.is_empty() => return claims,
         _ => {}
     }
@@ -95,7 +96,8 @@ fn of_ingress(view: &View, ingress: &Ingress) -> Claims {
     claims
 }
 
-/// An Ingress can name any port of an ExternalName's host, including those that the Service's author did not list.
+/// Returns whether the backend is an ExternalName Service with a port number that the Service does not list. An Ingress
+/// can reach any port of the external host that way.
 fn chooses_external_port(view: &View, namespace: &str, backend: &IngressServiceBackend) -> bool {
     let Some(number) = backend.port().number_opt() else { return false };
     let Some(record) = view.get(&object::key(&SERVICE, namespace, backend.name())) else { return false };

@@ -24,6 +24,7 @@ pub(crate) fn check(cx: &Context<'_>, new: &Value, old: Option<&Value>) -> Resul
 
     let existing = old.map(Targets::of).unwrap_or_default();
     let mut added = Targets::of(new);
+    // A new port makes every address a new target.
     if added.ports.is_subset(&existing.ports) {
         added.addresses.retain(|ip| !existing.addresses.contains(ip));
     }
@@ -44,7 +45,8 @@ struct Targets {
 }
 
 impl Targets {
-    /// The two kinds have no field in common, so the view of the other kind reads as empty.
+    /// Reads an Endpoints or an EndpointSlice. The two kinds have no field in common, so the view of the other kind
+    /// reads as empty.
     fn of(object: &Value) -> Self {
         let mut targets = Self::default();
         for subset in Endpoints::of(object).subsets() {

@@ -44,6 +44,7 @@ fn validate(service: &Value, value: &str) -> Result<(), ApiError> {
     decode::reject_if_invalid(&SERVICE, meta::name(service), &errors)
 }
 
+/// Returns whether the Service is exposed on the addresses of nodes.
 fn is_on_nodes(service: &Value) -> bool {
     matches!(Service::of(service).spec().type_(), "LoadBalancer" | "NodePort")
 }

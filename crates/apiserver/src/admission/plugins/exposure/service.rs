@@ -37,7 +37,8 @@ fn forbidden(service: &Service, why: &str) -> ApiError {
     ApiError::forbidden(&SERVICE, service.metadata().name(), &reason)
 }
 
-/// The proxy enforces this when it resolves the name. The warning explains its 503 in advance.
+/// Warns if `externalName` is an address of the cluster. The proxy rejects such a name when it resolves it, and the
+/// warning explains that 503 in advance.
 fn warn_about_external_name(cx: &Context<'_>, service: &Service) {
     let Some(ip) = addresses::parse(service.spec().external_name()) else { return };
 
@@ -67,6 +68,7 @@ fn adds_port(old: &Service, new: &Service) -> bool {
     new.spec().ports().iter().any(|port| !existing.contains(&(port.protocol(), port.port())))
 }
 
+/// Returns whether a load balancer address of the Service also belongs to a node or to a Service in another namespace.
 fn has_shared_address(view: &View, service: &Service) -> bool {
     let mut shared = addresses::of_nodes(view);
     shared.extend(addresses::of_services_outside(view, service.metadata().namespace()));
