@@ -153,8 +153,9 @@ fn selected_name<'a>(verb: &str, fields: &'a str) -> &'a str {
     if matches!(verb, "list" | "watch") { name.unwrap_or_default() } else { "" }
 }
 
-/// Escaped separators in values need no special handling. A term that starts after one has an escaped `=`, or else the
-/// selector is malformed and the request is rejected.
+/// Returns the value that a field selector requires `field` to equal. Escaped separators in values need no special
+/// handling. A term that starts after one has an escaped `=`, or else the selector is malformed and the request is
+/// rejected.
 fn selected<'a>(selector: &'a str, field: &str) -> Option<&'a str> {
     selector.split(',').find_map(|term| {
         let (name, value) = term.split_once('=')?;
@@ -234,6 +235,7 @@ impl RequestInfo {
         self.subresource = part(2);
     }
 
+    /// Turns a request without a name into its collection verb, and reads the selectors of such a verb.
     fn apply_query(&mut self, query: &[(&str, &str)]) {
         let value = |name: &str| query.iter().find(|(key, _)| *key == name).map_or("", |(_, value)| *value);
         let is_watch = query.iter().find(|(key, _)| *key == "watch").is_some_and(|(_, value)| is_true(value));

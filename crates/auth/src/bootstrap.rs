@@ -61,6 +61,7 @@ pub struct BindingSpec {
 /// The API group of CertificateSigningRequests.
 const CERTIFICATES: &str = "certificates.k8s.io";
 
+/// Returns a rule that grants verbs on resources, whatever their names.
 const fn on(verbs: &'static str, groups: &'static str, resources: &'static str) -> RuleSpec {
     RuleSpec { verbs, groups, resources, names: "", urls: "" }
 }

@@ -107,13 +107,15 @@ impl<'a> Section<'a> {
         items.map(|(index, item)| self.section(format!("{}[{index}]", self.path_of(name)), item)).collect()
     }
 
+    /// Returns a scalar as text. For a list, a mapping or a decimal number, records an error and returns an empty
+    /// string.
     fn scalar(&self, name: &str, value: &Value) -> String {
         match value {
             Value::Null => String::new(),
             Value::String(text) => text.to_string(),
             Value::Bool(_) => value.to_string(),
             Value::Number(number) if !number.is_f64() => value.to_string(),
-            // Its digits are already lost.
+            // Parsing has lost the spelling: `1.10` is now `1.1`.
             Value::Number(_) => {
                 self.error(name, "must be a string: put it in quotes");
                 String::new()

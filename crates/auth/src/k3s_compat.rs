@@ -77,6 +77,7 @@ fn requires_class(spec: &PersistentVolumeClaimSpec) -> bool {
     names_class && spec.volume_name().is_empty()
 }
 
+/// Returns the value that a pod requires the node label to have, if k3s or kubeadm would give it that value.
 fn required_label_value(spec: &PodSpec, label: &str) -> Option<&'static str> {
     if !spec.node_name().is_empty() {
         return None;

@@ -48,7 +48,7 @@ impl Authorizer for NodeAuthorizer<'_> {
 
         match (request.group, request.resource) {
             ("", "persistentvolumeclaims") if request.subresource == "status" => self.claim_status(node, request),
-            ("", "secrets" | "configmaps" | "persistentvolumeclaims") => self.referenced(node, request),
+            ("", "secrets" | "configmaps" | "persistentvolumeclaims") => self.read_referenced(node, request),
             ("", "persistentvolumes") => self.volume(node, request),
             ("", "serviceaccounts") => self.token(node, request),
             ("", "nodes") => own_node(node, request),
@@ -75,7 +75,7 @@ impl NodeAuthorizer<'_> {
     /// Authorizes access to a claim's status, where the kubelet reports volume expansion.
     fn claim_status(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match request.verb {
-            "get" | "update" | "patch" if !request.name.is_empty() => self.related(node, request),
+            "get" | "update" | "patch" if !request.name.is_empty() => self.allow_if_used(node, request),
             _ => AuthzResult::no_opinion("can only get/update/patch this type"),
         }
     }
@@ -99,14 +99,15 @@ impl NodeAuthorizer<'_> {
     /// Authorizes reading the ResourceClaim of a pod on the node.
     fn device_claim(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match (request.verb, request.subresource, request.name) {
-            ("get", "", name) if !name.is_empty() => self.related(node, request),
+            ("get", "", name) if !name.is_empty() => self.allow_if_used(node, request),
             ("get", "", _) => AuthzResult::no_opinion("cannot get all resources of this type"),
             ("get", ..) => AuthzResult::no_opinion("cannot get subresource"),
             _ => AuthzResult::no_opinion("can only get individual resources of this type"),
         }
     }
 
-    fn referenced(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+    /// Authorizes reading a single Secret, ConfigMap or PersistentVolumeClaim that the node's pods need.
+    fn read_referenced(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         if !matches!(request.verb, "get" | "list" | "watch") {
             return AuthzResult::no_opinion("can only read resources of this type");
         }
@@ -121,7 +122,7 @@ impl NodeAuthorizer<'_> {
         if request.resource == "secrets" && self.index.needs_volume_secret(node, request.namespace, request.name) {
             return AuthzResult::allow("");
         }
-        self.related(node, request)
+        self.allow_if_used(node, request)
     }
 
     /// Authorizes reading the PersistentVolume of a claim that a pod on the node uses.
@@ -133,7 +134,8 @@ impl NodeAuthorizer<'_> {
         }
     }
 
-    fn related(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+    /// Allows the request if a pod on the node uses the object.
+    fn allow_if_used(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match self.index.uses(node, request.resource, request.namespace, request.name) {
             true => AuthzResult::allow(""),
             false => unrelated(node),
@@ -142,7 +144,7 @@ impl NodeAuthorizer<'_> {
 
     fn token(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match (request.verb, request.subresource, request.name) {
-            ("create", "token", name) | ("get", "", name) if !name.is_empty() => self.related(node, request),
+            ("create", "token", name) | ("get", "", name) if !name.is_empty() => self.allow_if_used(node, request),
             _ => AuthzResult::no_opinion("can only create tokens for individual service accounts"),
         }
     }
@@ -152,9 +154,9 @@ impl NodeAuthorizer<'_> {
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => {
                 AuthzResult::allow("")
             }
-            ("", "get") => self.related(node, request),
+            ("", "get") => self.allow_if_used(node, request),
             ("", "list" | "watch") if request.selected("spec.nodeName") == Some(node) => AuthzResult::allow(""),
-            ("", "list" | "watch") if !request.name.is_empty() => self.related(node, request),
+            ("", "list" | "watch") if !request.name.is_empty() => self.allow_if_used(node, request),
             ("", "list" | "watch") => {
                 AuthzResult::no_opinion("can only list/watch pods with spec.nodeName field selector")
             }

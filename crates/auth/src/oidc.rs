@@ -76,6 +76,7 @@ impl Anonymous {
                 section.error("enabled", "must be true when conditions are set");
                 Self::Only(Vec::new())
             }
+            // If anonymous access is disabled, `paths` is empty and allows nothing.
             _ => Self::Only(paths),
         }
     }

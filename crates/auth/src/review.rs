@@ -154,6 +154,7 @@ fn validate_local(
     }
 }
 
+/// Authorizes the request that a review describes as `user`, and sets the review's `status`.
 fn access(mut review: Value, user: &User, authorizer: &dyn Authorizer) -> Value {
     let selectors = Selectors::of(SubjectAccessReview::of(&review).spec().resource_attributes().as_value());
     let result = authorizer.authorize(&attributes(SubjectAccessReview::of(&review), &selectors, user));
@@ -179,6 +180,7 @@ fn attributes<'a>(review: &'a SubjectAccessReview, selectors: &'a Selectors, use
     }
 }
 
+/// Returns the user that a review asks about.
 fn subject(review: &SubjectAccessReview) -> User {
     let strings = |list: &[Value]| list.iter().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>();
     let extra = review

@@ -51,6 +51,7 @@ pub fn missing<'a>(existing: impl Fn(&str, &str, &str) -> Option<&'a Value>) -> 
     desired().into_iter().filter_map(change).collect()
 }
 
+/// Returns the change that adds what `present` lacks of `expected`, or `None` if it lacks nothing or has opted out.
 fn repair(present: &Value, expected: Value) -> Option<Change> {
     if meta::annotation(present, AUTOUPDATE) == Some("false") {
         return None;
@@ -73,6 +74,7 @@ fn repair(present: &Value, expected: Value) -> Option<Change> {
     (repaired != *present).then_some(Change::Update(repaired))
 }
 
+/// Adds the missing entries of the metadata field `map`. Existing values are kept.
 fn add_entries(object: &mut Value, map: &str, expected: &Value) {
     let Some(expected) = expected["metadata"][map].as_object() else { return };
     let Some(present) = object.get_mut("metadata").and_then(|metadata| child(metadata, map)) else { return };
@@ -99,6 +101,7 @@ fn add_items(object: &mut Value, list: &str, expected: &[Value]) {
     }
 }
 
+/// Gives each aggregated role the rules of the roles that it selects.
 fn fill_aggregated(objects: &mut [Value]) {
     // One round per aggregation level: view, edit, admin.
     for _ in 0..3 {

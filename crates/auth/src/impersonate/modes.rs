@@ -31,12 +31,15 @@ struct Mode {
 const CONSTRAINED: [Mode; 4] = [
     Mode {
         name: ASSOCIATED_NODE,
-        applies: |requested, requester| only_named(requested) && runs_on(requester, node(&requested.name)),
+        applies: |requested, requester| has_only_name(requested) && runs_on(requester, node(&requested.name)),
     },
-    Mode { name: "arbitrary-node", applies: |requested, _| only_named(requested) && node(&requested.name).is_some() },
+    Mode {
+        name: "arbitrary-node",
+        applies: |requested, _| has_only_name(requested) && node(&requested.name).is_some(),
+    },
     Mode {
         name: "serviceaccount",
-        applies: |requested, _| only_named(requested) && account(&requested.name).is_some(),
+        applies: |requested, _| has_only_name(requested) && account(&requested.name).is_some(),
     },
     Mode {
         name: "user-info",
@@ -100,6 +103,7 @@ struct ModeCheck<'a> {
 }
 
 impl ModeCheck<'_> {
+    /// Checks that the requester may impersonate each attribute of `requested`, and returns the user to act as.
     fn decide(&self, requested: &User) -> Result<User, ImpersonationError> {
         let groups = self.authorize_name(requested)?;
         if !requested.uid.is_empty() {
@@ -144,6 +148,7 @@ impl ModeCheck<'_> {
         })
     }
 
+    /// Authorizes each group. Constrained modes also reject `system:masters` and the empty group.
     fn authorize_groups(&self, groups: &[String]) -> Verdict {
         if self.mode.is_some() {
             let deny = |name, why: &str| {
@@ -224,7 +229,7 @@ fn invalid_extra(key: &str, value: &str) -> Option<String> {
     value.is_empty().then(|| "impersonating the empty string value in extra is not allowed".to_owned())
 }
 
-fn only_named(user: &User) -> bool {
+fn has_only_name(user: &User) -> bool {
     user.uid.is_empty() && user.groups.is_empty() && user.extra.is_empty()
 }
 

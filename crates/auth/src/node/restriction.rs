@@ -108,6 +108,7 @@ fn deny(why: impl Into<String>) -> Verdict {
 /// The claim status fields that a node may update: the capacity and the progress of an expansion.
 const CLAIM_STATUS_FIELDS: &[&str] = &["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
 
+/// Allows a node to change only [`CLAIM_STATUS_FIELDS`] in the status of a PersistentVolumeClaim.
 fn claim_status(node: &str, write: &Write<'_>) -> Verdict {
     let other_fields = |claim: Option<&Value>| {
         let mut status = claim.and_then(|claim| claim["status"].as_object().cloned()).unwrap_or_default();
@@ -163,6 +164,7 @@ fn slice(node: &str, write: &Write<'_>) -> Verdict {
     }
 }
 
+/// Allows a node to write only its own Node, and not the fields that are reserved for administrators.
 fn own_node(node: &str, write: &Write<'_>) -> Verdict {
     let requested = match (write.name, write.new) {
         ("", Some(new)) => meta::name(new),
@@ -218,6 +220,7 @@ fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = &'
     keys.filter(|key| meta::label(new, key) != meta::label(old, key))
 }
 
+/// Returns whether a kubelet is forbidden to set or change this label on its Node.
 fn is_forbidden(label: &str) -> bool {
     if label == BACKUP_TARGET {
         return true;
@@ -234,6 +237,7 @@ fn is_forbidden(label: &str) -> bool {
     is_reserved && !KUBELET_LABELS.contains(&label) && !KUBELET_DOMAINS.iter().any(|own| is_within(own))
 }
 
+/// Allows a node only to create mirror pods, and to delete the pods that are bound to it.
 fn pod(node: &str, write: &Write<'_>) -> Verdict {
     match (write.operation, write.new.map(Pod::of), write.old.map(Pod::of)) {
         (Operation::Create, Some(new), _) => create_pod(node, new),
@@ -318,6 +322,7 @@ fn eviction(node: &str, write: &Write<'_>) -> Verdict {
     }
 }
 
+/// Allows a node to request only tokens that are bound to one of its pods.
 fn token(node: &str, write: &Write<'_>, index: &NodeIndex) -> Verdict {
     let object = TokenRequest::of(write.new.unwrap_or(&Value::Null)).spec().bound_object_ref();
     let version = object.api_version();

@@ -34,6 +34,7 @@ enum Mapping {
 }
 
 impl ClaimRules {
+    /// Parses the rules and mappings of an issuer. Problems are recorded in the section, not returned.
     pub(super) fn read(issuer: &Section<'_>) -> Self {
         let mut required_claims = Vec::new();
         let mut claim_conditions = Vec::new();
@@ -72,7 +73,8 @@ impl ClaimRules {
         rules
     }
 
-    /// Many providers let users enter any address.
+    /// Returns whether the user name comes from `claims.email` although no expression reads `claims.email_verified`.
+    /// That is unsafe, because many providers let users enter any address.
     fn trusts_unverified_email(&self) -> bool {
         let Some(Mapping::Expression(username)) = &self.username else { return false };
         let uses =
@@ -83,6 +85,7 @@ impl ClaimRules {
         uses(username, "email") && !expressions.any(|expression| uses(expression, "email_verified"))
     }
 
+    /// Validates a token's claims and maps them to a user. The error is the reason for rejecting the token.
     pub(super) fn user(&self, claims: &Value) -> Result<User, String> {
         let token = Claims { json: claims, variable: datum(claims), steps: config_file::budget() };
         for (claim, expected) in &self.required_claims {
@@ -132,6 +135,8 @@ impl Condition {
 }
 
 impl Mapping {
+    /// Parses a mapping from a claim or an expression. Returns `None` if it is absent, or if it is invalid, which is
+    /// recorded in the section. `has_prefix` says whether this mapping takes a `prefix`.
     fn read(section: &Section<'_>, has_prefix: bool) -> Option<Self> {
         section.allow_only(if has_prefix { &["claim", "expression", "prefix"] } else { &["claim", "expression"] });
 
@@ -151,6 +156,7 @@ impl Mapping {
     }
 }
 
+/// Parses the `extra` mappings into keys and their value expressions.
 fn read_extra(mappings: &Section<'_>) -> Vec<(String, Expression)> {
     let mut keys = BTreeSet::new();
     let read = |section: &Section<'_>| {

@@ -149,6 +149,7 @@ impl KeySet {
 }
 
 impl Key {
+    /// Parses a JWK. Returns `None` unless it is a well-formed RSA or ECDSA signing key.
     fn read(key: &Value) -> Option<Self> {
         let field = |name: &str| key[name].as_str().unwrap_or_default();
         // ring rejects the leading zero that some providers add.

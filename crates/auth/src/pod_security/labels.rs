@@ -53,7 +53,7 @@ fn level<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut E
     Some(level)
 }
 
-/// An invalid version counts as `latest`.
+/// Returns the version in a label, or `None` if the label is absent. An invalid version counts as `latest`.
 fn version<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut Errors) -> Option<Version> {
     let text = label(&format!("{PREFIX}{name}"))?;
     let version = Version::of(text);

@@ -103,13 +103,13 @@ pub fn namespace<'a>(
 
     // Labels that were already invalid do not block other updates.
     let mut old_errors = Errors::new();
-    let before = labels::policy(old, defaults, &mut old_errors);
+    let old_policy = labels::policy(old, defaults, &mut old_errors);
     if !errors.is_empty() && errors != old_errors {
         return NamespaceVerdict { errors, ..NamespaceVerdict::default() };
     }
 
     let enforce = policy.enforce;
-    let is_relaxed = enforce.version == before.enforce.version && enforce.level <= before.enforce.level;
+    let is_relaxed = enforce.version == old_policy.enforce.version && enforce.level <= old_policy.enforce.level;
     if enforce.level == Level::Privileged || is_relaxed {
         return NamespaceVerdict::default();
     }
@@ -119,7 +119,8 @@ pub fn namespace<'a>(
     NamespaceVerdict { stricter: Some(enforce), ..NamespaceVerdict::default() }
 }
 
-/// Returns the warning that an exempt namespace's labels are ignored.
+/// Returns the warning that an exempt namespace's labels are ignored, or `None` if they set nothing worth a warning:
+/// the policy is privileged or equivalent to the default.
 fn exemption_warning<'a>(
     name: &str,
     policy: &Policy,

@@ -39,10 +39,10 @@ pub fn union<'a>(roles: impl Iterator<Item = &'a [Rule]>) -> Vec<Rule> {
 pub fn desired_rules(role: &Value, all: &[&Value]) -> Option<Vec<Rule>> {
     let aggregation = Aggregation::of_role(role)?;
     let name = |role: &Value| api::meta::name(role).to_owned();
-    let own = name(role);
+    let role_name = name(role);
     let labels = |role: &Value| Value::from(ClusterRole::of(role).metadata().labels().clone());
     let mut sources: Vec<&&Value> =
-        all.iter().filter(|other| name(other) != own && aggregation.selects(&labels(other))).collect();
+        all.iter().filter(|other| name(other) != role_name && aggregation.selects(&labels(other))).collect();
     sources.sort_by_key(|role| name(role));
     let rules: Vec<Vec<Rule>> = sources.iter().map(|role| Rule::of_role(role)).collect();
     Some(union(rules.iter().map(Vec::as_slice)))

@@ -110,16 +110,20 @@ pub fn check_binding(
     }
 }
 
+/// Treats null and an empty list as an absent field.
 fn empty_is_absent(value: Option<&Value>) -> Option<&Value> {
     value.filter(|value| !value.is_null() && value.as_array().is_none_or(|list| !list.is_empty()))
 }
 
+/// Returns the rules that grant every permission.
 fn everything() -> [Rule; 2] {
     let all = || vec!["*".to_owned()];
     let resources = Rule { verbs: all(), api_groups: all(), resources: all(), ..Rule::default() };
     [resources, Rule { verbs: all(), non_resource_urls: all(), ..Rule::default() }]
 }
 
+/// Checks that the user holds every permission in `granted`. Each rule is expanded into atoms, which have one verb and
+/// one target, and some rule of the user must cover each atom.
 fn confirm_held(index: &RbacIndex, user: &User, namespace: &str, granted: &[Rule]) -> Result<(), EscalationError> {
     let (held, errors) = index.rules_for(user, namespace);
     let held_names: usize = held.iter().map(|rule| lists(rule).map(<[String]>::len).iter().sum::<usize>()).sum();

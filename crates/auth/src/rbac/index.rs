@@ -187,10 +187,10 @@ impl RbacIndex {
             let mut changed = false;
             for (name, aggregation) in &self.aggregated {
                 let roles = self.labels.iter().filter(|(other, labels)| *other != name && aggregation.selects(labels));
-                let mut names: Vec<&String> = roles.map(|(name, _)| name).collect();
+                let mut names: Vec<&String> = roles.map(|(source, _)| source).collect();
                 // The labels are in a hash map. Sorting gives the rules the same order in every round.
                 names.sort_unstable();
-                let sources = names.iter().filter_map(|name| self.cluster.roles.get(*name));
+                let sources = names.iter().filter_map(|source| self.cluster.roles.get(*source));
                 let rules = super::aggregate::union(sources.map(|rules| &**rules));
                 if self.cluster.roles.get(name).is_none_or(|present| **present != *rules) {
                     self.cluster.roles.insert(name.clone(), rules.into());
@@ -206,9 +206,10 @@ impl RbacIndex {
 }
 
 impl Scope {
+    /// Returns the bindings that name the user, followed by those that name one of its groups.
     fn entries<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Entry> {
-        let own = self.users.get(&user.name).into_iter();
-        own.chain(user.groups.iter().filter_map(|group| self.groups.get(group))).flatten()
+        let direct = self.users.get(&user.name).into_iter();
+        direct.chain(user.groups.iter().filter_map(|group| self.groups.get(group))).flatten()
     }
 
     fn bind(&mut self, binding: Binding) {

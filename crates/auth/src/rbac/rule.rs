@@ -64,14 +64,14 @@ impl Rule {
     /// Returns whether the rule allows the request.
     #[must_use]
     pub fn allows(&self, request: &Attributes<'_>) -> bool {
-        if !has(&self.verbs, request.verb) {
+        if !contains_or_wildcard(&self.verbs, request.verb) {
             return false;
         }
         if !request.is_resource {
             return self.non_resource_urls.iter().any(|rule| path_matches(rule, request.path));
         }
 
-        has(&self.api_groups, request.group)
+        contains_or_wildcard(&self.api_groups, request.group)
             && self.resources.iter().any(|rule| resource_matches(rule, request.resource, request.subresource))
             && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == request.name))
     }
@@ -80,19 +80,20 @@ impl Rule {
     /// positive.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
-        let all = |own: &[String], required: &[String]| required.iter().all(|item| has(own, item));
+        let covers_all =
+            |granted: &[String], required: &[String]| required.iter().all(|item| contains_or_wildcard(granted, item));
         let resource = |required: &String| {
             let (resource, part) = required.split_once('/').unwrap_or((required, ""));
-            self.resources.iter().any(|own| resource_matches(own, resource, part))
+            self.resources.iter().any(|granted| resource_matches(granted, resource, part))
         };
         let name = |name: &String| self.resource_names.contains(name);
-        let path = |path: &String| self.non_resource_urls.iter().any(|own| path_matches(own, path));
+        let path = |path: &String| self.non_resource_urls.iter().any(|granted| path_matches(granted, path));
         // An empty list stands for all names, so only another empty list covers it.
         let covers_names = self.resource_names.is_empty()
             || (!other.resource_names.is_empty() && other.resource_names.iter().all(name));
 
-        all(&self.verbs, &other.verbs)
-            && all(&self.api_groups, &other.api_groups)
+        covers_all(&self.verbs, &other.verbs)
+            && covers_all(&self.api_groups, &other.api_groups)
             && other.resources.iter().all(resource)
             && covers_names
             && other.non_resource_urls.iter().all(path)
@@ -151,7 +152,7 @@ fn pairs<'a>(left: &'a [String], right: &'a [String]) -> impl Iterator<Item = (&
     left.iter().flat_map(move |left| right.iter().map(move |right| (left, right)))
 }
 
-fn has(list: &[String], required: &str) -> bool {
+fn contains_or_wildcard(list: &[String], required: &str) -> bool {
     list.iter().any(|item| item == ALL || item == required)
 }
 

@@ -179,6 +179,7 @@ impl Verifier {
         })
     }
 
+    /// Returns the claims of a bound or legacy token whose signature is valid. Does not check times or audiences.
     fn signed_claims(&self, token: &str) -> Result<Claims, VerifyError> {
         if token.len() > TOKEN_MAX || token.matches('.').count() != 2 {
             return Err(VerifyError::Other);
@@ -205,7 +206,8 @@ impl Verifier {
     }
 }
 
-/// Verifies only the signature, because the library would read the system clock for the other checks.
+/// Returns the claims if `key` signed the token. Verifies only the signature, because the library would read the system
+/// clock for the other checks.
 fn signed_by<T: DeserializeOwned + Clone>(token: &str, key: &DecodingKey) -> Option<T> {
     let mut validation = Validation::new(Algorithm::ES256);
     validation.validate_exp = false;

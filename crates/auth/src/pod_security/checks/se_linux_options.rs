@@ -13,6 +13,7 @@ pub(super) const CHECK: Check = Check {
     overrides: "",
 };
 
+/// The allowed types. The last one is allowed only since 1.31.
 const TYPES: [&str; 5] = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
 
 fn test(pod: &Pod, allowed: &[&str]) -> Option<Violation> {
