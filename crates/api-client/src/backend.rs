@@ -107,6 +107,7 @@ impl Backend for ClusterBackend {
 
             let request = &Request::from(&call);
             let attempt = |voter| async move {
+                // An API error is the voter's response, so it is wrapped in `Some` and no other voter is tried.
                 Ok(match API_CALL.call(&*self.dial, voter, request).await? {
                     Reply::Done(object) => Some(Ok(object)),
                     Reply::Refused(status) => Some(Err(ApiError::from(*status))),
@@ -128,6 +129,7 @@ impl Backend for ClusterBackend {
             let request = &Request::from(&call);
             let attempt = |voter| async move {
                 let (sender, mut batches) = API_WATCH.open(&*self.dial, voter).await?;
+                // The voter ends the watch when `hold` is dropped, so the stream keeps it.
                 let hold = sender.send(request).await?;
 
                 let first = batches.receive().await?.ok_or(CallError::Closed)?.into_events()?;
@@ -144,7 +146,7 @@ impl Backend for ClusterBackend {
     }
 }
 
-/// Returns `None` if the voter is not serving the API.
+/// Converts a voter's events. Returns `None` if the voter is not serving the API.
 fn watch_events(events: Vec<WireEvent>) -> Option<Vec<WatchEvent>> {
     let convert = |wire_event| match wire_event {
         WireEvent::Put(object) => Some(WatchEvent::Put(object)),

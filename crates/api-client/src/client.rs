@@ -148,6 +148,7 @@ impl Api {
         self.call(Call { body: options.clone(), ..Call::new(Verb::Delete, kind, namespace, name) }).await
     }
 
+    /// Makes a call as this client's identity, and retries transient errors up to [`MAX_ATTEMPTS`] attempts in all.
     async fn call(&self, call: Call) -> Result<Value, ApiError> {
         let call = Call { identity: self.identity, ..call };
         let mut backoff = INITIAL_BACKOFF;

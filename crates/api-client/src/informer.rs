@@ -221,6 +221,7 @@ impl Reflector {
         }
     }
 
+    /// Runs one watch until it ends or fails. With `relist`, the watch starts by sending all existing objects.
     async fn watch_once(&mut self, relist: bool) -> WatchOutcome {
         let parameters = self.parameters(relist);
         let parameters: Vec<(&str, &str)> = parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
@@ -229,16 +230,18 @@ impl Reflector {
             Err(error) => return self.failed(&error, relist, false),
         };
 
-        let mut present = relist.then(BTreeSet::new);
+        // This is `Some` until the initial list is complete.
+        let mut listed_keys = relist.then(BTreeSet::new);
         while let Some(events) = feed.next().await {
-            if let Some(error) = self.apply(events, &mut present) {
-                return self.failed(&error, present.is_some(), present.is_none());
+            if let Some(error) = self.apply(events, &mut listed_keys) {
+                return self.failed(&error, listed_keys.is_some(), listed_keys.is_none());
             }
         }
 
-        WatchOutcome { relist: present.is_some(), was_synced: present.is_none() }
+        WatchOutcome { relist: listed_keys.is_some(), was_synced: listed_keys.is_none() }
     }
 
+    /// Logs a failed watch, and returns its outcome. A 410 means that the revision has expired, which forces a relist.
     fn failed(&mut self, error: &api_common::ApiError, relist: bool, was_synced: bool) -> WatchOutcome {
         self.denials = if error.code() == 403 { self.denials.saturating_add(1) } else { 0 };
         match self.denials {

@@ -47,6 +47,7 @@ fn trim_for_proxy(object: &mut Value) {
     }
 }
 
+/// Removes everything except `fields` from an object, or from each item of a list.
 fn keep(value: &mut Value, fields: &[Field]) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| keep(item, fields)),

@@ -104,13 +104,13 @@ impl Correlator {
     pub(super) fn correlate(&mut self, event_key: EventKey, now: Timestamp) -> Verdict {
         let (message, slot) = self.aggregate(&event_key, now);
 
-        bound(&mut self.counted);
+        clear_if_full(&mut self.counted);
         let counted = self.counted.entry(slot.clone()).or_insert(Counted { name: None, count: 0, first: now });
         counted.count += 1;
         let Counted { name, count, first } = counted.clone();
 
         // A dropped Event is still counted, and the next write includes it.
-        if !self.admits(self.hasher.hash_one((&event_key.object, event_key.kind)), now) {
+        if !self.take_token(self.hasher.hash_one((&event_key.object, event_key.kind)), now) {
             return Verdict::Drop;
         }
 
@@ -134,7 +134,7 @@ impl Correlator {
         let key = self.hasher.hash_one((&event_key.object, event_key.kind, &event_key.reason));
         let message = self.hasher.hash_one(&event_key.message);
 
-        bound(&mut self.similar);
+        clear_if_full(&mut self.similar);
         let similar = self.similar.entry(key).or_insert_with(|| Similar { messages: BTreeSet::new(), last: now });
         if now.duration_since(similar.last) > SIMILAR_WINDOW {
             similar.messages.clear();
@@ -150,8 +150,9 @@ impl Correlator {
         (event_key.message.clone(), Slot(self.hasher.hash_one((key, &event_key.part, message))))
     }
 
-    fn admits(&mut self, object: Digest, now: Timestamp) -> bool {
-        bound(&mut self.buckets);
+    /// Refills the object's token bucket, and takes a token if there is one. Returns whether the Event may be written.
+    fn take_token(&mut self, object: Digest, now: Timestamp) -> bool {
+        clear_if_full(&mut self.buckets);
         let bucket = self.buckets.entry(object).or_insert(Bucket { tokens: BURST, at: now });
         let passed = now.duration_since(bucket.at).as_secs_f64().max(0.0);
         *bucket = Bucket { tokens: (bucket.tokens + passed / REFILL_SECONDS).min(BURST), at: now };
@@ -164,7 +165,7 @@ impl Correlator {
     }
 }
 
-fn bound<K: Ord, V>(map: &mut BTreeMap<K, V>) {
+fn clear_if_full<K: Ord, V>(map: &mut BTreeMap<K, V>) {
     if map.len() >= MAX_ENTRIES {
         map.clear();
     }

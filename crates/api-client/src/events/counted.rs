@@ -58,6 +58,7 @@ impl<S: Sink> Writer<S> {
         }
     }
 
+    /// Returns what to write for an Event, or `None` if the correlator drops it.
     fn correlate(&mut self, event: &Event) -> Option<EventWrite> {
         let event_key = EventKey {
             object: [event.component, &event.object()].join("\u{1f}"),
@@ -72,6 +73,7 @@ impl<S: Sink> Writer<S> {
         }
     }
 
+    /// Updates the count of the existing Event if there is one, and otherwise creates the Event.
     async fn write(&self, event: &Event, to_write: &EventWrite) -> Outcome {
         if let Some(name) = &to_write.name {
             let last = meta::time(event.at);

@@ -131,6 +131,7 @@ impl<S: Sink> Writer<S> {
     }
 }
 
+/// Creates the Event on its first occurrence, and otherwise updates its series. A failure is only logged.
 async fn write(sink: Arc<impl Sink>, state: SeriesState) {
     let namespace = meta::namespace(&state.event);
     let name = meta::name(&state.event);
@@ -152,8 +153,8 @@ async fn write(sink: Arc<impl Sink>, state: SeriesState) {
     }
 }
 
-/// Upstream's key has the object's resource version instead of the message. The message changes only when something new
-/// happens, and not when the same thing is reported.
+/// Returns the key that Events of one series share. It includes the message where upstream has the object's resource
+/// version, so that the same report about a changed object continues its series.
 fn key(event: &Event) -> String {
     [event.kind, event.action, &event.reason, &event.object(), &event.message].join("\u{1f}")
 }
