@@ -33,7 +33,7 @@ const OLD_LOG: &str = "raft.before-recovery-to";
 /// The start of 2026. A clock that shows an earlier time has not been set.
 const EARLIEST_MICROS: u64 = 1_767_225_600_000_000;
 
-/// An error during recovery. Nothing was changed.
+/// An error during recovery. [`Survivor::recover`] says what may have been changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The directory has never held a node.
@@ -176,7 +176,11 @@ impl Survivor {
     /// Makes this node the cluster's only voter. Blocks.
     ///
     /// # Errors
-    /// See [`RecoverError`]. The node then continues as before.
+    /// See [`RecoverError`]. Until the logs are exchanged, an error leaves the old log in use, although a newly
+    /// generated cluster key may already have replaced the unusable one. An error after the exchange undoes nothing:
+    /// the new log is in place, the old one may still be in `raft.new`, where another run would delete it, and
+    /// `member.json` and the saved feed may still describe the old cluster. If the exchange itself fails, either log
+    /// may be the one in place.
     pub fn recover(mut self) -> Result<Recovered, RecoverError> {
         let action = audit_action("recover", &self.recovery, self.key.is_none());
         if self.key.is_none() {
@@ -310,6 +314,7 @@ pub(crate) fn save_membership(
     }
 }
 
+/// Opens the log directory `name` in the data directory, with the key that encrypts it.
 fn media(data_dir: &DataDir, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Media, RecoverError> {
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(*disk_key));
     Ok(consensus::Media::new(Arc::new(FileDisk::open(&data_dir.path(name))?), keys))

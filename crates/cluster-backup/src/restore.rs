@@ -33,7 +33,7 @@ use crate::removed_nodes;
 /// Read buffer size.
 const READ_BYTES: usize = 1 << 20;
 
-/// An error during a restore. The data directory still holds no node.
+/// An error during a restore.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The backup file is invalid.
@@ -170,7 +170,8 @@ impl Restore {
     /// `new_authorities`, all earlier credentials become invalid, including those in the backup. Blocks.
     ///
     /// # Errors
-    /// See [`RestoreError`]. No node starts in the data directory after a failure.
+    /// See [`RestoreError`]. No node starts in the data directory after a failure, unless only the cleanup after
+    /// moving `member.json` into place has failed.
     pub fn restore(self, new_authorities: bool) -> Result<u64, RestoreError> {
         let data_dir = self.data_dir.clone();
         let into = self.into.clone();
@@ -184,6 +185,7 @@ impl Restore {
         Ok(revision)
     }
 
+    /// Writes the keys, the Raft log and `member.json` to the staging directory, and returns the starting revision.
     fn write(self, new_authorities: bool) -> Result<u64, RestoreError> {
         let Self { header, state, mut recovery, identity, data_dir, .. } = self;
         // With new CAs, the node encrypts the recovery key again from this file.

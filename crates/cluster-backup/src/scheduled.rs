@@ -110,6 +110,8 @@ fn open(store: Arc<dyn Store>, key: &RecoveryKey, name: &str, job: &Job) -> io::
     Ok(Content { repository, backups })
 }
 
+/// Returns the newest backup whose ID starts with `id`. Without an ID, exactly one repository may be left once those
+/// that a later one continues are excluded. The error lists the choices.
 fn select<'a>(histories: &'a [History], id: &str) -> io::Result<(&'a Repository, &'a Backup)> {
     let mut candidates: Vec<&History> = histories.iter().collect();
     if id.is_empty() {
@@ -141,7 +143,8 @@ fn select<'a>(histories: &'a [History], id: &str) -> io::Result<(&'a Repository,
     Err(io::Error::other(format!("{problem}; choose a backup with --backup ID:\n{}", choices.join("\n"))))
 }
 
-/// Within one incarnation, the repository of a later key continues that of an earlier one.
+/// Returns whether a newer repository supersedes this one. Within one incarnation, the repository of a later key
+/// continues that of an earlier one.
 fn is_continued(history: &History, histories: &[History]) -> bool {
     let series = Series::of(&history.name);
     let mut others = histories.iter().map(|other| Series::of(&other.name));
