@@ -127,6 +127,8 @@ async fn detect(handles: &Handles, sender: watch::Sender<OwnAddresses>) {
     }
 }
 
+/// Works out this node's current addresses and publishes them to gossip, and to `sender` if they or the recorded ones
+/// have changed. Does nothing if `feed` does not list this node.
 async fn publish(handles: &Handles, feed: &Feed, sender: &watch::Sender<OwnAddresses>) {
     handles.endpoint.hints().set_reserved(feed.reserved_ranges());
 
@@ -150,6 +152,7 @@ async fn remember_local(node: &LocalNode, Addresses { control, api, pods }: &Add
     }
 
     let data_dir = node.data_dir.clone();
+    // The outer result is that of the blocking task, and the inner one that of the write.
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || local_history::add(&data_dir, &local)).await {
         warn!(%error, "failed to save this node's addresses; it may not follow their next change");
     }

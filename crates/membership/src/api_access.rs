@@ -102,6 +102,7 @@ pub async fn monitor(handles: Handles) {
     }
 }
 
+/// Probes the API until it works, and reports each failed probe to the voters.
 async fn report_until_api_works(handles: &Handles) {
     let began = Instant::now();
     let mut channels = ReportChannels::new();
@@ -132,7 +133,8 @@ async fn report_to_voters(members: &Members, endpoint: &Endpoint, mut channels: 
     join_all(reports).await.into_iter().flatten().collect()
 }
 
-/// Returns when a request has failed, or when a periodic probe is due. Those never cross a line between sites.
+/// Returns when a request has failed, or when a periodic probe is due. Periodic probes are sent only in a small
+/// cluster, and only if the path to every voter is local.
 async fn wait_for_probe(members: &Members, endpoint: &Endpoint) {
     loop {
         tokio::select! {
@@ -221,6 +223,8 @@ async fn serve(store: &Store, members: &Members, endpoint: &Endpoint, caller: Ca
     marked.send_if_modified(|marked| marked.remove(&member).is_some());
 }
 
+/// Returns the member that the next report names, or `None` if the stream ends, fails or stays idle for
+/// [`REPORT_EXPIRY`].
 async fn next_report(reports: &mut Receiver<Reports>) -> Option<NodeId> {
     timeout(REPORT_EXPIRY, reports.receive()).await.ok()?.ok()?
 }

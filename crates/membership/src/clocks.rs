@@ -63,6 +63,7 @@ pub async fn run(handles: Handles) {
     tokio::join!(detect_steps(), compare(&handles));
 }
 
+/// Checks periodically whether the system clock has jumped, and logs each jump.
 async fn detect_steps() {
     let mut last_shift = SignedDuration::ZERO;
     loop {
@@ -77,6 +78,8 @@ async fn detect_steps() {
     }
 }
 
+/// Compares this node's clock with those of the [`witnesses`], and publishes the correction and any problem. Repeats
+/// that when the clock jumps or a new witness is reachable, and periodically while the result is not settled.
 async fn compare(handles: &Handles) {
     let members = &handles.members;
     let mut steps = clock::steps();
@@ -116,6 +119,7 @@ async fn compare(handles: &Handles) {
     }
 }
 
+/// Returns when a member becomes one of the [`witnesses`]. `previous` is the set that was last queried.
 async fn wait_for_new_witness(members: &Members, mut previous: BTreeSet<NodeId>) {
     let mut live = members.liveness.live();
     let mut peer_changes = members.peers.changes();
@@ -135,7 +139,8 @@ async fn wait_for_new_witness(members: &Members, mut previous: BTreeSet<NodeId>)
     }
 }
 
-/// Returns the other reachable voters, or other members if there are none.
+/// Returns the members whose clocks this node compares with its own: the other reachable voters, or the [`tiebreakers`]
+/// if there are none.
 fn witnesses(members: &Members) -> BTreeSet<NodeId> {
     let peers = members.peers.load();
     let voters: BTreeSet<_> = peers.voters().map(|peer| peer.id).filter(|id| is_reachable_peer(members, *id)).collect();
@@ -143,6 +148,7 @@ fn witnesses(members: &Members) -> BTreeSet<NodeId> {
     if voters.is_empty() { tiebreakers(members) } else { voters }
 }
 
+/// Returns a few reachable members that are not voters.
 fn tiebreakers(members: &Members) -> BTreeSet<NodeId> {
     let peers = members.peers.load();
     let others = peers.iter().filter(|peer| peer.role != Role::Voter && is_reachable_peer(members, peer.id));
@@ -159,6 +165,7 @@ async fn read(handles: &Handles, members: impl Iterator<Item = NodeId>) -> Vec<R
     readings.into_iter().flatten().collect()
 }
 
+/// Pings a member for its time. Returns `None` if it is unknown or does not respond.
 async fn read_member(handles: &Handles, id: NodeId) -> Option<Reading> {
     let peer = handles.members.peers.load().get(id)?.clone();
     let response = ping(&handles.endpoint, id, PING_TIMEOUT).await.ok()?;

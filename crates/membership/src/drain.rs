@@ -132,6 +132,7 @@ async fn cordon(api: &Api, node: &str) -> Result<(), DrainError> {
     }
 }
 
+/// Requests a pod's eviction, and returns its `namespace/name` with the outcome.
 async fn evict(api: Api, pod: Pod) -> Result<(String, EvictionOutcome), DrainError> {
     let metadata = pod.metadata();
     let eviction = json!({

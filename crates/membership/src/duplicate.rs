@@ -45,8 +45,8 @@ pub fn earlier_rejection(data_dir: &DataDir, name: &str) -> Result<Option<Duplic
     Ok(Some(DuplicateError { name: name.into(), location, data_dir: data_dir.path("") }))
 }
 
-/// Marks the data directory. Otherwise a service manager would retry until the other machine reboots, and this one
-/// would then take over with stale volumes.
+/// Marks the data directory as a duplicate's, and returns the error to exit with. Without the marker, a service manager
+/// would retry until the other machine reboots, and this one would then take over with stale volumes.
 pub fn reject(data_dir: &DataDir, name: &str, duplicate: &Duplicate) -> DuplicateError {
     let location = duplicate.to_string();
     if let Err(error) = data_dir.write(DUPLICATE, location.as_bytes()) {
@@ -82,6 +82,8 @@ pub(crate) async fn find_before_move(
     endpoint.find_duplicate(search).await
 }
 
+/// Returns how long to search at a start: briefly if this node listens at one of its `recorded` addresses, and longer
+/// otherwise.
 fn start_time_limit(listen: SocketAddr, recorded: &[SocketAddr], is_local: impl Fn(IpAddr) -> bool) -> Duration {
     let listens_at = |address: &SocketAddr| {
         let has_ip = if listen.ip().is_unspecified() { is_local(address.ip()) } else { listen.ip() == address.ip() };

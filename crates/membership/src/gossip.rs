@@ -68,6 +68,7 @@ pub async fn run(handles: Handles) {
     );
 }
 
+/// Recomputes which members to keep gossip links to whenever the members or their reachability change.
 async fn plan_links(members: &Members, plans: watch::Sender<Plan>) {
     let mut feeds = members.feed.subscribe();
     let mut live = members.liveness.live();

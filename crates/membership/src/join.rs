@@ -68,7 +68,7 @@ impl net_cluster::Admission for Admission {
 }
 
 impl Admission {
-    /// Carries a request to a voter, which the joining node may be unable to dial.
+    /// Passes a request to a voter, which the joining node may be unable to dial. Returns `None` if no voter responds.
     async fn forward(&self, request: JoinRequest, arrival: &Arrival) -> Option<Decision> {
         for voter in self.members.nearest_voters(&self.endpoint) {
             if let Some(decision) = admit::forward(&self.endpoint, voter, request.clone(), arrival).await {
@@ -78,7 +78,8 @@ impl Admission {
         None
     }
 
-    /// Decides about a request that arrived at the member `entry`.
+    /// Decides about a request that the joining node sent to the member `entry`. `arrival` describes that connection.
+    /// Retries after a conflict with another write, and once a member that is to be replaced has proved unreachable.
     async fn decide(&self, secrets: &Secrets, request: &JoinRequest, arrival: &Arrival, entry: NodeId) -> Decision {
         let mut replaceable = None;
 
@@ -113,6 +114,8 @@ impl Admission {
         timeout(UNREACHABLE_TIMEOUT, unreachable).await.is_err()
     }
 
+    /// Decrypts the secrets that are needed to admit a node. On a member that is not a voter, the error redirects to
+    /// the voters.
     async fn secrets(&self) -> Result<Secrets, JoinRejection> {
         let view = self.store.view().await.map_err(|_| BUSY)?;
 
@@ -129,6 +132,8 @@ impl Admission {
         })
     }
 
+    /// Builds the response for an admitted `member`, with its certificate. `already` says that it was a member before
+    /// this request.
     async fn response(&self, secrets: &Secrets, request: &JoinRequest, member: &Member, already: bool) -> Decision {
         let view = self.store.view().await.map_err(|_| BUSY)?;
         let feed = self.members.feed_of(&view).ok_or(BUSY)?;
@@ -148,8 +153,8 @@ impl Admission {
             removed: removed(&feed),
         };
 
-        let special = feed.members.iter().filter(|member| !member.reachability.is_default());
-        let reachabilities = special.map(|member| (member.id, member.reachability.clone())).collect();
+        let non_default = feed.members.iter().filter(|member| !member.reachability.is_default());
+        let reachabilities = non_default.map(|member| (member.id, member.reachability.clone())).collect();
         Ok((response, reachabilities))
     }
 }

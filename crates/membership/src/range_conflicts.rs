@@ -29,6 +29,7 @@ pub async fn run(node: LocalNode, members: Members, problems: Arc<Problems>) {
     tokio::join!(follow, report(&node, &members, &problems, receiver));
 }
 
+/// Sets or clears the problem whenever the feed or the machine's networks change. Never returns.
 async fn report(
     node: &LocalNode,
     members: &Members,
@@ -58,6 +59,8 @@ fn routed_ranges(feed: &Feed) -> Vec<IpNet> {
     pods.chain(services).chain(&feed.more_service_ranges).copied().collect()
 }
 
+/// Returns a failure if one of the machine's LANs overlaps a range that is `routed` to pods or Services, and a warning
+/// if any of its networks overlaps a `reserved` range.
 fn problem(node: &str, reserved: &[IpNet], routed: &[IpNet], networks: &[HostNetwork]) -> Option<Problem> {
     let fix = format!("connect {node} to another network, or give that network other addresses");
 

@@ -85,13 +85,15 @@ impl Inputs {
     }
 }
 
-/// A metered node relays only while no other member can.
+/// Returns whether this node does not relay for others. Relaying can be turned off, and a metered node relays only
+/// while no other member can.
 fn declines_relaying(config: &Config, feed: &Feed, local: &Member) -> bool {
     let is_spared = config.metered && local.has_substitute_relay(feed.members.iter().map(AsRef::as_ref));
     is_spared || !config.relay.enabled
 }
 
-/// Runs until it is dropped.
+/// Checks this node's reachability and site, and again after a period, a change of the inputs or a sign of a move.
+/// An inconclusive check is repeated sooner, with backoff. Runs until it is dropped.
 pub async fn run(handles: Handles) {
     let mut feeds = handles.members.feed.subscribe();
     let mut retry = RETRY;
@@ -103,6 +105,7 @@ pub async fn run(handles: Handles) {
         let inputs = Inputs::of(&handles, &feed);
         let outcome = match feed.member(handles.members.local_id) {
             Some(local) => check(&handles, &feed, local, &mut detector).await,
+            // This node is not a member, so there is nothing to check or to retry.
             None => Ok(true),
         };
 
@@ -123,7 +126,7 @@ pub async fn run(handles: Handles) {
         // An open node whose links use TCP has lost UDP. Its pods are unreachable until its record says so.
         let is_open = feed.member(handles.members.local_id).is_some_and(|local| !local.is_closed());
         tokio::select! {
-            outcome = timeout(wait, changed) => if outcome.is_ok() {
+            new_inputs = timeout(wait, changed) => if new_inputs.is_ok() {
                 retry = RETRY;
             },
             () = sign_of_move(&handles, &feed), if feed.feature_level >= features::RELAYS => {}
@@ -132,6 +135,7 @@ pub async fn run(handles: Handles) {
     }
 }
 
+/// Returns when the inputs differ from those that were last `checked`, or the feed's channel closes.
 async fn wait_for_new_inputs(
     handles: &Handles,
     feeds: &mut watch::Receiver<Option<Arc<Feed>>>,
@@ -172,7 +176,8 @@ async fn sign_of_move(handles: &Handles, feed: &Feed) {
     }
 }
 
-/// Measures and records. Returns whether the measurements were complete.
+/// Measures whether this node can be dialed and which site it is in, and updates its record if that differs. Returns
+/// whether the measurements were complete.
 async fn check(
     handles: &Handles,
     feed: &Feed,
@@ -181,6 +186,7 @@ async fn check(
 ) -> Result<bool, supervisor::Error> {
     let location = Location::current(&handles.node, feed);
     let has_moved = location.is_new(&handles.node.data_dir);
+    // The arrival number orders the members by when they last moved. After a move, this node is the latest.
     let mut arrived = local.clone();
     if has_moved {
         arrived.reachability.arrival = sites::next_arrival(feed.members.iter().map(AsRef::as_ref));
@@ -193,7 +199,7 @@ async fn check(
 
     let barrier::Verdict { barrier, public } = dialed.value;
     let metered = handles.node.config.metered;
-    // Nothing is relayed below that level, and recording the setting would activate it.
+    // Nothing is relayed below the feature level `RELAYS`, and recording the setting would activate that level.
     let no_relay = declines_relaying(&handles.node.config, feed, local) && feed.feature_level >= features::RELAYS;
     let mut measured = Reachability { barrier, public, no_relay, metered, site: site.value, arrival: 0 };
 
@@ -211,6 +217,7 @@ async fn check(
         wait_for_new_record(&handles.members, local).await;
     }
 
+    // Saving the location ends `has_moved`, so wait until the move is recorded or the site is fully measured.
     if !has_moved || records_arrival || site.is_complete {
         let data_dir = handles.node.data_dir.clone();
         tokio::task::spawn_blocking(move || location.save(&data_dir)).await??;

@@ -13,7 +13,8 @@ const FILE: &str = "local-addresses.json";
 
 const ADDRESSES_MAX: usize = 16;
 
-/// An unreadable file counts as empty, so the node keeps its recorded address.
+/// Returns the addresses that this node has had on its interfaces, oldest first. An unreadable file counts as empty, so
+/// the node keeps its recorded address.
 pub(super) fn load(data_dir: &DataDir) -> Vec<IpAddr> {
     let Ok(Some(bytes)) = data_dir.read(FILE) else { return Vec::new() };
     serde_json::from_slice(&bytes).unwrap_or_default()

@@ -46,7 +46,8 @@ declare_calls! {
     ANNOUNCE = Rpc 0x012 for Members: Json<Vec<SocketAddr>, REQUEST_MAX> => Empty;
 }
 
-/// Updates this node's record whenever it differs from the node's addresses.
+/// Updates this node's record whenever it differs from the node's addresses. If another machine with this node's
+/// identity responds at the recorded address, reports that through `duplicate_sender` and returns.
 pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch::Receiver<OwnAddresses>) {
     let super::Handles { node, store, members, endpoint, duplicate_sender, .. } = handles.clone();
     let handles = Handles { node, store, members, endpoint };
@@ -62,7 +63,8 @@ pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch:
                 duplicate::find_before_move(&handles.node, &handles.members, &handles.endpoint, &state.recorded.control)
                     .await
         {
-            // A replica that is catching up passes through old records.
+            // A replica that is catching up passes through old records. If the record changes again soon, this node may
+            // not have moved at all.
             if timeout(RECORD_SETTLE, addresses.changed()).await.is_ok() {
                 continue;
             }
@@ -80,6 +82,7 @@ pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch:
                 info!(addresses = ?state.current, "recorded this node's addresses");
                 failures = 0;
                 last_rejection = None;
+                // Wait for the feed to show the new record, or the next round would repeat the request.
                 let _ = timeout(FEED_DELAY, addresses.changed()).await;
                 continue;
             }
@@ -98,20 +101,21 @@ pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch:
     }
 }
 
-/// Tries the voters in turn, this node first and unreachable ones last, until one of them accepts.
+/// Tries the voters in turn, this node first and unreachable ones last, until one of them accepts. Returns
+/// `Ok(Err(reason))` if none accepted and one rejected the addresses, and `Err` if every call failed.
 async fn request(handles: &Handles, addresses: &Addresses) -> Result<SetAddressesResponse, Error> {
-    let mut last = Err(RequestError::NoVoter.into());
+    let mut last_failure = Err(RequestError::NoVoter.into());
 
     for voter in member_record::voters_to_try(&handles.members, &handles.endpoint) {
         let outcome = timeout(REQUEST_TIMEOUT, request_from(handles, voter, addresses)).await;
         match outcome.map_err(Error::from).flatten() {
             Ok(Ok(())) => return Ok(Ok(())),
             // A rejection is more informative than a later voter's timeout.
-            Err(_) if last.is_ok() => {}
-            outcome => last = outcome,
+            Err(_) if last_failure.is_ok() => {}
+            outcome => last_failure = outcome,
         }
     }
-    last
+    last_failure
 }
 
 async fn request_from(handles: &Handles, voter: NodeId, current: &Addresses) -> Result<SetAddressesResponse, Error> {
@@ -144,6 +148,8 @@ async fn set(handles: &Handles, id: NodeId, requested: Addresses) -> Result<SetA
     update(handles, id, |_| requested).await
 }
 
+/// Applies `change` to a member's recorded addresses, verifies the result and commits it. Returns `Ok(Err(reason))` if
+/// the addresses are rejected, and `Err` if the record cannot be read or written.
 async fn update(
     handles: &Handles,
     id: NodeId,

@@ -38,6 +38,7 @@ pub(super) async fn run(handles: &Handles, discovery: &Discovery, addresses: wat
     tokio::join!(search_while_lost(handles, discovery, addresses.clone()), report_moves(handles, addresses));
 }
 
+/// Announces this node on its subnet for as long as it is lost: it has moved, or cannot reach a majority of the voters.
 async fn search_while_lost(handles: &Handles, discovery: &Discovery, mut addresses: watch::Receiver<OwnAddresses>) {
     let mut live = handles.members.liveness.live();
     loop {

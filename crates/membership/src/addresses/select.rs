@@ -47,6 +47,7 @@ pub(super) fn addresses(
     host: &impl HostNetwork,
 ) -> Addresses {
     let policy = AddressPolicy { reserved, allow_loopback: false };
+    // Chooses the addresses of one endpoint. `list` is what the record has for that endpoint.
     let select = |listen: SocketAddr, configured: fn(&Config) -> Vec<SocketAddr>, list: &[SocketAddr]| {
         // `--advertise 0.0.0.0` stands for the address that the node joined from, which only the record has.
         if !config.advertise.iter().all(IpAddr::is_unspecified) || !listen.ip().is_unspecified() {

@@ -28,7 +28,8 @@ impl Reading {
         (self.ahead - ahead).abs() <= SKEW_MAX
     }
 
-    /// Machines without a hardware clock that boot together agree with each other, but must not outvote anyone.
+    /// Returns whether the member's clock shows a plausible date. Machines without a hardware clock that boot together
+    /// agree with each other, but must not outvote anyone.
     fn is_set(&self, now: Timestamp) -> bool {
         now.checked_add(self.ahead).is_ok_and(|time| time >= clock::EARLIEST)
     }
@@ -54,6 +55,8 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
+    /// Decides by a vote, in which each clock counts for all clocks that are near it. This node's clock is wrong if
+    /// another has more votes, or as many and agreed with this one before its last jump, `last_step`.
     pub(super) fn of(now: Timestamp, last_step: Option<SignedDuration>, is_voter: bool, readings: &[Reading]) -> Self {
         if now < clock::EARLIEST {
             return Self::Unset;
@@ -64,12 +67,12 @@ impl Verdict {
         let mut is_tie = false;
 
         for rival in readings.iter().filter(|reading| reading.differs() && reading.is_set(now)) {
-            let is_level = votes(rival) == own_votes;
+            let has_equal_votes = votes(rival) == own_votes;
             let agreed_before_step = last_step.is_some_and(|step| rival.is_near(-step));
-            if votes(rival) > own_votes || is_level && agreed_before_step {
+            if votes(rival) > own_votes || has_equal_votes && agreed_before_step {
                 return Self::Wrong { peer: rival.name.clone(), ahead: rival.ahead };
             }
-            is_tie |= is_level;
+            is_tie |= has_equal_votes;
         }
 
         // Only voters report another node's clock, so that one fault is not listed for every worker.
@@ -111,15 +114,18 @@ pub(super) fn correction(now: Timestamp, voter_count: usize, readings: &[Reading
     rivals().find(has_majority).map_or(SignedDuration::ZERO, |rival| rival.ahead)
 }
 
-/// The offset is rounded, so that the text stays the same between comparisons.
+/// Says how far the clock of `node` is `ahead` of that of `other`. The offset is rounded, so that the text stays the
+/// same between comparisons.
 fn describe(node: &str, ahead: SignedDuration, other: &str) -> String {
     let seconds = ahead.as_secs().unsigned_abs();
-    let (unit, length) = match seconds {
+    // Use minutes up to 100 minutes, and hours up to about 55 hours.
+    let (unit, unit_seconds) = match seconds {
         ..6_000 => ("min", 60),
         6_000..200_000 => ("hours", 3_600),
         _ => ("days", 86_400),
     };
-    let count = (seconds + length * 2 / 3) / length;
+    // Round up from a third of the unit.
+    let count = (seconds + unit_seconds * 2 / 3) / unit_seconds;
     let direction = if ahead.is_positive() { "ahead of" } else { "behind" };
 
     format!("the clock of {node} is about {count} {unit} {direction} that of {other}")

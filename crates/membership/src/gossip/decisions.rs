@@ -57,6 +57,8 @@ fn issuer_of_own_certificate(handles: &Handles) -> Option<KeyFingerprint> {
     }
 }
 
+/// Signs the committed membership with the node CA and announces it, unless gossip already has one that is as new. Also
+/// does nothing while this voter lacks the cluster's record or its current key.
 async fn sign_changes(handles: &Handles) -> Result<(), Error> {
     if handles.store.leading().is_none() {
         sleep(FOLLOWER_DELAY).await;
@@ -72,7 +74,7 @@ async fn sign_changes(handles: &Handles) -> Result<(), Error> {
         return Ok(());
     }
 
-    // A voter that lacks the current key requests it, and its arrival ends the wait.
+    // A voter that lacks the current key requests it. `keep_signed` calls this again when the key changes.
     let Some(key) = handles.cluster_key.get().and_then(|key| Secrets::key_of(&view, &key)) else { return Ok(()) };
     Ok(handles.gossip.announce(&Secrets::open(&view, &key)?.node, decisions)?)
 }

@@ -87,7 +87,8 @@ impl Respond<Admit> for Admitter {
     }
 }
 
-/// `lacking` names the members whose release has no relays.
+/// Returns the reachability that a joining node starts with. `lacking` names the members whose release has no relays.
+/// While there are any, the node is recorded as open even if it is behind a NAT.
 fn initial_reachability(request: &JoinRequest, arrival: &Arrival, lacking: &[String]) -> Reachability {
     let Some(barrier) = arrival::barrier(request, arrival) else { return Reachability::default() };
 
@@ -102,6 +103,7 @@ fn initial_reachability(request: &JoinRequest, arrival: &Arrival, lacking: &[Str
     Reachability { barrier: Some(barrier), ..Reachability::default() }
 }
 
+/// Converts a join request to the input of [`membership_core::admit`].
 fn candidate(request: &JoinRequest, arrival: &Arrival, reachability: Reachability) -> Candidate {
     let Arrival { key, from, .. } = *arrival;
     let reachable = |addresses: &[SocketAddr]| addresses.iter().map(|address| specified(*address, from)).collect();
@@ -129,7 +131,8 @@ fn specified(mut address: SocketAddr, from: SocketAddr) -> SocketAddr {
     address
 }
 
-/// A worker token cannot replace a member that may vote, so it does not get that member's labels after a restore either.
+/// Rejects a node with a worker-only token if its name would give it the labels that a restore has saved for a member
+/// that could vote. Such a token cannot replace that member either.
 fn check_saved_labels(view: &View, joining: &Member) -> Result<(), JoinRejection> {
     if joining.voter != VoterPreference::Barred {
         return Ok(());

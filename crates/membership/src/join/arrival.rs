@@ -1,4 +1,5 @@
-//! What a join request reveals about NATs. The member's own checks refine it later.
+//! What a join request's [`Arrival`], the connection that it came over, reveals about NATs. The member's own checks
+//! refine that later.
 
 use membership_core::reachability::{Barrier, is_private};
 use membership_core::{Member, NodeId, features, keys, member};
@@ -33,12 +34,12 @@ pub(super) fn record(view: &View, command: &mut Command, joiner: &Member, arriva
 
     // Only a node that could become a voter is trusted to name an address that all members will dial.
     let is_trusted = joiner.voter.may_vote() && !is_private(details.dialed.ip()) && details.dialed.port() != 0;
-    let entry = if is_trusted { entry.and_then(|id| without_public_address(view, id)) } else { None };
-    if joiner.is_closed() || entry.is_some() {
+    let entry_to_update = if is_trusted { entry.and_then(|id| without_public_address(view, id)) } else { None };
+    if joiner.is_closed() || entry_to_update.is_some() {
         features::require(view, features::RELAYS, command);
     }
 
-    if let Some((modified, mut member)) = entry {
+    if let Some((modified, mut member)) = entry_to_update {
         member.reachability.public = vec![details.dialed];
         command.guards.push(Guard::Unchanged(keys::member(member.id), modified));
         command.ops.push(member::put(keys::member(member.id), &member));

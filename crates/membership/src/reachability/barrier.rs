@@ -86,6 +86,7 @@ pub(super) async fn measure(members: &Members, endpoint: &Endpoint, feed: &Feed,
     Measured { is_complete: verdict.is_some() || checkers.is_empty(), value: verdict.unwrap_or(recorded) }
 }
 
+/// Asks each checker to dial this node. Returns `None` if the responses prove nothing.
 async fn measure_once(endpoint: &Endpoint, feed: &Feed, local: &Member, checkers: &[&Member]) -> Option<Verdict> {
     let call = async |checker: &&Member| {
         let outcome = dial_back::call(endpoint, checker.id).await?;
@@ -126,7 +127,8 @@ fn observe(endpoint: &Endpoint, feed: &Feed) -> Observations {
     Observations { addresses, uses_tcp }
 }
 
-/// Returns `None` if the responses prove nothing.
+/// Derives a verdict from the checkers' attempts to dial this node. Checkers in its own subnet are ignored, and so are
+/// those without a public address if any other has one. Returns `None` if the responses prove nothing.
 fn decide(local: &Member, responses: &[DialBack], all_responded: bool, observations: &Observations) -> Option<Verdict> {
     let open_as_recorded = || Verdict::open(local.reachability.public.clone());
 

@@ -58,6 +58,9 @@ impl SiteDetector {
         Self { chooser: SiteChooser::default(), started: Instant::now() }
     }
 
+    /// Measures the distance to each anchor, a member that serves as a reference point, and chooses this node's site.
+    /// The result is the recorded site, marked incomplete, if nothing can be chosen yet or an anchor does not confirm
+    /// its record.
     pub(super) async fn measure(
         &mut self,
         handles: &Handles,
@@ -137,6 +140,9 @@ fn is_on_lan(endpoint: &Endpoint, member: &Member, via: Via) -> bool {
     member.addresses.contains(&address) && is_on_link(address, &endpoint.router().local_networks())
 }
 
+/// Returns how far away `anchor` is, or `None` if it does not respond. A member on the same LAN has distance zero, and
+/// one across a NAT is `Remote`. For the others it is the shortest of several round trips. `has_stayed` says that this
+/// machine is on the network that it last saved.
 async fn distance(
     endpoint: &Endpoint,
     local: &Member,
@@ -159,6 +165,7 @@ async fn distance(
             // The plain connection works, so both are in one subnet.
             None => return Some(Distance::Measured(Duration::ZERO)),
             Some(via) if is_on_lan(endpoint, anchor, via) => return Some(Distance::Measured(Duration::ZERO)),
+            // A private network is routed between the two, so the round trip decides.
             Some(Via::Direct(address)) if anchor.addresses.contains(&address) && is_private(address.ip()) => {}
             // After a restart, the path to a neighbour may be relayed at first. Like a delay, this counts only if it lasts.
             Some(_) if has_stayed && is_neighbor => return Some(Distance::Measured(Duration::MAX)),
