@@ -119,6 +119,7 @@ impl Certificates {
         Ok(())
     }
 
+    /// Calls the other voters in turn, and returns the first response or the last error.
     async fn call_voter<R: Encoding>(&self, call: Call<Der, R>, request: &[u8]) -> Result<R::Message, Error> {
         let request = Bytes::copy_from_slice(request);
         let mut last_error = Error::from(RequestError::NoVoter);

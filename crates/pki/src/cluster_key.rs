@@ -137,7 +137,8 @@ pub fn load(data_dir: &DataDir) -> Result<Option<SealKey>, DataDirError> {
     Ok(data_dir.key(CLUSTER_KEY)?.map(|key| SealKey::from_bytes(key).succeeded_by(successor)))
 }
 
-/// Saves the current key first, so that after an interruption one of the two files still decrypts the secrets.
+/// Writes the key and its successor to disk, or deletes the successor's file if there is none. Saves the current key
+/// first, so that after an interruption one of the two files still decrypts the secrets.
 pub fn save(data_dir: &DataDir, key: &SealKey) -> Result<(), DataDirError> {
     if data_dir.key(CLUSTER_KEY)? != Some(key.to_bytes()) {
         data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;

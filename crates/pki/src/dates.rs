@@ -49,6 +49,8 @@ pub struct Dates {
 }
 
 impl Dates {
+    /// Renews CAs that are not valid now, reports the problems that remain, and corrects rotation dates in the future.
+    /// If this node is not the leader or its clock is in doubt, only clears the problems.
     async fn check(&self) -> Result<Next, Error> {
         let timeline = clock::timeline();
         if timeline.step_count() > 0 && timeline.steady_for() < STEP_PAUSE {
@@ -68,14 +70,14 @@ impl Dates {
         let secrets = Secrets::open(&view, &key)?;
 
         let mut problems = Vec::new();
-        let mut is_valid = true;
+        let mut all_are_valid = true;
         for (name, ca) in secrets.dated_authorities() {
             let validity = certificate_validity(ca.certificate()).ok_or("a CA's certificate is malformed")?;
-            is_valid &= validity.contains(&now);
+            all_are_valid &= validity.contains(&now);
             problems.extend(ca_problem(name, &validity, now));
         }
 
-        if !is_valid {
+        if !all_are_valid {
             match self.renew(&view, &key, &secrets).await {
                 Ok(()) => problems.clear(),
                 Err(error) => warn!(%error, "failed to renew the certificates of the cluster's CAs"),
@@ -104,7 +106,8 @@ impl Dates {
         Ok(())
     }
 
-    /// Tokens are signed with the new key, and renewed, only after a rotation's start. It must not lie in the future.
+    /// Sets the start of the current and of the last finished rotation to `now` if it lies in the future. Tokens are
+    /// signed with the new key, and renewed, only after that time.
     async fn redate_rotation(&self, view: &View, now: i64) -> Result<(), Error> {
         if trust::rotation(view).is_some_and(|rotation| rotation.started_at > now + SKEW_SECONDS) {
             let put = member::put(keys::ROTATION.into(), &Rotation { started_at: now });
@@ -147,7 +150,8 @@ fn ca_problem(name: &str, validity: &Range<i64>, now: i64) -> Option<Problem> {
     Some(problem.about(name))
 }
 
-/// A revocation is not moved automatically. If this clock were the wrong one, that would restore revoked certificates.
+/// Returns a warning if a user's revocation is dated in the future. The date is not corrected automatically: if this
+/// clock were the wrong one, that would restore revoked certificates.
 fn revocation_problem(user: &str, revoked_at: i64, now: i64) -> Option<Problem> {
     if revoked_at <= now + BACKDATED {
         return None;

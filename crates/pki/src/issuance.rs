@@ -20,7 +20,8 @@ const RETENTION: Duration = Duration::from_secs(86_400);
 #[error("the cluster has {RECORDS_MAX} unexpired credentials: wait until some expire, or rotate the CAs")]
 pub struct TooManyCredentials;
 
-/// Returns the operations that record a credential. `trusted` must not be older than `view`.
+/// Returns the operations that record a credential and delete a batch of obsolete records. `trusted` must not be older
+/// than `view`.
 ///
 /// # Errors
 /// Fails if there are too many records.
@@ -28,9 +29,9 @@ pub fn record(view: &View, trusted: &AuthorityIds, credential: &Credential) -> R
     let timeline = clock::timeline();
     let cutoff = timeline.ago(timeline.safe_age(RETENTION)).as_second();
 
-    let all = issued::all(view);
-    let obsolete = issued::obsolete(&all, trusted, cutoff);
-    if all.len() - obsolete.len() >= RECORDS_MAX {
+    let recorded = issued::all(view);
+    let obsolete = issued::obsolete(&recorded, trusted, cutoff);
+    if recorded.len() - obsolete.len() >= RECORDS_MAX {
         return Err(TooManyCredentials);
     }
 

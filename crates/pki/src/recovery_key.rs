@@ -172,6 +172,8 @@ impl Respond<Order> for RecoveryKeys {
 }
 
 impl RecoveryKeys {
+    /// Makes one attempt at `order`: plans the records, commits them if they changed, and saves the keys in this
+    /// voter's files.
     async fn reconcile(&self, order: &Order) -> Result<Keyring, Error> {
         let view = self.store.view().await?;
         let data_dir = self.node.data_dir.clone();

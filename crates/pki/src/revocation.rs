@@ -87,6 +87,7 @@ pub async fn credentials(store: &Store, credentials: &[Credential]) -> Result<()
     Ok(())
 }
 
+/// Returns the operations that revoke a credential. A join token is deleted, and any other is listed by its hashes.
 fn revoke(credential: &Credential) -> Vec<Op> {
     if credential.kind == CredentialKind::JoinToken {
         return vec![Op::Delete(keys::token(&credential.id))];

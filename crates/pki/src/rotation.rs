@@ -206,6 +206,7 @@ async fn wait_for_next_key(handles: &Handles, hash: &str) -> Result<(), Error> {
     }
 }
 
+/// Succeeds if this voter and a majority of all voters have saved the key with this `hash`.
 fn next_key_is_durable(
     local: &VoterStatus,
     others: &BTreeMap<NodeId, Option<VoterStatus>>,
@@ -245,16 +246,20 @@ pub async fn blockers(handles: &Handles) -> Result<Option<Vec<String>>, Error> {
 
     let now = unix_now();
     let mut blockers = Vec::new();
-    let left = rotation.started_at + PROPAGATION_SECONDS - now;
-    if left > 0 {
-        blockers.push(format!("the new CAs are still propagating to nodes and pods: {left} s more"));
+    let seconds_left = rotation.started_at + PROPAGATION_SECONDS - now;
+    if seconds_left > 0 {
+        blockers.push(format!("the new CAs are still propagating to nodes and pods: {seconds_left} s more"));
     }
 
     let tokens = token::tokens(&view).into_iter().filter(|token| token.usable(now)).map(|token| token.id);
     blockers.extend(named("join tokens pin the old node CA (`mesh token revoke`)", tokens));
 
-    let behind = usage_by_user.iter().filter(|(_, usage)| usage.old > usage.new).map(|(user, _)| user.clone());
-    blockers.extend(named("users last connected with old credentials (`mesh kubeconfig` creates new ones)", behind));
+    let users_of_old_credentials =
+        usage_by_user.iter().filter(|(_, usage)| usage.old > usage.new).map(|(user, _)| user.clone());
+    blockers.extend(named(
+        "users last connected with old credentials (`mesh kubeconfig` creates new ones)",
+        users_of_old_credentials,
+    ));
 
     blockers.extend(named(
         "Secrets hold tokens signed with the old key (re-signed within a minute; recreate immutable ones)",
@@ -319,6 +324,7 @@ fn reads_old_authority(pod: &Pod, users: &BTreeSet<&str>, started: i64) -> bool 
         return false;
     }
 
+    // Assume that the kubelet has updated the bundle after half of the propagation time.
     let bundle_updated = started + PROPAGATION_SECONDS / 2;
     let mut containers = pod.status().container_statuses().iter().chain(pod.status().init_container_statuses());
     containers.any(|container| is_before(container.state().running().started_at(), bundle_updated))

@@ -134,6 +134,7 @@ impl Secrets {
         Ok(Self { next, ..Self::open_named(view, key, "")? })
     }
 
+    /// Decrypts the secrets whose names have this prefix: none for the current ones, or [`NEXT`].
     fn open_named(view: &View, key: &SealKey, prefix: &str) -> Result<Self, SecretsError> {
         let open = |name: &'static str| {
             let store_key = keys::secret(&format!("{prefix}{name}"));

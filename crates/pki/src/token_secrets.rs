@@ -55,6 +55,8 @@ impl SecretTokens {
         Self { store, api, cluster_key, settled: Mutex::default() }
     }
 
+    /// On the leader, re-signs the tokens once every API server uses the new key. Repeats that during a rotation, and
+    /// makes one last pass after it.
     async fn renew(&self) -> Result<Next, Error> {
         let Some(term) = self.store.leading() else {
             *self.settled.lock() = None;
@@ -69,9 +71,9 @@ impl SecretTokens {
         };
 
         // Until then, some API servers may reject the new tokens, or show them to a client whose CA was just removed.
-        let left = key_created_at + SIGNED_SECONDS - unix_now();
-        if left > 0 {
-            return Ok(Next::After(Duration::from_secs(left.unsigned_abs()).min(PERIOD)));
+        let seconds_left = key_created_at + SIGNED_SECONDS - unix_now();
+        if seconds_left > 0 {
+            return Ok(Next::After(Duration::from_secs(seconds_left.unsigned_abs()).min(PERIOD)));
         }
 
         let cluster_key = self.cluster_key.get().ok_or(Unavailable::ClusterKey)?;

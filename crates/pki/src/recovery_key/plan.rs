@@ -201,10 +201,12 @@ impl Keyring {
         self.generations.push(Generation { record, key: Some(key) });
     }
 
+    /// Carries out the order on the repaired generations.
     fn apply(&mut self, order: &Order, voter: &Voter) -> Result<(), KeyError> {
         match order {
             Order::Load => {}
             Order::Export => {
+                // Fails if this voter lacks the key, which then must not count as exported.
                 self.key(self.current())?;
                 self.current_mut().record.is_exported = true;
             }

@@ -63,7 +63,8 @@ impl KubeconfigCluster {
     }
 }
 
-/// A user's name may contain YAML syntax, and a cluster's may look like a number or a boolean.
+/// Quotes a name as a JSON string, which is also valid YAML. A user's name may contain YAML syntax, and a cluster's may
+/// look like a number or a boolean.
 fn quoted(name: &str) -> String {
     Value::from(name).to_string()
 }

@@ -88,6 +88,8 @@ impl DelegatingAuthorizer {
         Err(rejection)
     }
 
+    /// Authorizes a request by one credential, and caches a success. The error is the response to send: 401 for an
+    /// invalid credential, 403 if it has none of the `required` permissions, or 500 if a review fails.
     async fn authorize_credential<B>(
         &self,
         request: &Request<B>,
@@ -135,6 +137,7 @@ impl DelegatingAuthorizer {
         cache.insert(key, expiry);
     }
 
+    /// Returns the credential's user, or `None` if the credential is not valid.
     async fn authenticate(&self, credential: Credential<'_>) -> Result<Option<UserInfo>, ApiError> {
         match credential {
             Credential::Token(token) => {
