@@ -354,6 +354,8 @@ impl Config {
         self.advertised(self.pods_listen)
     }
 
+    /// Returns the addresses at which others reach an endpoint that listens on `listen`. The IP comes from the
+    /// `advertise` setting, or else from `listen`, or else from the default route.
     fn advertised(&self, listen: SocketAddr) -> Vec<SocketAddr> {
         if !self.advertise.is_empty() {
             // An IPv4 socket does not accept IPv6 traffic. A socket on `[::]` accepts both families.
@@ -415,6 +417,7 @@ pub fn default_route_address(is_ipv4: bool) -> Option<IpAddr> {
     };
 
     let socket = std::net::UdpSocket::bind((unspecified, 0)).ok()?;
+    // Any port would do. Port 9 is the discard service.
     socket.connect((outside, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }

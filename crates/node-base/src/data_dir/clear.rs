@@ -21,12 +21,15 @@ impl DataDir {
     }
 }
 
+/// Implements [`DataDir::clear`].
 fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
     // A pod that did not stop in time still has persistent data mounted in its directory.
     ::kubelet::volumes::cleanup::remove_all_pods(dir)?;
 
     // In this order, an interruption leaves a former member, which can be replaced.
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
+    // `member.json` goes first and the disk key last. An interruption then leaves a former member, which can be
+    // replaced.
     entries.sort_by_key(|entry| (entry.file_name() != MEMBERSHIP, entry.file_name() == DISK_KEY));
 
     let mut kept = Vec::new();

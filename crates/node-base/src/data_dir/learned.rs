@@ -54,6 +54,7 @@ pub async fn keep_saved<T: Serialize + Default + Send + 'static, C>(
         let value = snapshot();
 
         match spawn_blocking(move || save(&data_dir, file, &value)).await.map_err(Error::from).flatten() {
+            // Nothing was written, so no pause is needed.
             Ok(0) => {}
             Ok(bytes) => sleep(PAUSE_MIN + Duration::from_secs(bytes as u64 / BYTES_PER_SECOND)).await,
             Err(error) => {
@@ -73,7 +74,8 @@ pub fn persist_paths(data_dir: DataDir, file: &'static str, router: &Router) -> 
     async move { keep_saved(&data_dir, file, paths.clone(), || paths.borrow().clone()).await }
 }
 
-/// Returns the number of bytes written.
+/// Writes `value` unless the file already has it or this node is no longer a member. Returns the number of bytes
+/// written.
 fn save<T: Serialize + Default>(data_dir: &DataDir, file: &str, value: &T) -> Result<usize, Error> {
     let bytes = serde_json::to_vec(value)?;
     let empty = serde_json::to_vec(&T::default())?;

@@ -56,6 +56,7 @@ impl consensus::PositionStore for DataDir {
         Self::write(self, BASE, bytes).map_err(io::Error::other)
     }
 
+    /// Writes `bytes` to the older of the two slots, or replaces the base file if they do not fit into one.
     fn advance(&self, bytes: &[u8]) -> io::Result<()> {
         let base = Self::read(self, BASE).map_err(io::Error::other)?.unwrap_or_default();
         let slots = Self::read(self, LATEST).map_err(io::Error::other)?.unwrap_or_default();

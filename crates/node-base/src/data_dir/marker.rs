@@ -110,6 +110,7 @@ impl MarkerPaths {
         is_ours.then_some(marker)
     }
 
+    /// Saves the marker in the location that outlives the data directory's disk, or in the other one if that fails.
     fn write(&self, node: &str, cluster: &str, left: bool) {
         let marker = NodeMarker { data_dir: self.data_dir.clone(), node: node.into(), cluster: cluster.into(), left };
         if self.find().is_some_and(|(_, existing)| existing == marker) {
@@ -123,8 +124,9 @@ impl MarkerPaths {
         }
 
         // An outdated marker in the other location could hide the new one.
-        if self.read(paths[1]).is_some() {
-            let _ = save(paths[1], &text);
+        let [_, fallback] = paths;
+        if self.read(fallback).is_some() {
+            let _ = save(fallback, &text);
         }
 
         let is_saved = paths.into_iter().any(|path| save(path, &text).is_ok());

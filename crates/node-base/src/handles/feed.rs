@@ -229,7 +229,7 @@ pub fn dns_addresses(cluster: &Cluster) -> Vec<IpAddr> {
 /// Returns the watch scopes from which a [`Feed`] is built.
 pub fn feed_scopes() -> [Scope; 6] {
     let config = |name| object::key(&CONFIG_MAP, SYSTEM_NAMESPACE, name);
-    let all = [
+    let prefixes = [
         "mesh/".into(),
         config(config::NAME),
         config(settings::NAME),
@@ -237,7 +237,7 @@ pub fn feed_scopes() -> [Scope; 6] {
         object::key(&SERVICE, api_address::NAMESPACE, api_address::NAME),
         object::prefix(&SERVICE_CIDR, ""),
     ];
-    all.map(|prefix| Scope { prefix, index: None })
+    prefixes.map(|prefix| Scope { prefix, index: None })
 }
 
 /// Returns whether an event may change the [`Feed`]. Consistency check records are excluded: every voter writes one per

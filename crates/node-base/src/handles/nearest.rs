@@ -22,6 +22,7 @@ struct Distance {
 impl Distance {
     /// `path` is `None` for a voter that is dialed without the router, which then measures nothing.
     fn new(is_unreachable: bool, is_at_other_site: bool, path: Option<&Path>) -> Self {
+        // Voters at this node's own site all count as equally near.
         let path = if is_at_other_site { path } else { None };
         let round_trip = path.map_or(Duration::ZERO, |path| path.round_trip.unwrap_or(Duration::MAX));
 

@@ -52,6 +52,8 @@ impl JoinedNetwork {
         self.build(members, relay)
     }
 
+    /// Returns a topology in which members behind a barrier are closed, and the others relay unless they decline. Each
+    /// item of `members` is an ID, its reachability and its own addresses.
     fn build<'a>(
         &self,
         members: impl Iterator<Item = (NodeId, &'a Reachability, &'a [SocketAddr])>,
@@ -90,12 +92,12 @@ impl JoinedNetwork {
             topology = Topology { reserved: feed.reserved_ranges(), ..self.build(members, relay) };
         }
 
-        let local = feed.member(local);
+        let local_member = feed.member(local);
         for member in &feed.members {
             if member.reachability.metered {
                 topology.metered.insert(member.id);
             }
-            if local.is_some_and(|local| is_remote(local, member)) {
+            if local_member.is_some_and(|local_member| is_remote(local_member, member)) {
                 topology.distant.insert(member.id);
             }
         }
@@ -133,7 +135,8 @@ fn flat_topology(relay: &Relay) -> Topology {
     }
 }
 
-/// Returns whether two members are connected by a link that is slow or may drop. Different zones alone do not say so.
+/// Returns whether two members are connected by a link that is slow or may drop. They must be at different sites. If
+/// either has a zone, which is configured and not measured, one of them must also be closed.
 pub fn is_remote(local: &Member, other: &Member) -> bool {
     let is_measured = local.zone.is_empty() && other.zone.is_empty();
     local.site() != other.site() && (is_measured || local.is_closed() || other.is_closed())

@@ -244,6 +244,7 @@ fn failed(error: RuntimeError) -> StreamError {
     })
 }
 
+/// Converts the runtime's process to the API server's type, and starts a task that forwards terminal resizes.
 fn process(exec: Exec) -> Process {
     let (resize, sizes) = mpsc::channel(SIZES_MAX);
 

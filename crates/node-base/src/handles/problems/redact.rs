@@ -11,7 +11,8 @@ pub fn without_secrets(message: &str) -> String {
     message.split(' ').map(without_credentials).collect::<Vec<_>>().join(" ")
 }
 
-/// An annotation can hold a header with a token. The Ingress's Event, which only its namespace can read, has the rest.
+/// If the message is about an invalid Ingress annotation and may quote its value, returns it without the reason. The
+/// value can be a header with a token. The Ingress's Event, which only its namespace can read, has the full text.
 fn without_annotation_value(message: &str) -> Option<String> {
     let (before, rest) = message.split_once(REFUSAL)?;
     let (annotation, why) = rest.split_once(": ")?;
@@ -22,6 +23,7 @@ fn without_annotation_value(message: &str) -> Option<String> {
     })
 }
 
+/// If `word` is a URL, redacts its user information and its query.
 fn without_credentials(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
 
