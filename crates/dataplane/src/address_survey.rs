@@ -1,4 +1,6 @@
-//! Asks the members what they take this node's pod addresses for, before those are reused (ADR 137).
+//! Asks the members what they take this node's pod addresses for, before those are reused (ADR 137). Until such a
+//! *survey*, a released address is *quarantined*. A member that does not respond is *fenced*: it cannot reach the pods
+//! that reuse those addresses.
 //!
 //! A survey runs when half of the free addresses are quarantined, and while a fenced member is reachable. An idle
 //! cluster therefore sends nothing.
@@ -92,6 +94,7 @@ impl AddressSurveyor {
             let is_stuck = must_retry && delay == RETRY_MAX;
             self.problems.set("fences", if is_stuck { self.problem(&ipam) } else { None });
 
+            // Surveys are at least this far apart. The rest of the backoff can be cut short.
             sleep(RETRY_FIRST).await;
             delay = tokio::select! {
                 () = sleep(delay - RETRY_FIRST), if must_retry => (delay * 2).min(RETRY_MAX),
@@ -113,6 +116,8 @@ impl AddressSurveyor {
         fences.keys().copied().filter(is_alive).collect()
     }
 
+    /// Asks the members about the quarantined addresses, sends the resulting fences to the data plane, and frees the
+    /// addresses that can be reused. If none could be freed, asks only the fenced members that are reachable.
     async fn survey(&self, ipam: &Arc<Ipam>) -> Result<(), Error> {
         let quarantined = ipam.due_for_survey();
         let local = local_references(&self.node, ipam.ranges()).await?;

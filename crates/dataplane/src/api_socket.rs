@@ -80,6 +80,7 @@ impl ApiSocket {
         }
     }
 
+    /// Serves one control process, and records that it is gone when its connection ends.
     async fn serve(self: Arc<Self>, link: Arc<Handover>) {
         if let Err(error) = self.listen_to(&link).await {
             debug!(%error, "the handover connection to the control process failed");
@@ -96,6 +97,8 @@ impl ApiSocket {
         });
     }
 
+    /// Sends the held socket, if any, to a control process that has just connected, and then handles its messages until
+    /// the connection ends.
     async fn listen_to(self: &Arc<Self>, link: &Arc<Handover>) -> io::Result<()> {
         // A starting control process does not accept connections yet.
         self.state.send_modify(|state| {
@@ -166,6 +169,8 @@ impl ApiSocket {
         }
     }
 
+    /// Follows the [`ControlState`], and accepts API clients while the control process does not and there is a voter to
+    /// relay them to.
     async fn follow(self: &Arc<Self>) {
         let mut changes = self.state.subscribe();
         let mut was_relaying = false;
@@ -185,6 +190,7 @@ impl ApiSocket {
             was_relaying = is_relaying;
 
             let result = match socket {
+                // There is no socket, or the control process accepts on it.
                 None => {
                     drop(using);
                     changes.changed().await
@@ -258,6 +264,7 @@ impl ApiSocket {
         }
     }
 
+    /// Finds a voter for a new client, and relays the connection. Gives up if the budget sheds the connection first.
     async fn start_relay(self: Arc<Self>, mut client: TcpStream, voters: Arc<[SocketAddr]>, permit: Permit) {
         let _ = client.set_nodelay(true);
 
@@ -270,6 +277,7 @@ impl ApiSocket {
         }
     }
 
+    /// Relays a connection until it ends. If a shutdown interrupts it, hands both sockets to the control process.
     async fn carry(self: Arc<Self>, mut client: TcpStream, mut voter: TcpStream, permit: Permit) {
         let carried = {
             let copying = pin!(carry(&mut client, &mut voter, &self.stop));

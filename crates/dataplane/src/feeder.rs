@@ -255,7 +255,8 @@ impl Feeder {
                     sent_feed = self.send_members(commands, sent_feed, feed.clone()).await?;
                     send_all(commands, [pools(feed.as_deref()), node_names::message(feed.as_deref())]).await?;
 
-                    // The node's own address may now serve other load balancers.
+                    // The aliases are written into the Services. If they have changed, return so that all Services are
+                    // sent again.
                     let aliases = self.aliases(feed.as_deref());
                     if std::mem::replace(&mut *self.aliases.lock(), aliases.clone()) != aliases {
                         return Ok(());
@@ -344,6 +345,7 @@ impl Feeder {
         DataplaneCommand::Object { object: ObjectRef { kind, namespace, name }, json: json.flatten() }
     }
 
+    /// Describes this node for the data plane. Returns `None` if the feed lacks this node or the cluster's settings.
     fn node(&self, feed: &Feed) -> Option<DataplaneNode> {
         let member = feed.member(self.handles.node.id())?;
         let cluster = feed.cluster.as_ref()?;

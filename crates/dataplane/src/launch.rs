@@ -129,6 +129,7 @@ pub async fn stop(mut link: Link, state_dir: &Path, remove: bool) -> Result<(), 
     Err(LaunchError::Stuck(old_build))
 }
 
+/// Spawns a data plane, and waits until it responds in place of any earlier one.
 async fn start(settings: &Settings) -> Result<Link, LaunchError> {
     let executable = executable().map_err(LaunchError::Start)?;
     let path = settings.data_dir.join(LOG);
@@ -153,6 +154,7 @@ async fn start(settings: &Settings) -> Result<Link, LaunchError> {
             Ok(old) if late => return Err(LaunchError::Stuck(old.build)),
             Err(LinkError::Absent(_)) if !late => {}
             Err(error) => return Err(error.into()),
+            // The old data plane still has the socket.
             Ok(_) => {}
         }
 

@@ -79,6 +79,7 @@ impl StateWriter {
         Self { state, data_dir, last_write: Mutex::new(None) }
     }
 
+    /// Saves the state if it is complete and has changed, at most once per [`WRITE_INTERVAL`].
     async fn write(&self) -> Result<Next, Error> {
         let version = *self.state.version.borrow();
         // Do not persist a partial sync, which would be treated as complete after a restart.
@@ -98,7 +99,7 @@ impl StateWriter {
             }
         }
 
-        // A write to a hung disk outlives this actor. It must neither be joined by others nor overtake them.
+        // A write to a hung disk outlives this actor. Later writes must neither pile up behind it nor overtake it.
         static WRITING: Semaphore = Semaphore::const_new(1);
         let Ok(permit) = WRITING.try_acquire() else { return Ok(Next::After(WRITE_INTERVAL)) };
 
@@ -112,6 +113,7 @@ impl StateWriter {
         };
 
         let is_saved = tokio::task::spawn_blocking(save).await??;
+        // The node has no disk key yet.
         if !is_saved {
             return Ok(Next::After(WRITE_INTERVAL));
         }

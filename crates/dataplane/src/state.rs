@@ -195,9 +195,9 @@ impl DataPlaneState {
     /// Adds or updates the given peers.
     pub fn amend_peers(&self, changed: Vec<DataplanePeer>) {
         self.change(|persisted| {
-            let all: BTreeMap<_, _> =
+            let by_id: BTreeMap<_, _> =
                 persisted.peers.iter().cloned().chain(changed).map(|peer| (peer.id, peer)).collect();
-            replace(&mut persisted.peers, all.into_values().collect())
+            replace(&mut persisted.peers, by_id.into_values().collect())
         });
     }
 
@@ -297,6 +297,7 @@ impl DataPlaneState {
         self.received_full_sync.load(Ordering::Relaxed) || self.started.elapsed() >= INITIAL_SYNC_TIMEOUT
     }
 
+    /// Applies `change` to the persisted state, and increments the version if it returns `true`.
     fn change(&self, change: impl FnOnce(&mut PersistedState) -> bool) {
         let changed = change(&mut self.persisted.lock());
         if changed {

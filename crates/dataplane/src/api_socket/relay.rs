@@ -111,6 +111,7 @@ async fn read_client_hello(client: &mut TcpStream, permit: &Permit) -> io::Resul
         return Err(io::Error::new(ErrorKind::InvalidData, "the client does not speak TLS"));
     }
 
+    // The header is the record type, two bytes of version, and two bytes of length.
     let length = usize::from(u16::from_be_bytes([record[3], record[4]]));
     let copies = permit.charge(Cost::memory(3 * length));
     record.resize(HEADER + length, 0);

@@ -22,15 +22,15 @@ const PROBE_ARGS: [&str; 2] = ["dataplane", "--takes-api"];
 
 /// Returns once an executable without socket handover is installed.
 pub(super) async fn binds_itself() {
-    let mut compatible = std::fs::metadata("/proc/self/exe").ok().map(|file| FileIdentity::of(&file));
+    let mut known_compatible = std::fs::metadata("/proc/self/exe").ok().map(|file| FileIdentity::of(&file));
     loop {
         if let Ok(executable) = launch::executable()
             && let Ok(file) = std::fs::metadata(&executable)
-            && compatible != Some(FileIdentity::of(&file))
+            && known_compatible != Some(FileIdentity::of(&file))
         {
             match rejects_probe(&executable).await {
                 Some(true) => return,
-                Some(false) => compatible = Some(FileIdentity::of(&file)),
+                Some(false) => known_compatible = Some(FileIdentity::of(&file)),
                 None => {} // The file is still being written.
             }
         }

@@ -51,7 +51,8 @@ impl Aliases {
         aliases
     }
 
-    /// Returns the JSON of a Service as this node must serve it.
+    /// Returns the JSON of a Service as this node must serve it. A private Service loses the addresses that are mapped
+    /// to the public or belong to other sites. A public one gains this node's own addresses if it is behind a NAT.
     pub(super) fn apply(&self, json: Vec<u8>) -> Vec<u8> {
         let may_be_private = std::str::from_utf8(&json).is_ok_and(|text| text.contains(PUBLIC));
         if self.local.is_empty() && !may_be_private {

@@ -109,6 +109,7 @@ impl PolicySource {
         }
     }
 
+    /// Subscribes to the pods and namespaces, and starts their informers if needed.
     fn follow(&self) -> Subscriptions {
         let informer = |kind| Informer::start(self.api.clone(), kind, "", &[]);
         let mut informers = self.informers.lock();
@@ -164,6 +165,8 @@ impl PolicySession<'_> {
         }
     }
 
+    /// Passes all pending changes and the current `cluster` policies to the compiler, and returns what changed in its
+    /// output. Stops watching pods and namespaces once no policy is left.
     fn compile(&mut self, cluster: BTreeMap<String, Arc<[u8]>>) -> Vec<Change> {
         let pending = std::mem::take(&mut self.pending);
         if self.following.is_none() {
@@ -202,6 +205,7 @@ impl PolicySession<'_> {
         self.cluster = policies;
     }
 
+    /// Gives the compiler the pseudo-pods, which represent DNS and the ingress proxies, if their inputs have changed.
     fn update_pseudo_pods(&mut self) {
         let Some(feed) = &self.feed else { return };
         let stand_ins = self.published.borrow().as_deref().and_then(stand_ins::decode);
@@ -218,6 +222,8 @@ impl PolicySession<'_> {
         self.has_pseudo_pods = true;
     }
 
+    /// Converts changes to messages. The session's first batch is framed as a full sync, which replaces all earlier
+    /// rules.
     fn commands(&mut self, changes: Vec<Change>) -> Vec<DataplaneCommand> {
         let objects = changes.into_iter().map(|Change { kind, pod: (namespace, name), json }| {
             let kind = match kind {
@@ -235,6 +241,7 @@ impl PolicySession<'_> {
         [begin].into_iter().chain(objects).chain([DataplaneCommand::Synced]).collect()
     }
 
+    /// Waits until any input of the compiler may have changed.
     async fn wait(&mut self) {
         let published = async {
             if self.published.changed().await.is_err() {
@@ -258,11 +265,13 @@ impl PolicySession<'_> {
 }
 
 impl Subscriptions {
+    /// Waits for a change of a pod or a namespace, or of the local pods' addresses.
     async fn wait(&mut self, kubelet: &KubeletHandles) {
         let attached = async {
             match &mut self.attached {
                 // The sender lives as long as the network.
                 Some(attached) => drop(attached.changed().await),
+                // The pod network is not set up yet, so wait for that.
                 None => drop(kubelet.network.subscribe().wait_for(Option::is_some).await),
             }
         };
@@ -318,8 +327,8 @@ impl Subscriptions {
 
 /// Returns the cluster-wide policies, keyed by kind and name.
 pub fn cluster_policies(published: Option<&Published>) -> BTreeMap<String, Arc<[u8]>> {
-    let all = published.into_iter().flatten().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy);
-    all.map(|(object, json)| (object.name.clone(), json.clone())).collect()
+    let policies = published.into_iter().flatten().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy);
+    policies.map(|(object, json)| (object.name.clone(), json.clone())).collect()
 }
 
 #[cfg(test)]

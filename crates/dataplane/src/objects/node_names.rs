@@ -22,6 +22,7 @@ pub(crate) fn message(feed: Option<&Feed>) -> DataplaneCommand {
     DataplaneCommand::Object { object: object(), json: feed.and_then(|feed| serde_json::to_vec(&names(feed)).ok()) }
 }
 
+/// Returns the first address of each IP family for every member whose name is published.
 fn names(feed: &Feed) -> NodeNames {
     let layout = feed.layout();
 
@@ -40,7 +41,8 @@ fn names(feed: &Feed) -> NodeNames {
     names
 }
 
-/// A worker-only member is not trusted, but chooses its own name. It must not take over a domain for all pods.
+/// Returns whether DNS serves this member's name. A worker-only member is not trusted, but chooses its own name. It
+/// must not take over a domain for all pods.
 fn is_published(name: &str, voter: VoterPreference) -> bool {
     name != "localhost" && (voter != VoterPreference::Barred || !name.contains('.'))
 }

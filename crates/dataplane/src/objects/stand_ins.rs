@@ -1,4 +1,5 @@
-//! Decides which ingress controllers the proxy stands in for in network policies, and sends that to the nodes.
+//! Decides which ingress controllers the proxy stands in for in network policies, and sends that to the nodes. A policy
+//! that admits such a controller's pods also admits the proxy.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use network_policy::proxy::{STAND_IN_LABEL, StandIns};
 use node_base::handles::Published;
 use store::View;
 
-/// Returns their name among the routes. Data planes read them as a route without rules.
+/// Returns the name under which the stand-ins are published. Data planes read them as a route without rules.
 pub fn object() -> ObjectRef {
     ObjectRef { kind: ObjectKind::Route, namespace: String::new(), name: "stand-ins".into() }
 }
@@ -23,8 +24,9 @@ pub fn encode(view: &View, classes: &Classes, shares_ports_with_traefik: bool) -
     let labelled = view.by_labels(vec![(STAND_IN_LABEL, "true")], &prefix, None);
     let labelled = labelled.map(|record| labels(&object::decode(record))).collect();
 
-    // All classes connect from one address. Where they are kept apart, a policy may rely on telling their controllers
-    // apart, so only an administrator's label widens it.
+    // The proxy connects from one address for all classes. If a class has a dedicated address, a policy may rely on
+    // telling the controllers apart. The proxy then replaces none by default, and only an administrator's label makes
+    // it a stand-in.
     let replaces = |class: &str| {
         (classes.serves(class) || (class == "traefik" && shares_ports_with_traefik))
             && !classes.has(ClassOwner::Dedicated)

@@ -47,7 +47,8 @@ impl Running {
         })
     }
 
-    /// A failure is not a problem of the node, because the addresses still work.
+    /// Forwards stray packets, those of other nodes' connections, to the given next hops. A failure is only logged,
+    /// once, because the addresses still work.
     async fn forward_strays(&mut self, hops: BTreeMap<Assignment, IpAddr>) {
         static WARNING: Once = Once::new();
 
@@ -130,6 +131,7 @@ impl Announcer {
         self.state.peers().is_empty() || reaches_any || has_probed_all
     }
 
+    /// Classifies a peer by whether its path works now, and by how long it has been down or back.
     fn contact(&self, peer: NodeId) -> Contact {
         let is_unreachable = self.state.paths.borrow().get(&peer) == Some(&PathState::Dead);
         if is_unreachable {

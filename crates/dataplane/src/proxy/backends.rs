@@ -102,6 +102,7 @@ impl Backends {
             namespace.slices.remove(&(service, object.name.clone()));
         }
 
+        // The old version is removed above. `Ok(None)` means that there is none to add.
         match json.map_or(Ok(None), Slice::read_any) {
             Ok(Some(slice)) => {
                 self.changed.insert(Name::new(&object.namespace, &slice.service));

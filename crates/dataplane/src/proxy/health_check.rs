@@ -83,6 +83,7 @@ async fn accept(listener: TcpListener, port: u16, state: Arc<Mutex<ProxyState>>)
 }
 
 impl ProxyState {
+    /// Builds the response for a request to `port`. A Service's node port ignores the path.
     fn respond(&self, port: u16, path: &str, now: Timestamp) -> Response<String> {
         let healthy = now.duration_since(self.synced_at) < SYNC_TIMEOUT;
 

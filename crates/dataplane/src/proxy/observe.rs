@@ -35,6 +35,7 @@ pub async fn run(observer: Arc<Observer>, data_dir: PathBuf, state_dir: PathBuf)
             () = wait_for_shedding() => {}
         }
 
+        // For one `METRICS_INTERVAL`, write the log once per `LOG_INTERVAL`. The last write includes the metrics.
         let due = Instant::now() + METRICS_INTERVAL;
         let mut is_due = false;
         while !is_due {

@@ -39,7 +39,8 @@ impl LocalReadiness {
         Some(self.corrected(object, json, objects).unwrap_or_else(|| json.clone()))
     }
 
-    /// Returns `None` if the object needs no correction.
+    /// Returns an EndpointSlice in which the conditions of local endpoints follow the kubelet's report. Returns `None`
+    /// if the object needs no correction, is not a slice of a Service's pods, or cannot be parsed.
     fn corrected(&self, object: &ObjectRef, json: &[u8], objects: &Objects) -> Option<Vec<u8>> {
         let mut pods: Vec<&LocalPod> = self.pods.iter().filter(|pod| may_list(object, json, pod)).collect();
         if pods.is_empty() {
@@ -55,6 +56,7 @@ impl LocalReadiness {
         for (index, endpoint) in slice.endpoints().iter().enumerate() {
             let address = endpoint.addresses().first()?.as_str()?;
             let owners = pods.iter().filter(|pod| pod.addresses.iter().any(|pod_address| pod_address == address));
+            // The endpoint serves if any local pod with its address is ready.
             let Some(is_serving) = owners.map(|pod| pod.is_ready).max() else { continue };
             if is_serving == endpoint.conditions().serving() {
                 continue;
