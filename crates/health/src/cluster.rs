@@ -69,6 +69,7 @@ impl Scanner {
         summary::publish(&self.health, CLUSTER_SECTION, &summary::fit(problems, CLUSTER));
     }
 
+    /// Returns the problems in this node's copy of the state, or none if it is not a voter.
     async fn try_scan(&self) -> Result<Vec<Problem>, Error> {
         let members = &self.health.members;
         if members.peers.load().get(members.local_id).is_none_or(|peer| peer.role != Role::Voter) {
@@ -88,6 +89,8 @@ impl Scanner {
         Ok(problems)
     }
 
+    /// Returns the problems of backups. Until every member has had time to become reachable, repeats the ones that were
+    /// last published.
     fn of_backups(&self, view: View) -> Result<Vec<Problem>, Error> {
         let expected = self.health.problems.expected_members.borrow().clone();
         let knows_members = self.health.members.peers.load().ids().all(|id| expected.contains(&id));
@@ -104,14 +107,15 @@ impl Scanner {
     }
 }
 
-/// By a clock that is ahead, every backup looks overdue.
+/// Returns whether this node's clock is steady and not in doubt. If it were ahead, every backup would look overdue.
 fn trusts_local_clock() -> bool {
     let timeline = clock::timeline();
     let has_just_stepped = timeline.step_count() > 0 && timeline.steady_for() < STEP_PAUSE;
     !has_just_stepped && !timeline.is_in_doubt()
 }
 
-/// The leader dates the backups. If its clock is behind, new ones look overdue to the other voters.
+/// Returns `false` if the leader reports that its clock is wrong. The leader dates the backups. If its clock is behind,
+/// new ones look overdue to the other voters.
 pub(super) fn trusts_leader_clock(leader: Option<NodeId>, members: &[MemberHealth]) -> bool {
     !members.iter().any(|health| Some(health.member.id) == leader && health.has_wrong_clock())
 }

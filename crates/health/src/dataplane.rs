@@ -19,6 +19,7 @@ pub(super) struct DataplaneHealth {
     pub(super) traffic: Vec<Problem>,
 }
 
+/// Queries the data plane and probes DNS. On a node without pods, the result has no problems and `is_up` is false.
 pub(crate) async fn check(node: &str, config: &Config, members: &Members) -> DataplaneHealth {
     if !config.pods {
         return DataplaneHealth::default();
@@ -29,21 +30,24 @@ pub(crate) async fn check(node: &str, config: &Config, members: &Members) -> Dat
         let fix = format!(
             "mesh replaces a hung data plane within a minute; if this lasts longer, {}, and resume a \
              stopped `mesh dataplane` with `kill -CONT`",
-            read_log(node)
+            read_log_advice(node)
         );
         return DataplaneHealth { problems: vec![Problem::fail("dataplane", message, fix)], ..Default::default() };
     };
 
     let mut problems = of_status(node, &status);
     if let Some(Err(error)) = dns_probe::run(config, members, PROBE_TIMEOUT).await {
-        let fix =
-            format!("allow ports 53 and 10053 of the cluster DNS address in the firewall, and {}", read_log(node));
+        let fix = format!(
+            "allow ports 53 and 10053 of the cluster DNS address in the firewall, and {}",
+            read_log_advice(node)
+        );
         problems.push(Problem::fail("dns", format!("pods cannot resolve kubernetes.default: {error}"), fix));
     }
 
     DataplaneHealth { is_up: true, problems, traffic: of_traffic(node, &failures) }
 }
 
+/// Returns the data plane's status and traffic failures, or `None` if it does not report its status.
 async fn query(config: &Config) -> Option<(Status, TrafficFailures)> {
     let mut link = connect(&config.state_dir, dataplane::build()).await.ok()?;
     let Ok(Report::Status(status)) = link.request(DataplaneCommand::Observe).await else { return None };
@@ -62,7 +66,7 @@ fn of_status(node: &str, status: &Status) -> Vec<Problem> {
         let part = error.split(':').next().unwrap_or_default();
         let fix = match part {
             "ingress" => format!("free the port on {node}; `ss -ltnp` shows the process that uses it"),
-            _ => format!("{}, and run `mesh check` there to find missing kernel features", read_log(node)),
+            _ => format!("{}, and run `mesh check` there to find missing kernel features", read_log_advice(node)),
         };
         problems.push(Problem::fail("dataplane", error, fix).about(part));
     }
@@ -74,7 +78,7 @@ fn of_status(node: &str, status: &Status) -> Vec<Problem> {
     problems
 }
 
-/// These only warn, because the cause is usually outside Mesh.
+/// Converts failures in real traffic to problems. They only warn, because the cause is usually outside Mesh.
 fn of_traffic(node: &str, failures: &TrafficFailures) -> Vec<Problem> {
     let mut problems = Vec::new();
 
@@ -98,6 +102,6 @@ fn of_traffic(node: &str, failures: &TrafficFailures) -> Vec<Problem> {
     problems
 }
 
-fn read_log(node: &str) -> String {
+fn read_log_advice(node: &str) -> String {
     format!("read dataplane.log in the data directory of {node}")
 }

@@ -58,6 +58,7 @@ struct Measurement {
 }
 
 impl DiskChecker {
+    /// Runs one round, and returns the problems of free space and of a hung disk.
     pub(super) async fn check(
         &mut self,
         node: &LocalNode,
@@ -89,7 +90,8 @@ impl DiskChecker {
         self.stalls.hung().is_some()
     }
 
-    /// Updates the free space, and returns what waits for a disk.
+    /// Starts a measurement unless one is still running, and waits briefly for it. Updates the free space, and returns
+    /// the unfinished disk operations. A measurement that does not return in time counts as one.
     async fn measure(&mut self, node: &LocalNode, kubelet: Option<&host::KubeletHandles>) -> Vec<Wait> {
         let pending = self.pending.get_or_insert_with(|| {
             let mut directories = vec![node.config.data_dir.clone()];
@@ -114,6 +116,8 @@ impl DiskChecker {
     }
 }
 
+/// Measures the file system of each directory once. Blocks. `current_directory` tells the caller which one, in case the
+/// measurement hangs.
 fn measure(node: &str, directories: &[PathBuf], current_directory: &watch::Sender<PathBuf>) -> Measurement {
     let mut devices = BTreeSet::new();
     let mut measurement = Measurement::default();

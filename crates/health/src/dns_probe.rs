@@ -16,6 +16,11 @@ const RESPONSE_MAX: usize = 512;
 
 const HEADER_BYTES: usize = 12;
 
+/// Positions in the header (RFC 1035 §4.1.1), which starts with the query's ID.
+const FLAGS_OFFSET: usize = 2;
+const CODE_OFFSET: usize = 3;
+const ANSWER_COUNT_OFFSET: usize = 6;
+
 /// The QR bit in the header's third byte, and the response code in its fourth.
 const RESPONSE_FLAG: u8 = 0x80;
 const CODE_MASK: u8 = 0xf;
@@ -40,7 +45,7 @@ pub enum DnsProbeError {
     Empty,
 }
 
-/// Returns how long the query took, or `None` if this node serves no DNS.
+/// Sends the query. Returns how long it took or why it failed, or `None` if this node serves no DNS.
 pub async fn run(config: &Config, members: &Members, limit: Duration) -> Option<Result<Duration, DnsProbeError>> {
     if !config.pods {
         return None;
@@ -90,15 +95,15 @@ pub(crate) fn dns_query(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
     dns_query
 }
 
-/// Checks a DNS response. Returns `None` if it belongs to another query.
+/// Checks a DNS response. Returns `None` if the packet is not a response to the query with this `id`.
 fn check_response(response: &[u8], id: [u8; 2]) -> Option<Result<(), DnsProbeError>> {
     let header = response.get(..HEADER_BYTES)?;
-    if header[..2] != id || header[2] & RESPONSE_FLAG == 0 {
+    if !header.starts_with(&id) || header[FLAGS_OFFSET] & RESPONSE_FLAG == 0 {
         return None;
     }
 
-    let answers = u16::from_be_bytes([header[6], header[7]]);
-    Some(match header[3] & CODE_MASK {
+    let answers = u16::from_be_bytes([header[ANSWER_COUNT_OFFSET], header[ANSWER_COUNT_OFFSET + 1]]);
+    Some(match header[CODE_OFFSET] & CODE_MASK {
         0 if answers > 0 => Ok(()),
         0 => Err(DnsProbeError::Empty),
         code => Err(DnsProbeError::Code(code)),

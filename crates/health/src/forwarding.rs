@@ -29,7 +29,8 @@ pub(crate) struct ForwardingChecker {
 }
 
 impl ForwardingChecker {
-    /// `is_dns_up` says whether the node's own query was answered, so that only a firewall can explain a failure.
+    /// Tests forwarding, and then DNS, for each of this node's pod ranges. `is_dns_up` says whether the node's own
+    /// query was answered, so that only a firewall can explain a failure.
     pub(super) async fn check(&mut self, health: &HealthList, is_dns_up: bool) -> Vec<Problem> {
         let Some(feed) = health.members.feed.get() else { return Vec::new() };
         let Some(member) = feed.member(health.members.local_id) else { return Vec::new() };
@@ -39,7 +40,7 @@ impl ForwardingChecker {
         for &range in &member.pod_ranges {
             // Pods on other nodes need the advised rule too.
             let mut cluster_ranges = feed.cluster.iter().flat_map(|cluster| &cluster.pod_ranges);
-            let all_pods = *cluster_ranges.find(|all| all.contains(&range)).unwrap_or(&range);
+            let all_pods = *cluster_ranges.find(|cluster_range| cluster_range.contains(&range)).unwrap_or(&range);
 
             match self.send(range).await {
                 Ok(ProbeOutcome::Forwarded) if is_dns_up => {
@@ -86,6 +87,8 @@ impl ForwardingChecker {
         Some(server)
     }
 
+    /// Sends a test packet from `range`. If it is not forwarded, or there is no probe yet, investigates on a blocking
+    /// thread.
     async fn send(&mut self, range: IpNet) -> io::Result<ProbeOutcome> {
         if self.probe.as_ref().is_some_and(|probe| probe.is_forwarded(range)) {
             return Ok(ProbeOutcome::Forwarded);
@@ -114,6 +117,7 @@ fn disabled(node: &str, pods: IpNet, sysctl: &str) -> Problem {
     Problem::fail(CHECK, message, format!("run `sysctl -w {sysctl}=1` on {node}")).about(pods.to_string())
 }
 
+/// Returns the problem of a firewall that blocks forwarding, or `None` if Mesh's own suspension is the cause.
 fn blocked(node: &str, pods: IpNet, chains: &[ForwardChain]) -> Option<Problem> {
     // A suspended pod network drops the packet on purpose, and the conflict of ranges is listed instead.
     if chains.iter().any(ForwardChain::is_suspension) {

@@ -124,7 +124,8 @@ pub(crate) fn combine(members: &[MemberHealth]) -> Vec<Problem> {
     problems
 }
 
-/// Returns the problems that reachable members have published. The last summary of any other member is out of date.
+/// Returns the problems that reachable members have published, except those that are about an unknown node or only
+/// follow from another failure. The last summary of an unreachable member is out of date.
 fn published(members: &[MemberHealth], has_quorum: bool) -> Vec<Problem> {
     let mut problems = Vec::new();
 
@@ -160,6 +161,7 @@ fn published(members: &[MemberHealth], has_quorum: bool) -> Vec<Problem> {
     problems.into_iter().map(summary::sanitized).collect()
 }
 
+/// Returns a failure if half or more of the voters are unreachable.
 fn lost_quorum(members: &[MemberHealth]) -> Option<Problem> {
     let voters: Vec<_> = members.iter().filter(|health| health.is_voter()).collect();
     let lost = unreachable_names(&voters);
@@ -220,7 +222,7 @@ fn incomplete(members: &[MemberHealth]) -> Option<Problem> {
     )
 }
 
-/// One relay is enough, and a cluster at one site needs none.
+/// Returns a failure if closed members need a relay and none is reachable. A cluster at one site needs none.
 fn lost_relays(members: &[MemberHealth]) -> Option<Problem> {
     let closed = members.iter().find(|health| health.member.is_closed())?;
     let spans_sites = members.iter().any(|health| health.member.site() != closed.member.site());

@@ -67,6 +67,7 @@ impl Monitor {
         Self { handles, started: Instant::now(), history: Mutex::default() }
     }
 
+    /// Runs one round of checks, and publishes this node's summary.
     async fn check(&self) -> Result<Next, Error> {
         let Handles { health, store, api, .. } = &self.handles;
         let uptime = self.started.elapsed();
@@ -100,6 +101,8 @@ impl Monitor {
         Ok(Next::Done)
     }
 
+    /// Checks the disks, the host, the data plane and the paths, and returns the state of the overlay. Problems that
+    /// must last before they are listed are added to `suspected`. The others are set at once.
     async fn check_machine(&self, history: &mut History, suspected: &mut Vec<Problem>) -> OverlayState {
         let health = &self.handles.health;
         let HealthList { node, members, .. } = health;

@@ -97,7 +97,8 @@ impl Fetcher<'_> {
         }
     }
 
-    /// All voters find the same problems, so the list of one is enough.
+    /// Completes the problems in the replicated state. All voters find the same ones, so the list of one is enough,
+    /// preferably this node's.
     async fn complete_cluster(&self, members: &mut [MemberHealth]) {
         let voters = members.iter_mut().filter(|health| health.is_voter() && health.is_running());
         let overflowing = voters.filter(|health| is_cut_short(&health.cluster_problems));
@@ -107,6 +108,8 @@ impl Fetcher<'_> {
         let Some(problems) = self.cluster_problems(source.member.id).await else { return };
         source.cluster_problems.extend(problems);
 
+        // Without the `OMITTED` entries, a missing problem counts as ended. Soon after a start, it may only not be
+        // listed yet.
         if self.health.node.started_at.elapsed() >= WARM_UP {
             for health in members {
                 health.cluster_problems.retain(|problem| problem.subject != OMITTED);

@@ -17,7 +17,8 @@ pub(crate) struct PathChecker {
 }
 
 impl PathChecker {
-    /// `paths` holds whether the data plane reaches each member.
+    /// Returns this node's overlay state, and a problem that names the members whose pods it cannot reach. `paths`
+    /// holds whether the data plane reaches each member.
     pub(super) fn check(
         &mut self,
         local_id: NodeId,
@@ -32,6 +33,7 @@ impl PathChecker {
 
         let mut dead: Vec<_> = peers.iter().filter(|health| paths.get(&health.member.id) == Some(&false)).collect();
         let state = if dead.len() * 2 > peers.len() { OverlayState::Isolated } else { OverlayState::Up };
+        // An isolated member reports its dead paths itself.
         if state == OverlayState::Up {
             dead.retain(|health| self.overlay(health) != OverlayState::Isolated);
         }

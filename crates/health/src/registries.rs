@@ -7,7 +7,8 @@ const CHECK: &str = "registries";
 
 const FIX: &str = "correct the file (see docs/install/registries.md); no restart is needed";
 
-/// The file is small and rarely exists, so an idle node does not start a thread for it.
+/// Returns a problem if the registry settings are invalid or have warnings. Reads them on the calling thread, because
+/// the file is small and rarely exists.
 pub(crate) fn check(config: &Config) -> Option<Problem> {
     if !config.pods {
         return None;

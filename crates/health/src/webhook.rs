@@ -87,6 +87,8 @@ impl Notifier {
         Self { health, store, endpoint, applications, planner: Mutex::new(Planner::new(ledger)) }
     }
 
+    /// Runs one round: merges the senders' ledgers, sends the events that are due if it is this node's turn, and
+    /// publishes its own ledger.
     async fn notify(&self) -> Result<Next, Error> {
         let health = &self.health;
         let mut planner = self.planner.lock().await;
@@ -105,13 +107,13 @@ impl Notifier {
         Fetcher { health, endpoint: &self.endpoint, may_call }.complete(&mut members).await;
 
         let mut problems = list::combine_all(&members);
-        let listed = problems.len();
+        let problem_count = problems.len();
         problems.extend(self.failing_applications(may_call).await);
 
         let events = planner.plan(&problems, &members, turn, Instant::now());
 
         if !events.is_empty() {
-            let outcome = delivery::send(&health.node, &health.members, &url, &events, listed).await;
+            let outcome = delivery::send(&health.node, &health.members, &url, &events, problem_count).await;
             planner.on_attempt(&events, outcome.is_ok(), Instant::now());
             self.set_failure(outcome.err());
         } else if !planner.is_failing() {
@@ -126,6 +128,7 @@ impl Notifier {
         Ok(Next::Done)
     }
 
+    /// Returns the problems of failing workloads, or a placeholder if they are unknown, so that none counts as ended.
     async fn failing_applications(&self, may_call: bool) -> Vec<Problem> {
         let members = &self.health.members;
         let is_voter = members.peers.load().get(members.local_id).is_some_and(|peer| peer.role == Role::Voter);
@@ -184,7 +187,7 @@ impl Notifier {
         Some(Turn { rank, senders: senders.len(), is_first_failing })
     }
 
-    /// Merges the whole ledger of each sender whose excerpt has left a difference.
+    /// Fetches and merges the whole ledger of each sender whose digest still differs from that of `ledger`.
     async fn fetch_ledgers(&self, digests: Vec<(NodeId, u64)>, ledger: &mut Ledger) {
         let fetcher = Fetcher { health: &self.health, endpoint: &self.endpoint, may_call: true };
         let mut own_digest = None;

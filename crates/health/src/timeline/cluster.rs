@@ -86,6 +86,7 @@ impl ClusterTracker {
         entries
     }
 
+    /// Returns an entry for each problem that has begun or ended since the last call.
     fn update_problems(&mut self, problems: Vec<Problem>, now: Instant) -> Vec<Entry> {
         let mut entries = Vec::new();
         let mut previous = std::mem::take(&mut self.problems);

@@ -66,6 +66,8 @@ impl WorkloadTracker {
         self.pod_changed(Pod::of(&object::decode(old)), Pod::of(&object::decode(new)), now)
     }
 
+    /// Returns an entry if the pod has just been evicted, or has just been bound as the replacement of an evicted pod
+    /// of the same controller. Remembers evicted pods for that purpose.
     pub(super) fn pod_changed(&mut self, old: &Pod, new: &Pod, now: Instant) -> Option<Entry> {
         let name = format!("{}/{}", new.metadata().namespace(), new.metadata().name());
         let node = new.spec().node_name();

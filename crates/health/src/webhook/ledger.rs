@@ -113,6 +113,7 @@ impl Ledger {
         excerpt
     }
 
+    /// Records that a problem's beginning (`is_open`) or its end was sent.
     pub(super) fn record(&mut self, id: &ProblemId, is_open: bool) {
         // Versions grow across all problems, so they also show which entry is the oldest.
         let mut version = self.0.values().max().map_or(1, |highest| highest.saturating_add(1));

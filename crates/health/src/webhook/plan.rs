@@ -59,7 +59,9 @@ impl Turn {
         self.is_first() || self.is_first_failing
     }
 
-    /// Only the first sender acts while it succeeds. Two senders with different views would undo each other's events.
+    /// Returns whether this node may send now, given how long the oldest event has been due. Only the first sender acts
+    /// while it succeeds, because two with different views would undo each other's events. While it fails, all take
+    /// turns.
     fn may_send(self, overdue: Duration) -> bool {
         if !self.is_first_failing {
             return self.is_first();
@@ -159,7 +161,8 @@ impl Planner {
         for problem in problems.iter().filter(|problem| problem.name != CHECK && problem.subject != OMITTED) {
             let id = ProblemId::of(problem);
 
-            // A degraded workload has its own ID, so that going down is a new event. That resolves nothing.
+            // A degraded workload has its own ID, so that going down is a new event. Its degradation must not be
+            // reported as ended then.
             if id.is_application() && problem.state == Severity::Fail {
                 events.remove(&ProblemId::of(&Problem { state: Severity::Warn, ..problem.clone() }));
             }
@@ -173,7 +176,8 @@ impl Planner {
         events
     }
 
-    /// Replaces the pending events.
+    /// Replaces the pending events. One that was already pending keeps its due time, and a new one is due after
+    /// [`SETTLE_TIME`].
     fn set_pending(&mut self, events: BTreeMap<ProblemId, Event>, now: Instant) {
         let previous = std::mem::take(&mut self.pending);
 
@@ -221,6 +225,7 @@ impl<'a> BlindSpots<'a> {
         }
     }
 
+    /// Returns whether this problem could be missing from the list although it has not ended.
     fn may_hide(&self, id: &ProblemId) -> bool {
         if id.is_application() {
             return self.lacks_verdicts || self.lacks_quorum;
