@@ -72,6 +72,7 @@ impl HistoryClient {
 
     async fn query_remote(&self, id: NodeId, query: &NodeQuery) -> Result<BoxStream<'static, Part>, NodeQueryError> {
         let (sender, frames) = RECORDS.open(&self.handles.endpoint, id).await.map_err(unreachable)?;
+        // The other node stops the query when `hold` is dropped, so the stream owns it.
         let hold = sender.send(query).await.map_err(unreachable)?;
 
         let parts = stream::try_unfold((hold, frames), |(hold, mut frames)| async move {

@@ -347,7 +347,7 @@ fn encode_replication(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> f
     Ok(())
 }
 
-/// A healthy cluster has no series.
+/// Encodes the number of problems by node, check and severity. A healthy cluster has no series.
 fn encode_problems(problems: &[Problem], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let mut counts = BTreeMap::new();
     for problem in problems {

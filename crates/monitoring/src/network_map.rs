@@ -317,7 +317,8 @@ async fn gather(handles: &Handles, sources: Vec<NodeId>) -> Reports {
     reports
 }
 
-/// Gives up when the member becomes unreachable, so that the call does not delay the map that shows its failure.
+/// Requests a member's report. Returns `None` if the call fails or the member becomes unreachable, so that the call
+/// does not delay the map that shows its failure.
 async fn request_while_reachable(handles: &Handles, member: NodeId) -> Option<MemberReport> {
     let mut live = handles.members.liveness.live();
 

@@ -61,6 +61,8 @@ pub async fn record_events(node: LocalNode, store: Store, members: Members) {
     }
 }
 
+/// Archives deleted Events from the journal's last revision on, and trims the journal periodically. Returns only with
+/// an error.
 async fn follow(store: &Store, members: &Members, journal: &Arc<Mutex<Journal>>) -> Result<(), Error> {
     let last = journal.lock().last();
     let mut changes = watch(store, Revision(last))?.ready_chunks(BATCHES_MAX);

@@ -133,7 +133,7 @@ impl Collector<'_> {
         }
     }
 
-    /// Leaves out partitions and loop devices, which have no `device` link.
+    /// Adds the I/O counters of each disk. Leaves out partitions and loop devices, which have no `device` link.
     fn disks(&mut self) {
         for row in self.rows("diskstats") {
             let [_, _, device, columns @ ..] = &row[..] else { continue };
@@ -147,9 +147,11 @@ impl Collector<'_> {
         }
     }
 
-    /// Leaves out the links to pods, whose traffic is sampled for each pod.
+    /// Adds the traffic counters of each interface. Leaves out the links to pods, whose traffic is sampled for each
+    /// pod.
     fn interfaces(&mut self) {
         for row in self.rows("net/dev").iter().filter(|row| !row[0].starts_with(net_pod::pod::HOST_LINK_PREFIX)) {
+            // A row is the interface's name, eight columns about receiving, and eight about transmitting.
             for (direction, first_column) in [("receive", 1), ("transmit", 9)] {
                 for (column, name) in (first_column..).zip(["bytes", "packets", "errs", "drop"]) {
                     self.add(

@@ -160,6 +160,8 @@ fn follow(follower: Follower) -> BoxStream<'static, Part> {
 }
 
 impl Follower {
+    /// Starts a reader for each matching log, and rescans whenever a log may have appeared. Runs until the client
+    /// leaves.
     async fn run(self, parts: mpsc::Sender<Part>) {
         let mut watched = WatchedDirs::new();
         let mut ever_opened = BTreeSet::new();
@@ -223,6 +225,7 @@ impl Follower {
     }
 }
 
+/// Waits until a watched directory changes. Never returns if there is none.
 async fn any_change(watched: &mut WatchedDirs) {
     let mut changes: FuturesUnordered<_> = watched.values_mut().map(watch::Receiver::changed).collect();
     if changes.next().await.is_none() {

@@ -103,6 +103,7 @@ async fn open_store(history: &MetricHistory, dir: PathBuf) -> Result<MetricStore
     Ok(history.get_or_init(|| Arc::new(Mutex::new(store))).clone())
 }
 
+/// Takes one round of samples and stores it. With `limits`, also deletes the data that exceeds them.
 async fn collect(
     recorder: &MetricsRecorder,
     stats: &StatsCollector,

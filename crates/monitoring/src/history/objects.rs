@@ -208,7 +208,8 @@ mod tests {
     #[test]
     fn round_reads_only_changed_objects() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (mut state, mut recorder) = (State::default(), ObjectRecorder::new(dir.path().to_owned()));
+        let mut state = State::default();
+        let mut recorder = ObjectRecorder::new(dir.path().to_owned());
         let service = |at: usize, kind: &str| put(&SERVICE, &format!("s{at}"), json!({ "type": kind }));
         write(&mut state, (0..20_000).map(|at| service(at, "ClusterIP")).collect());
         let mut round = |state: &State, at, unreachable: &[&str]| {
