@@ -122,6 +122,7 @@ impl Applications {
         timeout(SOCKETS_TIMEOUT, CLOSED_PORTS.call(&self.endpoint, node, &())).await.ok()?.ok()?
     }
 
+    /// Returns the failing workloads in this node's copy of the state, or `None` on a worker or after an error.
     async fn evaluate_failing(&self) -> Option<Vec<Verdict>> {
         // A worker that once was a standby has an outdated copy of the state.
         if self.role() == Role::Worker {

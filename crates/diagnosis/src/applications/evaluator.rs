@@ -80,7 +80,8 @@ struct Basis {
 }
 
 impl Evaluator {
-    /// Returns the current verdicts.
+    /// Returns the current verdicts. Reuses the last ones during the pause after an evaluation, and after it for as
+    /// long as their inputs are unchanged and they have not expired.
     pub(super) async fn refresh(&mut self, handles: &Applications) -> Result<Arc<Evaluation>, Error> {
         if self.basis.as_ref().is_some_and(|basis| Instant::now() < basis.paused_until) {
             return Ok(self.evaluation.clone());
@@ -108,6 +109,7 @@ impl Evaluator {
     }
 }
 
+/// Computes the verdicts, and publishes them on a voter. Also returns their inputs and how long they are valid. Blocks.
 fn evaluate(
     handles: &Applications,
     view: View,
@@ -140,7 +142,8 @@ fn publish(handles: &Applications, evaluation: &Arc<Evaluation>) {
     handles.problems.applications.send_if_modified(|current| std::mem::replace(current, failing.clone()) != failing);
 }
 
-/// Takes time in proportion to the number of changes.
+/// Returns whether an object that can affect a verdict differs between the views. Takes time in proportion to the
+/// number of changes.
 fn has_relevant_change(view: &View, before: &View) -> bool {
     static PREFIXES: LazyLock<Vec<store::Key>> = LazyLock::new(|| {
         KINDS.iter().map(|kind| object::prefix(kind, "")).chain([ingress_core::gateway::GROUP.into()]).collect()

@@ -151,7 +151,8 @@ impl LocalListeners {
         self.closed_ports.lock().clone()
     }
 
-    /// Reads the sockets of the pod with this address now.
+    /// Reads the sockets of the pod with this address now. Returns `None` if there is no such pod here, or its sockets
+    /// cannot be read.
     pub(super) async fn find(&self, transport: Transport, address: SocketAddr) -> Option<Listener> {
         // Any member can request this, so it gets one thread at most.
         static READERS: Semaphore = Semaphore::const_new(1);
@@ -165,7 +166,8 @@ impl LocalListeners {
     }
 }
 
-/// The actor that checks the listeners.
+/// Checks the listeners periodically, and publishes the closed ports. A pod's sockets are read again only if its
+/// `Target` has changed, or if its reading is the oldest when `REREAD_INTERVAL` has passed.
 pub async fn run(handles: Applications, kubelet: KubeletHandles) {
     let kubelet = handles.state.listeners.kubelet.get_or_init(|| kubelet);
     let mut readings: BTreeMap<String, Reading> = BTreeMap::new();

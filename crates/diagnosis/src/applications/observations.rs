@@ -34,6 +34,8 @@ struct Report {
 }
 
 impl Observer {
+    /// Fetches the reports of closed ports that have changed, and combines them with the lost nodes and the known
+    /// problems of hosts, volumes and routes.
     pub(super) async fn observe(&mut self, handles: &Applications) -> Observations {
         self.read_announcements(handles);
         let outdated = self.reports.iter_mut().filter(|(_, report)| report.fetched != report.announced);
@@ -67,6 +69,7 @@ impl Observer {
         observations
     }
 
+    /// Updates each member's announced digest from its gossip record.
     fn read_announcements(&mut self, handles: &Applications) {
         let records = handles.gossip.records().borrow().clone();
         let Some(feed) = handles.members.feed.get() else { return };
@@ -86,7 +89,8 @@ impl Observer {
 }
 
 impl Report {
-    /// Keeps the last report if the node does not respond. The next round tries again.
+    /// Updates `ports` to match the announced digest. Keeps the last report if the node does not respond, and the next
+    /// round tries again.
     async fn fetch(&mut self, handles: &Applications, node: NodeId) {
         let ports = if self.announced.is_none() {
             Some(ClosedPorts::new())

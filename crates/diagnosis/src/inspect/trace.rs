@@ -300,6 +300,8 @@ fn resolve(
     Ok(vec![Destinations::At { steps: Vec::new(), endpoints }])
 }
 
+/// Returns the endpoints to which the `source` node sends a connection to a Service's `frontend`, or the step that
+/// rejects it.
 fn through_service(
     inputs: &TraceInputs,
     key: &ObjectKey,
@@ -311,6 +313,7 @@ fn through_service(
     let pass = |why: &str, endpoints| Destinations::At { steps: vec![Step::new(&at, true, why)], endpoints };
     let fail = |why: &str| Destinations::Unreachable(Step::new(&at, false, why));
 
+    // The pseudo-pod of the cluster's DNS has a Service's address.
     if inputs.pod_at(frontend.address).is_some() {
         return pass("every node serves it locally", vec![SocketAddr::new(frontend.address, frontend.port)]);
     }
@@ -402,7 +405,8 @@ fn policy_step(at: &str, verdict: PolicyVerdict) -> Step {
     }
 }
 
-/// Returns the tunnel step between two nodes, as far as this node knows its state.
+/// Returns the tunnel step between two pods' nodes, as far as this node knows its state. Returns `None` if they share a
+/// node, or if the node of either is unknown.
 fn tunnel(inputs: &TraceInputs, from: &Pod, to: &Pod) -> Option<Step> {
     let here = inputs.node_of(from)?;
     let there = inputs.node_of(to)?;
