@@ -302,7 +302,8 @@ mod tests {
     #[tokio::test]
     async fn retains_used_reserved_and_recent_blobs() {
         let dir = tempfile::tempdir().unwrap();
-        let (store, all) = (BlobStore(dir.path().into()), ["used", "reserved", "unused", "recent"]);
+        let store = BlobStore(dir.path().into());
+        let all = ["used", "reserved", "unused", "recent"];
         for content in all {
             store.write(&blob(content), once(content)).await.unwrap();
         }

@@ -116,6 +116,8 @@ struct Download<'a> {
 }
 
 impl Site<'_> {
+    /// Stores a layer from the source that its tracker assigns: a peer that holds it, or its origin. If the trackers or
+    /// the holders fail or take too long, searches the peers and then falls back to the origin.
     async fn fetch(&self, MissingLayer { digest, size, origin, store }: MissingLayer<'_>) -> Result<(), PullError> {
         let digest = match Digest::try_from(digest.to_owned()) {
             Ok(digest) if !self.peers.is_empty() => digest,
@@ -140,6 +142,7 @@ impl Site<'_> {
                     }
                     request.failed.push(holder);
                 }
+                // No tracker has assigned a source, or the deadline has passed.
                 Ok(None) | Err(_) => break,
             }
         }
@@ -166,6 +169,8 @@ impl Site<'_> {
         None
     }
 
+    /// Sends a claim to a tracker, which may be this node, and waits for the acknowledgement. Returns the sender for
+    /// progress reports, and the receiver of the assigned source.
     async fn open_claim(
         &self,
         tracker: NodeId,
@@ -213,8 +218,8 @@ impl Download<'_> {
         Ok(())
     }
 
-    /// Downloads the layer from its origin, unless a peer has it. A tracker forgets the holders when it restarts, and
-    /// a new member becomes the tracker of some layers.
+    /// Copies the layer from a peer that has it, or else downloads it from its origin. The peers are asked because a
+    /// tracker may not know all holders: it forgets them when it restarts, and a new member takes over some layers.
     async fn search_or_pull(
         &self,
         origin: BoxFuture<'_, Result<BlobStream, PullError>>,

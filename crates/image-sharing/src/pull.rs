@@ -42,6 +42,8 @@ async fn resolve_locally(handles: &Handles, reference: &str) -> Result<Resolved,
     Ok(records::resolve(&handles.store.newest_view().await?, reference))
 }
 
+/// Resolves a name on this node if it is a voter, and otherwise or after an error on each reachable voter in turn.
+/// Returns the first result or the last error.
 async fn resolve(handles: &Handles, reference: &str) -> Result<Resolved, Error> {
     let mut result = resolve_locally(handles, reference).await;
     for voter in Peers::of(&handles.members).with_role(Role::Voter) {

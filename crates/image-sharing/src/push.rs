@@ -227,6 +227,7 @@ fn precondition(
     };
 
     if records::decode(view, record).is_some_and(|existing| existing.platforms != *platforms) {
+        // Pointing an existing name at another image needs a further permission.
         tag.may_replace.clone()?;
     }
     Ok((Guard::Unchanged(key, record.modified), uid))

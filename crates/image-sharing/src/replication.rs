@@ -120,6 +120,8 @@ pub struct Replication {
 }
 
 impl Replication {
+    /// On a voter or standby, removes unused blobs and copies missing ones. On a worker, deletes the local copy once
+    /// every voter has all blobs.
     async fn sync(&self) -> Result<Next, Error> {
         let view = self.handles.store.view().await?;
         let store = BlobStore::of(&self.handles.node);
@@ -170,6 +172,8 @@ impl Replication {
         self.handles.store.write(guards, ops).await
     }
 
+    /// Copies the blobs from the other replicas, or from a sample of the workers until one blob is not found. Failures
+    /// are only logged, because the next run retries.
     async fn copy_missing(&self, peers: &Peers, mut missing: Vec<Blob>) {
         // A node that has just started reaches no member yet. The actor runs again when it does.
         if peers.voter_count > 1 && peers.replicas().is_empty() {

@@ -107,6 +107,8 @@ impl Tracker {
         handlers.stream(CLAIM_LAYER, self, Self::serve);
     }
 
+    /// Serves one claim: acknowledges it, waits for a free source, and reserves that source until the caller has stored
+    /// the layer, stalls or leaves.
     pub(super) async fn serve(
         &self,
         caller: NodeId,
@@ -130,6 +132,8 @@ impl Tracker {
         Ok(())
     }
 
+    /// Waits until a source is free, and takes it. The caller and the holders that have failed it no longer count as
+    /// holders.
     async fn grant<'a>(&'a self, caller: NodeId, request: &'a ClaimRequest) -> Grant<'a> {
         loop {
             let mut released = {

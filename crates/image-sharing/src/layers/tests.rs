@@ -110,7 +110,8 @@ impl World {
 
     /// Fetches the layer on one member. Its download from the registry sends a frame each `interval`.
     async fn fetch(self: &Arc<Self>, own: u64, interval: Duration) {
-        let (own, digest) = (NodeId(own), Digest::of(LAYER));
+        let own = NodeId(own);
+        let digest = Digest::of(LAYER);
         let origin = async move {
             self.pulls.fetch_add(1, Ordering::Relaxed);
             Ok(frames(interval))
