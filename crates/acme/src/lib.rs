@@ -164,6 +164,7 @@ impl Acme {
         Self { handles, retries: Mutex::default(), events: OnceLock::new() }
     }
 
+    /// On the leader, orders the certificates that are due, and returns when the next one needs attention.
     async fn reconcile(&self) -> Result<Next, Error> {
         let Some(term) = self.handles.store.leading() else {
             *self.retries.lock() = RetryState::default();
@@ -198,6 +199,8 @@ impl Acme {
         settings
     }
 
+    /// Splits the requested certificates into those to order now, at most [`PER_RUN`], and the delays of the others.
+    /// Secrets that this controller does not manage are skipped.
     fn schedule(&self, view: &View, settings: &Settings) -> Schedule {
         let requested = self.handles.requested_certificates.get();
         let mut retries = self.retries.lock();
@@ -226,7 +229,8 @@ impl Acme {
         schedule
     }
 
-    /// Returns the delay until each of the certificates should be checked again.
+    /// Orders the certificates, and records each outcome. Returns the delay until each of the certificates should be
+    /// checked again.
     async fn obtain_all(&self, client: &Client, view: &View, settings: &Settings, orders: Vec<Order>) -> Vec<Duration> {
         let account = &match account::load_or_register(client, view, settings).await {
             Ok(account) => account,

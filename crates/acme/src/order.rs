@@ -99,6 +99,8 @@ pub(crate) fn from_acme_error(error: &Error) -> IssueError {
     }
 }
 
+/// Classifies a 429 or 5xx response. It counts as a rate limit only if it is a 429 with a problem document and without
+/// `Retry-After`. In every other case the CA counts as busy.
 fn from_try_later(response: &TryLater) -> IssueError {
     let retry_after = response.retry_after;
 

@@ -69,6 +69,7 @@ fn ready_node_addresses(view: &View, excluded: &OrdSet<String>) -> Vec<IpAddr> {
     addresses
 }
 
+/// Probes a node with a random token until it gives the right response. Returns `false` if `until` passes first.
 async fn serves_challenge(node: SocketAddr, host: &str, thumbprint: &str, until: Instant) -> bool {
     let token = format!("{:032x}", rand::random::<u128>());
     let expected = format!("{token}.{thumbprint}");

@@ -67,7 +67,8 @@ impl FakeCa {
     }
 
     fn respond(&self, path: &str, payload: &Value) -> (u16, String) {
-        let (url, mut current) = (|path: &str| format!("{}/{path}", self.url), self.current.lock());
+        let url = |path: &str| format!("{}/{path}", self.url);
+        let mut current = self.current.lock();
         let problem = |kind: &str, detail: &str| json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": detail });
         let lost = current.hosts.iter().any(|host| host.starts_with("lost"));
         let challenge = |host: &String| {
