@@ -74,6 +74,7 @@ impl ClusterReader {
         &remote - &reachable
     }
 
+    /// Returns a member's outage if it is unreachable, has a hung disk or cannot use the API.
     fn outage(&self, member: NodeId, is_site_cut_off: bool) -> Option<Outage> {
         let liveness = &self.members.liveness;
         if member != self.node.id()
