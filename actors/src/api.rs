@@ -122,6 +122,7 @@ impl Api {
         self.handles.api_sender.borrow().clone()
     }
 
+    /// Starts or reconfigures the API server on a voter that has the cluster key, and stops it on any other node.
     async fn refresh(&self) -> Result<Next, Error> {
         if self.should_yield() {
             self.stop("a disk of this node hangs");
@@ -156,8 +157,9 @@ impl Api {
         }
     }
 
-    /// A voter with a hung disk falls behind, but still hears the leader. Its watches would stay open and get no events,
-    /// so its clients are better served by another voter. The leader's controllers need the local server.
+    /// Returns whether this voter should stop its API server because its disk hangs and another voter works. It falls
+    /// behind but still receives the leader's heartbeats, so its watches would stay open without events. The leader
+    /// never yields, because its controllers need the local server.
     fn should_yield(&self) -> bool {
         let Handles { store, members, .. } = &self.handles;
 
@@ -218,6 +220,7 @@ impl Api {
         }
 
         serving.server.bootstrap(&desired.ca_bundle).await?;
+        // Cancelling this token signals that the bootstrap is complete.
         serving.bootstrapped.cancel();
         *self.last_bootstrap.lock() = Some(desired);
         Ok(())

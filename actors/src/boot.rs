@@ -174,6 +174,7 @@ fn check_feature_level(level: u32) -> Result<(), StartError> {
     if level > ours { Err(StartError::FeatureLevel { level, ours }) } else { Ok(()) }
 }
 
+/// Starts a node that is a member, unless its data directory is marked as rolled back or as a duplicate.
 async fn resume(resources: Resources<'_>, membership: &Membership) -> Result<Booted, StartError> {
     let Resources { config, data_dir, .. } = &resources;
     if data_dir.path(OUTDATED).exists() {
@@ -296,8 +297,8 @@ async fn start_endpoint(
     Ok(endpoint)
 }
 
-/// Calls `start` in the runtime that should drive the node's connections. Hundreds of simulated nodes share the main
-/// one, and behind all their work, connections would time out.
+/// Calls `start` in the runtime that should drive the node's connections: the current one on a real node, and the
+/// urgent one on a simulated node. Hundreds of those share the main runtime, where their connections would time out.
 fn in_transport_runtime<T>(config: &Config, start: impl FnOnce() -> T) -> T {
     if config.machine.is_none() {
         return start();

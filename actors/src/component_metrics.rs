@@ -83,6 +83,8 @@ impl MetricsPorts {
         Self { handles, servers: Mutex::default() }
     }
 
+    /// Opens each port whose Service exists if this node is a voter, and closes the others. One that cannot be bound
+    /// does not hold up the other.
     async fn reconcile(&self) -> Result<Next, Error> {
         let view = self.handles.store.view().await?;
         let is_voter = member::member(&view, self.handles.node.id()).is_some_and(|member| member.role == Role::Voter);
@@ -205,8 +207,8 @@ impl WorkQueues {
         metric: fn(&QueueMetrics) -> M,
     ) -> std::fmt::Result {
         let mut family = encoder.encode_descriptor(name, help, None, kind)?;
-        for (name, queue) in &self.0 {
-            metric(queue).encode(family.encode_family(&[("name", *name)])?)?;
+        for (controller, queue) in &self.0 {
+            metric(queue).encode(family.encode_family(&[("name", *controller)])?)?;
         }
         Ok(())
     }

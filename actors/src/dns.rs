@@ -74,6 +74,8 @@ impl Dns {
         Ok(Next::Done)
     }
 
+    /// Starts a server if none is running for the node's DNS addresses and domain, and brings its upstream servers and
+    /// zone up to date.
     async fn serve(&self, node: &DataplaneNode) -> Result<(), Error> {
         let upstream = upstream(&node.dns).await;
 
@@ -98,6 +100,8 @@ impl Dns {
         Ok(())
     }
 
+    /// Starts a server with a complete zone on [`DNS_SERVER_PORT`], or on port 53 if that is taken. Publishes the port
+    /// for the Services table's redirect.
     async fn start(&self, node: &DataplaneNode, upstream: &Upstream) -> Result<Serving, Error> {
         let zone = SharedZone::new(Zone::new(&node.domain));
         // The new zone is empty, and an earlier one may have consumed the changes.

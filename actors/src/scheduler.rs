@@ -62,6 +62,7 @@ impl Scheduler {
         Self { handles, task: Mutex::default() }
     }
 
+    /// Keeps one scheduling task running for the current term while this node is the leader, and stops it otherwise.
     fn refresh(&self) {
         if self.handles.node.config.disabled_controllers.contains(&"scheduler") {
             return;

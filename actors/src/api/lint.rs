@@ -24,8 +24,8 @@ use store::View;
 
 use crate::proxy::routes::ingresses;
 
-/// The [`apiserver::state::Linter`]. An invalid value that was already stored gets only a warning, so that the object
-/// can still be updated.
+/// The [`apiserver::state::Linter`]: adds invalid values to `errors`, and returns warnings. An invalid value that was
+/// already stored gets only a warning, so that the object can still be updated.
 pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
     let is = |other: &Kind| std::ptr::eq(kind, other);
 
@@ -50,16 +50,17 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
     Vec::from_iter(ingress_classes::route_warning(view, kind))
 }
 
+/// Checks the ConfigMaps that configure Mesh, if their data has changed. Returns warnings.
 fn lint_config_map(new: &ConfigMap, old: Option<&ConfigMap>, errors: &mut Errors) -> Vec<String> {
     if old.is_some_and(|old| old.data() == new.data()) {
         return Vec::new();
     }
 
-    let key = object::key(&CONFIG_MAP, new.metadata().namespace(), new.metadata().name());
+    let store_key = object::key(&CONFIG_MAP, new.metadata().namespace(), new.metadata().name());
     let mut reject =
         |key: &str, why: String| errors.push(api::field::Kind::Invalid, &Path::new("data").key(key), None, why);
 
-    if key == ingresses::settings_key() {
+    if store_key == ingresses::settings_key() {
         let (settings, invalid) = Settings::read(new.as_value());
         for (key, why) in invalid {
             reject(&key, why.to_string());
@@ -67,7 +68,7 @@ fn lint_config_map(new: &ConfigMap, old: Option<&ConfigMap>, errors: &mut Errors
         return Vec::from_iter(ingress_classes::adoption_warning(&settings));
     }
 
-    if key == custom_dns::key() {
+    if store_key == custom_dns::key() {
         match dns::Custom::parse(&CustomDns::of(new).corefiles) {
             Ok((_, warnings)) => return warnings,
             Err((key, why)) => reject(&key, why),
@@ -75,14 +76,14 @@ fn lint_config_map(new: &ConfigMap, old: Option<&ConfigMap>, errors: &mut Errors
     }
 
     // An invalid address would withdraw the one that the user needs to correct the mistake.
-    if key == object::key(&CONFIG_MAP, api_address::NAMESPACE, api_address::NAME) {
+    if store_key == object::key(&CONFIG_MAP, api_address::NAMESPACE, api_address::NAME) {
         let stored = old.map(ApiSettings::read).unwrap_or_default().errors;
         for message in ApiSettings::read(new).errors.into_iter().filter(|message| !stored.contains(message)) {
             errors.push(api::field::Kind::Invalid, &Path::new("data"), None, message);
         }
     }
 
-    if key == object::key(&CONFIG_MAP, "kube-system", "coredns") {
+    if store_key == object::key(&CONFIG_MAP, "kube-system", "coredns") {
         return vec![
             "Mesh's DNS server does not read this ConfigMap; put your changes in kube-system/coredns-custom".into(),
         ];
@@ -90,6 +91,7 @@ fn lint_config_map(new: &ConfigMap, old: Option<&ConfigMap>, errors: &mut Errors
     Vec::new()
 }
 
+/// Rejects the invalid annotations that this write adds or changes, and returns all other problems as warnings.
 fn lint_ingress(view: &View, new: &Ingress, old: Option<&Ingress>, errors: &mut Errors) -> Vec<String> {
     let (settings, _) = ingresses::read_settings(view);
     if !settings.classes.serves(ingress::class(new.as_value())) {

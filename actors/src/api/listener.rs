@@ -183,6 +183,8 @@ struct RelaySettings {
 }
 
 impl Sharer {
+    /// Keeps the connected data plane informed, and connects to the next one when it exits. Holds the connections that
+    /// one hands over until the next can take them.
     pub(crate) async fn run(self) {
         let Some(socket) = self.port.socket.lock().clone() else { return };
         let mut held = HeldConnections::new();
@@ -264,6 +266,7 @@ async fn send_held(handover: &Handover, held: &mut HeldConnections) -> io::Resul
 
 /// Reads the connections that a data plane handed over before it exited. Dropping them would disconnect their clients.
 async fn receive_remaining(handover: &Handover, held: &mut HeldConnections) {
+    // Stop at a timeout, an error or the end of the connection.
     while let Ok(Ok(Some((message, sockets)))) = timeout(DRAIN_TIMEOUT, handover.next()).await {
         if message == HandoverMessage::Relay && held.len() < HELD_LIMIT {
             held.push(sockets);
@@ -290,6 +293,8 @@ impl Acceptor {
         !voter_addresses(&self.members, &self.endpoint, &BTreeSet::new()).is_empty()
     }
 
+    /// Accepts clients while the local API server is ready, or while there is no data plane but another voter to relay
+    /// to.
     pub(crate) async fn run(self) {
         let Some(socket) = self.port.socket.lock().clone() else { return };
         let pipe = self.pipe_to_voters();

@@ -102,6 +102,8 @@ impl Manifests {
         Self { node, api, attempts: Mutex::default() }
     }
 
+    /// Applies each file that is new, has changed or failed last time. Reports an outcome only if it differs from the
+    /// last one.
     async fn sync(&self) -> Result<Next, Error> {
         let directory = self.node.config.manifests.clone();
         let versions = tokio::task::spawn_blocking(move || scan(&directory)).await?;

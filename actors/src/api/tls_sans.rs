@@ -71,6 +71,8 @@ impl Publisher {
         Self { handles, is_done: AtomicBool::new(false) }
     }
 
+    /// Submits each name, and repeats that until a voter has responded to all. A rejected name becomes a problem and is
+    /// not retried.
     async fn publish(&self) -> Next {
         let Handles { node, problems, .. } = &self.handles;
         if self.is_done.load(Ordering::Relaxed) {
@@ -108,6 +110,8 @@ impl Publisher {
         Next::After(RETRY_DELAY)
     }
 
+    /// Records a name through this node's API server if it runs one, and otherwise through the first voter that
+    /// responds.
     async fn submit(&self, name: &str) -> Result<Outcome, Error> {
         let Handles { store, api, members, endpoint, .. } = &self.handles;
         if api.get().is_some() {
@@ -171,7 +175,7 @@ async fn record(store: &Store, api: &LocalApi, caller: NodeId, name: &str) -> Re
     Ok(Outcome::Recorded)
 }
 
-/// Returns `None` if the name should be added.
+/// Returns the response if the name is already listed or must be rejected, and `None` if it should be added.
 fn outcome_without_write(config: &ConfigMap, host: &Host, caller: VoterPreference) -> Option<Outcome> {
     let listed = ApiSettings::read(config).tls_sans;
 

@@ -75,7 +75,8 @@ pub fn adapt(config: &mut Config, members: &[SocketAddr]) {
     }
 }
 
-/// An unreadable file is reported later, when the data directory is opened.
+/// Returns this node's addresses according to `member.json`, or `None` if it has none. An unreadable file is reported
+/// later, when the data directory is opened.
 fn recorded(config: &Config) -> Option<Vec<IpAddr>> {
     let bytes = std::fs::read(config.data_dir.join(MEMBERSHIP)).ok()?;
     let membership: Membership = serde_json::from_slice(&bytes).ok()?;
@@ -84,7 +85,8 @@ fn recorded(config: &Config) -> Option<Vec<IpAddr>> {
     Some(local.addresses.iter().map(SocketAddr::ip).collect())
 }
 
-/// Machines on IPv6-only networks often have a link-local IPv4 address, or one in 192.0.0.0/29 for 464XLAT (RFC 7335).
+/// Returns whether other machines could dial this address. Machines on IPv6-only networks often have a link-local IPv4
+/// address, or one in 192.0.0.0/29 for 464XLAT (RFC 7335).
 fn is_dialable(ip: &IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => !ip.is_unspecified() && !ip.is_link_local() && !matches!(ip.octets(), [192, 0, 0, 0..8]),

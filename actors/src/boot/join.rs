@@ -110,11 +110,12 @@ fn save_network(data_dir: &DataDir, joined: Joined) -> Result<JoinResponse, Star
         return Ok(response);
     }
 
-    let entry = match response.members.iter().find(|member| Some(member.key) == entry) {
+    // `entry` is the key of the member that this node reached at the address `dialed`.
+    let forwarded_entry = match response.members.iter().find(|member| Some(member.key) == entry) {
         Some(member) if is_port_forward(dialed, member) => Some((member.id, dialed)),
         _ => None,
     };
-    JoinedNetwork { barriers, entry }.save(data_dir)?;
+    JoinedNetwork { barriers, entry: forwarded_entry }.save(data_dir)?;
     Ok(response)
 }
 

@@ -48,6 +48,8 @@ pub fn for_new_cluster(config: &Config) -> Result<Ranges, RangesError> {
     decide(config, &networks)
 }
 
+/// Checks the configured ranges against each other and the machine's `networks`, and chooses free ones where none are
+/// set.
 fn decide(config: &Config, networks: &[HostNetwork]) -> Result<Ranges, RangesError> {
     for pods in &config.pod_ranges {
         if let Some(services) = config.service_ranges.iter().find(|services| host::overlap(*pods, **services)) {

@@ -117,6 +117,7 @@ impl Autoscaler {
         Self { store, api, state: Mutex::default(), events: OnceLock::new() }
     }
 
+    /// On the leader, reconciles the autoscalers that are due, and returns when the next one is.
     async fn reconcile(&self) -> Result<Next, Error> {
         let Some(term) = self.store.leading() else {
             *self.state.lock() = TermState::default();
@@ -170,6 +171,7 @@ impl Autoscaler {
         scan
     }
 
+    /// Scales one autoscaler's target, and writes its status and Events.
     async fn reconcile_one(&self, run: &Run, record: &Record) {
         let autoscaler = HorizontalPodAutoscaler::from(object::decode(record));
         let mut outcome = Outcome::of(&autoscaler, clock::now());
@@ -316,6 +318,7 @@ impl Target {
         Ok(Self { kind, scale: scale.into() })
     }
 
+    /// Writes the new replica count. After a conflict, reads the scale subresource again and retries.
     async fn resize(&self, client: &Client, rescale: &Rescale) -> Result<(), ApiError> {
         let metadata = self.scale.metadata();
         let mut changed = self.scale.to_value();

@@ -64,8 +64,8 @@ pub(super) async fn follow(store: &Store, cluster: &ClusterReader, queues: &Queu
     }
 }
 
-/// Keeps the start times of continuing outages. Otherwise every change to one member would make the controllers read all
-/// pods of every unreachable node again.
+/// Returns `now` with the start times from `before` for outages that continue. Otherwise every change to one member
+/// would make the controllers read all pods of every unreachable node again.
 fn without_jitter(before: &Cluster, mut now: Cluster) -> Cluster {
     now.leader_started_at = before.leader_started_at.or(now.leader_started_at);
 

@@ -82,8 +82,11 @@ impl CertificateRequests {
         result
     }
 
+    /// Takes the next step for one request: deletes it if it has expired, approves it if that is automatic, or signs it
+    /// once it is approved. A request that cannot be signed gets the condition `Failed`.
     async fn process(&self, view: &View, client: &Client, csr: CertificateSigningRequest) -> Result<(), Error> {
         let now = clock::now();
+        // `safe_age` lengthens an age while the clock cannot be trusted, as after a step.
         let is_clock_steady = clock::safe_age(CLOCK_STEADY_MIN) == CLOCK_STEADY_MIN;
         if is_clock_steady && signer::is_expired(csr.as_value(), now) {
             client.delete(&CERTIFICATE_SIGNING_REQUEST, "", csr.metadata().name(), &Value::Null).await?;

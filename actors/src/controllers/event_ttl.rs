@@ -55,6 +55,7 @@ impl EventExpiry {
         Self { store, ttl, index: Mutex::default() }
     }
 
+    /// On the leader, deletes one batch of expired Events, and returns when to run again.
     async fn expire(&self) -> Result<Next, Error> {
         // Unless this run puts the index back, the next one relists.
         let index = self.index.lock().take();

@@ -74,6 +74,7 @@ async fn with_follow_up(executor: Executor<'_>, action: Action) -> Result<(), Fa
     }
 }
 
+/// Executes one action that has no follow-up. Creating an object that exists, or deleting one that does not, succeeds.
 async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
     let client = executor.client;
     let what = describe(&action);

@@ -56,6 +56,7 @@ impl Feed {
         Self { handles, task: Mutex::default() }
     }
 
+    /// Keeps one [`feed`] task running for the current term while this node is the leader, and stops it otherwise.
     fn refresh(&self) {
         let cache = &self.handles.queues.cache;
         cache.evict();
@@ -84,6 +85,8 @@ impl Work for Feed {
     }
 }
 
+/// Enqueues keys until it is dropped. Starts over with a full resync after an error, a step of the clock or a change of
+/// the CAs.
 async fn feed(handles: Handles) {
     let Handles { store, api, cluster, queues } = &handles;
 

@@ -72,6 +72,8 @@ impl Runner {
         }
     }
 
+    /// Plans one key and executes the plan. Returns when the key should run again. It is postponed while it cools down
+    /// after a slow run, or if it would only repeat a status write too soon.
     async fn reconcile(&self, key: Key) -> Result<Next, Error> {
         let Some(term) = self.handles.store.leading() else {
             self.unsettled.lock().clear();
@@ -122,8 +124,8 @@ impl Runner {
         self.events.get_or_init(|| Recorder::counted(sink(), ""))
     }
 
-    /// Writes a barrier to the Raft log. Once it is applied, any earlier write of this node has been applied or never
-    /// will be.
+    /// If the key has a write whose outcome is unknown, writes a barrier to the Raft log. Once that is applied, any
+    /// earlier write of this node has been applied or never will be.
     async fn settle(&self, key: &Key, term: u64) -> Result<(), Error> {
         if self.unsettled.lock().contains(key) {
             self.handles.store.write(vec![Guard::Term(term)], Vec::new()).await?;
@@ -132,7 +134,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Returns the plan and the time for which it was made.
+    /// Returns the plan and the time for which it was made. If planning was slow, starts the key's cooldown.
     fn decide(&self, view: View, key: &Key) -> (Plan, Timestamp) {
         let rejection = self.rejections.lock().get(key).cloned();
         let began = Instant::now();
@@ -165,6 +167,8 @@ impl Runner {
         }
     }
 
+    /// Handles a failed plan. A conflict is replanned shortly. Any other failure is remembered for the next run, and
+    /// returned.
     fn failed(&self, key: Key, failure: Failure) -> Result<Next, Error> {
         if failure.is_conflict() {
             return Ok(Next::After(CONFLICT_PAUSE));

@@ -170,6 +170,7 @@ fn load_persisted(settings: &Settings) -> Option<PersistedState> {
     })
 }
 
+/// Creates the [`SUPERVISED`] marker, or removes it if the control process started this data plane.
 fn mark_supervised(settings: &Settings, by_node: bool) -> Result<(), ProcessError> {
     let path = settings.state_dir.join(SUPERVISED);
     let marked = if by_node {

@@ -100,6 +100,7 @@ impl Server {
         }
     }
 
+    /// Carries out one client's commands until it disconnects, and queues the responses.
     async fn receive(
         &self,
         mut commands: CommandReceiver,
@@ -189,6 +190,8 @@ impl Server {
         NetworkView { unreachable: dead.map(|(id, _)| *id).collect(), announced }
     }
 
+    /// Returns what this data plane takes the addresses in `ranges` for. Returns `None` if the kernel's rules do not
+    /// follow the state yet, or if the saved state cannot be read.
     async fn references(&self, ranges: Vec<IpNet>) -> Option<References> {
         if !self.state.is_applied() {
             return None;

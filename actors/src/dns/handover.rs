@@ -24,8 +24,8 @@ pub(super) async fn hand_over(server: Server) {
     retire(server).await;
 }
 
-/// Stops a server that new clients no longer reach. Conntrack would lead a client that keeps its socket to the closed
-/// port for as long as it retries.
+/// Stops a server that new clients no longer reach, and deletes its conntrack entries. They would otherwise lead a
+/// client that keeps its socket to the closed port for as long as it retries.
 pub(super) async fn retire(server: Server) {
     let sockets = server.addresses().to_vec();
     server.shutdown().await;

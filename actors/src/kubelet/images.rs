@@ -95,6 +95,7 @@ impl ImageServer {
         handlers.stream(IMAGE_PART, self, |server, _, sender, receiver| server.send_blob(sender, receiver));
     }
 
+    /// Returns the image if this node has it and obtained it in the requested way.
     async fn find(&self, request: &ImageRequest) -> Result<Option<Image>, Error> {
         let image = self.runtime.image(&request.reference).await?;
         Ok(image
@@ -146,6 +147,7 @@ impl PeerImages {
         let mut lookups: FuturesOrdered<_> = peers.with_role(Role::Voter).into_iter().map(lookup).collect();
 
         while let Some((node, response)) = lookups.next().await {
+            // Skip a voter that times out, fails or lacks the image.
             let Ok(Ok(Some(digest))) = response else { continue };
 
             let name = peers.name(node);

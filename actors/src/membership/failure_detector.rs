@@ -100,6 +100,8 @@ impl Suspect {
         true
     }
 
+    /// Applies a probe's result: the member is live if it responded, or if it was live and has made contact since the
+    /// probe began.
     fn finish_probe(&mut self, result: &ProbeResult, last_contact: Option<Instant>) {
         // The probe may belong to an earlier suspicion.
         if self.probed_at != Some(result.started) {
@@ -179,16 +181,18 @@ impl FailureDetector {
         let awaits_report = self.awaits_report(lacks_report, now);
         let watches_all = votes || (lacks_report && !awaits_report && !is_large(&peers));
 
-        let mut earlier = std::mem::take(&mut self.suspects);
+        let mut earlier_suspects = std::mem::take(&mut self.suspects);
         let mut live = BTreeSet::from([local_id]);
         for id in peers.ids().filter(|id| *id != local_id) {
             let is_watched = watches_all || is_voter(&peers, id);
+            // A watched member is live if it is responsive or passes its probe. Any other keeps its state while a
+            // report is awaited, and is then live if some voter reaches it.
             let is_live = if is_watched && responsive.contains(&id) {
                 true
             } else if is_watched {
                 // A non-voter stops sending its clients to a late voter without waiting for the probe.
                 let stays_live = live_before.contains(&id) && (votes || !is_voter(&peers, id));
-                let suspect = earlier.remove(&id).unwrap_or_else(|| Suspect::new(stays_live, now));
+                let suspect = earlier_suspects.remove(&id).unwrap_or_else(|| Suspect::new(stays_live, now));
                 self.check(&peers, id, suspect, now)
             } else if awaits_report {
                 live_before.contains(&id)
@@ -242,6 +246,7 @@ impl FailureDetector {
         self.suspects.entry(member).or_insert(suspect).is_live
     }
 
+    /// Returns the pause between probes of a member that has been unreachable for `outage`.
     fn retry_pause(&self, peers: &Peers, member: NodeId, outage: Duration) -> Duration {
         let pause = self.endpoint.pace(member).retry_pause(outage);
         if is_large(peers) && !is_voter(peers, member) {

@@ -95,6 +95,8 @@ impl Peers {
         }
     }
 
+    /// Takes the next feed from this node's own state if it receives the Raft log, and otherwise waits for one from
+    /// gossip or a voter. Then applies it.
     async fn refresh(&self) -> Result<Next, Error> {
         let view = self.handles.store.view().await?;
         let is_first = !self.has_published.load(Ordering::Relaxed);
@@ -165,13 +167,15 @@ impl Peers {
         if !is_synced {
             return Ok(Next::After(RETRY_DELAY));
         }
+        // Unless there was nothing to do, run again at once to wait for the next feed.
         if is_unchanged && !had_failed {
             return Ok(write_delay.map_or(Next::Done, Next::After));
         }
         Ok(Next::After(Duration::ZERO))
     }
 
-    /// Adopts the feed of this node's own state, and turns to the others only if no leader has contacted this node.
+    /// Adopts the feed of this node's own state. If no leader has contacted this node for [`LEFT_BEHIND`], also asks
+    /// gossip and the voters for a newer one.
     async fn follow_local_state(&self, local: Feed, is_first: bool) -> Result<Next, Error> {
         let feed = match self.newer_than(&local) {
             Some(published) => published,
@@ -324,6 +328,7 @@ impl Peers {
         Ok(None)
     }
 
+    /// Writes the feed, and updates the lists of members in `member.json`. Blocks.
     fn save(&self, feed: &Feed) -> Result<(), Error> {
         let data_dir = &self.handles.node.data_dir;
         data_dir.write(FEED, &serde_json::to_vec(feed)?)?;

@@ -74,6 +74,8 @@ impl Voters {
         Self { handles, unreachable_since: Mutex::default() }
     }
 
+    /// On the leader, takes one step: hands over the leadership, changes the voter set or, if neither is needed, does
+    /// the housekeeping of feature levels, former members and pod ranges.
     async fn step(&self) -> Result<Next, Error> {
         let Some(term) = self.handles.store.leading() else {
             // If this node leads again, it must not count the time in between, during which it watched nobody.
@@ -156,7 +158,8 @@ impl Voters {
         self.handles.store.write(guards, ops).await
     }
 
-    /// A member is dead once it has been unreachable for `voterFailureTimeout` while this node was the leader.
+    /// Returns the members that are unreachable, dead or have a hung disk. A member is dead once it has been
+    /// unreachable for `voterFailureTimeout` while this node was the leader.
     fn failures(&self, members: &[Member]) -> Failures {
         let dead_after = Duration::from_secs(self.handles.node.config.voter_dead_seconds);
         let live = self.handles.members.liveness.live().borrow().clone();

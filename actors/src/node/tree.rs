@@ -478,7 +478,7 @@ fn start_volumes(
     task_runner
 }
 
-/// Only their timers wake these reconcilers.
+/// Starts the health checks. Only their timers wake these reconcilers.
 fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<KubeletContext>>) {
     let handles = wire!(
         wiring,

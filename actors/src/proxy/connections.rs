@@ -64,6 +64,8 @@ pub(super) fn endpoint_ranges(peer: &DataplanePeer) -> Vec<IpNet> {
     host.chain(peer.pod_ranges.iter().copied()).collect()
 }
 
+/// Finds the connections to these peers' endpoints, and challenges their clients. With [`Sweep::Reset`], only those
+/// whose endpoint does not respond are affected, and they are rejected.
 async fn sweep(state: &DataPlaneState, kind: Sweep, peers: &[&DataplanePeer]) -> io::Result<()> {
     let ranges: Vec<IpNet> = peers.iter().copied().flat_map(endpoint_ranges).collect();
     let proxy: Vec<IpAddr> = state.node().into_iter().flat_map(|node| node.pod_ranges).map(ingress_address).collect();
@@ -95,6 +97,7 @@ async fn retain_dead(flows: &mut Vec<Flow>) {
     flows.retain(|flow| responses.get(&flow.endpoint()) == Some(&false));
 }
 
+/// Returns whether the endpoint's machine is alive. A refused connection shows that too.
 async fn responds(endpoint: SocketAddr) -> bool {
     match timeout(CONFIRM_TIMEOUT, TcpStream::connect(endpoint)).await {
         Ok(Ok(_)) => true,

@@ -68,6 +68,7 @@ impl Tunnels {
         Self { state, data_dir, transport_mode, peers: watch::Sender::default(), running: Mutex::default() }
     }
 
+    /// Keeps the overlay running with the current peers, topology and Service routes, or pauses it during a suspension.
     async fn reconcile(&self) -> Result<Next, Error> {
         let Some(node) = self.state.node() else { return Ok(Next::Done) };
         if self.state.is_suspended() {

@@ -75,6 +75,8 @@ pub(crate) struct Routes {
 type RoutesSender = tokio::sync::watch::Sender<Option<Arc<Published>>>;
 
 impl Routes {
+    /// Publishes the routes while this node serves the API, and otherwise follows a voter. Returns, to be run again,
+    /// when that role changes, the work ends or a full resync is due.
     async fn run(&self) -> Result<Next, Error> {
         let mut api = self.publisher.api.subscribe();
         let serves = api.borrow_and_update().is_some();

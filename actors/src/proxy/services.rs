@@ -70,6 +70,8 @@ impl Services {
         }
     }
 
+    /// Writes the Services table to the kernel, and then updates what depends on it: announced addresses, health checks
+    /// and connection attempts. During a suspension, isolates the pods instead.
     async fn sync(&self) -> Result<Next, Error> {
         let Some(node) = self.state.node() else { return Ok(Next::Done) };
         if !*self.state.synced.borrow() {

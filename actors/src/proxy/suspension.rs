@@ -49,6 +49,8 @@ impl Suspension {
         Self { state, is_withdrawn: Mutex::default() }
     }
 
+    /// Isolates the pods and withdraws the conflicting routes while there is a conflict, and restores the routes once
+    /// afterwards.
     async fn reconcile(&self) -> Result<Next, Error> {
         let Some(node) = self.state.node() else { return Ok(Next::Done) };
         let ranges = self.state.conflicting_ranges();

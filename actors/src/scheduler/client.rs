@@ -148,6 +148,7 @@ impl SchedulerClient {
         let pod = match client.get(&POD, &victim.namespace, &victim.name).await.map(Pod::from) {
             Ok(pod) if pod.metadata().uid() == victim.uid => pod,
             Err(error) if error.code() != NOT_FOUND => return Err(error.into()),
+            // The victim is gone, or another pod has its name.
             _ => return Ok(()),
         };
 

@@ -222,6 +222,7 @@ impl SchedulingQueue {
         }
     }
 
+    /// Makes a pod ready if its backoff has passed or it may retry early, and otherwise lets it wait out the backoff.
     fn requeue(&mut self, key: &str, now: Duration) {
         self.unqueue(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
@@ -259,6 +260,7 @@ impl SchedulingQueue {
         self.next_sequence += 1;
     }
 
+    /// Takes a pod out of whichever queue it is in, which leaves it [`Stage::InFlight`].
     fn unqueue(&mut self, key: &str) {
         let Some(entry) = self.pods.get_mut(key) else { return };
         match std::mem::replace(&mut entry.stage, Stage::InFlight) {

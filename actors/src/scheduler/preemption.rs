@@ -130,6 +130,8 @@ impl Round {
         self.snapshot.nominate(pod, node);
     }
 
+    /// Sets a pod's nomination, or clears it if `node` is empty. If that differs from the pod's own field, the field is
+    /// no longer an input.
     fn decide_nomination(&mut self, pod: &Arc<Pod>, node: &str) {
         if pod.nominated != node {
             self.pending.mark_nomination_decided(&pod.key());

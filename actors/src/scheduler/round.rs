@@ -206,6 +206,7 @@ impl Round {
         }
     }
 
+    /// Counts a bound pod on its node, queues a pending one, and forgets one that needs no node from this scheduler.
     fn on_pod_change(&mut self, key: &str, previous: Option<&Record>, object: Option<Value>) {
         let Some(object) = object else { return self.forget_pod(key) };
         let spec = api_views::Pod::of(&object).spec();
@@ -290,6 +291,8 @@ impl Round {
         }
     }
 
+    /// Counts a placed pod on its node. Starts its binding, or first reserves the node and writes its volume and device
+    /// decisions.
     fn bind(&mut self, key: String, waiting: QueuedPod, placement: Placement) {
         let Placement { node, score, feasible, choices, grants } = placement;
         debug!(pod = key, node, score, feasible, "selected a node for a pod");
@@ -374,6 +377,7 @@ impl Round {
         }
     }
 
+    /// Starts a write whose result is not needed, or drops it if [`MAX_STATUS_WRITES`] are already running.
     pub(super) fn spawn_status_write(&mut self, write: impl Future<Output = ()> + Send + 'static) {
         if self.status_writes.len() < MAX_STATUS_WRITES {
             self.status_writes.spawn(write);

@@ -35,7 +35,8 @@ impl Round {
         self.hints.insert(Hint::Storage);
     }
 
-    /// A volume's change may arrive before or after its claim's.
+    /// Updates a volume, and binds the pods that wait for its claim. A volume's change may arrive before or after its
+    /// claim's.
     pub(super) fn on_volume_change(&mut self, name: &str, object: Option<Value>) {
         let claim_ref = object.as_ref().map(|volume| PersistentVolume::of(volume).spec().claim_ref());
         let claim_key = claim_ref.map(|claim| format!("{}/{}", claim.namespace(), claim.name()));

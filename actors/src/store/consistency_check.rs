@@ -50,6 +50,8 @@ impl ConsistencyCheck {
         Self { store, members, counts, since: Mutex::default(), last_reported: Mutex::default() }
     }
 
+    /// Records this voter's hash if a round asks for it, compares the hashes, and on the leader starts the next round.
+    /// Does nothing unless this node is one of several voters.
     async fn step(&self) -> Result<Next, Error> {
         let id = self.store.id();
         let voters = self.store.raft.status().voters;
@@ -67,7 +69,7 @@ impl ConsistencyCheck {
         self.begin_round().await
     }
 
-    /// `rank` is this node's position among the voters.
+    /// Hashes the state as of `revision`, and stores the hash. `rank` is this node's position among the voters.
     async fn record_hash(&self, revision: Revision, rank: usize) -> Result<(), Error> {
         // Skip the round if its revision has left the history window. The next round covers this node.
         let Some(view) = self.store.raft.as_of(revision) else { return Ok(()) };

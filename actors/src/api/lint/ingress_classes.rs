@@ -23,7 +23,8 @@ use crate::proxy::routes::ingresses::read_settings;
 /// The annotation that gives Gateways their own addresses. It is an easy mistake on an IngressClass.
 const GATEWAY_ADDRESSES: &str = "mesh.dev/addresses";
 
-/// The [`apiserver::state::IngressMutator`].
+/// The [`apiserver::state::IngressMutator`]. Changes the class of an Ingress that must not go to Traefik because it has
+/// a protection, and returns the warning for the client. Returns `None` if there is nothing to report.
 pub(crate) fn retain_protected(view: &View, new: &mut Value, old: Option<&Value>) -> Option<String> {
     let (settings, _) = read_settings(view);
     *new = handover::on_write(Ingress::of(new), old.map(Ingress::of), &settings.classes)?.into();

@@ -196,6 +196,7 @@ fn normalize_fields(object: &mut Value, ty: &'static Type) {
     });
 }
 
+/// Does the work of [`normalize_fields`] for a value of any shape.
 fn normalize(value: &mut Value, shape: Shape) {
     match (shape, &mut *value) {
         (Shape::Ref(id), _) => normalize_fields(value, id.get()),

@@ -45,6 +45,8 @@ pub(super) fn check(view: &View, requester: &str, request: &Request) -> Result<(
     check_names(&members, &service_ranges, &configured, requester, request)
 }
 
+/// Rejects a request by or for a worker, and one with a name or address of the API server, unless that belongs to the
+/// node that the certificate is for.
 fn check_names(
     members: &[Names],
     service_ranges: &[IpNet],

@@ -45,6 +45,8 @@ pub(super) async fn serve(dirs: &[PathBuf], path: &str) -> Response<ReplyBody> {
     served.unwrap_or_else(|error| text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))
 }
 
+/// Resolves `path` below the first of `dirs`. Fails with `PermissionDenied` if its canonical path is outside all of
+/// them.
 pub(super) async fn find(dirs: &[PathBuf], path: &str) -> io::Result<(PathBuf, Metadata)> {
     let first = dirs.first().ok_or(io::ErrorKind::NotFound)?;
     let canonical = fs::canonicalize(first.join(path.trim_matches('/'))).await?;

@@ -114,6 +114,7 @@ async fn metrics(server: &KubeletServer, view: fn(&stats::NodeStats) -> String) 
     }
 }
 
+/// Responds with the JSON that `view` builds from the current sample and an earlier one.
 async fn measured(
     server: &KubeletServer,
     view: fn(&stats::NodeStats, &stats::NodeStats) -> Value,

@@ -70,6 +70,7 @@ pub(super) async fn serve(
     }
 }
 
+/// Returns a response that streams the logs of the named services, and holds `permit` until it ends.
 fn services(
     dirs: Vec<PathBuf>,
     names: Vec<String>,
@@ -89,6 +90,8 @@ fn services(
     response
 }
 
+/// Writes each service's logs, from the journal if it has such a unit and otherwise from a file. The response has
+/// already begun, so failures are written into it.
 async fn write_logs(to: &mut DuplexStream, dirs: &[PathBuf], names: &[String], options: &Options) -> io::Result<()> {
     // Without a journal, look for all services among the files.
     let units = units().await.unwrap_or_default();
@@ -127,6 +130,7 @@ async fn units() -> io::Result<String> {
     Ok(String::from_utf8_lossy(&units).into_owned())
 }
 
+/// Runs `journalctl`, and writes its output followed by its error messages.
 async fn journal(to: &mut DuplexStream, arguments: &[String]) -> io::Result<()> {
     let mut child = journalctl(arguments).spawn()?;
 

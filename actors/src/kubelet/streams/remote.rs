@@ -96,6 +96,7 @@ pub(super) async fn port_forward(
     Ok(Box::new(tokio::io::join(receiver.into_reader(), sender.into_writer())))
 }
 
+/// Starts an exec or attach call, and returns a process whose streams a background task connects to the node.
 async fn run(
     dial: &impl Dial,
     node: NodeId,

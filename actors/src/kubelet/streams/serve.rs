@@ -133,6 +133,8 @@ async fn relay(mut sender: Sender<Outputs>, mut receiver: Receiver<Inputs>, proc
     }
 }
 
+/// Queues what it reads from a process's output, each part wrapped by `frame`, until the output ends or the queue
+/// closes.
 async fn copy(
     frame: fn(Bytes) -> Output,
     from: Option<Box<dyn AsyncRead + Send + Unpin>>,

@@ -62,6 +62,7 @@ impl ClaimWriter {
         !registry.is_enforced() || !registry.unstored().is_empty() || !registry.unused().is_empty()
     }
 
+    /// Returns one transaction that stores new claims and deletes those that have been unused for [`RELEASE_DELAY`].
     fn plan(&mut self, registry: &Registry, now: Instant) -> (Vec<Guard>, Vec<Op>) {
         self.unused_since.retain(|claim, _| registry.unused().contains(claim));
         for claim in registry.unused() {

@@ -66,6 +66,8 @@ impl Reporter {
         Self { handles, tracker: Mutex::default(), paused_until: Mutex::new(Instant::now()), events: OnceLock::new() }
     }
 
+    /// On a voter with routes, waits for changes to settle and scans them. Publishes the summary, and on the leader
+    /// records the Events that are due.
     async fn reconcile(&self) -> Result<Next, Error> {
         let serves_api = self.handles.api.borrow().is_some();
         if !serves_api || !scan::has_routes(&self.handles.store.view().await?) {

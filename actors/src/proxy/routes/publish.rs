@@ -199,6 +199,7 @@ fn gateway_plurals(catalog: &Catalog) -> Vec<&'static str> {
     catalog.stored().filter(|kind| kind.group == GROUP).map(|kind| kind.plural).collect()
 }
 
+/// Returns whether every Gateway API kind that has stored objects is among the `defined` ones.
 fn knows_all_kinds(view: &View, defined: &[&str]) -> bool {
     let is_unused = |plural: &str| view.range(&format!("{GROUP}/{plural}/"), None).next().is_none();
     PLURALS.iter().all(|plural| defined.contains(plural) || is_unused(plural))

@@ -129,6 +129,8 @@ impl RouteReader {
         key.plural == SECRET.plural && (self.secret_users.contains_key(&key.name) || is_account(&key.name))
     }
 
+    /// Returns whether an event changes an object of the Gateway API, or the part of another object that Gateways
+    /// depend on.
     fn affects_gateways(&self, group: &str, key: &Key, event: &Event) -> bool {
         if !self.evaluator.is_relevant(key) {
             return false;
@@ -149,6 +151,7 @@ impl RouteReader {
             changed.ingresses.extend(all.map(|parts| Name::new(parts.namespace, parts.name)));
         }
 
+        // `secrets` collects the Secrets whose certificates must be published again, which happens last.
         let secrets = changed.others.iter().filter(|key| key.plural == SECRET.plural);
         let mut secrets: BTreeSet<Name> = secrets.map(|key| key.name.clone()).collect();
         for name in changed.ingresses {
@@ -211,6 +214,8 @@ impl RouteReader {
         self.register(view, GROUP, key.clone(), self.evaluator.source(key));
     }
 
+    /// Translates one Ingress again, or forgets it if it is not served. Adds the Secrets whose use has changed to
+    /// `secrets`.
     fn read_ingress(&mut self, view: &View, name: Name, secrets: &mut BTreeSet<Name>) {
         let (object, parsed) = self.ingresses.read(view, &name).unzip();
         let (source, report) = parsed.map(|parsed| (parsed.source, parsed.report)).unzip();
@@ -245,6 +250,7 @@ impl RouteReader {
         }
     }
 
+    /// Divides the hosts between the proxy and Traefik again, and publishes the cluster-wide source with the result.
     fn publish_cluster_source(&mut self, view: &View, snapshot: &Snapshot<'_>, secrets: &mut BTreeSet<Name>) {
         self.addresses.divide(view, snapshot, &self.ingresses.settings, &self.registry);
         self.evaluator.findings.contested_hosts = self.addresses.contested.clone().into_iter().collect();
@@ -258,7 +264,8 @@ impl RouteReader {
         self.publish(&cluster_object(), source.and_then(|source| serde_json::to_vec(&source).ok()));
     }
 
-    /// The proxy stands in for other controllers only while it serves something.
+    /// Publishes which ingress controllers the proxy stands in for in network policies. There are none while it serves
+    /// nothing.
     fn publish_stand_ins(&mut self, view: &View, are_inputs_changed: bool) {
         let object = stand_ins::object();
 
@@ -279,6 +286,7 @@ impl RouteReader {
         self.publish(&ExcludedNodes::object(), list.map(|list| serde_json::to_vec(&list).unwrap_or_default()));
     }
 
+    /// Passes an object's routes to the registry of host claims, with the revision that decides which claim is older.
     fn register(&mut self, view: &View, group: &str, key: Key, source: Option<Source>) {
         let record = view.get(&format!("{group}/{}/{}/{}", key.plural, key.name.namespace, key.name.name));
         // An old object makes a new claim when its class or its Gateway changes. That claim is no older than the last read.
@@ -348,6 +356,7 @@ impl RouteReader {
         }
     }
 
+    /// Sets a published object, or removes it if `json` is `None`.
     fn publish(&mut self, object: &ObjectRef, json: Option<Vec<u8>>) {
         match json {
             // Keep the same allocation for an unchanged value, because consumers compare pointers first.

@@ -58,7 +58,8 @@ pub(super) fn may_serve(view: &View, member: &Member) -> bool {
     worker_may_serve(joined, label, view.get(ENFORCED).map(|record| record.created))
 }
 
-/// `label` is the value of [`LABEL`], with the revision that created the Node.
+/// Decides by the Node's label if it has one. Without it, only a worker that `joined` before ownership was `enforced`
+/// may serve. `label` is the value of [`LABEL`], with the revision that created the Node.
 fn worker_may_serve(joined: Revision, label: Option<(&str, Revision)>, enforced: Option<Revision>) -> bool {
     match label {
         // An older Node was labelled for the machine that this worker replaced.

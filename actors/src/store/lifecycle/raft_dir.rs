@@ -103,6 +103,8 @@ pub(crate) fn discard(path: &Path) -> Result<(), RaftDirError> {
     with_path(path, ignore_missing(fs::remove_dir_all(path)))
 }
 
+/// Copies the log to a new directory in `configured`, or to `staging` if that is `None`. Then exchanges the copy with
+/// `log`, and deletes the old one.
 fn relocate(configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(), RaftDirError> {
     // Opening the disk takes its lock, so no other process writes to the log during the copy.
     let lock = FileDisk::open(log)?;
