@@ -16,6 +16,7 @@ mod fences;
 pub(crate) mod fuzz;
 mod greeting;
 mod gro;
+mod headers;
 mod liveness;
 mod offload;
 mod outbox;
@@ -217,6 +218,7 @@ impl Overlay {
         Self::start_with(config, peers, packets_per_key)
     }
 
+    /// Like [`Self::start`], with the number of packets that one key may encrypt.
     fn start_with(
         config: OverlayConfig,
         peers: watch::Receiver<Vec<OverlayPeer>>,
@@ -226,19 +228,20 @@ impl Overlay {
             return Err(OverlayError::Mtu(config.mtu));
         }
 
-        let (started, starting) = mpsc::sync_channel(1);
+        let (started, start_result) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
-        let (ending, ended) = watch::channel(false);
+        let (ended_sender, ended) = watch::channel(false);
 
         // A new thread inherits the caller's network namespace.
         let run = move || {
             run(&config, packets_per_key, peers, &started, stopped);
-            ending.send_replace(true);
+            ended_sender.send_replace(true);
         };
         thread::Builder::new().name("overlay".into()).spawn(run).map_err(OverlayError::Thread)?;
 
         let panicked = |_| OverlayError::Thread(io::Error::other("it panicked"));
-        let Handles { paths, counters, router } = starting.recv().map_err(panicked)??;
+        // The outer error means that the thread died before it reported. The inner one is the error that it reported.
+        let Handles { paths, counters, router } = start_result.recv().map_err(panicked)??;
         Ok(Self { paths, counters, router, stop: Some(stop), ended })
     }
 
@@ -285,6 +288,7 @@ struct Handles {
     router: Weak<Router>,
 }
 
+/// Reports to [`Overlay::start`] whether the engine has started.
 type Started = mpsc::SyncSender<Result<Handles, OverlayError>>;
 
 /// Runs the thread that maintains connections and starts the packet threads.
@@ -330,6 +334,7 @@ fn run(
                 error!(%error, "the overlay stopped");
                 false
             }
+            // [`Overlay::stop`] sends a value. A pause or a drop only closes the channel.
             stopped = stopped => stopped.is_ok(),
         };
 

@@ -67,10 +67,10 @@ impl Engine {
         self.router.on_connected(slot.id, (origin.dialed_by == self.me).then(|| tunnel.address()));
         tokio::spawn(self.clone().remove_keys_when_closed(tunnel.clone()));
 
-        if let Some(other) = slot.adopt(self.me, origin, tunnel.clone()) {
+        if let Some(unused) = slot.adopt(self.me, origin, tunnel.clone()) {
             tokio::spawn(async move {
                 sleep(DUPLICATE_LINGER).await;
-                other.close(code::DUPLICATE, "another connection is preferred");
+                unused.close(code::DUPLICATE, "another connection is preferred");
             });
         }
 
@@ -109,6 +109,7 @@ impl Engine {
     async fn handle_incoming(self: Arc<Self>, connecting: Connection, _permit: OwnedSemaphorePermit) {
         let address = connecting.path().to;
         let connection = match timeout(HANDSHAKE_TIMEOUT, connecting.established()).await {
+            // The outer result is the timeout's, and the inner one is the handshake's.
             Ok(Ok(connection)) => connection,
             failed => {
                 // The peer's packet arrived, so our response may have exceeded the path MTU.
@@ -141,11 +142,13 @@ impl Engine {
         }
     }
 
+    /// Returns the size of the pod packets that the path to `address` is expected to carry.
     /// A detour's envelope leaves less space than the route suggests.
     fn expected_mtu(&self, address: SocketAddr, use_minimum: bool) -> usize {
         self.path_mtus.expected(address, use_minimum || self.router.is_diverted(address))
     }
 
+    /// Reduces the expected path MTU if a greeting was lost.
     /// A greeting is padded to full packet size, so losing one in either direction indicates a small path MTU.
     fn record_greeting_error(&self, address: SocketAddr, reason: &GreetingError) {
         match reason {
@@ -161,14 +164,14 @@ impl Engine {
 
     /// Sends the greeting on an accepted tunnel and starts using it.
     fn welcome(self: &Arc<Self>, slot: &Arc<Slot>, theirs: Greeting, tunnel: &Arc<Tunnel>) {
-        let own = self.greeting(slot, tunnel);
+        let own_greeting = self.greeting(slot, tunnel);
 
         // This node now sends on the new tunnel, and the peer drops its QUIC datagrams until a greeting arrives. One lost
         // packet must not interrupt traffic at a key rotation.
-        let copies = if own.agree(theirs).uses_quic { 2 } else { 1 };
-        tunnel.send_greeting(own, copies);
+        let copies = if own_greeting.agree(theirs).uses_quic { 2 } else { 1 };
+        tunnel.send_greeting(own_greeting, copies);
 
-        tunnel.agree(own, theirs, self.packets_per_key);
+        tunnel.agree(own_greeting, theirs, self.packets_per_key);
         self.adopt(slot, Origin { dialed_by: slot.id, instance: theirs.instance }, tunnel);
     }
 
@@ -262,6 +265,7 @@ impl Engine {
         }
     }
 
+    /// Dials with exponential backoff until the peer has an open tunnel.
     async fn dial(self: &Arc<Self>, slot: &Arc<Slot>) {
         let mut pause = if self.me < slot.id { Duration::ZERO } else { DIAL_DELAY };
         let mut topology = self.router.changes();
@@ -296,6 +300,7 @@ impl Engine {
         }
     }
 
+    /// Makes one attempt to connect. On success, starts using the tunnel and schedules its key rotation.
     async fn dial_once(self: Arc<Self>, slot: Arc<Slot>, use_min_mtu: bool) {
         match self.connect(&slot, use_min_mtu).await {
             Ok((origin, tunnel)) => {
@@ -308,6 +313,7 @@ impl Engine {
         }
     }
 
+    /// Dials the peer's addresses and exchanges greetings. The caller must adopt the returned tunnel.
     async fn connect(&self, slot: &Arc<Slot>, use_min_mtu: bool) -> Result<(Origin, Arc<Tunnel>), String> {
         let peer = slot.peer.load_full();
         let client = tls::monitored_client(self.credentials.clone(), Protocol::Pods, Expect::Key(peer.key));
@@ -321,14 +327,14 @@ impl Engine {
 
         let expected_mtu = self.expected_mtu(connection.path().to, use_min_mtu);
         let tunnel = Arc::new(Tunnel::new(connection, expected_mtu));
-        let own = self.greeting(slot, &tunnel);
-        tunnel.send_greeting(own, 1);
+        let own_greeting = self.greeting(slot, &tunnel);
+        tunnel.send_greeting(own_greeting, 1);
 
         let greeted =
             tunnel.receive_greeting().await.inspect_err(|reason| self.record_greeting_error(tunnel.address(), reason));
         let theirs = greeted.map_err(|error| error.to_string())?;
 
-        tunnel.agree(own, theirs, self.packets_per_key);
+        tunnel.agree(own_greeting, theirs, self.packets_per_key);
         Ok((Origin { dialed_by: self.me, instance: theirs.instance }, tunnel))
     }
 }

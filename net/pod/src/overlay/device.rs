@@ -83,21 +83,22 @@ impl Device {
     /// Writes packets to the kernel, coalescing consecutive packets of a flow. Returns the number written and the first
     /// error.
     pub(super) fn write(&self, buffer: &mut [u8], mut pieces: &[Piece]) -> (usize, Option<io::Error>) {
-        let mut taken = 0;
+        let mut written = 0;
         let mut first_error = None;
 
         while !pieces.is_empty() {
             let coalesced = coalesce(buffer, pieces, self.udp_gso);
-            let (now, later) = pieces.split_at(coalesced.count);
-            match self.write_coalesced(buffer, now, &coalesced) {
-                Ok(()) => taken += now.len(),
+            let (batch, rest) = pieces.split_at(coalesced.count);
+            match self.write_coalesced(buffer, batch, &coalesced) {
+                Ok(()) => written += batch.len(),
                 Err(error) => first_error = first_error.or(Some(error)),
             }
-            pieces = later;
+            pieces = rest;
         }
-        (taken, first_error)
+        (written, first_error)
     }
 
+    /// Writes `pieces` as one GSO packet, to the queue that their flow hashes to.
     fn write_coalesced(&self, buffer: &[u8], pieces: &[Piece], coalesced: &Coalesced) -> io::Result<()> {
         let vnet_header = coalesced.offload.to_bytes();
         let head = usize::from(coalesced.offload.head);
@@ -121,6 +122,7 @@ impl Device {
     }
 }
 
+/// Returns the interface index of the device.
 fn link(netlink: &mut Netlink) -> io::Result<u32> {
     netlink.link(OVERLAY_LINK)?.ok_or_else(|| io::Error::other("the TUN device was removed by another process"))
 }

@@ -147,6 +147,7 @@ impl Engine {
 
             let changed = async {
                 if peers.changed().await.is_err() {
+                    // The sender is gone, so the list will not change again.
                     std::future::pending::<()>().await;
                 }
             };
@@ -164,6 +165,7 @@ impl Engine {
             let restored = self.route_monitor.deleted().await.and_then(|deleted| match deleted {
                 Some(range) if !routed.contains(&range) => Ok(()),
                 Some(range) => device::restore_routes([range].iter(), &self.addresses),
+                // Notifications were lost, so any route may be missing.
                 None => device::restore_routes(routed.iter(), &self.addresses),
             });
             if let Err(error) = restored {

@@ -72,6 +72,7 @@ impl Greeting {
     /// Returns `None` if the datagram is not a greeting.
     pub(super) fn read(datagram: &[u8]) -> Option<Self> {
         let (instance, rest) = datagram.strip_prefix(&[GREETING])?.split_first_chunk()?;
+        // A greeting without these fields reads as zeros, which means QUIC only.
         let [layout, id_high, id_middle, id_low, mtu @ .., flags] =
             rest.first_chunk::<7>().copied().unwrap_or_default();
 
@@ -85,6 +86,7 @@ impl Greeting {
         })
     }
 
+    /// Combines the greetings of both ends. The order does not matter.
     /// Either end can require QUIC, and either can request ChaCha20.
     pub(super) fn agree(self, other: Self) -> Agreement {
         if !self.is_extended || !other.is_extended {

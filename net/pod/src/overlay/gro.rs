@@ -1,6 +1,7 @@
 //! Generic receive offload: coalesces consecutive packets of one flow into a GSO packet for the kernel. This is the
 //! inverse of segmentation. Does no I/O.
 
+use super::headers::{PORTS_LENGTH, tcp, udp, v4, v6};
 use super::offload::{Kind, Offload};
 use super::packet::{TCP, Transport, UDP, V4_HEADER, V6_HEADER, be16, fold, pseudo, put16, set_v4_checksum, sum};
 
@@ -55,27 +56,31 @@ struct Run {
 struct Flow<'a> {
     packet: &'a [u8],
     transport: Transport,
+    /// The length of the IP and transport headers.
     head: usize,
+    /// The TCP sequence number, or 0 for UDP.
     sequence: u32,
 }
 
 impl<'a> Flow<'a> {
+    /// Parses a packet. Returns `None` unless it is a UDP datagram or an ordinary TCP segment, with a payload.
     fn of(packet: &'a [u8]) -> Option<Self> {
         let transport = Transport::of(packet)?;
         let Transport { protocol, start, .. } = transport;
 
         // The packet has no IPv4 options, and no padding after its stated length.
         let is_plain = match packet[0] >> 4 {
-            4 => start == V4_HEADER && usize::from(be16(packet, 2)) == packet.len(),
-            _ => usize::from(be16(packet, 4)) + V6_HEADER == packet.len(),
+            4 => start == V4_HEADER && usize::from(be16(packet, v4::TOTAL_LENGTH_AT)) == packet.len(),
+            _ => usize::from(be16(packet, v6::PAYLOAD_LENGTH_AT)) + V6_HEADER == packet.len(),
         };
 
         let (head, sequence) = match protocol {
-            TCP if packet.len() > start + 20 && packet[start + 13] & !PSH == ACK => {
-                let number = [packet[start + 4], packet[start + 5], packet[start + 6], packet[start + 7]];
-                (start + usize::from(packet[start + 12] >> 4) * 4, u32::from_be_bytes(number))
+            TCP if packet.len() > start + tcp::HEADER_MIN && packet[start + tcp::FLAGS_AT] & !PSH == ACK => {
+                (start + tcp::header_length(packet, start), tcp::sequence(packet, start))
             }
-            UDP if usize::from(be16(packet, start + 4)) == packet.len() - start => (start + 8, 0),
+            UDP if usize::from(be16(packet, start + udp::LENGTH_AT)) == packet.len() - start => {
+                (start + udp::HEADER, 0)
+            }
             _ => return None,
         };
 
@@ -84,7 +89,7 @@ impl<'a> Flow<'a> {
         (is_plain && has_whole_header && has_payload).then_some(Self { packet, transport, head, sequence })
     }
 
-    fn payload(&self) -> usize {
+    fn payload_length(&self) -> usize {
         self.packet.len() - self.head
     }
 
@@ -93,7 +98,7 @@ impl<'a> Flow<'a> {
     }
 
     fn has_push(&self) -> bool {
-        self.is_tcp() && self.packet[self.transport.start + 13] & PSH != 0
+        self.is_tcp() && self.packet[self.transport.start + tcp::FLAGS_AT] & PSH != 0
     }
 
     /// Returns whether the headers are equal except for the fields that vary per segment.
@@ -108,17 +113,27 @@ impl<'a> Flow<'a> {
 
         let same_network_header = match self.packet[0] >> 4 {
             // Everything except the length, the ID and the checksum.
-            4 => same(0, 2) && same(6, 10) && same(12, 20),
+            4 => {
+                same(0, v4::TOTAL_LENGTH_AT)
+                    && same(v4::FRAGMENT_AT, v4::CHECKSUM_AT)
+                    && same(v4::SOURCE.start, V4_HEADER)
+            }
             // Everything except the length.
-            _ => same(0, 4) && same(6, 40),
+            _ => same(0, v6::PAYLOAD_LENGTH_AT) && same(v6::NEXT_HEADER_AT, V6_HEADER),
         };
-        let same_ports = same(start, start + 4);
+        let same_ports = same(start, start + PORTS_LENGTH);
         if !same_network_header || !same_ports {
             return false;
         }
 
+        if !self.is_tcp() {
+            return true;
+        }
+
         // The rest of a TCP header, except the sequence number, the flags and the checksum.
-        !self.is_tcp() || same(start + 8, start + 13) && same(start + 14, start + 16) && same(start + 18, self.head)
+        same(start + tcp::ACKNOWLEDGEMENT_AT, start + tcp::FLAGS_AT)
+            && same(start + tcp::WINDOW_AT, start + tcp::CHECKSUM_AT)
+            && same(start + tcp::URGENT_POINTER_AT, self.head)
     }
 
     /// Returns whether the transport checksum is valid.
@@ -133,7 +148,7 @@ impl<'a> Flow<'a> {
 pub(super) fn coalesce(buffer: &mut [u8], pieces: &[Piece], udp: bool) -> Coalesced {
     let Some(first) = pieces.first() else { return Coalesced { count: 0, offload: Offload::default() } };
     let packet = first.of(buffer);
-    let checksum = Transport::of(packet).map(|found| (found.start as u16, found.checksum as u16));
+    let checksum = Transport::of(packet).map(|transport| (transport.start as u16, transport.checksum as u16));
     let alone = Coalesced {
         count: 1,
         offload: Offload { checksum: checksum.filter(|_| first.is_partial), ..Offload::default() },
@@ -150,13 +165,14 @@ pub(super) fn coalesce(buffer: &mut [u8], pieces: &[Piece], udp: bool) -> Coales
         (true, 4) => Kind::TcpV4,
         _ => Kind::TcpV6,
     };
-    let offload = Offload { kind, head: flow.head as u16, step: flow.payload() as u16, checksum };
+    let offload = Offload { kind, head: flow.head as u16, step: flow.payload_length() as u16, checksum };
 
     let transport = flow.transport;
     rewrite_headers(&mut buffer[first.at..first.at + first.length], transport, length, has_push);
     Coalesced { count, offload }
 }
 
+/// Counts the leading `pieces` that can form one GSO packet. `flow` is the first of them.
 fn coalescible_run(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> Run {
     let mut run = Run { count: 1, length: flow.packet.len(), has_push: flow.has_push() };
 
@@ -164,7 +180,10 @@ fn coalescible_run(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> Run {
         let Some(next) = Flow::of(piece.of(buffer)).filter(|next| flow.same_flow(next)) else { break };
         let expected = flow.sequence.wrapping_add((run.length - flow.head) as u32);
         let follows = !flow.is_tcp() || next.sequence == expected;
-        if !follows || next.payload() > flow.payload() || run.length + next.payload() > MAX_PACKET_SIZE {
+        if !follows
+            || next.payload_length() > flow.payload_length()
+            || run.length + next.payload_length() > MAX_PACKET_SIZE
+        {
             break;
         }
 
@@ -178,11 +197,11 @@ fn coalescible_run(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> Run {
         }
 
         run.count += 1;
-        run.length += next.payload();
+        run.length += next.payload_length();
         run.has_push |= next.has_push();
 
         // Only the last segment of a GSO packet may be shorter.
-        if next.payload() < flow.payload() {
+        if next.payload_length() < flow.payload_length() {
             break;
         }
     }
@@ -193,15 +212,15 @@ fn coalescible_run(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> Run {
 fn rewrite_headers(packet: &mut [u8], transport: Transport, length: usize, has_push: bool) {
     let Transport { protocol, start, checksum } = transport;
     if packet[0] >> 4 == 4 {
-        put16(packet, 2, length as u16);
+        put16(packet, v4::TOTAL_LENGTH_AT, length as u16);
         set_v4_checksum(&mut packet[..start]);
     } else {
-        put16(packet, 4, (length - V6_HEADER) as u16);
+        put16(packet, v6::PAYLOAD_LENGTH_AT, (length - V6_HEADER) as u16);
     }
 
     match protocol {
-        UDP => put16(packet, start + 4, (length - start) as u16),
-        _ => packet[start + 13] |= if has_push { PSH } else { 0 },
+        UDP => put16(packet, start + udp::LENGTH_AT, (length - start) as u16),
+        _ => packet[start + tcp::FLAGS_AT] |= if has_push { PSH } else { 0 },
     }
 
     // A GSO packet carries a partial checksum: the sum of the pseudo header, without the complement that `fold` takes.

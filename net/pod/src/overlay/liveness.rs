@@ -68,9 +68,9 @@ impl Engine {
     }
 
     fn send_heartbeat(&self, tunnel: &Tunnel) {
-        let Some(sealed) = tunnel.sealer() else { return };
+        let Some(sealer) = tunnel.sealer() else { return };
         let mut datagram = [0; OVERHEAD];
-        sealed.seal(Kind::Heartbeat, &mut datagram);
+        sealer.seal(Kind::Heartbeat, &mut datagram);
         self.port.post(tunnel.path(), &datagram);
     }
 }
@@ -98,6 +98,8 @@ fn probes_needed(pace: Pace, idle: Duration, awaits_response: bool) -> Option<u3
     (awaits_response || is_late).then_some(MIN_PROBES_AFTER_IDLE)
 }
 
+/// Probes the peer until any packet arrives from it. Returns `false` once it counts as dead, which takes at least
+/// `probes_left` probes.
 async fn responds_to_probes(router: &Arc<Router>, slot: &Slot, tunnel: &Tunnel, mut probes_left: u32) -> bool {
     let acknowledgements = tunnel.acknowledgements();
     let detour_at = Instant::now() + DETOUR_AFTER + tunnel.round_trip();

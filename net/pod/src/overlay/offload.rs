@@ -3,6 +3,14 @@
 /// The header length in bytes.
 pub(super) const LENGTH: usize = 10;
 
+/// The offsets of the header's fields.
+const FLAGS_AT: usize = 0;
+const GSO_TYPE_AT: usize = 1;
+const HEADER_LENGTH_AT: usize = 2;
+const GSO_SIZE_AT: usize = 4;
+const CHECKSUM_START_AT: usize = 6;
+const CHECKSUM_OFFSET_AT: usize = 8;
+
 /// The flag for a partial checksum.
 const NEEDS_CHECKSUM: u8 = 1;
 
@@ -38,12 +46,13 @@ pub(super) struct Offload {
 }
 
 impl Offload {
-    /// Splits a read into header and packet. Fields are in native byte order.
+    /// Splits a read into header and packet. Fields are in native byte order. Returns `None` if the read is too short,
+    /// the GSO type is unknown or the checksum lies outside the packet.
     pub(super) fn split(read: &[u8]) -> Option<(Self, &[u8])> {
         let (header, packet) = read.split_first_chunk::<LENGTH>()?;
         let number = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
 
-        let kind = match header[1] & !ECN {
+        let kind = match header[GSO_TYPE_AT] & !ECN {
             0 => Kind::One,
             1 => Kind::TcpV4,
             4 => Kind::TcpV6,
@@ -52,24 +61,24 @@ impl Offload {
         };
 
         // The header counts the checksum's offset from the start of the transport header.
-        let start = number(6);
-        let checksum_at = start.checked_add(number(8))?;
-        let checksum = (header[0] & NEEDS_CHECKSUM != 0).then_some((start, checksum_at));
+        let start = number(CHECKSUM_START_AT);
+        let checksum_at = start.checked_add(number(CHECKSUM_OFFSET_AT))?;
+        let checksum = (header[FLAGS_AT] & NEEDS_CHECKSUM != 0).then_some((start, checksum_at));
         let is_valid = checksum.is_none_or(|(_, checksum_at)| usize::from(checksum_at) + 2 <= packet.len());
-        is_valid.then_some((Self { kind, head: number(2), step: number(4), checksum }, packet))
+        is_valid.then_some((Self { kind, head: number(HEADER_LENGTH_AT), step: number(GSO_SIZE_AT), checksum }, packet))
     }
 
     /// Encodes the header for the kernel.
     pub(super) fn to_bytes(self) -> [u8; LENGTH] {
         let mut bytes = [0; LENGTH];
-        bytes[1] = self.kind as u8;
-        bytes[2..4].copy_from_slice(&self.head.to_ne_bytes());
-        bytes[4..6].copy_from_slice(&self.step.to_ne_bytes());
+        bytes[GSO_TYPE_AT] = self.kind as u8;
+        bytes[HEADER_LENGTH_AT..GSO_SIZE_AT].copy_from_slice(&self.head.to_ne_bytes());
+        bytes[GSO_SIZE_AT..CHECKSUM_START_AT].copy_from_slice(&self.step.to_ne_bytes());
 
         if let Some((start, checksum_at)) = self.checksum {
-            bytes[0] = NEEDS_CHECKSUM;
-            bytes[6..8].copy_from_slice(&start.to_ne_bytes());
-            bytes[8..].copy_from_slice(&(checksum_at - start).to_ne_bytes());
+            bytes[FLAGS_AT] = NEEDS_CHECKSUM;
+            bytes[CHECKSUM_START_AT..CHECKSUM_OFFSET_AT].copy_from_slice(&start.to_ne_bytes());
+            bytes[CHECKSUM_OFFSET_AT..].copy_from_slice(&(checksum_at - start).to_ne_bytes());
         }
         bytes
     }

@@ -51,6 +51,7 @@ impl Layout {
         (slots <= DATAGRAMS_MAX && slots * layout.datagram() <= CAPACITY).then_some(layout)
     }
 
+    /// Returns the length of a full segment's datagram.
     fn datagram(self) -> usize {
         OVERHEAD + self.head + self.step
     }
@@ -123,6 +124,7 @@ impl Outbox {
         });
 
         let length = device.read_vectored(&mut parts[..=slots])?;
+        // The layout applies to one read. The caller sets it again if this packet has it.
         self.layout = None;
         Ok((length, (length > layout.start()).then_some(layout)))
     }

@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use super::headers::{PORTS_LENGTH, tcp, udp, v4, v6};
+
 /// Length of an IPv4 header without options.
 pub(super) const V4_HEADER: usize = 20;
 /// Length of the IPv6 header.
@@ -17,14 +19,15 @@ pub(super) const ICMP_V6: u8 = 58;
 pub(super) fn source_and_destination(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
     match packet.first()? >> 4 {
         4 if packet.len() >= V4_HEADER => {
-            let is_complete = usize::from(be16(packet, 2)) == packet.len() && header_v4(packet).is_some();
+            let is_complete =
+                usize::from(be16(packet, v4::TOTAL_LENGTH_AT)) == packet.len() && header_v4(packet).is_some();
             let address = |at: usize| Ipv4Addr::from(array::<4>(packet, at)).into();
-            is_complete.then(|| (address(12), address(16)))
+            is_complete.then(|| (address(v4::SOURCE.start), address(v4::DESTINATION.start)))
         }
         6 if packet.len() >= V6_HEADER => {
-            let is_complete = usize::from(be16(packet, 4)) + V6_HEADER == packet.len();
+            let is_complete = usize::from(be16(packet, v6::PAYLOAD_LENGTH_AT)) + V6_HEADER == packet.len();
             let address = |at: usize| Ipv6Addr::from(array::<16>(packet, at)).into();
-            is_complete.then(|| (address(8), address(24)))
+            is_complete.then(|| (address(v6::SOURCE.start), address(v6::DESTINATION.start)))
         }
         _ => None,
     }
@@ -33,8 +36,8 @@ pub(super) fn source_and_destination(packet: &[u8]) -> Option<(IpAddr, IpAddr)> 
 /// Returns the source of a packet from the kernel.
 pub(super) fn source(packet: &[u8]) -> Option<IpAddr> {
     match packet.first()? >> 4 {
-        4 if packet.len() >= V4_HEADER => Some(Ipv4Addr::from(array::<4>(packet, 12)).into()),
-        6 if packet.len() >= V6_HEADER => Some(Ipv6Addr::from(array::<16>(packet, 8)).into()),
+        4 if packet.len() >= V4_HEADER => Some(Ipv4Addr::from(array::<4>(packet, v4::SOURCE.start)).into()),
+        6 if packet.len() >= V6_HEADER => Some(Ipv6Addr::from(array::<16>(packet, v6::SOURCE.start)).into()),
         _ => None,
     }
 }
@@ -42,8 +45,8 @@ pub(super) fn source(packet: &[u8]) -> Option<IpAddr> {
 /// Returns the destination of a packet from the kernel.
 pub(super) fn destination(packet: &[u8]) -> Option<IpAddr> {
     match packet.first()? >> 4 {
-        4 if packet.len() >= V4_HEADER => Some(Ipv4Addr::from(array::<4>(packet, 16)).into()),
-        6 if packet.len() >= V6_HEADER => Some(Ipv6Addr::from(array::<16>(packet, 24)).into()),
+        4 if packet.len() >= V4_HEADER => Some(Ipv4Addr::from(array::<4>(packet, v4::DESTINATION.start)).into()),
+        6 if packet.len() >= V6_HEADER => Some(Ipv6Addr::from(array::<16>(packet, v6::DESTINATION.start)).into()),
         _ => None,
     }
 }
@@ -51,11 +54,12 @@ pub(super) fn destination(packet: &[u8]) -> Option<IpAddr> {
 /// Returns a flow hash that is the same in both directions.
 pub(super) fn flow(packet: &[u8]) -> u32 {
     let addresses = match packet.first().map(|first| first >> 4) {
-        Some(4) => packet.get(12..20),
-        Some(6) => packet.get(8..40),
+        Some(4) => packet.get(v4::ADDRESSES),
+        Some(6) => packet.get(v6::ADDRESSES),
         _ => None,
     };
-    let ports = Transport::of(packet).map_or(0, |transport| sum(&packet[transport.start..transport.start + 4]));
+    let ports =
+        Transport::of(packet).map_or(0, |transport| sum(&packet[transport.start..transport.start + PORTS_LENGTH]));
     // Addition is commutative, so swapping the source and the destination gives the same sum.
     let sum = addresses.map_or(0, sum) + ports;
 
@@ -77,10 +81,12 @@ pub(super) struct Transport {
 impl Transport {
     /// Returns `None` for fragments, other protocols and IPv6 packets with extension headers.
     pub(super) fn of(packet: &[u8]) -> Option<Self> {
+        let fragment_bits = v4::MORE_FRAGMENTS | v4::FRAGMENT_OFFSET;
         let (protocol, start) = match packet.first()? >> 4 {
-            // The fragment offset is zero and the More Fragments flag is clear.
-            4 if packet.len() >= V4_HEADER && be16(packet, 6) & 0x3fff == 0 => (packet[9], header_v4(packet)?),
-            6 if packet.len() >= V6_HEADER => (packet[6], V6_HEADER),
+            4 if packet.len() >= V4_HEADER && be16(packet, v4::FRAGMENT_AT) & fragment_bits == 0 => {
+                (packet[v4::PROTOCOL_AT], header_v4(packet)?)
+            }
+            6 if packet.len() >= V6_HEADER => (packet[v6::NEXT_HEADER_AT], V6_HEADER),
             _ => return None,
         };
         Self::at(protocol, start).filter(|transport| packet.len() >= transport.checksum + 2)
@@ -89,8 +95,8 @@ impl Transport {
     /// Locates the checksum for a transport header at `start`.
     pub(super) fn at(protocol: u8, start: usize) -> Option<Self> {
         let checksum = match protocol {
-            TCP => start + 16,
-            UDP => start + 6,
+            TCP => start + tcp::CHECKSUM_AT,
+            UDP => start + udp::CHECKSUM_AT,
             _ => return None,
         };
         Some(Self { protocol, start, checksum })
@@ -106,6 +112,7 @@ pub(super) fn complete(packet: &mut [u8], start: usize, checksum: usize) {
 
 /// Returns the IPv4 header length, if it is valid for the packet.
 pub(super) fn header_v4(packet: &[u8]) -> Option<usize> {
+    // The lower four bits count 32-bit words.
     let length = usize::from(packet.first()? & 0xf) * 4;
     (length >= V4_HEADER && length <= packet.len()).then_some(length)
 }
@@ -120,6 +127,7 @@ pub(crate) fn put16(packet: &mut [u8], at: usize, value: u16) {
     packet[at..at + 2].copy_from_slice(&value.to_be_bytes());
 }
 
+/// Copies `N` bytes from an offset. The caller checks the bounds.
 fn array<const N: usize>(packet: &[u8], at: usize) -> [u8; N] {
     std::array::from_fn(|index| packet[at + index])
 }
@@ -141,14 +149,14 @@ pub(crate) fn fold(mut sum: u32) -> u16 {
 
 /// Writes an IPv4 header's checksum.
 pub(crate) fn set_v4_checksum(header: &mut [u8]) {
-    put16(header, 10, 0);
+    put16(header, v4::CHECKSUM_AT, 0);
     let checksum = fold(sum(header));
-    put16(header, 10, checksum);
+    put16(header, v4::CHECKSUM_AT, checksum);
 }
 
 /// Returns the sum of the pseudo header for TCP, UDP and ICMPv6 (RFC 9293 §3.1, RFC 8200 §8.1).
 pub(crate) fn pseudo(packet: &[u8], protocol: u8, length: usize) -> u32 {
-    let addresses = if packet[0] >> 4 == 4 { &packet[12..20] } else { &packet[8..40] };
+    let addresses = if packet[0] >> 4 == 4 { &packet[v4::ADDRESSES] } else { &packet[v6::ADDRESSES] };
     sum(addresses) + u32::from(protocol) + length as u32
 }
 

@@ -50,6 +50,7 @@ impl PathMtus {
         self.reduced.lock().insert(address.to_canonical(), Instant::now());
     }
 
+    /// Returns whether large packets to this address were lost recently. Also forgets the expired losses.
     fn is_reduced(&self, address: IpAddr) -> bool {
         let mut reduced = self.reduced.lock();
         reduced.retain(|_, at| at.elapsed() < REDUCED_MTU_TTL);

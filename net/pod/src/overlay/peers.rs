@@ -110,7 +110,8 @@ impl Slot {
         let mut current = self.origin.lock();
         let old = self.open_tunnel();
         if old.is_some()
-            && current.is_some_and(|(current, since)| keeps_current(me.min(self.id), current, since.elapsed(), origin))
+            && current
+                .is_some_and(|(old_origin, since)| keeps_current(me.min(self.id), old_origin, since.elapsed(), origin))
         {
             return Some(tunnel);
         }
@@ -186,12 +187,12 @@ impl Directory {
     /// Replaces the peer list.
     pub(super) fn replace(&self, me: NodeId, peers: Vec<OverlayPeer>) -> PeerChanges {
         let mut slots = self.slots.lock();
-        let mut before = std::mem::take(&mut *slots);
+        let mut previous = std::mem::take(&mut *slots);
         let mut added = Vec::new();
         let mut moved = Vec::new();
 
         for peer in peers.into_iter().filter(|peer| peer.id != me) {
-            let slot = match before.remove(&peer.id) {
+            let slot = match previous.remove(&peer.id) {
                 Some(slot) => {
                     if slot.peer.load().addresses != peer.addresses {
                         moved.push(slot.clone());
@@ -208,8 +209,9 @@ impl Directory {
             slots.insert(slot.id, slot);
         }
 
-        before.values().for_each(|slot| slot.close("no longer a member"));
-        let removed: Vec<NodeId> = before.into_keys().collect();
+        // The peers that are left in `previous` are not in the new list.
+        previous.values().for_each(|slot| slot.close("no longer a member"));
+        let removed: Vec<NodeId> = previous.into_keys().collect();
 
         let (routes, ranges) = self.routes_to(slots.values());
         self.routes.store(Arc::new(routes));
@@ -222,6 +224,8 @@ impl Directory {
         PeerChanges { added, moved, removed, ranges }
     }
 
+    /// Builds the routing table for these peers, and returns it with the CIDRs in it. Skips a CIDR that overlaps this
+    /// node's or repeats an earlier peer's.
     fn routes_to<'a>(&self, slots: impl Iterator<Item = &'a Arc<Slot>>) -> (Routes<Arc<Slot>>, BTreeSet<IpNet>) {
         let mut routes = Routes::default();
         let mut ranges = BTreeSet::new();

@@ -69,6 +69,7 @@ impl Port {
 
     /// Passes datagrams to the router if `to` is a virtual address or has a detour, and returns whether it did.
     fn reroute(&self, to: SocketAddr, datagrams: &[u8], step: usize) -> bool {
+        // Without a router, datagrams for a virtual address are dropped.
         let Some((router, has_detours)) = self.router.get() else { return is_virtual(to) };
         if !is_virtual(to) {
             return has_detours.is_set() && router.upgrade().is_some_and(|router| router.divert(to, datagrams, step));
@@ -111,7 +112,7 @@ impl Port {
         self.send_from(path, &mut datagrams, step)
     }
 
-    /// After an error, `rest` holds the datagrams that were not sent.
+    /// Sends datagrams through the router or the socket. After an error, `rest` holds those that were not sent.
     fn send_from(&self, path: UdpPath, rest: &mut &[u8], step: usize) -> io::Result<()> {
         if self.reroute(path.to, rest, step) {
             return Ok(());
@@ -120,6 +121,8 @@ impl Port {
         self.send_directly(path, rest, step)
     }
 
+    /// Sends datagrams on the socket as one GSO batch, or one at a time if the batch is rejected. After an error,
+    /// `rest` holds those that were not sent.
     fn send_directly(&self, path: UdpPath, rest: &mut &[u8], step: usize) -> io::Result<()> {
         let mut lacks_gso = false;
         if rest.len() > step && router::Socket::max_segments(self) > 1 {

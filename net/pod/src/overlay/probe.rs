@@ -165,7 +165,8 @@ impl Probe {
         self.request(vec![self.limit; 2])
     }
 
-    /// Every round has a batch. Otherwise the late acknowledgements of rounds without one would count against GSO.
+    /// Adds a GSO batch to a round's single probes. Every round has a batch. Otherwise the late acknowledgements of
+    /// rounds without one would count against GSO.
     fn request(&mut self, lengths: Vec<usize>) -> ProbeRequest {
         self.awaits_batch = true;
 
@@ -176,6 +177,7 @@ impl Probe {
 
     /// Evaluates a round's acknowledgements, and starts a search if the path MTU is not yet known.
     fn finish_round(&mut self, now: Instant) -> Option<ProbeRequest> {
+        // The current limit was not acknowledged, so fall back to the largest size that was.
         if self.acked < self.limit {
             let before = match self.state {
                 State::Searching { before, .. } => before,
@@ -185,6 +187,7 @@ impl Probe {
             return Some(self.search(before, self.target, now));
         }
 
+        // The limit is confirmed. A batch that was lost in the same round counts against GSO.
         let State::Searching { step, .. } = self.state else {
             self.segments_lost = self.segments_lost.saturating_add(self.awaits_batch.into());
             return None;
@@ -201,7 +204,8 @@ impl Probe {
         self.due = now + ACK_TIMEOUT;
     }
 
-    /// Starts a search between the confirmed limit and `to`.
+    /// Starts a search between the confirmed limit and `to`. `before` is the size whose loss started the search. It is
+    /// probed again, in case the loss had another cause.
     fn search(&mut self, before: Option<usize>, to: usize, now: Instant) -> ProbeRequest {
         let to = to.min(self.target);
         if to == self.target {

@@ -156,6 +156,7 @@ impl Engine {
         }
     }
 
+    /// Passes QUIC packets to the endpoint, and delivers the pod packets that they contain.
     fn handle_quic(&self, inbox: &mut Inbox, packets: &[u8], meta: &RecvMeta) {
         for received in self.endpoint.receive(packets, meta) {
             self.deliver_datagrams(inbox, &received);
@@ -194,18 +195,19 @@ impl Engine {
         }
     }
 
-    /// Decrypts a datagram in place and returns the packet's position if it is admitted.
+    /// Decrypts a datagram in place. Returns the position of its pod packet, or `None` if the packet is not admitted or
+    /// the datagram is a probe, an acknowledgement or a heartbeat, which are handled here.
     fn unseal(&self, inbox: &mut Inbox, datagram: &mut [u8], udp_path: UdpPath) -> Result<Option<Piece>, OpenError> {
         let header = Header::read(datagram).ok_or(OpenError::UnknownKey)?;
         let (opener, length) = match &mut inbox.opener {
             Some((id, opener)) if *id == header.id => (&*opener, opener.open(header, datagram)?),
-            other => {
+            cached => {
                 let opener = self.openers.get(header.id).ok_or(OpenError::UnknownKey)?;
                 let length = opener.open(header, datagram)?;
                 opener.on_authenticated(header, udp_path);
                 // The cached addresses were admitted for another key, which may belong to another peer.
                 inbox.admitted = None;
-                (&other.insert((header.id, opener)).1, length)
+                (&cached.insert((header.id, opener)).1, length)
             }
         };
 
@@ -269,12 +271,12 @@ impl Engine {
 
     /// Writes admitted packets to the kernel.
     fn deliver(&self, buffer: &mut [u8], pieces: &[Piece]) {
-        let (taken, first_error) = self.device.write(buffer, pieces);
-        Counters::add(&self.counters.received, taken);
+        let (written, first_error) = self.device.write(buffer, pieces);
+        Counters::add(&self.counters.received, written);
 
         if let Some(error) = first_error {
             debug!(%error, "the kernel rejected packets");
-            Counters::add(&self.counters.malformed, pieces.len() - taken);
+            Counters::add(&self.counters.malformed, pieces.len() - written);
         }
     }
 }

@@ -37,6 +37,7 @@ fn exported(quic: &quinn_proto::Connection, sender: Side, cipher: Cipher) -> Opt
 fn key_id(announced: u32, cipher: Cipher) -> u32 {
     match cipher {
         Cipher::Aes => announced,
+        // The two IDs differ in the lowest bit.
         Cipher::ChaCha20 => announced ^ 1,
     }
 }

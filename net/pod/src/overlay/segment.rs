@@ -6,13 +6,18 @@
 
 use std::ops::Range;
 
+use super::headers::{tcp, udp, v4, v6};
 use super::offload::{Kind, Offload};
-use super::packet::{TCP, Transport, UDP, V6_HEADER, be16, complete, fold, pseudo, put16, sum};
+use super::packet::{TCP, Transport, UDP, V4_HEADER, V6_HEADER, be16, complete, fold, pseudo, put16, sum};
 
 /// TCP flags that only the last segment keeps. `CWR` is kept only by the first.
 const FIN_AND_PSH: u8 = 0x09;
 const CWR: u8 = 0x80;
+/// TCP flags that must not be repeated, so a packet that has one is not split further.
 const SYN_OR_RST_OR_URG: u8 = 0x26;
+
+/// The segment size of a packet without GSO. Its segments are as large as the path allows.
+const NO_GSO_SIZE: usize = usize::MAX;
 
 /// Why a packet cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +55,10 @@ impl<'a> Segments<'a> {
     /// Splits a packet into segments of at most `limit` bytes.
     pub(super) fn of(offload: &Offload, packet: &'a [u8], limit: usize) -> Result<Self, SegmentError> {
         match offload.kind {
-            Kind::One if packet.len() <= limit => Ok(Self::one(offload, packet)),
+            Kind::One if packet.len() <= limit => Ok(Self::unsegmented(offload, packet)),
             Kind::One => {
-                // Without a GSO size, the segments are as large as the path allows.
                 let transport = Transport::of(packet).ok_or(SegmentError::TooLong)?;
-                Self::split(transport, usize::MAX, packet, packet.len(), limit)
+                Self::split(transport, NO_GSO_SIZE, packet, packet.len(), limit)
             }
             kind => Self::from_gso(kind, offload, packet, packet.len(), limit),
         }
@@ -77,6 +81,7 @@ impl<'a> Segments<'a> {
         (segments.head.len() == head.len() && !segments.is_shortened).then_some(segments)
     }
 
+    /// Splits a GSO packet. Its virtio header gives the segment size and the position of the transport header.
     fn from_gso(
         kind: Kind,
         offload: &Offload,
@@ -90,7 +95,8 @@ impl<'a> Segments<'a> {
         Self::split(transport, offload.step.into(), packet, length, limit)
     }
 
-    fn one(offload: &Offload, packet: &'a [u8]) -> Self {
+    /// Describes a packet that fits the path, as a single segment.
+    fn unsegmented(offload: &Offload, packet: &'a [u8]) -> Self {
         let checksum = offload.checksum.map(|(start, checksum_at)| (usize::from(start), usize::from(checksum_at)));
         let checksum = checksum.filter(|(start, checksum_at)| start <= checksum_at && checksum_at + 2 <= packet.len());
 
@@ -111,6 +117,7 @@ impl<'a> Segments<'a> {
         }
     }
 
+    /// Divides the payload into segments of `step` bytes, or fewer if a segment would exceed `limit` with its headers.
     /// `packet` starts with all headers. `length` is the length of the whole packet.
     fn split(
         transport: Transport,
@@ -120,32 +127,34 @@ impl<'a> Segments<'a> {
         limit: usize,
     ) -> Result<Self, SegmentError> {
         let Transport { protocol, start, checksum } = transport;
-        let shortest_header = if protocol == TCP { 20 } else { 8 };
-        if packet.len() < start + shortest_header || start < 20 {
+        let shortest_header = if protocol == TCP { tcp::HEADER_MIN } else { udp::HEADER };
+        if packet.len() < start + shortest_header || start < V4_HEADER {
             return Err(SegmentError::Malformed);
         }
 
-        let head = if protocol == TCP { start + usize::from(packet[start + 12] >> 4) * 4 } else { start + 8 };
-        if step == 0 || head < checksum + 2 || head >= length || head > packet.len() {
-            return Err(if step == usize::MAX { SegmentError::TooLong } else { SegmentError::Malformed });
+        let head = start + if protocol == TCP { tcp::header_length(packet, start) } else { udp::HEADER };
+        let has_valid_headers = head >= checksum + 2 && head <= packet.len();
+        let has_payload = head < length;
+        if step == 0 || !has_valid_headers || !has_payload {
+            // A packet without GSO gets here only because it exceeds the limit, which its sender must learn.
+            return Err(if step == NO_GSO_SIZE { SegmentError::TooLong } else { SegmentError::Malformed });
         }
 
         let is_shortened = head.saturating_add(step) > limit;
         // Splitting a UDP datagram would change its boundaries, and these TCP flags must not be repeated.
-        let is_indivisible = protocol != TCP || packet[start + 13] & SYN_OR_RST_OR_URG != 0;
+        let is_indivisible = protocol != TCP || packet[start + tcp::FLAGS_AT] & SYN_OR_RST_OR_URG != 0;
         if is_shortened && (is_indivisible || head >= limit) {
             return Err(SegmentError::TooLong);
         }
 
         let size = length - head;
         let (head, payload) = packet.split_at(head);
+        // The receiver can complete a checksum only if it finds the transport header in the same position.
         let is_partial = Transport::of(packet) == Some(transport);
         let step = if is_shortened { limit - head.len() } else { step };
         let checksum = Some((start, checksum));
 
-        // Exclude the length, the checksum and the IPv4 ID, which differ per segment.
-        let network = if head[0] >> 4 == 4 { sum(&head[..2]) + sum(&head[6..10]) + sum(&head[12..start]) } else { 0 };
-        let sums = [network, pseudo(head, protocol, 0)];
+        let sums = [sum_constant_ip_fields(&head[..start]), pseudo(head, protocol, 0)];
 
         Ok(Self { head, payload, size, step, transport: Some(transport), sums, checksum, is_partial, is_shortened })
     }
@@ -188,38 +197,35 @@ impl<'a> Segments<'a> {
         }
     }
 
-    /// Writes the header fields that differ per segment.
+    /// Rewrites the fields that differ per segment, in the headers that `packet` has copied from the original.
     fn fix_headers(&self, index: usize, transport: Transport, packet: &mut [u8]) {
         let Transport { protocol, start, checksum } = transport;
-        let length = packet.len();
-        let [network, pseudo] = self.sums;
+        let [ip_header_sum, pseudo_header_sum] = self.sums;
+        let transport_length = packet.len() - start;
 
-        if packet[0] >> 4 == 4 {
-            let id = be16(packet, 4).wrapping_add(index as u16);
-            put16(packet, 2, length as u16);
-            put16(packet, 4, id);
-            put16(packet, 10, fold(network + length as u32 + u32::from(id)));
-        } else {
-            put16(packet, 4, (length - V6_HEADER) as u16);
-        }
-
+        fix_ip_header(index, ip_header_sum, packet);
         if protocol == UDP {
-            put16(packet, start + 4, (length - start) as u16);
+            put16(packet, start + udp::LENGTH_AT, transport_length as u16);
         } else {
-            let at = |index: usize| packet[start + 4 + index];
-            let sequence = u32::from_be_bytes([at(0), at(1), at(2), at(3)]).wrapping_add((index * self.step) as u32);
-            packet[start + 4..start + 8].copy_from_slice(&sequence.to_be_bytes());
-
-            if index + 1 != self.count() {
-                packet[start + 13] &= !FIN_AND_PSH;
-            }
-            if index != 0 {
-                packet[start + 13] &= !CWR;
-            }
+            self.fix_tcp_header(index, start, packet);
         }
 
         // A partial checksum is the plain sum, so this undoes the complement that `fold` takes.
-        put16(packet, checksum, !fold(pseudo + (length - start) as u32));
+        put16(packet, checksum, !fold(pseudo_header_sum + transport_length as u32));
+    }
+
+    /// Advances the sequence number of the TCP header at `start`, and clears the flags that belong to other segments.
+    fn fix_tcp_header(&self, index: usize, start: usize, packet: &mut [u8]) {
+        let sequence = tcp::sequence(packet, start).wrapping_add((index * self.step) as u32);
+        let sequence_at = start + tcp::SEQUENCE_AT;
+        packet[sequence_at..sequence_at + size_of::<u32>()].copy_from_slice(&sequence.to_be_bytes());
+
+        if index + 1 != self.count() {
+            packet[start + tcp::FLAGS_AT] &= !FIN_AND_PSH;
+        }
+        if index != 0 {
+            packet[start + tcp::FLAGS_AT] &= !CWR;
+        }
     }
 
     /// Returns all segments with complete checksums.
@@ -230,6 +236,32 @@ impl<'a> Segments<'a> {
             self.write(index, &mut packet);
             packet
         })
+    }
+}
+
+/// Sums an IPv4 header except for the length, the ID and the checksum, which differ per segment. Returns 0 for IPv6,
+/// which has no header checksum.
+fn sum_constant_ip_fields(header: &[u8]) -> u32 {
+    if header[0] >> 4 != 4 {
+        return 0;
+    }
+
+    sum(&header[..v4::TOTAL_LENGTH_AT])
+        + sum(&header[v4::FRAGMENT_AT..v4::CHECKSUM_AT])
+        + sum(&header[v4::SOURCE.start..])
+}
+
+/// Writes a segment's length, and for IPv4 its ID and header checksum. `constant_sum` is from
+/// [`sum_constant_ip_fields`].
+fn fix_ip_header(index: usize, constant_sum: u32, packet: &mut [u8]) {
+    let length = packet.len();
+    if packet[0] >> 4 == 4 {
+        let id = be16(packet, v4::ID_AT).wrapping_add(index as u16);
+        put16(packet, v4::TOTAL_LENGTH_AT, length as u16);
+        put16(packet, v4::ID_AT, id);
+        put16(packet, v4::CHECKSUM_AT, fold(constant_sum + length as u32 + u32::from(id)));
+    } else {
+        put16(packet, v6::PAYLOAD_LENGTH_AT, (length - V6_HEADER) as u16);
     }
 }
 

@@ -134,7 +134,7 @@ impl Tunnel {
 
     /// Returns the sealer, if there is one and its key is not exhausted.
     pub(super) fn sealer(&self) -> Option<&Sealer> {
-        self.sealer.get().filter(|sealed| !sealed.is_exhausted())
+        self.sealer.get().filter(|sealer| !sealer.is_exhausted())
     }
 
     /// Notified when a key has reached half of its packet limit.

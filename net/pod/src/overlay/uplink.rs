@@ -74,6 +74,8 @@ impl Engine {
         self.forward(outbox, read).await;
     }
 
+    /// Encrypts the segments of a packet whose payload was read directly into the outbox. Returns `None`, with the
+    /// outbox unchanged, if the packet has another layout, has no tunnel or must go over QUIC.
     fn seal_in_place(&self, outbox: &mut Outbox, read: &[u8], layout: Layout) -> Option<()> {
         let (offload, head) = Offload::split(&read[..layout.start()])?;
         let tunnel = self.tunnel_for(head)?;
@@ -117,6 +119,8 @@ impl Engine {
         }
     }
 
+    /// Returns the tunnel to the peer that owns a packet's destination, and records that a packet is being sent to it.
+    /// Returns `None` if there is no such peer or tunnel, or a fence blocks the packet.
     fn tunnel_for(&self, packet: &[u8]) -> Option<Arc<Tunnel>> {
         let routes = self.directory.routes.load();
         let slot = routes.find(destination(packet)?)?;
@@ -146,6 +150,7 @@ impl Engine {
         }
     }
 
+    /// Encrypts the segments into the outbox, which is sent whenever the next one does not fit.
     async fn enqueue_sealed(&self, outbox: &mut Outbox, sealer: &Sealer, segments: &Segments<'_>) {
         for index in 0..segments.count() {
             if !outbox.fits(segments.length(index) + OVERHEAD) {
@@ -199,6 +204,7 @@ impl Engine {
         Counters::add(&self.counters.unsent, count - sent);
     }
 
+    /// Sends a round of path MTU probes, and disables GSO if earlier rounds have shown that batches are lost.
     async fn send_probes(&self, sealer: &Sealer, path: UdpPath, request: ProbeRequest) {
         let probe_of = |length: usize| {
             let mut datagram = vec![0; length + OVERHEAD];

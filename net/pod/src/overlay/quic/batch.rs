@@ -25,6 +25,7 @@ struct Run {
 }
 
 impl Run {
+    /// Returns whether a packet can join the run. With UDP GSO, only the last packet may be shorter.
     fn fits(&self, path: UdpPath, length: usize) -> bool {
         let is_alike = path == self.path && length <= self.step && self.bytes.len() == self.count * self.step;
         is_alike && self.count < DATAGRAMS_MAX && self.bytes.len() + length <= BATCH_MAX

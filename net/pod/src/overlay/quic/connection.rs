@@ -74,7 +74,8 @@ impl Shared {
         let _ = self.finish(state);
     }
 
-    /// Decrypts packets. Their datagrams stay queued until the peer is authorized.
+    /// Decrypts packets and returns their datagrams. Returns `None` until the peer is authorized, and leaves the
+    /// datagrams queued.
     pub(super) fn receive(&self, packets: Vec<ConnectionEvent>) -> Option<Received> {
         let mut datagrams = Vec::with_capacity(packets.len());
         let mut state = self.state.lock();
@@ -153,6 +154,7 @@ impl Shared {
         }
     }
 
+    /// Fires the timers that are due. Returns when the next one expires, if any.
     fn handle_timeouts(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         state.quic.handle_timeout(Instant::now());
@@ -198,6 +200,7 @@ impl Connection {
         .await
     }
 
+    /// Runs `check` now and after each notification of the phase, until it returns a value.
     async fn wait_for<T>(&self, check: impl Fn(Phase) -> Option<T>) -> T {
         let mut phases = self.0.phase.subscribe();
         loop {

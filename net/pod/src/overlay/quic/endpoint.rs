@@ -108,6 +108,7 @@ impl Endpoint {
                 continue;
             }
 
+            // The lock is taken at the first packet that needs it, and held for the rest of the buffer.
             let table = locked.get_or_insert_with(|| self.table.lock());
             let Some(DatagramEvent::ConnectionEvent(handle, event)) = self.route(table, now, packet, path) else {
                 continue;
@@ -154,6 +155,7 @@ impl Endpoint {
         }
     }
 
+    /// Passes a handshake packet to its connection. Returns a value only if the packet starts a new connection.
     fn handle_handshake(&self, packet: BytesMut, path: UdpPath) -> Option<Incoming> {
         let mut table = self.table.lock();
         match self.route(&mut table, Instant::now(), packet, path)? {
@@ -226,6 +228,7 @@ impl Endpoint {
         Ok(self.register(&mut table, handle, quic))
     }
 
+    /// Adds a connection to the table, and starts the task that runs its timers.
     fn register(
         self: &Arc<Self>,
         table: &mut Table,

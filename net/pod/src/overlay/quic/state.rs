@@ -91,6 +91,8 @@ impl State {
         accepted
     }
 
+    /// Builds a packet with an empty datagram, to carry the acknowledgement that is due. Returns it with its path, or
+    /// `None` if quinn cannot send it now.
     fn build_carrier(&mut self, now: Instant, batch: &mut Batch) -> Option<(UdpPath, Vec<u8>)> {
         self.adds_ack_at = None;
 
@@ -100,6 +102,8 @@ impl State {
         Some((path, batch.next.clone()))
     }
 
+    /// Encrypts a datagram into a packet of at most `max_packet_size` bytes. Returns whether the packet is in the batch
+    /// or the datagram waits in quinn's send buffer.
     fn encrypt_one(&mut self, now: Instant, datagram: &Bytes, max_packet_size: usize, batch: &mut Batch) -> bool {
         for _ in 0..ATTEMPTS {
             let space = self.quic.datagrams().send_buffer_space();
@@ -145,6 +149,7 @@ impl State {
         self.track_acks(now);
     }
 
+    /// Predicts when quinn will next add an acknowledgement to a packet.
     /// Quinn adds an acknowledgement after a datagram has arrived, and otherwise once per round trip.
     /// A wrong prediction costs one discarded packet.
     fn track_acks(&mut self, now: Instant) {
@@ -161,6 +166,7 @@ impl State {
         }
     }
 
+    /// Builds the next packet in [`Batch::next`] and returns its path, or `None` if quinn has nothing to send.
     fn build(&mut self, now: Instant, batch: &mut Batch) -> Option<UdpPath> {
         batch.next.clear();
         let transmit = self.quic.poll_transmit(now, 1, &mut batch.next)?;
