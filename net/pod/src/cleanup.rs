@@ -71,6 +71,7 @@ pub fn remove_rejecting_routes(ranges: &[IpNet]) -> io::Result<()> {
     routes.iter().try_for_each(|route| netlink.delete_route(route))
 }
 
+/// Removes the links and namespaces of all pods that are recorded in `state_dir`.
 async fn dismantle(ranges: Vec<IpNet>, state_dir: &Path) -> io::Result<()> {
     if !state_dir.exists() {
         return Ok(());

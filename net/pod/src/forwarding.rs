@@ -94,6 +94,7 @@ impl ForwardingProbe {
         self.has_received(|reply| packet::is_reply(reply, server))
     }
 
+    /// Drains the device's waiting packets, and returns whether one of them was the expected one.
     fn has_received(&self, is_expected: impl Fn(&[u8]) -> bool) -> bool {
         let mut buffer = [0; packet::BYTES_MAX];
         let mut has_received = false;
@@ -105,7 +106,8 @@ impl ForwardingProbe {
         has_received
     }
 
-    /// Restores what a packet needs from Mesh, and sends another. Blocks.
+    /// Finds out why a packet was not forwarded. Restores the device's route and the forwarding sysctl, and then sends
+    /// another packet. Blocks.
     ///
     /// # Errors
     /// Fails if the device cannot be configured, for example because another program has deleted it.

@@ -41,10 +41,10 @@ pub fn all() -> io::Result<Vec<HostNetwork>> {
         }
     };
 
-    for found in getifaddrs()?.filter(|found| found.flags.contains(InterfaceFlags::IFF_UP)) {
-        let Some(subnet) = subnet(&found) else { continue };
-        add(Usage::Subnet, subnet.trunc(), &found.interface_name);
-        add(Usage::Address, subnet.addr().into(), &found.interface_name);
+    for entry in getifaddrs()?.filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP)) {
+        let Some(subnet) = subnet(&entry) else { continue };
+        add(Usage::Subnet, subnet.trunc(), &entry.interface_name);
+        add(Usage::Address, subnet.addr().into(), &entry.interface_name);
     }
 
     let routes = Netlink::open()?.routes()?;
@@ -52,6 +52,7 @@ pub fn all() -> io::Result<Vec<HostNetwork>> {
     for route in routes {
         let interface = match names.get(&route.link) {
             Some(name) => name.as_str(),
+            // A multipath route has no single link.
             None if route.link == 0 => "",
             // The link has just been deleted.
             None => continue,
@@ -103,15 +104,15 @@ pub(crate) fn link_names() -> io::Result<BTreeMap<u32, String>> {
     Ok(if_nameindex()?.iter().map(|link| (link.index(), link.name().to_string_lossy().into_owned())).collect())
 }
 
-/// Podman's bridges share the prefix of pod links.
+/// Returns whether this is the host end of a pod's veth pair. Podman's bridges have the same prefix.
 pub(crate) fn is_pod_link(name: &str) -> bool {
     name.strip_prefix(HOST_LINK_PREFIX).is_some_and(|hash| hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// Returns an interface's address with its prefix length.
-pub(crate) fn subnet(found: &InterfaceAddress) -> Option<IpNet> {
-    let address = ip(found.address.as_ref()?)?;
-    IpNet::with_netmask(address, ip(found.netmask.as_ref()?)?).ok()
+pub(crate) fn subnet(entry: &InterfaceAddress) -> Option<IpNet> {
+    let address = ip(entry.address.as_ref()?)?;
+    IpNet::with_netmask(address, ip(entry.netmask.as_ref()?)?).ok()
 }
 
 fn ip(address: &SockaddrStorage) -> Option<IpAddr> {

@@ -45,6 +45,9 @@ const MAX_CONCURRENT: usize = 16;
 /// Maximum UID length in bytes. The UID is used as a file name. Upstream UIDs have 36.
 const MAX_UID: usize = 128;
 
+/// Stands for the pod's UID in operations on the node as a whole.
+const NO_POD: &str = "";
+
 /// Configuration of a [`PodNetwork`].
 #[derive(Clone, Debug)]
 pub struct PodNetworkConfig {
@@ -100,6 +103,7 @@ pub enum PodNetworkError {
 }
 
 impl PodNetworkError {
+    /// Returns a function for `map_err` that names the failed operation.
     fn io(doing: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let doing = doing.into();
         move |source| Self::Io { doing, source }
@@ -174,8 +178,8 @@ impl PodNetwork {
     /// # Errors
     /// Fails if the algorithm changed and the kernel does not support it. Pods then use the host's default.
     pub fn set_congestion(&self, congestion: &Congestion) -> io::Result<()> {
-        let before = std::mem::replace(&mut *self.0.congestion.lock(), congestion.clone());
-        if before.control == congestion.control { Ok(()) } else { congestion.check() }
+        let previous = std::mem::replace(&mut *self.0.congestion.lock(), congestion.clone());
+        if previous.control == congestion.control { Ok(()) } else { congestion.check() }
     }
 
     /// Attaches a pod. If it is already attached, repairs anything that is missing and keeps its addresses.
@@ -234,7 +238,7 @@ impl PodNetwork {
     /// # Errors
     /// It is safe to retry after a [`PodNetworkError::Io`].
     pub async fn add_ranges(&self, ranges: Vec<IpNet>) -> Result<(), PodNetworkError> {
-        self.run_locked("", move |shared, _| shared.add_ranges(&ranges)).await
+        self.run_locked(NO_POD, move |shared, _| shared.add_ranges(&ranges)).await
     }
 
     /// Restores the routes that reject unallocated pod addresses whenever another program deletes one. Returns only on
@@ -250,11 +254,13 @@ impl PodNetwork {
             let _entered = runtime.enter();
             shared.node.enter().and_then(|()| RouteMonitor::open()).map_err(failed())
         };
-        let monitor = self.run_locked("", open).await?;
+        let monitor = self.run_locked(NO_POD, open).await?;
 
         loop {
             // The monitor is already open, so a route that is deleted after this repair is not missed.
-            self.run_locked("", |shared, _| shared.restore_routes()).await?;
+            self.run_locked(NO_POD, |shared, _| shared.restore_routes()).await?;
+
+            // Wait until a route of this node is deleted, or notifications are lost.
             let is_foreign = |range: IpNet| !self.0.ipam.ranges().contains(&range);
             while monitor.deleted().await.map_err(failed())?.is_some_and(is_foreign) {}
         }
@@ -269,7 +275,7 @@ impl PodNetwork {
             self.detach(&uid).await?;
         }
 
-        self.run_locked("", |shared, _| shared.dismantle()).await
+        self.run_locked(NO_POD, |shared, _| shared.dismantle()).await
     }
 
     /// Runs `job` on a dedicated thread under the pod's lock. The job completes even if the caller is cancelled.
@@ -354,6 +360,7 @@ impl Shared {
         Attachment { netns: self.directory.join(uid), addresses: addresses.to_vec() }
     }
 
+    /// Returns the mount point of a pod's network namespace. Fails if the UID is not a safe file name.
     fn path(&self, uid: &str) -> Result<PathBuf, PodNetworkError> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         // A leading dot would permit `.` and `..`.

@@ -55,10 +55,10 @@ pub fn withdraw_routes(ranges: &[IpNet]) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails on a netlink error.
-pub fn restore_routes(own: &[IpNet]) -> io::Result<()> {
+pub fn restore_routes(own_ranges: &[IpNet]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
-    let mut routes = pod_routes(&mut netlink, own)?;
-    routes.extend(own.iter().copied().map(Route::new));
+    let mut routes = pod_routes(&mut netlink, own_ranges)?;
+    routes.extend(own_ranges.iter().copied().map(Route::new));
 
     // A pod may have been detached since it was listed.
     routes.iter().try_for_each(|route| ignore_not_found(netlink.add_route(route)))

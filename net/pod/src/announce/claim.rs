@@ -107,6 +107,7 @@ impl Claimant {
             return false;
         }
 
+        // The weaker node has held the address too, so neighbours may have cached its hardware address.
         if probe.is_holder {
             self.announce_again(now);
         }

@@ -33,7 +33,7 @@ impl ServiceAddress {
         self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
     }
 
-    /// Returns the address with its link, and the other nodes on that link.
+    /// Returns the address with its link, and the other nodes on that link. Returns `None` if it is on no link.
     pub(super) fn locate<'a>(&self, links: &'a [Link], others: &'a [Candidate]) -> Option<Location<'a>> {
         let link = links.iter().find(|link| link.is_on_link(self.address))?;
         let neighbours = others.iter().filter(|other| link.contains_any(&other.addresses)).collect();
@@ -81,25 +81,26 @@ pub struct Assignment {
     pub address: IpAddr,
 }
 
-/// Returns the addresses that the node named `own` claims.
+/// Returns the addresses that the node named `own_name` claims.
 pub fn assignments(
     service_addresses: &[ServiceAddress],
     links: &[Link],
-    own: &str,
+    own_name: &str,
     others: &[Candidate],
 ) -> BTreeMap<Assignment, Claim> {
     let claimed = service_addresses.iter().filter_map(|service| {
         let location = service.locate(links, others)?;
-        Some((location.assignment, claim(service, own, &location.neighbours)?))
+        Some((location.assignment, claim(service, own_name, &location.neighbours)?))
     });
     claimed.collect()
 }
 
-fn claim(service: &ServiceAddress, own: &str, neighbours: &[&Candidate]) -> Option<Claim> {
-    let own_rank = rank(own, service.address);
+/// Returns this node's claim to an address, or `None` if it is not eligible or a stable neighbour outranks it.
+fn claim(service: &ServiceAddress, own_name: &str, neighbours: &[&Candidate]) -> Option<Claim> {
+    let own_rank = rank(own_name, service.address);
     let mut rivals =
         neighbours.iter().filter(|other| other.contact == Contact::Stable && service.is_eligible(&other.name));
-    if !service.is_eligible(own) || rivals.any(|rival| rank(&rival.name, service.address) > own_rank) {
+    if !service.is_eligible(own_name) || rivals.any(|rival| rank(&rival.name, service.address) > own_rank) {
         return None;
     }
 
@@ -107,7 +108,8 @@ fn claim(service: &ServiceAddress, own: &str, neighbours: &[&Candidate]) -> Opti
         return Some(Claim::Agreed);
     }
 
-    // Otherwise a node with the only endpoint would take the address for a few seconds after every short drop.
+    // Endpoints on a node that may soon be back still count. Otherwise a node with the only endpoint would take the
+    // address for a few seconds after every short drop.
     let mut returning =
         neighbours.iter().filter(|other| matches!(other.contact, Contact::Suspected | Contact::Recovering));
     let is_served = service.is_served || returning.any(|other| service.endpoint_nodes.contains(&other.name));
@@ -117,6 +119,7 @@ fn claim(service: &ServiceAddress, own: &str, neighbours: &[&Candidate]) -> Opti
     Some(Claim::Contested(Priority { is_served, has_majority, rank: *own_rank.first_chunk()? }))
 }
 
+/// Returns a node's rank for an address. The highest wins.
 /// Must never change, because nodes of different versions have to agree.
 pub(super) fn rank(node: &str, address: IpAddr) -> [u8; 32] {
     sha256(&[node.as_bytes(), b" ", address.to_string().as_bytes()])

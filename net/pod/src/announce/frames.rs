@@ -34,19 +34,39 @@ const OVERRIDE: u8 = 0x20;
 /// The first byte of a [`Probe`].
 const PROBE_TAG: u8 = 0x4e;
 
+/// The flags in the second byte of a [`Probe`].
+const IS_HOLDER: u8 = 1;
+const HAS_MAJORITY: u8 = 2;
+const IS_SERVED: u8 = 4;
+
+/// The offset of the EtherType, which follows two Ethernet addresses.
+const ETHER_TYPE_AT: usize = 12;
+
+/// The length of an Ethernet address and an IPv4 address in an ARP packet.
+const ARP_ADDRESSES_LENGTH: usize = 10;
+
+/// Offsets in a neighbour discovery message, which starts with its type and code.
+const FLAGS_AT: usize = 4;
+const TARGET_AT: usize = 8;
+
+/// The offset of the nonce option in a message from [`solicitation`].
+const NONCE_AT: usize = 32;
+
 /// A probe takes the place of ARP's target hardware address or of a solicitation's nonce, which other machines ignore.
 /// **Stable wire format.**
 impl Probe {
     fn encode(self) -> [u8; 6] {
         let Priority { is_served, has_majority, rank } = self.priority;
-        let flags = u8::from(self.is_holder) | u8::from(has_majority) << 1 | u8::from(is_served) << 2;
+        let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let flags = flag(self.is_holder, IS_HOLDER) | flag(has_majority, HAS_MAJORITY) | flag(is_served, IS_SERVED);
 
         [PROBE_TAG, flags, rank[0], rank[1], rank[2], rank[3]]
     }
 
+    /// Returns `None` if the bytes are not a probe.
     fn decode([tag, flags, rank @ ..]: [u8; 6]) -> Option<Self> {
-        let priority = Priority { is_served: flags & 4 != 0, has_majority: flags & 2 != 0, rank };
-        (tag == PROBE_TAG).then_some(Self { priority, is_holder: flags & 1 != 0 })
+        let priority = Priority { is_served: flags & IS_SERVED != 0, has_majority: flags & HAS_MAJORITY != 0, rank };
+        (tag == PROBE_TAG).then_some(Self { priority, is_holder: flags & IS_HOLDER != 0 })
     }
 }
 
@@ -77,14 +97,14 @@ impl Request {
 
 /// Returns the sender and the target of an ARP packet with this operation.
 fn read_arp(frame: &[u8], operation: u8) -> Option<[(Mac, Ipv4Addr); 2]> {
-    let body = frame.get(12..)?.strip_prefix(&ARP.to_be_bytes())?.strip_prefix(&ARP_OVER_ETHERNET)?;
+    let body = frame.get(ETHER_TYPE_AT..)?.strip_prefix(&ARP.to_be_bytes())?.strip_prefix(&ARP_OVER_ETHERNET)?;
     let addresses = body.strip_prefix(&[0, operation])?;
 
     let pair = |offset: usize| {
         let (mac, rest) = addresses.get(offset..)?.split_first_chunk()?;
         Some((*mac, Ipv4Addr::from(*rest.first_chunk::<4>()?)))
     };
-    Some([pair(0)?, pair(10)?])
+    Some([pair(0)?, pair(ARP_ADDRESSES_LENGTH)?])
 }
 
 /// Builds an ARP probe, which changes no neighbour's cache (RFC 5227, section 2.1.1).
@@ -103,6 +123,7 @@ pub(super) fn announcement(own: Mac, ip: Ipv4Addr) -> Vec<u8> {
     arp(REQUEST, (own, ip), ([0; 6], ip), BROADCAST)
 }
 
+/// Builds an Ethernet frame for `receiver` with an ARP packet. `from` and `to` are the packet's sender and target.
 fn arp(operation: u8, from: (Mac, Ipv4Addr), to: (Mac, Ipv4Addr), receiver: Mac) -> Vec<u8> {
     let (from_mac, from_ip) = from;
     let (to_mac, to_ip) = to;
@@ -123,12 +144,13 @@ fn arp(operation: u8, from: (Mac, Ipv4Addr), to: (Mac, Ipv4Addr), receiver: Mac)
 
 /// Returns the target of a neighbour solicitation, or `None` for any other ICMPv6 message.
 pub(super) fn solicited(message: &[u8]) -> Option<Ipv6Addr> {
-    let target = message.get(8..24)?.first_chunk::<16>()?;
+    let target = message.get(TARGET_AT..)?.first_chunk::<16>()?;
     (message[..2] == [SOLICITATION, 0]).then(|| Ipv6Addr::from(*target))
 }
 
 /// Builds a solicitation that carries a probe. The kernel adds the checksum.
 pub(super) fn solicitation(own: Mac, target: Ipv6Addr, probe: Probe) -> Vec<u8> {
+    // Each option starts with its type and its length in units of 8 bytes.
     let parts: [&[u8]; 6] =
         [&[SOLICITATION, 0, 0, 0, 0, 0, 0, 0], &target.octets(), &[SOURCE_MAC, 1], &own, &[NONCE, 1], &probe.encode()];
     parts.concat()
@@ -136,15 +158,16 @@ pub(super) fn solicitation(own: Mac, target: Ipv6Addr, probe: Probe) -> Vec<u8> 
 
 /// Returns the probe in a message from [`solicitation`].
 pub(super) fn solicitation_probe(message: &[u8]) -> Option<Probe> {
-    Probe::decode(*message.get(32..)?.strip_prefix(&[NONCE, 1])?.first_chunk()?)
+    Probe::decode(*message.get(NONCE_AT..)?.strip_prefix(&[NONCE, 1])?.first_chunk()?)
 }
 
 /// Returns the addresses in a solicited advertisement.
 pub(super) fn advertised(message: &[u8]) -> Option<(Mac, Ipv6Addr)> {
-    let (target, options) = message.get(8..)?.split_first_chunk::<16>()?;
+    let (target, options) = message.get(TARGET_AT..)?.split_first_chunk::<16>()?;
     let mac = options.strip_prefix(&[TARGET_MAC, 1])?.first_chunk()?;
 
-    (message[..2] == [ADVERTISEMENT, 0] && message[4] & SOLICITED != 0).then_some((*mac, Ipv6Addr::from(*target)))
+    (message[..2] == [ADVERTISEMENT, 0] && message[FLAGS_AT] & SOLICITED != 0)
+        .then_some((*mac, Ipv6Addr::from(*target)))
 }
 
 /// Runs every parser, for the fuzz target.

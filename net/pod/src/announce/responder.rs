@@ -61,6 +61,7 @@ impl HeldAddresses {
         self.0.lock().iter().copied().filter(|address| !is_next_hop(address)).collect()
     }
 
+    /// Replaces the addresses of one protocol's IP family with those that its claimants hold.
     fn update(&self, protocol: &impl NeighbourProtocol, claimants: &Claimants) {
         let holders = claimants.iter().filter(|(_, claimant)| claimant.is_holder());
 
@@ -105,9 +106,9 @@ impl Responder {
 
     /// Replaces the set of claimed addresses.
     pub fn set_assignments(&self, assignments: Assignments) {
-        self.assignments.send_if_modified(|before| {
-            let changed = *before != assignments;
-            *before = assignments;
+        self.assignments.send_if_modified(|current| {
+            let changed = *current != assignments;
+            *current = assignments;
             changed
         });
     }
@@ -119,6 +120,7 @@ fn open(socket: Socket) -> io::Result<AsyncFd<Socket>> {
     AsyncFd::new(socket)
 }
 
+/// Opens the socket for IPv6 neighbour discovery.
 fn ndp() -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::ICMPV6))?;
     // Receivers drop neighbour discovery packets with a lower hop limit, which may be from off-link.
@@ -166,6 +168,7 @@ enum Received<A> {
 
 type Claimants = BTreeMap<Assignment, Claimant>;
 
+/// Claims and defends the assigned addresses of one IP family, until the [`Responder`] is dropped.
 async fn run<S: NeighbourProtocol>(
     mut protocol: S,
     socket: AsyncFd<Socket>,
@@ -208,6 +211,7 @@ async fn run<S: NeighbourProtocol>(
     }
 }
 
+/// Makes the claimants match the assignments. A new generation makes all of them announce again.
 fn update(claimants: &mut Claimants, assignments: &Assignments, previous_generation: u64) {
     let now = Instant::now();
     claimants.retain(|assignment, _| assignments.addresses.contains_key(assignment));
@@ -237,6 +241,7 @@ fn send_due(protocol: &impl NeighbourProtocol, socket: &Socket, assignments: &As
     }
 }
 
+/// Passes a packet to the claimant of its address, and replies to a request if the claimant holds the address.
 fn handle<A: SockaddrLike>(socket: &Socket, address: IpAddr, claimant: &mut Claimant, received: Received<A>) {
     match received {
         Received::Request { probe, reply } => {
@@ -254,11 +259,13 @@ fn handle<A: SockaddrLike>(socket: &Socket, address: IpAddr, claimant: &mut Clai
     }
 }
 
+/// Waits for the next packet, and returns it with its sender.
 async fn receive<A: SockaddrLike>(socket: &AsyncFd<Socket>) -> io::Result<(Vec<u8>, A)> {
     loop {
         let mut buffer = vec![0; REQUEST_LIMIT];
         let mut ready = socket.readable().await?;
         let received = ready.try_io(|socket| Ok(recvfrom::<A>(socket.as_raw_fd(), &mut buffer)?));
+        // An error from `try_io` only means that the socket was not readable after all.
         if let Ok(received) = received {
             let (length, from) = received?;
             buffer.truncate(length);
@@ -364,22 +371,23 @@ impl NeighbourProtocol for Ndp {
 
         // A solicitation from the unspecified address is duplicate address detection. Reply to all nodes.
         let (to, is_reply) = if from.ip().is_unspecified() { (ALL_NODES, false) } else { (from.ip(), true) };
-        let reply = (frames::advertisement(link.mac, target, is_reply), at(to, link));
+        let reply = (frames::advertisement(link.mac, target, is_reply), scoped_address(to, link));
         let received = Received::Request { probe: frames::solicitation_probe(packet), reply };
         Some((Assignment { link: link.index, address: target.into() }, received))
     }
 
     fn probe(&self, link: &Link, address: IpAddr, probe: Probe) -> Option<Message<SockaddrIn6>> {
         let IpAddr::V6(address) = address else { return None };
-        Some((frames::solicitation(link.mac, address, probe), at(frames::solicited_group(address), link)))
+        Some((frames::solicitation(link.mac, address, probe), scoped_address(frames::solicited_group(address), link)))
     }
 
     fn announcement(&self, link: &Link, address: IpAddr) -> Option<Message<SockaddrIn6>> {
         let IpAddr::V6(address) = address else { return None };
-        Some((frames::advertisement(link.mac, address, false), at(ALL_NODES, link)))
+        Some((frames::advertisement(link.mac, address, false), scoped_address(ALL_NODES, link)))
     }
 }
 
-fn at(ip: Ipv6Addr, link: &Link) -> SockaddrIn6 {
+/// Returns the socket address for sending to `ip` on a link.
+fn scoped_address(ip: Ipv6Addr, link: &Link) -> SockaddrIn6 {
     SocketAddrV6::new(ip, 0, 0, link.index).into()
 }

@@ -54,6 +54,8 @@ pub fn own_next_hops(service_addresses: &[ServiceAddress], links: &[Link], own: 
     hops.collect()
 }
 
+/// Returns a node's address on the link, in the IP family of `pool_address`. Returns `None` if an IPv4 address is
+/// needed and the node has none there.
 fn address_on_link(node: &Candidate, link: &Link, pool_address: IpAddr) -> Option<IpAddr> {
     let family = Family::of(&pool_address);
     let recorded =
@@ -115,6 +117,7 @@ pub(crate) fn removal() -> String {
     Family::ALL.map(table).map(|table| format!("table {table}\ndelete table {table}\n")).concat()
 }
 
+/// Renders the commands that replace the tables with rules for these next hops.
 fn rules(hops: &NextHops) -> String {
     let mut text = removal();
     for (family, ttl) in [(Family::V4, "ip ttl"), (Family::V6, "ip6 hoplimit")] {

@@ -54,10 +54,12 @@ enum Frame {
     V1(HandoverMessage),
 }
 
+/// Encodes a message as a packet.
 pub(crate) fn bytes(message: HandoverMessage) -> Vec<u8> {
     codec::encode(&Frame::V1(message))
 }
 
+/// Decodes a packet into a message.
 pub(crate) fn note(bytes: &[u8]) -> io::Result<HandoverMessage> {
     codec::decode::<Frame, MESSAGE_LIMIT>(bytes).map(|Frame::V1(message)| message).map_err(io::Error::other)
 }
@@ -94,6 +96,8 @@ impl Handover {
         self.receive_listener().await.map(drop)
     }
 
+    /// Waits for [`HandoverMessage::HeldSocket`], skipping other messages. Returns `None` if the data plane holds no
+    /// socket.
     async fn receive_listener(&self) -> io::Result<Option<OwnedFd>> {
         let response = async {
             loop {
@@ -138,6 +142,7 @@ impl Handover {
         }
     }
 
+    /// Reads one message with its sockets, or `None` at the end of the connection.
     async fn read(&self) -> io::Result<Option<(HandoverMessage, Vec<OwnedFd>)>> {
         let mut bytes = vec![0; MESSAGE_LIMIT];
         let mut ancillary = [0; ANCILLARY_BUFFER_SIZE];
@@ -176,11 +181,11 @@ impl HandoverListener {
     /// # Errors
     /// Fails on an I/O error.
     pub async fn accept(&mut self) -> io::Result<Handover> {
-        let own = nix::unistd::geteuid().as_raw();
+        let own_uid = nix::unistd::geteuid().as_raw();
         loop {
             let socket = self.0.accept().await?;
             match socket.peer_cred() {
-                Ok(peer) if peer.uid() == own || peer.uid() == 0 => return Ok(Handover(socket)),
+                Ok(peer) if peer.uid() == own_uid || peer.uid() == 0 => return Ok(Handover(socket)),
                 Ok(peer) => tracing::warn!(uid = peer.uid(), "rejected a connection from an unauthorized user"),
                 Err(error) => tracing::debug!(%error, "cannot read peer credentials"),
             }

@@ -14,7 +14,7 @@ const DEAD_AFTER: Duration = Duration::from_secs(15);
 const SWEEPS: [Duration; 5] =
     [Duration::ZERO, Duration::from_secs(3), Duration::from_secs(8), Duration::from_secs(15), Duration::from_secs(45)];
 
-/// What to do with the connections to a peer's endpoints.
+/// What to do with the connections to a peer's endpoints, in one pass over the conntrack table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sweep {
     /// The peer is dead, so reset them.
@@ -37,6 +37,7 @@ struct Schedule {
 }
 
 impl Schedule {
+    /// Returns the time of the next sweep, or `None` after the last.
     fn next(&self) -> Option<Duration> {
         SWEEPS.get(self.sweeps_done).map(|delay| self.start + *delay)
     }

@@ -40,8 +40,11 @@ struct Peer {
 }
 
 impl Peer {
+    /// Returns how long the path must stay up before it is used again.
     fn hold_down(&self) -> Duration {
-        HOLD_DOWN.saturating_mul(1 << self.failures.saturating_sub(1).min(8)).min(MAX_HOLD_DOWN)
+        // The cap only keeps the shift from overflowing.
+        let doublings = self.failures.saturating_sub(1).min(8);
+        HOLD_DOWN.saturating_mul(1 << doublings).min(MAX_HOLD_DOWN)
     }
 
     /// Applies the latest path state. Returns the remaining hold-down time, if any.
@@ -57,16 +60,16 @@ impl Peer {
             }
             PathState::Unknown => None,
             PathState::Alive => {
-                let held = now.saturating_sub(*self.alive_since.get_or_insert(now));
-                if held >= RESET_FAILURES_AFTER {
+                let alive_for = now.saturating_sub(*self.alive_since.get_or_insert(now));
+                if alive_for >= RESET_FAILURES_AFTER {
                     self.failures = 0;
                 }
 
                 if !self.withdrawn {
                     return None;
                 }
-                self.withdrawn = held < self.hold_down();
-                self.withdrawn.then(|| self.hold_down().saturating_sub(held))
+                self.withdrawn = alive_for < self.hold_down();
+                self.withdrawn.then(|| self.hold_down().saturating_sub(alive_for))
             }
         }
     }

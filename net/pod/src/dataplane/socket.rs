@@ -76,12 +76,12 @@ impl DataplaneListener {
     /// # Errors
     /// [`LinkError::Socket`].
     pub async fn accept(&self) -> Result<Server, LinkError> {
-        let own = nix::unistd::geteuid().as_raw();
+        let own_uid = nix::unistd::geteuid().as_raw();
         loop {
             let accepted = self.listener.accept().await;
             let (stream, _) = accepted.map_err(|source| LinkError::Socket { path: self.path.clone(), source })?;
             match stream.peer_cred() {
-                Ok(peer) if peer.uid() == own || peer.uid() == 0 => return Ok(Server(channel(stream))),
+                Ok(peer) if peer.uid() == own_uid || peer.uid() == 0 => return Ok(Server(channel(stream))),
                 Ok(peer) => tracing::warn!(uid = peer.uid(), "rejected a connection from an unauthorized user"),
                 Err(error) => tracing::debug!(%error, "cannot read peer credentials"),
             }

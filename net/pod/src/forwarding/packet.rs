@@ -50,6 +50,7 @@ fn header_bytes(address: IpAddr) -> usize {
     if address.is_ipv4() { V4_HEADER_BYTES } else { V6_HEADER_BYTES }
 }
 
+/// Puts an IP header before a TCP or UDP segment, and fills in the checksums.
 fn ip_packet(source: IpAddr, destination: IpAddr, protocol: u8, mut segment: Vec<u8>) -> Vec<u8> {
     let octets = |address: IpAddr| match address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -60,11 +61,13 @@ fn ip_packet(source: IpAddr, destination: IpAddr, protocol: u8, mut segment: Vec
     let mut packet = Vec::new();
     if source.is_ipv4() {
         let [high, low] = ((V4_HEADER_BYTES + segment.len()) as u16).to_be_bytes();
+        // Version and header length, type of service, total length, ID, fragment fields, TTL, protocol and checksum.
         packet.extend([0x45, 0, high, low, 0, 0, 0, 0, HOP_LIMIT, protocol, 0, 0]);
         packet.extend(addresses);
         set_v4_checksum(&mut packet);
     } else {
         let [high, low] = (segment.len() as u16).to_be_bytes();
+        // Version, traffic class and flow label, then the payload length, the next header and the hop limit.
         packet.extend([0x60, 0, 0, 0, high, low, protocol, HOP_LIMIT]);
         packet.extend(addresses);
     }

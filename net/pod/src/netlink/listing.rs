@@ -59,6 +59,7 @@ impl Netlink {
         Ok(responses.into_iter().filter_map(neighbour).collect())
     }
 
+    /// Dumps all routes, and returns up to [`ROUTES_MAX`] of those that `convert` accepts.
     fn list_routes<T>(&mut self, convert: impl Fn(&RouteMessage) -> Option<T>) -> io::Result<Vec<T>> {
         let mut routes = Vec::new();
         self.call_with(Message::GetRoute(RouteMessage::default()), NLM_F_DUMP, &mut |response| {
@@ -73,6 +74,7 @@ impl Netlink {
     }
 }
 
+/// Converts a route, or returns `None` if it is not a unicast route.
 fn unicast(route: &RouteMessage) -> Option<ListedRoute> {
     let mut listed = ListedRoute { to: message::destination(route), ..ListedRoute::default() };
     for attribute in &route.attributes {
@@ -87,6 +89,7 @@ fn unicast(route: &RouteMessage) -> Option<ListedRoute> {
     (route.header.kind == RouteType::Unicast).then_some(listed)
 }
 
+/// Converts an entry of a neighbour dump, or returns `None` if it lacks an IP address or an Ethernet address.
 fn neighbour(response: Message) -> Option<Neighbour> {
     let Message::NewNeighbour(entry) = response else { return None };
 

@@ -35,16 +35,17 @@ pub(crate) struct Veth<'a> {
 
 impl Veth<'_> {
     pub(super) fn message(&self) -> LinkMessage {
-        let mut there = end(self.peer, self.mtu);
-        there.attributes.push(LinkAttribute::NetNsFd(self.namespace.as_raw_fd()));
-        let data = LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(there)));
+        let mut peer_end = end(self.peer, self.mtu);
+        peer_end.attributes.push(LinkAttribute::NetNsFd(self.namespace.as_raw_fd()));
+        let data = LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer_end)));
 
-        let mut here = end(self.local, self.mtu);
-        here.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Veth), data]));
-        here
+        let mut local_end = end(self.local, self.mtu);
+        local_end.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Veth), data]));
+        local_end
     }
 }
 
+/// Describes one end of a veth pair.
 fn end((name, mac): (&str, Mac), mtu: u32) -> LinkMessage {
     let mut message = LinkMessage::default();
     message.attributes =
@@ -52,6 +53,7 @@ fn end((name, mac): (&str, Mac), mtu: u32) -> LinkMessage {
     message
 }
 
+/// Builds the request that brings a link up.
 pub(super) fn up(link: u32, mtu: Option<u32>) -> LinkMessage {
     let mut message = LinkMessage::default();
     message.header.index = link;
@@ -61,6 +63,7 @@ pub(super) fn up(link: u32, mtu: Option<u32>) -> LinkMessage {
     message
 }
 
+/// Builds the request that limits the segments in a link's GSO packets.
 pub(super) fn segments(link: u32, max_segments: u32) -> LinkMessage {
     let mut message = LinkMessage::default();
     message.header.index = link;
@@ -68,6 +71,7 @@ pub(super) fn segments(link: u32, max_segments: u32) -> LinkMessage {
     message
 }
 
+/// Describes a host address (/32 or /128) on a link.
 pub(super) fn address(link: u32, address: IpAddr) -> AddressMessage {
     let mut message = AddressMessage::default();
     message.header.index = link;
@@ -90,6 +94,7 @@ pub(super) fn subnet_address(link: u32, own: Ipv4Net) -> AddressMessage {
     message
 }
 
+/// Matches the kernel's broadcast route for an address, in order to delete it.
 pub(super) fn broadcast_route(address: Ipv4Addr) -> RouteMessage {
     let mut message = route_to(IpAddr::V4(address).into());
     message.header.table = LOCAL_TABLE;
@@ -181,6 +186,7 @@ impl Route {
         message
     }
 
+    /// Builds the message that adds this route.
     pub(super) fn message(&self) -> RouteMessage {
         let mut message = route_to(self.to);
         message.header.protocol = match self.target {

@@ -49,7 +49,7 @@ impl Pool {
         last(self.0) > EXHAUSTIBLE_MAX
     }
 
-    /// Lists every address once, beginning after `latest`.
+    /// Lists every address once, beginning after `latest` and wrapping around.
     pub(super) fn after(self, latest: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
         let range = self.0;
         let latest = latest.filter(|latest| self.contains(*latest)).map_or(OVERLAY, |latest| offset(range, latest));
@@ -71,6 +71,7 @@ fn last(range: IpNet) -> u128 {
     }
 }
 
+/// Returns the address at an offset from the start of the CIDR.
 fn at(range: IpNet, offset: u128) -> IpAddr {
     match range {
         // Offsets are smaller than the CIDR's size, so they fit.
@@ -79,6 +80,7 @@ fn at(range: IpNet, offset: u128) -> IpAddr {
     }
 }
 
+/// The inverse of [`at`], for an address within the CIDR.
 fn offset(range: IpNet, address: IpAddr) -> u128 {
     match (range, address) {
         (IpNet::V4(range), IpAddr::V4(address)) => u128::from(u32::from(address) - u32::from(range.network())),

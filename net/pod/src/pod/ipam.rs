@@ -134,7 +134,7 @@ impl Ipam {
         });
     }
 
-    /// Returns the quarantined addresses if the node needs them back, and otherwise none.
+    /// Returns the quarantined addresses if a pool is running low, and otherwise none. A [`Survey`] can free them.
     pub fn due_for_survey(&self) -> BTreeSet<IpAddr> {
         let State { ledger, pools, .. } = &*self.state.lock();
 
@@ -156,6 +156,7 @@ impl Ipam {
         survey.apply(&mut self.state.lock().ledger);
     }
 
+    /// Changes the state under its lock, and wakes [`Self::running_low`] if a pool is then running low.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let outcome = change(&mut state);
@@ -190,6 +191,7 @@ impl Ipam {
 }
 
 impl State {
+    /// Leases addresses to a pod and marks it as attached. A new or extended lease is marked as unsaved.
     fn attach(&mut self, uid: &str) -> Result<Vec<IpAddr>, PodNetworkError> {
         if let Some(addresses) = self.attached.get(uid) {
             return Ok(addresses.clone());
@@ -205,7 +207,8 @@ impl State {
         Ok(addresses)
     }
 
-    /// A release need not be saved: if it is lost, it is repeated.
+    /// Ends the leases of the pods that are neither active nor attached. This need not be saved: if it is lost, it is
+    /// repeated.
     fn release_ended(&mut self) {
         let Some(active) = &self.active else { return };
         let has_ended = |uid: &str| !active.contains(uid) && !self.attached.contains_key(uid);

@@ -61,6 +61,7 @@ impl Ledger {
         ledger
     }
 
+    /// Returns whether every claimed address is leased to the pod that claims it.
     fn confirms(&self, claims: &PodAddresses) -> bool {
         claims.iter().all(|(uid, claimed)| claimed.iter().all(|address| self.lease_of(uid).contains(address)))
     }
@@ -133,6 +134,7 @@ impl Ledger {
     pub(super) fn is_running_low(&self, pools: &[Pool]) -> bool {
         pools.iter().any(|pool| {
             let quarantined = self.quarantined_in(*pool);
+            // There are at most as many free addresses as quarantined ones.
             quarantined > 0 && self.free(*pool).nth(quarantined).is_none()
         })
     }

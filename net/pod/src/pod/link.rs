@@ -187,7 +187,8 @@ pub(super) fn restore_node(ranges: &[IpNet], node: &Namespace) -> io::Result<()>
     reject_unallocated(ranges)
 }
 
-/// Skips a range that the machine's LAN uses, because the route would cut the machine off.
+/// Adds an unreachable route for each pod range. Skips a range that the machine's LAN uses, because the route would cut
+/// the machine off.
 fn reject_unallocated(ranges: &[IpNet]) -> io::Result<()> {
     let lans = crate::host_networks::lans()?;
     let mut netlink = Netlink::open()?;

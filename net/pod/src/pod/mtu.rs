@@ -17,15 +17,16 @@ const SIZES: RangeInclusive<u16> = 1280..=(9000 - OVERHEAD) / BLOCK * BLOCK;
 #[must_use]
 pub fn pod_mtu(addresses: &[IpAddr]) -> u16 {
     let links = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let own = links.filter(|link| {
+    let own_links = links.filter(|link| {
         let address = link.address.as_ref();
         let v4 = address.and_then(|address| Some(IpAddr::from(address.as_sockaddr_in()?.ip())));
         let v6 = || address.and_then(|address| Some(IpAddr::from(address.as_sockaddr_in6()?.ip())));
         v4.or_else(v6).is_some_and(|address| addresses.contains(&address))
     });
 
-    let read = |name: String| fs::read_to_string(format!("/sys/class/net/{name}/mtu")).ok()?.trim().parse::<u32>().ok();
-    let device = own.filter_map(|link| read(link.interface_name)).min();
+    let read_mtu =
+        |name: String| fs::read_to_string(format!("/sys/class/net/{name}/mtu")).ok()?.trim().parse::<u32>().ok();
+    let device = own_links.filter_map(|link| read_mtu(link.interface_name)).min();
     device.map_or(*SIZES.start(), for_device)
 }
 

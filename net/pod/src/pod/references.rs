@@ -29,7 +29,8 @@ impl<'a> Survey<'a> {
         Self { own, reusable, fences }
     }
 
-    /// Records a member's references, or `None` if it did not respond.
+    /// Records a member's references, or `None` if it did not respond. A member is fenced from the reusable addresses,
+    /// and stays behind its earlier fences, except where its response shows that it has no outdated reference.
     pub fn record(&mut self, member: NodeId, references: Option<&References>) {
         let mut fenced = self.fences.remove(&member).unwrap_or_default();
         fenced.extend(&self.reusable);
@@ -48,6 +49,7 @@ impl<'a> Survey<'a> {
         }
     }
 
+    /// Stores the fences in the ledger, and takes the reusable addresses out of the quarantine.
     pub(super) fn apply(self, ledger: &mut Ledger) {
         ledger.fences = self.fences;
         ledger.quarantined.retain(|address| !self.reusable.contains(address));

@@ -57,16 +57,17 @@ impl PodEnd<'_> {
         self.route_through(GATEWAY_V6, Ipv6Net::default().into(), address.into())
     }
 
+    /// Adds the address with the node's pod CIDR as its subnet, and routes all traffic through the node.
     fn configure_ipv4(&mut self, address: Ipv4Addr) -> io::Result<()> {
-        let own = IpAddr::V4(address);
+        let pod_address = IpAddr::V4(address);
         let unusable = || io::Error::other(format!("{address} is in none of the node's pod ranges"));
-        let subnet = self.ranges.iter().find(|range| range.contains(&own)).ok_or_else(unusable)?.trunc();
+        let subnet = self.ranges.iter().find(|range| range.contains(&pod_address)).ok_or_else(unusable)?.trunc();
         let gateway = overlay_address(subnet).ok_or_else(unusable)?;
 
         let in_subnet = Ipv4Net::new(address, subnet.prefix_len()).map_err(io::Error::other)?;
         self.netlink.add_subnet_address(self.link, in_subnet)?;
         // Releases up to 0.3.0 added the same address as a /32.
-        self.netlink.delete_address(self.link, own)?;
+        self.netlink.delete_address(self.link, pod_address)?;
 
         // Proxy ARP does not cover the node's own addresses, and with `arp_ignore` the node does not answer for them.
         self.netlink.set_neighbour(self.link, ingress_address(subnet), HOST_MAC)?;
@@ -80,6 +81,7 @@ impl PodEnd<'_> {
         self.route_through(gateway, Ipv4Net::default().into(), subnet)
     }
 
+    /// Adds the default route (`everything`) and the routes to the cluster's CIDRs, except for the pod's own `subnet`.
     fn route_through(&mut self, gateway: IpAddr, everything: IpNet, subnet: IpNet) -> io::Result<()> {
         let target = Target::Gateway(self.link, gateway);
         self.netlink.set_neighbour(self.link, gateway, HOST_MAC)?;

@@ -20,7 +20,7 @@ pub(super) enum Direction {
 
 impl Direction {
     /// Returns the nft field that holds the peer's address.
-    fn other(self) -> &'static str {
+    fn peer_field(self) -> &'static str {
         match self {
             Self::Ingress => "saddr",
             Self::Egress => "daddr",
@@ -56,14 +56,14 @@ pub(super) fn name(direction: Direction, rules: &[String]) -> String {
 /// Returns the verdict for a pod's connections and the chains that it needs. Each chain follows those that it refers
 /// to.
 pub(super) fn chains(direction: Direction, rules: &PodRules) -> (String, Vec<Vec<String>>) {
-    let (own, admin, baseline) = match direction {
+    let (network_policies, admin, baseline) = match direction {
         Direction::Ingress => (&rules.ingress, &rules.admin.ingress, &rules.baseline.ingress),
         Direction::Egress => (&rules.egress, &rules.admin.egress, &rules.baseline.egress),
     };
     let goto = |chain: &[String]| format!("goto {}", name(direction, chain));
 
     // The baseline tier applies only if no NetworkPolicy selects the pod in this direction.
-    let lower_chain = match own {
+    let lower_chain = match network_policies {
         Some(allowed) => Some(self::rules(direction, allowed)),
         None => (!baseline.is_empty()).then(|| tier_rules(direction, baseline, PASS)),
     };
@@ -133,7 +133,7 @@ fn conditions(direction: Direction, allowed: &[ConnectionMatch]) -> BTreeSet<Str
 fn address(direction: Direction, family: Family, peer: &Peer) -> Option<String> {
     match peer {
         Peer::Any => Some(String::new()),
-        Peer::Set(id) => Some(format!("{} {} @{} ", header(family), direction.other(), peers(family, id))),
+        Peer::Set(id) => Some(format!("{} {} @{} ", header(family), direction.peer_field(), peers(family, id))),
         Peer::Block { cidr, except } => {
             let inside = within(direction, family, &[*cidr], false)?;
             Some(inside + &within(direction, family, except, true).unwrap_or_default())
@@ -141,26 +141,27 @@ fn address(direction: Direction, family: Family, peer: &Peer) -> Option<String> 
     }
 }
 
-/// Returns the match for an address inside, or outside, the given CIDRs.
+/// Returns the match for an address inside, or outside, the given CIDRs. Returns `None` if none is of this IP family.
 fn within(direction: Direction, family: Family, ranges: &[IpNet], outside: bool) -> Option<String> {
     let of_family: Vec<IpNet> = ranges.iter().filter(|range| Family::of(&range.addr()) == family).copied().collect();
     // nft rejects overlapping ranges.
     let of_family = IpNet::aggregate(&of_family);
 
-    let all = match family {
+    let any_address = match family {
         Family::V4 => "meta nfproto ipv4 ",
         Family::V6 => "meta nfproto ipv6 ",
     };
     if !outside && of_family.iter().any(|range| range.prefix_len() == 0) {
-        return Some(all.to_owned());
+        return Some(any_address.to_owned());
     }
 
     let not = if outside { "!= " } else { "" };
     let texts: Vec<String> = of_family.iter().map(ToString::to_string).collect();
     (!of_family.is_empty())
-        .then(|| format!("{} {} {not}{{ {} }} ", header(family), direction.other(), texts.join(", ")))
+        .then(|| format!("{} {} {not}{{ {} }} ", header(family), direction.peer_field(), texts.join(", ")))
 }
 
+/// Returns the alternative matches for `peer` on any of the ports. A `port_list` of `None` matches all ports.
 fn with_ports(family: Family, peer: &str, port_list: Option<&[Ports]>) -> Vec<String> {
     let Some(port_list) = port_list else { return vec![peer.to_owned()] };
 
@@ -174,7 +175,8 @@ fn with_ports(family: Family, peer: &str, port_list: Option<&[Ports]>) -> Vec<St
     by_number.chain(named).map(|ports| format!("{peer}{ports} ")).collect()
 }
 
-/// Returns the match on one protocol's ports. Ranges are merged because nft rejects duplicates.
+/// Returns the match on one protocol's ports, or `None` if the list has none. Ranges are merged because nft rejects
+/// duplicates.
 fn numbers(target_protocol: Protocol, port_list: &[Ports]) -> Option<String> {
     let mut ranges: Vec<(u16, u16)> = port_list
         .iter()

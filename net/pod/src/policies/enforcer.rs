@@ -41,12 +41,13 @@ impl Enforcer {
         let batch = self.table.batch();
 
         // If nft fails or this future is dropped, the state stays unknown, and the next call does a full resync.
-        let before = std::mem::replace(&mut self.kernel, KernelState::Unknown);
-        let changed = match (self.table.is_enabled(), before) {
+        let kernel_state = std::mem::replace(&mut self.kernel, KernelState::Unknown);
+        let changed = match (self.table.is_enabled(), kernel_state) {
             (false, KernelState::NoTable) => 0,
             (false, _) => {
                 self.nft.run(REMOVE).await?;
-                usize::from(before == KernelState::Table)
+                // Removing the table counts as one change, if it was known to exist.
+                usize::from(kernel_state == KernelState::Table)
             }
             (true, KernelState::Table) => self.apply(&batch).await?,
             (true, _) => self.install().await?,

@@ -21,10 +21,12 @@ impl<K, V> Default for RefCounts<K, V> {
 pub(super) type Changed<K, V> = (K, Option<V>, Option<V>);
 
 impl<K: Ord + Clone, V: Ord + Clone> RefCounts<K, V> {
+    /// Returns a key's effective value, which is the smallest.
     fn get(&self, key: &K) -> Option<&V> {
         self.desired.get(key)?.keys().next()
     }
 
+    /// Remembers a key's value before its first change, for [`Self::changes`].
     fn touch(&mut self, key: &K) {
         if !self.before.contains_key(key) {
             self.before.insert(key.clone(), self.get(key).cloned());

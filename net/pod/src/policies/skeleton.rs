@@ -83,6 +83,7 @@ fn lookups(family: Family) -> String {
     out
 }
 
+/// Renders a chain with its rules. `hook` is empty unless it is a base chain.
 fn chain(name: &str, hook: &str, rules: &[String]) -> String {
     let mut out = format!("chain {TABLE} {name} {{ {hook} }}\n");
     for rule in rules {
@@ -92,12 +93,13 @@ fn chain(name: &str, hook: &str, rules: &[String]) -> String {
 }
 
 impl Hooks {
+    /// Adds the rules for one IP family, if this node has pods in it.
     fn add(&mut self, node_network: &NodeNetwork, family: Family) {
-        let Some(own) = ranges(&node_network.own_pods, family) else { return };
+        let Some(own_pods) = ranges(&node_network.own_pods, family) else { return };
         let ip = header(family);
         let digit = digit(family);
-        let check_egress = format!("{ip} saddr {own} jump of_egress{digit}");
-        let check_ingress = format!("{ip} daddr {own} jump of_ingress{digit}");
+        let check_egress = format!("{ip} saddr {own_pods} jump of_egress{digit}");
+        let check_ingress = format!("{ip} daddr {own_pods} jump of_ingress{digit}");
 
         // A pod may reach itself, also through a Service.
         self.forwarded.push(format!("{ip} saddr . {ip} daddr @selves{digit} accept"));
@@ -114,7 +116,8 @@ impl Hooks {
         let dns: Vec<IpNet> = node_network.own_services.iter().copied().map(IpNet::from).collect();
         if let Some(dns) = ranges(&dns, family) {
             let to_dns = format!("ct state new {ip} daddr {dns}");
-            self.dns.push(format!("{to_dns} {ip} saddr {own} meta l4proto {{ tcp, udp, sctp }} th dport != 53 drop"));
+            self.dns
+                .push(format!("{to_dns} {ip} saddr {own_pods} meta l4proto {{ tcp, udp, sctp }} th dport != 53 drop"));
             self.dns.push(format!("{to_dns} {check_egress}"));
             self.received.push(format!("{ip} daddr {dns} accept"));
         }

@@ -76,6 +76,7 @@ impl Table {
         self.replace(before.as_ref().map(KernelObjects::of_member), after);
     }
 
+    /// Moves one API object's references from its old kernel objects to its new ones.
     fn replace(&mut self, before: Option<KernelObjects>, after: Option<KernelObjects>) {
         let after = after.unwrap_or_default();
         for (name, kind) in after.sets {
@@ -153,18 +154,20 @@ impl Table {
 }
 
 impl KernelObjects {
+    /// Returns the sets, chains and elements that enforce one pod's rules.
     fn of_rules(rules: &PodRules) -> Self {
         let mut objects = Self::default();
 
         let tier_rules =
             [&rules.admin, &rules.baseline].into_iter().flat_map(|tier| tier.ingress.iter().chain(&tier.egress));
-        let own = [&rules.egress, &rules.ingress].into_iter().flatten();
-        objects.sets.extend(sets_of(own.flatten().chain(tier_rules.flat_map(|rule| &rule.connections))));
+        let network_policies = [&rules.egress, &rules.ingress].into_iter().flatten();
+        objects.sets.extend(sets_of(network_policies.flatten().chain(tier_rules.flat_map(|rule| &rule.connections))));
 
         for direction in [Direction::Egress, Direction::Ingress] {
             objects.add_chains(direction, rules);
         }
 
+        // A pod may always reach itself.
         if rules.is_isolated() {
             let itself = |ip: &IpAddr| Element::new("selves", Family::of(ip), format!("{ip} . {ip}"), String::new());
             objects.elements.extend(rules.addresses.iter().map(itself));
@@ -181,7 +184,8 @@ impl KernelObjects {
         self.elements.extend(rules.addresses.iter().map(element));
     }
 
-    /// A member also references its sets, because the rules that use them may arrive later.
+    /// Returns a pod's set elements. A member also references its sets, because the rules that use them may arrive
+    /// later.
     fn of_member(member: &Member) -> Self {
         let mut objects = Self::default();
         for ip in &member.addresses {
@@ -207,10 +211,12 @@ fn address_type(family: Family) -> &'static str {
     }
 }
 
+/// Returns the name and nft type of a set of peers.
 fn set_of_peers(family: Family, id: &str) -> (String, String) {
     (chain::peers(family, id), address_type(family).to_owned())
 }
 
+/// Returns the name and nft type of a named port's set.
 fn set_of_ports(family: Family, id: &str) -> (String, String) {
     (chain::ports(family, id), format!("{} . inet_proto . inet_service", address_type(family)))
 }

@@ -112,6 +112,8 @@ impl Serve {
         format!("{node}{role}{}_{}{sticky}", digit(self.family), self.endpoints)
     }
 
+    /// Renders the rules, which draw a slot into the packet mark and translate the packet to that slot's endpoint. With
+    /// session affinity, the slot is mapped to an endpoint ID, which is remembered for the client.
     pub(super) fn rules(&self) -> Vec<String> {
         let digit = digit(self.family);
         let ip = header(self.family);
@@ -137,6 +139,7 @@ impl Serve {
         vec![
             // Try the client's previous endpoint. If it is gone, the last map lookup fails and the next rule runs.
             format!("meta mark set {client} map @affinity{digit} update {remember} {dnat}"),
+            // Otherwise draw an endpoint, and replace the client's entry.
             format!("{draw} delete @affinity{digit} {{ {client} : meta mark }} add {remember} {dnat}"),
             // The affinity map is full.
             format!("{draw} {dnat}"),

@@ -65,6 +65,7 @@ pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology)
     let near = |endpoint: &Endpoint| endpoint.node.as_ref().is_none_or(|node| !topology.distant.contains(node));
     let here = |endpoint: &Endpoint| endpoint.node.as_ref() == Some(&topology.node);
 
+    // The tiers are in order of preference. The first one with any endpoint is used.
     let tiers: Vec<Vec<SocketAddr>> = match policy {
         Policy::Local => {
             vec![
@@ -91,6 +92,7 @@ pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology)
     if exists_elsewhere { Choice::NoLocalEndpoints } else { Choice::NoEndpoints }
 }
 
+/// Returns the addresses of the endpoints that fit, sorted and without duplicates.
 fn pick(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool) -> Vec<SocketAddr> {
     let fitting: BTreeSet<_> = candidates.iter().filter(|(_, endpoint)| fits(endpoint)).map(|(to, _)| *to).collect();
     fitting.into_iter().collect()
@@ -104,13 +106,13 @@ type Hints = fn(&Endpoint) -> &Vec<String>;
 fn hinted(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool, topology: &Topology) -> Vec<SocketAddr> {
     let scopes: [(Hints, &String); 2] =
         [(|endpoint| &endpoint.nodes, &topology.node), (|endpoint| &endpoint.zones, &topology.zone)];
-    for (hints, own) in scopes {
+    for (hints, own_name) in scopes {
         let mut eligible = candidates.iter().filter(|(_, endpoint)| fits(endpoint));
         if !eligible.all(|(_, endpoint)| !hints(endpoint).is_empty()) {
             continue;
         }
 
-        let hinted_here = pick(candidates, |endpoint| fits(endpoint) && hints(endpoint).contains(own));
+        let hinted_here = pick(candidates, |endpoint| fits(endpoint) && hints(endpoint).contains(own_name));
         if !hinted_here.is_empty() {
             return hinted_here;
         }

@@ -138,6 +138,7 @@ impl Conntrack {
         Ok(stale.len())
     }
 
+    /// Sends a request that updates or deletes one flow. `request` builds it for a sequence number.
     fn change(&mut self, request: impl Fn(u32) -> Vec<u8>) -> io::Result<()> {
         match self.call(request, |_| {}) {
             // The flow has expired since the dump.
@@ -146,6 +147,7 @@ impl Conntrack {
         }
     }
 
+    /// Returns up to [`FLOWS_LIMIT`] flows that match the filter.
     fn dump(&mut self, filter: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
         let mut flows = Vec::new();
         self.call(message::dump, |flow| {
@@ -156,6 +158,7 @@ impl Conntrack {
         Ok(flows)
     }
 
+    /// Sends the message that `request` builds for a sequence number, and passes each flow in the response to `take`.
     fn call(&mut self, request: impl Fn(u32) -> Vec<u8>, mut take: impl FnMut(Flow)) -> io::Result<()> {
         self.sequence = self.sequence.wrapping_add(1);
         self.socket.send(&request(self.sequence), 0)?;

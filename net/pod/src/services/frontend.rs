@@ -94,7 +94,7 @@ struct ExposedPort {
 
 /// Returns all frontends of a Service.
 pub fn verdicts(service: &Service, slices: &[&Slice], topology: &Topology) -> BTreeMap<Frontend, Verdict> {
-    let mut all = BTreeMap::new();
+    let mut frontends = BTreeMap::new();
     let families = service.cluster_ips.iter().map(Family::of);
     for (port, family) in service.ports.iter().flat_map(|port| families.clone().map(move |family| (port, family))) {
         let candidates = candidates(slices, port, family);
@@ -106,30 +106,30 @@ pub fn verdicts(service: &Service, slices: &[&Slice], topology: &Topology) -> BT
                 let inner = ExposedPort { policy: Policy::Cluster, outside: false, ..exposed };
                 let verdict = verdict(service, &candidates, &inner, topology);
                 if matches!(verdict, Verdict::Serve { .. }) {
-                    all.insert(Frontend { inside: true, ..frontend }, verdict);
+                    frontends.insert(Frontend { inside: true, ..frontend }, verdict);
                 }
             }
 
-            all.insert(frontend, verdict(service, &candidates, &exposed, topology));
+            frontends.insert(frontend, verdict(service, &candidates, &exposed, topology));
         }
     }
-    all
+    frontends
 }
 
 /// Returns all frontends of a Gateway's Service, which lead to the local ingress proxy with the client address
 /// preserved. `node` holds this node's overlay addresses.
 #[must_use]
 pub fn to_proxy(service: &Service, node: &[IpAddr]) -> BTreeMap<Frontend, Verdict> {
-    let mut all = BTreeMap::new();
+    let mut frontends = BTreeMap::new();
     let ports = service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
-    for (port, own) in ports.flat_map(|port| node.iter().map(move |own| (port, own))) {
-        for exposed in exposed_ports(service, port, Family::of(own)) {
-            let endpoints = vec![SocketAddr::new(*own, GATEWAY_PORT)];
+    for (port, overlay_address) in ports.flat_map(|port| node.iter().map(move |address| (port, address))) {
+        for exposed in exposed_ports(service, port, Family::of(overlay_address)) {
+            let endpoints = vec![SocketAddr::new(*overlay_address, GATEWAY_PORT)];
             let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false };
-            all.insert(Frontend::new(exposed.address, port.protocol, exposed.port), verdict);
+            frontends.insert(Frontend::new(exposed.address, port.protocol, exposed.port), verdict);
         }
     }
-    all
+    frontends
 }
 
 /// Returns the endpoints that keep their open flows through a frontend. Traffic policies, hints and termination affect
@@ -154,6 +154,7 @@ pub(super) fn serving_endpoints(
     serving.into_iter().map(|(address, _)| address).collect()
 }
 
+/// Lists a Service port at each of its addresses in one IP family, and as a NodePort if it has one.
 fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<ExposedPort> {
     let policy = |local: bool| if local { Policy::Local } else { Policy::Cluster };
     let internal = policy(service.internal_local);
@@ -173,6 +174,7 @@ fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<E
     all.filter(|exposed| Family::of(&exposed.address) == family).collect()
 }
 
+/// Returns the endpoints of a Service port in one IP family, each with the port number from its slice.
 fn candidates<'a>(slices: &[&'a Slice], port: &ServicePort, family: Family) -> Vec<Candidate<'a>> {
     let mut candidates = Vec::new();
     for slice in slices {
@@ -190,6 +192,7 @@ fn candidates<'a>(slices: &[&'a Slice], port: &ServicePort, family: Family) -> V
     candidates
 }
 
+/// Selects the endpoints for one address and port, and decides what happens to its connections.
 fn verdict(service: &Service, candidates: &[Candidate<'_>], exposed: &ExposedPort, topology: &Topology) -> Verdict {
     match choose(candidates, exposed.policy, topology) {
         Choice::Endpoints(endpoints) => Verdict::Serve {

@@ -80,6 +80,7 @@ impl FrontendState {
             Verdict::Refuse | Verdict::Drop => (&[][..], None, false),
         };
 
+        // Remove the endpoints that are gone. The last slot moves into each gap.
         let mut slots = before.map(|state| state.slots.clone()).unwrap_or_default();
         let mut at = 0;
         while at < slots.len() {
@@ -112,17 +113,20 @@ impl FrontendState {
         }
     }
 
-    /// Gives a stand-in to each endpoint that was removed because it is unreachable. If the endpoint never returns, its
-    /// clients stay with the stand-in, so that they move only once.
+    /// Gives a stand-in to each endpoint that was removed because it is unreachable. A stand-in is another endpoint,
+    /// which serves the absent one's sticky clients. If the endpoint never returns, its clients stay with the stand-in,
+    /// so that they move only once.
     pub(super) fn keep_affinity(&mut self, before: &Self, is_unreachable: impl Fn(IpAddr) -> bool) {
         let Some(first) = self.slots.first() else { return };
         if self.affinity_seconds.is_none() || !tracks_affinity(Family::of(&first.endpoint.ip())) {
             return;
         }
 
+        // An earlier slot is treated as its own stand-in, so that one loop covers both.
         let served = before.slots.iter().map(|slot| StandIn { absent: *slot, endpoint: slot.endpoint });
         for StandIn { absent, endpoint } in before.stand_ins.iter().copied().chain(served) {
             if self.slots.iter().any(|slot| slot.id == absent.id) {
+                // The endpoint still serves, or is back.
                 continue;
             }
 
@@ -181,12 +185,12 @@ impl FrontendState {
         };
 
         let map = if frontend.inside { "inside" } else { "services" };
-        let mut all = vec![element(map, key.clone(), format!("goto {}", chain.name()))];
+        let mut elements = vec![element(map, key.clone(), format!("goto {}", chain.name()))];
         if frontend.inside {
-            all.push(element("spared", key.clone(), "accept".into()));
+            elements.push(element("spared", key.clone(), "accept".into()));
         }
-        all.extend(balanced);
-        all.extend(fenced);
+        elements.extend(balanced);
+        elements.extend(fenced);
 
         let base = base(self.masquerade, frontend.inside);
         for (slot, number) in self.slots.iter().zip(0u32..) {
@@ -194,21 +198,25 @@ impl FrontendState {
             let target = format!("{} . {}", slot.endpoint.ip(), slot.endpoint.port());
             if self.affinity_seconds.is_some() && tracks_affinity(family) {
                 let id = base | u32::from(slot.id);
-                all.push(element("ids", slot_key, id.to_string()));
-                all.push(element("sticky", format!("{key} . {id}"), target));
+                elements.push(element("ids", slot_key, id.to_string()));
+                elements.push(element("sticky", format!("{key} . {id}"), target));
             } else {
-                all.push(element("slots", slot_key, target));
+                elements.push(element("slots", slot_key, target));
             }
         }
 
         for StandIn { absent, endpoint } in &self.stand_ins {
             let id = base | u32::from(absent.id);
-            all.push(element("sticky", format!("{key} . {id}"), format!("{} . {}", endpoint.ip(), endpoint.port())));
+            elements.push(element(
+                "sticky",
+                format!("{key} . {id}"),
+                format!("{} . {}", endpoint.ip(), endpoint.port()),
+            ));
         }
-        all
+        elements
     }
 
-    /// Returns the number of elements.
+    /// Returns the length of [`Self::elements`] without building them.
     pub(super) fn size(&self, frontend: &Frontend) -> usize {
         let is_sticky = self.affinity_seconds.is_some() && tracks_affinity(Family::of(&frontend.address));
         let per_slot = if is_sticky { 2 } else { 1 };
@@ -218,15 +226,16 @@ impl FrontendState {
         1 + optional_count + self.stand_ins.len() + self.slots.len() * per_slot
     }
 
+    /// Returns whether the frontend has an element in the set `balanced`.
     fn is_listed(&self, frontend: &Frontend) -> bool {
         self.balanced && !frontend.inside
     }
 
     /// Returns the elements that this frontend may share with others.
     pub(super) fn shared(&self, frontend: &Frontend, is_own_pod: impl Fn(&IpAddr) -> bool) -> Vec<SharedElement> {
-        let own = (!frontend.is_node_port()).then_some(SharedElement::Service(frontend.address));
+        let address = (!frontend.is_node_port()).then_some(SharedElement::Service(frontend.address));
         let pods = self.endpoints().map(|endpoint| endpoint.ip()).filter(is_own_pod).map(SharedElement::OwnPod);
-        own.into_iter().chain(pods).collect()
+        address.into_iter().chain(pods).collect()
     }
 }
 

@@ -17,6 +17,7 @@ const ID: u16 = 1;
 /// Returns the ruleset generation in this thread's network namespace, if available. The kernel responds within the
 /// call.
 pub(super) fn generation() -> Option<u32> {
+    // A netlink header starts with the message's length, type and flags. The other fields stay zero.
     let mut request = [0; HEADERS];
     request[..4].copy_from_slice(&(HEADERS as u32).to_ne_bytes());
     request[4..6].copy_from_slice(&GET_GEN.to_ne_bytes());

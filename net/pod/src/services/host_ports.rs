@@ -49,7 +49,7 @@ impl HostPorts {
 
     /// Returns the frontends and their verdicts.
     pub(super) fn frontends(&self) -> BTreeMap<Frontend, Verdict> {
-        let mut all = BTreeMap::new();
+        let mut frontends = BTreeMap::new();
         for (port, pod) in self.ports.iter().flat_map(|port| self.addresses.iter().map(move |pod| (port, pod))) {
             let family = Family::of(pod);
             // NodePort lookups skip loopback addresses, so a port on all addresses also needs a frontend for 127.0.0.1.
@@ -63,9 +63,9 @@ impl HostPorts {
                     affinity_seconds: None,
                     masquerade: false,
                 };
-                all.insert(Frontend::new(address, port.protocol, port.port), verdict);
+                frontends.insert(Frontend::new(address, port.protocol, port.port), verdict);
             }
         }
-        all
+        frontends
     }
 }

@@ -197,6 +197,7 @@ impl Nft {
         self.start(&["-f", "-"], text).await
     }
 
+    /// Runs nft with `input` on its standard input, waits for it to exit and returns its standard output.
     async fn start(&self, arguments: &[&str], input: &str) -> Result<Vec<u8>, NftError> {
         let mut command = Command::new(&self.program);
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

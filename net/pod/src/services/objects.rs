@@ -176,12 +176,12 @@ impl Service {
             let config = spec.session_affinity_config.and_then(|config| config.client_ip);
             config.and_then(|config| config.timeout_seconds).unwrap_or(AFFINITY_SECONDS)
         });
-        let balanced = raw.status.load_balancer.ingress.into_iter();
+        let ingresses = raw.status.load_balancer.ingress.into_iter();
 
         Ok(Some(Self {
             cluster_ips: cluster_ips.iter().filter_map(|ip| ip.parse().ok()).collect(),
             // In `Proxy` mode, the load balancer's packets are not addressed to this IP.
-            balancer_ips: balanced
+            balancer_ips: ingresses
                 .filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"))
                 .filter_map(|ingress| ingress.ip?.parse().ok())
                 .collect(),
@@ -220,6 +220,7 @@ impl Slice {
         RawSlice::read(json).map(Self::of)
     }
 
+    /// Converts a slice. Returns `None` if it belongs to no Service or holds domain names.
     fn of(raw: RawSlice) -> Option<Self> {
         let service = raw.metadata.labels.service.clone().unwrap_or_default();
         if service.is_empty() || raw.address_type == "FQDN" {

@@ -26,6 +26,8 @@ pub struct PrivateOnly {
 }
 
 impl PrivateOnly {
+    /// Returns the filter that admits this node and its pods, and other clients only at private addresses that are not
+    /// `mapped`.
     pub(super) fn fence(&self, family: Family, network: &NodeNetwork) -> Fence {
         let ip = header(family);
         let mut rules = vec!["fib saddr type local return".to_owned()];

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use tracing::{debug, info, warn};
 
+use super::batch::Batch;
 use super::conntrack::Conntrack;
 use super::generation::generation;
 use super::nft::{Installed, Nft, NftError};
@@ -64,15 +65,7 @@ impl Proxy {
 
         // Flows are deleted after the rules have changed. Otherwise their next packet could choose the old endpoint
         // again.
-        if !batch.withdrawn().is_empty() {
-            let withdrawn = batch.withdrawn().to_vec();
-            let deleted = tokio::task::spawn_blocking(move || Conntrack::open()?.delete_stale(&withdrawn)).await;
-            match deleted.map_err(std::io::Error::other).flatten() {
-                Ok(0) => {}
-                Ok(flows) => debug!(flows, "deleted the conntrack entries of removed UDP endpoints"),
-                Err(error) => warn!(%error, "cannot delete the conntrack entries of removed UDP endpoints"),
-            }
-        }
+        delete_stale_flows(&batch).await;
 
         debug!(changed, "Services applied in {:?}", started.elapsed());
         Ok(changed)
@@ -110,5 +103,20 @@ impl Proxy {
     pub async fn remove(&mut self) -> Result<(), NftError> {
         self.in_sync = false;
         self.nft.remove().await
+    }
+}
+
+/// Deletes the conntrack entries of the UDP endpoints that a batch has withdrawn. A failure is only logged.
+async fn delete_stale_flows(batch: &Batch) {
+    if batch.withdrawn().is_empty() {
+        return;
+    }
+
+    let withdrawn = batch.withdrawn().to_vec();
+    let deleted = tokio::task::spawn_blocking(move || Conntrack::open()?.delete_stale(&withdrawn)).await;
+    match deleted.map_err(std::io::Error::other).flatten() {
+        Ok(0) => {}
+        Ok(flows) => debug!(flows, "deleted the conntrack entries of removed UDP endpoints"),
+        Err(error) => warn!(%error, "cannot delete the conntrack entries of removed UDP endpoints"),
     }
 }

@@ -85,93 +85,111 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
         sets(&mut out, family);
     }
 
-    let both = |rules: &dyn Fn(Family) -> Vec<String>| Family::ALL.iter().flat_map(|family| rules(*family)).collect();
-    let chain = |out: &mut String, name: &str, hook: &str, rules: Vec<String>| {
-        // Writing into a string cannot fail.
-        let _ = writeln!(out, "chain {TABLE} {name} {{ {hook} }}");
-        for rule in rules {
-            let _ = writeln!(out, "add rule {TABLE} {name} {rule}");
-        }
-    };
-    let lines = |lines: &[&str]| lines.iter().map(|&line| line.to_owned()).collect();
-
-    chain(
-        &mut out,
-        "refuse",
-        "",
-        lines(&["meta l4proto tcp reject with tcp reset", "reject with icmpx type port-unreachable"]),
-    );
-    chain(&mut out, "spared", "", both(&|family| lookups(family, "spared")));
-    chain(&mut out, "inside", "", both(&|family| lookups(family, "inside")));
-
-    let from_here = |to: &str| {
-        let pods =
-            Family::ALL.iter().filter_map(|family| Some((header(*family), ranges(&node_network.own_pods, *family)?)));
-        let pods = pods.map(|(ip, own)| format!("{ip} saddr {own} jump {to}"));
-        pods.chain([format!("fib saddr type local jump {to}")]).collect::<Vec<_>>()
-    };
-
-    let mut refused: Vec<String> = both(&|family| lookups(family, "fenced"));
-    refused.extend(from_here("spared"));
-    refused.extend::<Vec<String>>(both(&|family| lookups(family, "refused")));
-    chain(&mut out, "refused", "", refused);
-
-    let mut services = from_here("inside");
-    services.extend::<Vec<String>>(both(&|family| lookups(family, "services")));
-    chain(&mut out, "services", "", services);
-
-    let mut unserved = lines(&["fib daddr type local return"]);
-    unserved
-        .extend(Family::ALL.map(|family| format!("{} daddr @addresses{} goto refuse", header(family), digit(family))));
-    unserved.push("drop".into());
-    chain(&mut out, "unserved", "", unserved);
-
-    for (hook, prefix) in [("prerouting", "incoming"), ("output", "own")] {
-        let at = |kind: &str, priority: i32| format!("type {kind} hook {hook} priority {priority}; policy accept;");
-
-        // Other software, such as kube-proxy, may have left `route_localnet` set.
-        let martians = (hook == "prerouting")
-            .then(|| format!("ip daddr 127.0.0.0/8 iifname != lo iifname != {} drop", loopback::WSL_LOOPBACK));
-
-        // Skip the socket match on output, where it would find the sender's socket instead of the listener.
-        let owned: Vec<String> =
-            if hook == "prerouting" { both(&|family| listeners(node_network, family)) } else { Vec::new() };
-        let rules = |own: Vec<String>, last: &str| [owned.clone(), own, vec![last.to_owned()]].concat();
-
-        let mut refused = Vec::from_iter(martians);
-        refused.push(format!(
-            "ct mark {RESET_PENDING}-{RESET_SENT} ct direction original ct mark set {RESET_SENT} goto refuse"
-        ));
-        chain(&mut out, &format!("{prefix}_refused"), &at("filter", -110), rules(refused, "ct state new jump refused"));
-
-        let echoes = both(&|family| echoes(node_network, family));
-        chain(&mut out, &format!("{prefix}_services"), &at("nat", -100), rules(echoes, "jump services"));
-
-        chain(
-            &mut out,
-            &format!("{prefix}_unserved"),
-            &at("filter", -90),
-            both(&|family| unserved_rules(node_network, family)),
-        );
-    }
+    write_lookup_chains(&mut out, node_network);
+    write_entry_chains(&mut out, node_network, "prerouting", "incoming");
+    write_entry_chains(&mut out, node_network, "output", "own");
 
     if !node_network.pools.is_empty() {
         let hook = "type filter hook prerouting priority -130; policy accept;";
-        chain(&mut out, "strays", hook, both(&|family| stray_rules(node_network, family)));
+        write_chain(&mut out, "strays", hook, both_families(|family| stray_rules(node_network, family)));
     }
 
     let hook = "type nat hook postrouting priority 100; policy accept;";
-    chain(&mut out, "leaving", hook, both(&|family| snat_rules(node_network, family)));
+    write_chain(&mut out, "leaving", hook, both_families(|family| snat_rules(node_network, family)));
 
     // The first SNAT rule that matches wins, and chains of equal priority run newest first. This chain runs after
     // iptables' (100), where Istio's ambient mode gives the kubelet's probes the source address that it trusts.
     let hook = "type nat hook postrouting priority 110; policy accept;";
-    chain(&mut out, "to_own_pods", hook, both(&|family| Vec::from_iter(host_to_pod_rule(node_network, family))));
+    let to_own_pods = both_families(|family| Vec::from_iter(host_to_pod_rule(node_network, family)));
+    write_chain(&mut out, "to_own_pods", hook, to_own_pods);
 
     out += &super::dns::text(node_network);
     out + &loopback::text(node_network)
 }
 
+/// Renders the chains without a hook, which look up a packet's frontend or reject the packet.
+fn write_lookup_chains(out: &mut String, node_network: &NodeNetwork) {
+    let refuse = ["meta l4proto tcp reject with tcp reset", "reject with icmpx type port-unreachable"];
+    write_chain(out, "refuse", "", refuse.map(str::to_owned).to_vec());
+
+    // These two are for clients on this node, which can have endpoints where other clients have none.
+    write_chain(out, "spared", "", both_families(|family| lookups(family, "spared")));
+    write_chain(out, "inside", "", both_families(|family| lookups(family, "inside")));
+
+    let mut refused = both_families(|family| lookups(family, "fenced"));
+    refused.extend(jumps_for_local_clients(node_network, "spared"));
+    refused.extend(both_families(|family| lookups(family, "refused")));
+    write_chain(out, "refused", "", refused);
+
+    let mut services = jumps_for_local_clients(node_network, "inside");
+    services.extend(both_families(|family| lookups(family, "services")));
+    write_chain(out, "services", "", services);
+
+    let mut unserved = vec!["fib daddr type local return".to_owned()];
+    unserved
+        .extend(Family::ALL.map(|family| format!("{} daddr @addresses{} goto refuse", header(family), digit(family))));
+    unserved.push("drop".into());
+    write_chain(out, "unserved", "", unserved);
+}
+
+/// Renders the three base chains of the `prerouting` or `output` hook, which run before, at and after DNAT. Their names
+/// start with `prefix`.
+fn write_entry_chains(out: &mut String, node_network: &NodeNetwork, hook: &str, prefix: &str) {
+    let at = |kind: &str, priority: i32| format!("type {kind} hook {hook} priority {priority}; policy accept;");
+    let is_prerouting = hook == "prerouting";
+
+    // Skip the socket match on output, where it would find the sender's socket instead of the listener.
+    let listener_rules =
+        if is_prerouting { both_families(|family| listeners(node_network, family)) } else { Vec::new() };
+
+    let mut refused = listener_rules.clone();
+    if is_prerouting {
+        // Other software, such as kube-proxy, may have left `route_localnet` set.
+        refused.push(format!("ip daddr 127.0.0.0/8 iifname != lo iifname != {} drop", loopback::WSL_LOOPBACK));
+    }
+    refused.push(format!(
+        "ct mark {RESET_PENDING}-{RESET_SENT} ct direction original ct mark set {RESET_SENT} goto refuse"
+    ));
+    refused.push("ct state new jump refused".to_owned());
+    write_chain(out, &format!("{prefix}_refused"), &at("filter", -110), refused);
+
+    let mut services = listener_rules;
+    services.extend(both_families(|family| echoes(node_network, family)));
+    services.push("jump services".to_owned());
+    write_chain(out, &format!("{prefix}_services"), &at("nat", -100), services);
+
+    let unserved = both_families(|family| unserved_rules(node_network, family));
+    write_chain(out, &format!("{prefix}_unserved"), &at("filter", -90), unserved);
+}
+
+/// Renders a chain with its rules. `hook` is empty unless it is a base chain.
+fn write_chain(out: &mut String, name: &str, hook: &str, rules: Vec<String>) {
+    // Writing into a string cannot fail.
+    let _ = writeln!(out, "chain {TABLE} {name} {{ {hook} }}");
+    for rule in rules {
+        let _ = writeln!(out, "add rule {TABLE} {name} {rule}");
+    }
+}
+
+/// Returns the rules for IPv4, followed by those for IPv6.
+fn both_families(rules: impl Fn(Family) -> Vec<String>) -> Vec<String> {
+    Family::ALL.into_iter().flat_map(rules).collect()
+}
+
+/// Returns the rules that send the packets of this node's pods and processes to the chain `target`.
+fn jumps_for_local_clients(node_network: &NodeNetwork, target: &str) -> Vec<String> {
+    let mut rules = Vec::new();
+    for family in Family::ALL {
+        if let Some(own_pods) = ranges(&node_network.own_pods, family) {
+            rules.push(format!("{} saddr {own_pods} jump {target}", header(family)));
+        }
+    }
+
+    rules.push(format!("fib saddr type local jump {target}"));
+    rules
+}
+
+/// Declares the sets and maps of one IP family.
 fn sets(out: &mut String, family: Family) {
     let address = match family {
         Family::V4 => "ipv4_addr",
@@ -218,6 +236,7 @@ fn lookups(family: Family, map: &str) -> Vec<String> {
     ]
 }
 
+/// Catches new connections to a Service CIDR or a pool address that DNAT has left untranslated.
 fn unserved_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
     let ranges = ranges(&node_network.services, family);
     let services = ranges.map(|range| format!("ct state new {} daddr {range} jump unserved", header(family)));
@@ -247,7 +266,7 @@ fn echoes(node_network: &NodeNetwork, family: Family) -> Vec<String> {
         Family::V4 => "icmp type echo-request",
         Family::V6 => "icmpv6 type echo-request",
     };
-    in_pools(node_network, family).map(|those| format!("{kind} {those} redirect")).into_iter().collect()
+    in_pools(node_network, family).map(|to_balancer| format!("{kind} {to_balancer} redirect")).into_iter().collect()
 }
 
 /// If a load balancer uses the node's own address, a port with a local listener stays with that listener, so that
@@ -269,10 +288,9 @@ fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
     let ip = header(family);
     let digit = digit(family);
     let overlay = node_network.overlay.iter().find(|address| Family::of(address) == family);
-    let own = ranges(&node_network.own_pods, family);
-    let (Some(overlay), Some(own), Some(all)) = (overlay, own, ranges(&node_network.all_pods, family)) else {
-        return Vec::new();
-    };
+    let Some(overlay) = overlay else { return Vec::new() };
+    let Some(own) = ranges(&node_network.own_pods, family) else { return Vec::new() };
+    let Some(all) = ranges(&node_network.all_pods, family) else { return Vec::new() };
 
     let services =
         ranges(&node_network.services, family).map(|range| format!("{ip} daddr != {range} ")).unwrap_or_default();

@@ -118,6 +118,7 @@ impl Table {
         checked.map(|(key, service)| (service.health_port, (key.clone(), self.endpoints_here(key)))).collect()
     }
 
+    /// Counts a Service's ready endpoints on this node.
     fn endpoints_here(&self, key: &ObjectKey) -> usize {
         let here = self.ready(key).filter(|endpoint| endpoint.node.as_ref() == Some(&self.topology.node));
         here.map(|endpoint| endpoint.address).collect::<BTreeSet<_>>().len()
@@ -139,10 +140,10 @@ impl Table {
     /// Returns the pool addresses that Services use, and the nodes that may announce each. With
     /// `externalTrafficPolicy: Local`, those are the nodes with endpoints.
     pub fn announced(&self) -> Vec<ServiceAddress> {
-        let mut all = BTreeMap::new();
+        let mut addresses = BTreeMap::new();
         for (key, service) in &self.services {
             for ip in service.balancer_ips.iter().filter(|ip| self.node_network.pools.contains(**ip)) {
-                let address = all.entry(*ip).or_insert_with(|| ServiceAddress::new(*ip));
+                let address = addresses.entry(*ip).or_insert_with(|| ServiceAddress::new(*ip));
                 address.is_served |=
                     service.is_gateway || self.ready(key).any(|endpoint| !self.is_unreachable(endpoint));
                 address.endpoint_nodes.extend(self.endpoints(key).filter_map(|endpoint| endpoint.node.clone()));
@@ -153,7 +154,7 @@ impl Table {
                 }
             }
         }
-        all.into_values().collect()
+        addresses.into_values().collect()
     }
 
     /// Returns the load balancer addresses that are routed to the node's own ingress proxy.
@@ -261,20 +262,7 @@ impl Table {
 
     /// Recomputes an owner's frontends and returns those that may have changed.
     fn claim(&mut self, owner: Owner) -> BTreeSet<Frontend> {
-        let mut desired = match &owner {
-            Owner::Node => self.dns_frontends(),
-            Owner::Service(key) => self.service_frontends(key),
-            Owner::Pod(key) => self.pods.get(key).map(HostPorts::frontends).unwrap_or_default(),
-        };
-
-        if owner != Owner::Node {
-            // No Service or pod may take over the cluster DNS addresses.
-            desired.retain(|frontend, _| !self.node_network.own_services.contains(&frontend.address));
-        }
-        desired.retain(|frontend, _| {
-            frontend.protocol != Protocol::Tcp
-                || !self.shared_ports.contains(&SocketAddr::new(frontend.address, frontend.port))
-        });
+        let desired = self.frontends_of(&owner);
 
         let before = self.desired.remove(&owner).unwrap_or_default();
         // A fence, and the endpoints of open UDP flows, can change without the verdict.
@@ -309,6 +297,25 @@ impl Table {
         affected
     }
 
+    /// Returns the frontends that an owner should have, without those that are reserved for DNS or the ingress proxy.
+    fn frontends_of(&self, owner: &Owner) -> BTreeMap<Frontend, Verdict> {
+        let mut desired = match owner {
+            Owner::Node => self.dns_frontends(),
+            Owner::Service(key) => self.service_frontends(key),
+            Owner::Pod(key) => self.pods.get(key).map(HostPorts::frontends).unwrap_or_default(),
+        };
+
+        if *owner != Owner::Node {
+            // No Service or pod may take over the cluster DNS addresses.
+            desired.retain(|frontend, _| !self.node_network.own_services.contains(&frontend.address));
+        }
+        desired.retain(|frontend, _| {
+            frontend.protocol != Protocol::Tcp
+                || !self.shared_ports.contains(&SocketAddr::new(frontend.address, frontend.port))
+        });
+        desired
+    }
+
     fn service_slices(&self, key: &ObjectKey) -> Vec<&Slice> {
         self.slices_of.get(key).into_iter().flatten().filter_map(|key| self.slices.get(key)).collect()
     }
@@ -321,6 +328,7 @@ impl Table {
         }
     }
 
+    /// Returns the frontends that redirect port 53 to the DNS server. There are none if the server has that port.
     fn dns_frontends(&self) -> BTreeMap<Frontend, Verdict> {
         let front = |ip: &IpAddr, protocol, port| {
             let endpoints = vec![SocketAddr::new(*ip, port)];
@@ -334,6 +342,8 @@ impl Table {
             .collect()
     }
 
+    /// Brings a frontend's installed state in line with its first owner's verdict, and adds the difference to `batch`.
+    /// A frontend without an owner is removed.
     fn install(&mut self, frontend: Frontend, batch: &mut Batch) {
         let owner = self.claims.get(&frontend).and_then(BTreeSet::first);
         let verdict = owner.and_then(|owner| self.desired.get(owner)?.get(&frontend));
@@ -378,7 +388,7 @@ impl Table {
     /// Returns a UDP frontend that needs conntrack cleanup. Either it lost an endpoint, or it is new and earlier packets
     /// may have gone elsewhere.
     fn withdraw_udp_endpoints(&mut self, frontend: Frontend) -> Option<Withdrawn> {
-        // The frontend for all clients covers the flows of this node's own.
+        // The entry for all clients also covers the flows of this node's own clients.
         if frontend.protocol != Protocol::Udp || frontend.inside {
             return None;
         }
@@ -405,7 +415,7 @@ impl Table {
         let service = self.services.get(key)?;
         let family = Family::of(&frontend.address);
 
-        // The fence of the frontend for all clients also applies to this node's own.
+        // The fence of the entry for all clients also applies to this node's own clients.
         if frontend.inside {
             return None;
         }

@@ -34,12 +34,14 @@ pub fn challenge(flow: &Flow) -> io::Result<()> {
     socket.send_to(&packet, &SocketAddr::new(flow.reply_dst.ip(), 0).into()).map(drop)
 }
 
+/// Builds an IP packet with a SYN-ACK segment and no payload.
 fn encode(from: SocketAddr, to: SocketAddr, sequence: u32) -> Vec<u8> {
     let tcp = Protocol::Tcp.number();
     let mut packet = if to.is_ipv4() {
         // The kernel fills in the length, the ID and the checksum.
         vec![0x45, 0, 0, 0, 0, 0, 0, 0, HOP_LIMIT, tcp, 0, 0]
     } else {
+        // Version, traffic class and flow label, then the payload length, the next header and the hop limit.
         vec![0x60, 0, 0, 0, 0, TCP_HEADER_BYTES, tcp, HOP_LIMIT]
     };
     for address in [from.ip(), to.ip()] {

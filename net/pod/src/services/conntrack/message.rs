@@ -12,6 +12,12 @@ const NETLINK_HEADER: usize = 16;
 /// Length of nfgenmsg, which follows the netlink header.
 const NETFILTER_HEADER: usize = 4;
 
+/// Length of an attribute's header, which holds its length and its type.
+const ATTRIBUTE_HEADER: usize = 4;
+
+/// Messages and attributes are padded to a multiple of this.
+const ALIGNMENT: usize = 4;
+
 /// NFNL_SUBSYS_CTNETLINK, in a message's type.
 const SUBSYSTEM: u16 = 1 << 8;
 
@@ -91,6 +97,7 @@ pub(super) enum TcpPhase {
 }
 
 impl TcpPhase {
+    /// Reads the TCP state from a flow's attributes. Returns `None` for other protocols.
     fn read(attributes: &[u8]) -> Option<Self> {
         Some(match TCP_STATE.into_iter().try_fold(attributes, attribute)?.first()? {
             // SYN_SENT.
@@ -126,6 +133,7 @@ pub(super) fn set_mark(sequence: u32, flow: &Flow, mark: u32) -> Vec<u8> {
     change(NEW, sequence, flow, &nested(MARK, &mark.to_be_bytes()))
 }
 
+/// Builds a request about one flow, which its original tuple identifies.
 fn change(kind: u16, sequence: u32, flow: &Flow, attributes: &[u8]) -> Vec<u8> {
     let family = if flow.client.is_ipv4() { FAMILY_V4 } else { FAMILY_V6 };
     let tuple = nested(ORIGINAL | NESTED, &flow.original);
@@ -135,11 +143,12 @@ fn change(kind: u16, sequence: u32, flow: &Flow, attributes: &[u8]) -> Vec<u8> {
 
 /// Encodes an attribute.
 fn nested(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(4 + value.len()).expect("a value is a number, or was read from an attribute");
+    let length =
+        u16::try_from(ATTRIBUTE_HEADER + value.len()).expect("a value is a number, or was read from an attribute");
 
     let mut bytes = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
     bytes.extend(value);
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes.resize(bytes.len().next_multiple_of(ALIGNMENT), 0);
     bytes
 }
 
@@ -164,7 +173,7 @@ pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Reply> {
     let mut replies = Vec::new();
     while let Some(header) = Header::read(datagram) {
         let body = &datagram[NETLINK_HEADER..header.length];
-        datagram = &datagram[header.length.next_multiple_of(4).min(datagram.len())..];
+        datagram = &datagram[header.length.next_multiple_of(ALIGNMENT).min(datagram.len())..];
         if header.sequence != sequence {
             continue;
         }
@@ -176,6 +185,7 @@ pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Reply> {
                 Some(0) => Reply::Done,
                 code => Reply::Error(code.unwrap_or(-nix::libc::EIO).saturating_neg()),
             }),
+            // Each flow in a dump has the message type `NEW`, which is zero.
             kind if kind == SUBSYSTEM => replies.extend(body.get(NETFILTER_HEADER..).and_then(flow).map(Reply::Flow)),
             _ => {}
         }
@@ -205,6 +215,7 @@ impl Header {
     }
 }
 
+/// Parses a flow. Returns `None` if a tuple is incomplete, as for a protocol without ports.
 fn flow(attributes: &[u8]) -> Option<Flow> {
     let original = attribute(attributes, ORIGINAL)?;
     let (protocol, client, original_dst) = tuple(original)?;
@@ -234,17 +245,17 @@ fn tuple(attributes: &[u8]) -> Option<(u8, SocketAddr, SocketAddr)> {
 
 /// Returns the value of the first attribute of this type.
 fn attribute(mut attributes: &[u8], wanted_type: u16) -> Option<&[u8]> {
-    while let Some([l0, l1, t0, t1]) = attributes.first_chunk::<4>() {
+    while let Some([l0, l1, t0, t1]) = attributes.first_chunk::<ATTRIBUTE_HEADER>() {
         let length = usize::from(u16::from_ne_bytes([*l0, *l1]));
-        if length < 4 {
+        if length < ATTRIBUTE_HEADER {
             return None;
         }
 
-        let value = attributes.get(4..length)?;
+        let value = attributes.get(ATTRIBUTE_HEADER..length)?;
         if u16::from_ne_bytes([*t0, *t1]) & TYPE_MASK == wanted_type {
             return Some(value);
         }
-        attributes = attributes.get(length.next_multiple_of(4)..)?;
+        attributes = attributes.get(length.next_multiple_of(ALIGNMENT)..)?;
     }
     None
 }

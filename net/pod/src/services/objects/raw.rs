@@ -24,6 +24,7 @@ pub(super) struct RawLabels {
 }
 
 impl RawMetadata {
+    /// Returns whether the object belongs to another proxy or to a headless Service.
     pub(super) fn is_ignored(&self) -> bool {
         self.labels.proxy.is_some() || self.labels.headless.is_some()
     }
@@ -141,11 +142,12 @@ pub(super) struct RawName {
 }
 
 impl RawEndpoint {
+    /// Converts the endpoint, or returns `None` if it has no valid IP address.
     /// As upstream specifies for consumers, an unset `ready` means true and an unset `serving` follows `ready`.
     pub(super) fn read(self) -> Option<Endpoint> {
         let ready = self.conditions.ready.unwrap_or(true);
         let hints = self.hints.unwrap_or_default();
-        let names = |names: Vec<RawName>| names.into_iter().map(|one| one.name).collect();
+        let names = |names: Vec<RawName>| names.into_iter().map(|hint| hint.name).collect();
         Some(Endpoint {
             address: self.addresses.first()?.parse().ok()?,
             ready,
