@@ -120,14 +120,16 @@ impl Custom {
     /// Looks up a name, given as lower-case labels.
     pub(crate) fn lookup(&self, zone: &Zone, labels: &[&str], kind: Kind) -> Lookup {
         let name = labels.join(".");
-        let mut parents = std::iter::successors(Some(&*name), |name| Some(name.split_once('.')?.1));
-        let server = parents.find_map(|zone| self.servers.get(zone));
+        let mut suffixes = std::iter::successors(Some(&*name), |name| Some(name.split_once('.')?.1));
+        let server = suffixes.find_map(|suffix| self.servers.get(suffix));
         let block = server.map_or(&self.default, |block| block);
 
         let rewritten = block.rewrite(&name);
         let name = rewritten.as_deref().unwrap_or(&name);
         let forward = block.forwards.iter().find(|forward| forward.covers(name));
 
+        // Without a template or host entry for the name, the answer depends on the block and on whether the name was
+        // rewritten.
         let answer = block.answer(name, kind).unwrap_or_else(|| match (server, &rewritten) {
             (None, None) => zone.answer(labels, kind),
             // A template may define the name for another type, which NXDOMAIN would deny.
@@ -153,13 +155,14 @@ impl Forward {
 
 impl Template {
     fn applies(&self, name: &str, kind: Kind) -> bool {
-        self.kind.is_none_or(|own| own == kind)
+        self.kind.is_none_or(|template_kind| template_kind == kind)
             && (self.zones.is_empty() || self.zones.iter().any(|zone| is_within(name, zone)))
             && (self.matches.is_empty() || self.matches.iter().any(|regex| regex.is_match(&format!("{name}."))))
     }
 }
 
 impl Block {
+    /// Applies the rewrites in order. Returns the new name, or `None` if none has matched.
     fn rewrite(&self, name: &str) -> Option<String> {
         let mut result: Option<String> = None;
         for Rewrite { from, to, continues } in &self.rewrites {
@@ -170,6 +173,7 @@ impl Block {
                 Pattern::Suffix(suffix) => name.strip_suffix(suffix).map(|rest| format!("{rest}{to}")),
                 Pattern::Substring(part) => name.contains(part).then(|| name.replace(part, to)),
                 Pattern::Regex(regex) => regex.captures(&name).map(|groups| {
+                    // `{1}` in the replacement stands for the first group, and so on.
                     let groups = groups.iter().map(|group| group.map_or("", |group| group.as_str())).enumerate();
                     groups.fold(to.clone(), |to, (number, group)| to.replace(&format!("{{{number}}}"), group))
                 }),

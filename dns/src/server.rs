@@ -163,10 +163,10 @@ impl Server {
                 let error = |source| StartError::Bind { address: *address, source };
                 // For port 0, TCP picks the number, because closed connections hold many TCP ports.
                 let tcp = listen::tcp(*address).map_err(error)?;
-                let own = tcp.local_addr().map_err(error)?;
-                sockets.push((own, listen::udp(own).map_err(error)?, tcp));
+                let bound = tcp.local_addr().map_err(error)?;
+                sockets.push((bound, listen::udp(bound).map_err(error)?, tcp));
             }
-            let addresses: Vec<SocketAddr> = sockets.iter().map(|(own, ..)| *own).collect();
+            let addresses: Vec<SocketAddr> = sockets.iter().map(|(bound, ..)| *bound).collect();
             let metrics = Metrics::default();
             let upstream = config.upstream.without(&addresses);
             let shared = Arc::new(Shared {
@@ -179,8 +179,8 @@ impl Server {
 
             let mut udp_listeners = Vec::new();
             let mut tasks = JoinSet::new();
-            for (own, udp, listener) in sockets {
-                info!(listen = %own, "serving DNS");
+            for (bound, udp, listener) in sockets {
+                info!(listen = %bound, "serving DNS");
                 udp_listeners.push(udp::Listener::start(shared.clone(), udp).map_err(StartError::Thread)?);
                 tasks.spawn(tcp::serve(shared.clone(), listener));
             }
@@ -227,6 +227,7 @@ impl Server {
     /// Stops the server and releases its addresses. Every UDP query that it has received gets a response, whereas
     /// dropping the server loses those that wait for an upstream server.
     pub async fn shutdown(mut self) {
+        // The sockets stay open until the end, so that forwarded queries can send their responses.
         let _open_sockets: Vec<_> = self.udp_listeners.drain(..).map(udp::Listener::finish).collect();
         self.wait_for_forwards().await;
 
@@ -235,6 +236,7 @@ impl Server {
         self.wait_for_forwards().await;
     }
 
+    /// Waits until no forwarded query is in progress, for at most [`SHUTDOWN_GRACE`].
     async fn wait_for_forwards(&self) {
         // A forwarded query holds a permit until it has its response.
         let _ = timeout(SHUTDOWN_GRACE, self.shared.forwards.acquire_many(FORWARDS as u32)).await;

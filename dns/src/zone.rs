@@ -141,7 +141,7 @@ impl Zone {
         }
     }
 
-    /// Also handles a slice that moves to another Service.
+    /// Sets or removes an EndpointSlice. Also handles a slice that moves to another Service.
     fn apply_slice(&mut self, change: Change<'_>) {
         let key = (change.namespace.to_owned(), change.name.to_owned());
         let owner = change.object.and_then(read::service_of);
@@ -174,18 +174,24 @@ impl Zone {
             self.services.remove(namespace);
         }
 
-        for (ip, name) in before.difference(&after) {
-            if let Some(names) = self.reverse.get_mut(ip) {
-                names.retain(|other| other != name);
-                if names.is_empty() {
+        self.update_reverse(&before, &after);
+    }
+
+    /// Updates the index for reverse lookups from an entry's old and new pointers.
+    fn update_reverse(&mut self, before: &BTreeSet<(IpAddr, Pointer)>, after: &BTreeSet<(IpAddr, Pointer)>) {
+        for (ip, pointer) in before.difference(after) {
+            if let Some(pointers) = self.reverse.get_mut(ip) {
+                pointers.retain(|other| other != pointer);
+                if pointers.is_empty() {
                     self.reverse.remove(ip);
                 }
             }
         }
-        for (ip, name) in after.difference(&before) {
+
+        for (ip, pointer) in after.difference(before) {
             // Most addresses have one name, and every node stores all of them.
-            let names = self.reverse.entry(*ip).or_insert_with(|| Vec::with_capacity(1));
-            names.insert(names.partition_point(|other| other < name), name.clone());
+            let pointers = self.reverse.entry(*ip).or_insert_with(|| Vec::with_capacity(1));
+            pointers.insert(pointers.partition_point(|other| other < pointer), pointer.clone());
         }
     }
 }

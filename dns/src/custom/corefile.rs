@@ -26,6 +26,7 @@ impl Directive {
     }
 }
 
+/// Parses a fragment into its top-level directives. An error names the line.
 pub(super) fn parse(text: &str) -> Result<Vec<Directive>, String> {
     // The directives of the block that is being read, and those of each block around it.
     let mut current: Vec<Directive> = Vec::new();
@@ -59,7 +60,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Directive>, String> {
     }
 }
 
-/// Returns `None` if a quotation mark is not closed.
+/// Splits a line into words, up to a comment. A quoted word may contain spaces. Returns `None` if a quotation mark is
+/// not closed.
 fn words(line: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut rest = line.trim();

@@ -18,6 +18,15 @@ const RESTRICTING: &[&str] = &["acl", "view"];
 /// Maximum number of rewrites, templates, forwarders and expressions together. A query may be tested against all.
 const MAX_RULES: usize = 256;
 
+/// Maximum servers of one `forward`.
+const MAX_SERVERS: usize = 15;
+
+/// The port of a server whose address has none.
+const DEFAULT_PORT: u16 = 53;
+
+/// Maximum length of a label in bytes (RFC 1035).
+const MAX_LABEL: usize = 63;
+
 /// Maximum compiled size of an expression, in bytes.
 const REGEX_BYTES: usize = 64 << 10;
 
@@ -33,12 +42,14 @@ pub(super) struct Parser {
 type Parsed<T = ()> = Result<T, String>;
 
 impl Parser {
+    /// Adds a warning that a directive has no effect.
     fn ignore(&mut self, directive: &Directive, why: &str) {
         let warning = directive.error(format_args!("{} is ignored: {why}", directive.words[0]));
         self.warnings.push(format!("{}: {warning}", self.file));
     }
 
-    fn count(&mut self, directive: &Directive) -> Parsed {
+    /// Counts a rule, and fails if there are more than [`MAX_RULES`].
+    fn count_rule(&mut self, directive: &Directive) -> Parsed {
         self.rules += 1;
         if self.rules > MAX_RULES {
             return Err(directive.error(format_args!("at most {MAX_RULES} rules are allowed")));
@@ -46,6 +57,7 @@ impl Parser {
         Ok(())
     }
 
+    /// Parses a server block, and adds it to `custom` under each of its zones.
     pub(super) fn server(&mut self, server: &Directive, custom: &mut Custom) -> Parsed {
         let plugins = server
             .block
@@ -71,6 +83,7 @@ impl Parser {
         Ok(())
     }
 
+    /// Adds the plugins to a block. An unsupported plugin causes a warning, or an error if it would restrict access.
     pub(super) fn plugins(&mut self, plugins: &[Directive], block: &mut Block) -> Parsed {
         for plugin in plugins {
             match plugin.words[0].as_str() {
@@ -92,6 +105,7 @@ impl Parser {
         Ok(())
     }
 
+    /// Adds the entries of a `hosts` plugin to a block.
     fn hosts(&mut self, plugin: &Directive, block: &mut Block) -> Parsed {
         if plugin.options().is_empty() {
             self.ignore(plugin, "files are not read; list the entries between braces");
@@ -123,14 +137,16 @@ impl Parser {
         Ok(())
     }
 
+    /// Parses `forward ZONE ADDRESS...` with its options.
     fn forward(&mut self, plugin: &Directive) -> Parsed<Forward> {
-        self.count(plugin)?;
+        self.count_rule(plugin)?;
 
         let [_, from, _, ..] = &plugin.words[..] else { return Err(plugin.error("expected forward ZONE ADDRESS")) };
 
         let server = |text: &String| {
             let text = text.strip_prefix("dns://").unwrap_or(text);
-            let parsed = text.parse().or_else(|_| text.parse().map(|address: IpAddr| SocketAddr::new(address, 53)));
+            let parsed =
+                text.parse().or_else(|_| text.parse().map(|address: IpAddr| SocketAddr::new(address, DEFAULT_PORT)));
             parsed.map_err(|_| {
                 plugin.error(format_args!("{text:?} must be an IP address or /etc/resolv.conf (TLS is not supported)"))
             })
@@ -138,7 +154,9 @@ impl Parser {
 
         let servers = match &plugin.words[2..] {
             [file] if file == "/etc/resolv.conf" => Vec::new(),
-            many if many.len() > 15 => return Err(plugin.error("at most 15 servers are allowed")),
+            many if many.len() > MAX_SERVERS => {
+                return Err(plugin.error(format_args!("at most {MAX_SERVERS} servers are allowed")));
+            }
             servers => servers.iter().map(server).collect::<Parsed<_>>()?,
         };
 
@@ -157,13 +175,15 @@ impl Parser {
         Ok(Forward { zone: zone(plugin, from)?, except, servers })
     }
 
+    /// Parses a `rewrite`. Returns `None`, with a warning, if it rewrites anything but the name.
+    ///
     /// The name in an answer is always changed back, so the `answer` options need no parsing.
     fn rewrite(&mut self, plugin: &Directive) -> Parsed<Option<Rewrite>> {
-        self.count(plugin)?;
+        self.count_rule(plugin)?;
 
         // A rule may be on one line, or spread over the lines of a block.
-        let all = plugin.words[1..].iter().chain(plugin.options().iter().flat_map(|option| &option.words));
-        let words: Vec<&str> = all.map(String::as_str).take_while(|word| *word != "answer").collect();
+        let all_words = plugin.words[1..].iter().chain(plugin.options().iter().flat_map(|option| &option.words));
+        let words: Vec<&str> = all_words.map(String::as_str).take_while(|word| *word != "answer").collect();
         let has_mode = matches!(words[..], ["stop" | "continue", ..]);
         let (mode, words) = words.split_at(usize::from(has_mode));
 
@@ -186,8 +206,9 @@ impl Parser {
         Ok(Some(Rewrite { from, to: to.to_ascii_lowercase(), continues: mode == ["continue"] }))
     }
 
+    /// Parses `template IN TYPE [ZONE...]` with its `match`, `answer` and `rcode` options.
     fn template(&mut self, plugin: &Directive) -> Parsed<Template> {
-        self.count(plugin)?;
+        self.count_rule(plugin)?;
         let [_, "IN" | "ANY", kind, ref zones @ ..] = plugin.words()[..] else {
             return Err(plugin.error("expected template IN TYPE [ZONE]"));
         };
@@ -228,7 +249,7 @@ impl Parser {
     }
 
     fn regex(&mut self, directive: &Directive, text: &str) -> Parsed<Regex> {
-        self.count(directive)?;
+        self.count_rule(directive)?;
 
         let built = RegexBuilder::new(text).size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES).build();
         // A syntax error takes several lines, of which the last has the reason.
@@ -252,9 +273,10 @@ fn record(directive: &Directive, text: &str) -> Parsed<Data> {
     data.ok_or_else(|| directive.error("an answer must look like \"{{ .Name }} 60 IN A 192.0.2.1\" (A, AAAA or CNAME)"))
 }
 
+/// Validates a DNS name, and returns it in lower case without a trailing dot.
 fn name(directive: &Directive, text: &str) -> Parsed<String> {
     let is_label = |label: &str| {
-        (1..64).contains(&label.len())
+        (1..=MAX_LABEL).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
 

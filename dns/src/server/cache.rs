@@ -141,13 +141,13 @@ impl Cache {
 
 /// Returns a response's TTL in seconds, or `None` if it has none or is too large to cache.
 fn lifetime(message: &Message) -> Option<u32> {
-    let all = || message.all_sections();
-    if all().count() > MAX_RECORDS || message.metadata.truncation {
+    let records = || message.all_sections();
+    if records().count() > MAX_RECORDS || message.metadata.truncation {
         return None;
     }
 
     match message.metadata.response_code {
-        ResponseCode::NoError if !message.answers.is_empty() => all().map(|record| record.ttl).min(),
+        ResponseCode::NoError if !message.answers.is_empty() => records().map(|record| record.ttl).min(),
         ResponseCode::NoError | ResponseCode::NXDomain => message.authorities.iter().find_map(negative_ttl),
         _ => None,
     }

@@ -6,8 +6,8 @@ use hickory_proto::op::{Message, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
-use super::message::UDP_MAX;
-use super::plain::{AUTHENTIC_DATA, HEADER_SIZE, Header, PlainQuery};
+use super::message::{HEADER_SIZE, UDP_MAX};
+use super::plain::{AUTHENTIC_DATA, Header, PlainQuery};
 use super::resolve::address_range;
 
 /// The distance from the start of a record's TTL to its data.

@@ -62,6 +62,7 @@ pub(super) fn exchange(server: SocketAddr, request: &Request) -> BoxFuture<'_, i
     })
 }
 
+/// Sends a query over UDP, and again over TCP if the response is too large. Caps the TTLs at [`MAX_TTL`].
 async fn send(server: SocketAddr, request: &Message) -> io::Result<Message> {
     let packet = request.to_vec().map_err(io::Error::other)?;
 
@@ -77,6 +78,8 @@ async fn send(server: SocketAddr, request: &Message) -> io::Result<Message> {
     Ok(response)
 }
 
+/// Repeats a query until the server responds. Returns `None` if the response is too large for UDP.
+///
 /// Uses a new socket for each query, so that a spoofer must also guess the source port. All attempts share the socket,
 /// so that a late response to the first one is still accepted.
 async fn over_udp(server: SocketAddr, packet: &[u8], request: &Message) -> io::Result<Option<Message>> {
@@ -97,8 +100,9 @@ async fn over_udp(server: SocketAddr, packet: &[u8], request: &Message) -> io::R
     }
 }
 
-/// Returns `None` if the response is too large for UDP.
+/// Waits for the response to `request`, and skips other packets. Returns `None` if it is too large for UDP.
 async fn receive(socket: &UdpSocket, request: &Message) -> io::Result<Option<Message>> {
+    // The extra byte reveals a response that exceeds the limit.
     let mut buffer = [0; UDP_MAX as usize + 1];
     loop {
         let length = socket.recv(&mut buffer).await?;

@@ -138,7 +138,8 @@ impl Forwarder {
                 flight.result.send_replace(Some(outcome.clone()));
                 outcome
             }
-            Err(mut others) => match others.wait_for(Option::is_some).await {
+            // An identical query is in progress. If its task is cancelled, the channel closes without an outcome.
+            Err(mut in_progress) => match in_progress.wait_for(Option::is_some).await {
                 Ok(outcome) => outcome.clone().unwrap_or(Err(Unanswered)),
                 Err(_) => Err(Unanswered),
             },
@@ -175,11 +176,13 @@ impl Forwarder {
         outcome
     }
 
+    /// Returns the servers that a forwarding rule names, or else the node's upstream servers.
     fn servers(&self, stub_servers: &[SocketAddr]) -> Vec<SocketAddr> {
         if stub_servers.is_empty() { self.upstream.read().servers.clone() } else { stub_servers.to_vec() }
     }
 
-    /// Returns the first usable response, or else the last error response.
+    /// Queries the servers in order, and moves on to the next after a failure or [`HEDGE_DELAY`] without abandoning
+    /// earlier ones. Returns the first usable response, or else the last error response.
     async fn fetch(&self, request: &Request, servers: &[SocketAddr], timeout: Duration) -> Outcome {
         let deadline = Instant::now() + timeout;
         let mut untried = self.in_order(servers).into_iter().peekable();
@@ -214,6 +217,7 @@ impl Forwarder {
                 Some((server, Err(error))) => {
                     debug!(%error, %server, name = %request.query.name, "upstream query failed")
                 }
+                // The deadline has passed, or every server has failed.
                 None => return outcome,
             }
         }
@@ -234,6 +238,7 @@ impl Forwarder {
             running.push(join_all(due.into_iter().map(|(servers, failed)| self.check(servers, failed))));
 
             let next = Instant::now() + CHECK_INTERVAL;
+            // Drive the checks until all have finished or the next round is due.
             while let Ok(Some(_)) = timeout_at(next, running.next()).await {}
             sleep_until(next).await;
         }

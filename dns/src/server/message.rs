@@ -17,8 +17,14 @@ pub(super) const UDP_PLAIN: u16 = 512;
 /// Maximum message size over TCP.
 pub(super) const TCP_MAX: u16 = u16::MAX;
 
+/// The size of a message's header. The queried name follows it.
+pub(super) const HEADER_SIZE: usize = 12;
+
 /// The size of a record with a compressed name and no data.
 const RECORD_SIZE_MIN: usize = 12;
+
+/// The QR flag in the third byte of a message.
+const RESPONSE_FLAG: u8 = 0x80;
 
 // The timers of the SOA record, in seconds.
 pub(super) const SOA_REFRESH: i32 = 7200;
@@ -132,7 +138,7 @@ impl Question {
         truncate(lean, limit.into())
     }
 
-    /// Converts a zone record to its wire form.
+    /// Converts a zone record to its wire form. Returns `None` if one of its names is invalid.
     pub(super) fn record(&self, record: Record) -> Option<WireRecord> {
         let name = match &record.name {
             None => self.query.name.clone(),
@@ -200,6 +206,7 @@ pub(super) fn labels(name: &Name) -> Vec<String> {
     name.iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect()
 }
 
+/// Builds the SOA data for `zone`, or for the queried name if that is `None`. Returns `None` if a name is too long.
 fn soa(zone: Option<&str>, query_name: &Name, serial: u32) -> Option<RData> {
     let origin = zone.map_or_else(|| Some(query_name.clone()), name)?;
     let below = |labels: &str| name(labels)?.append_domain(&origin).ok();
@@ -208,10 +215,10 @@ fn soa(zone: Option<&str>, query_name: &Name, serial: u32) -> Option<RData> {
 
 /// Returns a FORMERR response to an unparsable packet if its header is readable.
 fn malformed(packet: &[u8]) -> InvalidQuery {
-    let Some(&[id_high, id_low, flags, ..]) = packet.first_chunk::<12>() else { return InvalidQuery::Drop };
+    let Some(&[id_high, id_low, flags, ..]) = packet.first_chunk::<HEADER_SIZE>() else { return InvalidQuery::Drop };
 
     // A packet with the QR flag is a response. Answering it could start an endless exchange with another server.
-    if flags & 0x80 != 0 {
+    if flags & RESPONSE_FLAG != 0 {
         return InvalidQuery::Drop;
     }
 

@@ -8,11 +8,8 @@ use std::net::IpAddr;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 
-use super::message::{SOA_EXPIRE, SOA_REFRESH, SOA_RETRY, UDP_MAX, UDP_PLAIN, is_meta};
+use super::message::{HEADER_SIZE, SOA_EXPIRE, SOA_REFRESH, SOA_RETRY, UDP_MAX, UDP_PLAIN, is_meta};
 use crate::zone::{Answer, Data, Record, TTL, Zone};
-
-/// The size of a message's header. The queried name follows it.
-pub(super) const HEADER_SIZE: usize = 12;
 
 /// Maximum size of an encoded name (RFC 1035).
 pub(super) const NAME_MAX: usize = 255;
@@ -152,6 +149,7 @@ impl<'a> PlainQuery<'a> {
         }
     }
 
+    /// Writes a response with A or AAAA records. Returns `None` if there are other records, or too many.
     fn write_addresses(&self, records: &[Record], out: &mut Vec<u8>) -> Option<()> {
         let answers = u16::try_from(records.len()).ok()?;
         self.start_response(Header { flags: AUTHORITATIVE, answers, ..Header::default() }, out);
@@ -186,6 +184,7 @@ impl<'a> PlainQuery<'a> {
         self.finish_response(out)
     }
 
+    /// Writes a response with one PTR record. Returns `None` if hickory must encode it.
     fn write_ptr(&self, labels: &[&str], target: &str, out: &mut Vec<u8>) -> Option<()> {
         // hickory may compress a target that ends like the queried name.
         if target.rsplit('.').next()?.eq_ignore_ascii_case(labels.last()?) {
@@ -197,6 +196,7 @@ impl<'a> PlainQuery<'a> {
         self.finish_response(out)
     }
 
+    /// Writes a response without answers, and with the zone's SOA record. Returns `None` if hickory must encode it.
     fn write_negative(&self, zone: &Zone, labels: &[&str], code: ResponseCode, out: &mut Vec<u8>) -> Option<()> {
         let domain = self.domain_pointer(zone, labels)?;
         let flags = AUTHORITATIVE | u16::from(code);
@@ -317,6 +317,7 @@ fn pointer(offset: usize) -> Option<[u8; 2]> {
     Some((POINTER | offset).to_be_bytes())
 }
 
+/// Appends an A or AAAA record. Returns `None` for other data, or if there is no space.
 fn put_address(out: &mut Vec<u8>, owner: [u8; 2], record: &Record) -> Option<()> {
     match record.data {
         Data::Address(IpAddr::V4(ip)) => put_record(out, owner, RecordType::A, &[&ip.octets()]),

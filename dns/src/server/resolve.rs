@@ -46,6 +46,7 @@ pub(super) fn lookup(zone: &Zone, labels: &[&str], kind: Kind) -> Lookup {
 
 /// Resolves as much as possible from the zone. `first` is the lookup of the queried name, if the caller has done it.
 pub(super) fn resolve_locally(zone: &Zone, question: &Question, mut first: Option<Lookup>) -> Resolution {
+    // If the caller has done the first lookup, its labels are not needed.
     let mut current = if first.is_some() { Vec::new() } else { labels(&question.query().name) };
     let mut aliases: Vec<Record> = Vec::new();
 
@@ -82,6 +83,8 @@ pub(super) fn resolve_locally(zone: &Zone, question: &Question, mut first: Optio
     Resolution::Done(question.reply(ResponseCode::ServFail))
 }
 
+/// Prepares the upstream query for a name outside the zone. `owner` is the target of the last alias, if there is one,
+/// and `rewritten` is the name to query in its place. An invalid name gets SERVFAIL.
 fn forward(
     question: &Question,
     aliases: Vec<Record>,
@@ -184,6 +187,7 @@ impl PendingQuery {
     /// Builds the response from the upstream server's answer.
     pub(super) fn complete(self, question: &Question, answer: &Message) -> Message {
         let mut message = question.reply(answer.metadata.response_code);
+        // Upstream has not validated the aliases or a rewritten name.
         message.metadata.authentic_data = answer.metadata.authentic_data
             && question.accepts_authentic_data()
             && self.aliases.is_empty()

@@ -49,6 +49,7 @@ pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
+/// Answers queries until the client closes the connection, stays idle or sends a packet that gets no response.
 async fn serve_connection(shared: &Shared, mut stream: TcpStream, permit: &Permit) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let _buffers = permit.charge(QUERY);
@@ -80,11 +81,13 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(packet))
 }
 
+/// Like [`build_response`], and counts the query and the response.
 async fn answer(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
     shared.metrics.requests.inc();
     build_response(shared, packet).await.inspect(|response| shared.metrics.count_response(response))
 }
 
+/// Resolves a query and encodes the response. Returns `None` if the packet gets none.
 async fn build_response(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
     let question = match Question::read(packet) {
         Ok(question) => question,

@@ -74,7 +74,7 @@ impl Listener {
         let socket = &worker.socket;
 
         // A connected socket receives nothing more from clients, so a server that shares the address gets all new queries.
-        if let Err(error) = socket.local_addr().and_then(|own| socket.connect(own)) {
+        if let Err(error) = socket.local_addr().and_then(|local| socket.connect(local)) {
             debug!(%error, "cannot divert new DNS queries");
         }
         worker.stopping.store(true, Ordering::Release);
@@ -95,6 +95,7 @@ impl Drop for Listener {
 }
 
 impl Worker {
+    /// Answers batches of queries until the listener closes, and then those that are still queued.
     fn run(self: &Arc<Self>) {
         let mut queries = Queries::new();
         let mut responses = Responses::new();
@@ -145,6 +146,7 @@ impl Worker {
         self.stopping.load(Ordering::Acquire)
     }
 
+    /// Queues the response to a packet in `responses`, unless the packet is dropped or forwarded upstream.
     fn handle(self: &Arc<Self>, packet: &[u8], client: &SockaddrStorage, responses: &mut Responses) {
         let Shared { zone, forwarder, metrics, .. } = &*self.shared;
         metrics.requests.inc();
@@ -169,6 +171,8 @@ impl Worker {
         responses.push(*client);
     }
 
+    /// Resolves a query upstream in a new task, which sends the response. Responds with SERVFAIL if the server is
+    /// stopping or has too many such queries.
     fn forward(self: &Arc<Self>, question: Question, pending: PendingQuery, client: SockaddrStorage) {
         if self.is_stopping() {
             // This makes the client repeat its query at once.

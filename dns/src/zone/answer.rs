@@ -147,6 +147,7 @@ impl Zone {
         Record { name: Some(self.domain()), data: Data::Soa(self.serial) }
     }
 
+    /// Looks up the cluster domain itself.
     fn apex(&self, kind: Kind) -> Answer {
         match kind {
             Kind::Soa => Answer::of([Data::Soa(self.serial)]),
@@ -160,6 +161,7 @@ impl Zone {
         self.find_service("kube-system", "kube-dns").map_or(&[], |(_, service)| &service.addresses)
     }
 
+    /// Returns the NS record, with the server's addresses in the additional section.
     fn name_server(&self) -> Answer {
         let host = if self.server_addresses().is_empty() { "ns.dns" } else { "kube-dns.kube-system.svc" };
         let name = format!("{host}.{}", self.domain());
@@ -176,7 +178,9 @@ impl Zone {
             return Answer::Foreign;
         }
 
-        self.nodes.addresses(labels).map_or(Answer::Foreign, |all| addresses(all.iter().copied(), kind))
+        self.nodes
+            .addresses(labels)
+            .map_or(Answer::Foreign, |node_addresses| addresses(node_addresses.iter().copied(), kind))
     }
 
     /// Performs a reverse lookup. Unknown addresses are outside the zone.
@@ -186,8 +190,9 @@ impl Zone {
             return only(kind == Kind::Ptr, names.iter().cloned().map(Data::Ptr));
         }
 
-        let Some(all) = self.reverse.get(&ip) else { return Answer::Foreign };
-        let pointers = all.iter().take_while(|pointer| pointer.source == all[0].source);
+        let Some(known) = self.reverse.get(&ip) else { return Answer::Foreign };
+        // The pointers are sorted by source, and only the first source counts.
+        let pointers = known.iter().take_while(|pointer| pointer.source == known[0].source);
 
         let domain = self.domain();
         only(kind == Kind::Ptr, pointers.map(|pointer| Data::Ptr(format!("{}.svc.{domain}", pointer.name))))
@@ -199,6 +204,7 @@ fn only(fits: bool, data: impl IntoIterator<Item = Data>) -> Answer {
     if fits { Answer::of(data) } else { Answer::NoData }
 }
 
+/// Answers with those addresses that have the requested type, or NODATA if there are none.
 pub(super) fn addresses(all: impl IntoIterator<Item = IpAddr>, kind: Kind) -> Answer {
     let fits = |ip: &IpAddr| matches!((ip, kind), (IpAddr::V4(_), Kind::A) | (IpAddr::V6(_), Kind::Aaaa));
     Answer::of(all.into_iter().filter(fits).map(Data::Address))

@@ -57,6 +57,7 @@ impl Zone {
         Some((entry, entry.service.as_ref()?))
     }
 
+    /// Looks up a Service's name, or the `part` below it.
     pub(super) fn service(&self, namespace: &str, name: &str, part: Part<'_>, kind: Kind) -> Answer {
         let Some((entry, service)) = self.find_service(namespace, name) else { return Answer::NoName };
         match (&service.external, part) {
@@ -74,6 +75,7 @@ impl Zone {
             return Answer::NoName;
         }
         if matches!(part, Part::Protocol(_)) {
+            // `_tcp.<service>` exists only as the parent of the ports' names.
             return Answer::NoData;
         }
         if kind == Kind::Srv {
@@ -81,13 +83,15 @@ impl Zone {
         }
 
         // An endpoint may be in two slices.
-        let mut all: Vec<IpAddr> = targets.iter().map(|target| target.address).collect();
-        all.sort_unstable();
-        all.dedup();
-        addresses(all, kind)
+        let mut unique: Vec<IpAddr> = targets.iter().map(|target| target.address).collect();
+        unique.sort_unstable();
+        unique.dedup();
+        addresses(unique, kind)
     }
 }
 
+/// Returns the addresses that a name selects: the endpoints' for a headless Service or a host name, and otherwise the
+/// cluster IPs.
 fn targets<'a>(entry: &'a Entry, service: &'a Service, part: Part<'_>) -> Vec<Target<'a>> {
     let mut targets = Vec::new();
     let mut add = |addresses: &[IpAddr], endpoint: Option<&'a Endpoint>, ports: &'a [Port]| {
@@ -107,6 +111,7 @@ fn targets<'a>(entry: &'a Entry, service: &'a Service, part: Part<'_>) -> Vec<Ta
     targets
 }
 
+/// Answers with one SRV record for each selected port of each host, and with the hosts' addresses.
 fn srv(targets: &[Target<'_>], part: Part<'_>, service_name: &str) -> Answer {
     let mut listeners = BTreeSet::new();
     let mut hosts = BTreeSet::new();
@@ -129,6 +134,7 @@ fn srv(targets: &[Target<'_>], part: Part<'_>, service_name: &str) -> Answer {
         return Answer::NoData;
     }
 
+    // The records share a total weight of 100.
     let weight = u16::try_from(100 / listeners.len()).unwrap_or_default().max(1);
     let srv = |(port, target)| Record { name: None, data: Data::Srv { port, target, weight } };
     let address = |(host, address)| Record { name: Some(host), data: Data::Address(address) };
