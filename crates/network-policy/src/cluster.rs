@@ -115,7 +115,7 @@ impl ClusterPolicy {
     }
 }
 
-/// Parses a `namespaces` or `pods` peer.
+/// Parses a `namespaces` or `pods` peer. Returns `None` for any other.
 fn pods(peer: &Value) -> Option<Set> {
     let part = |object: &Value, name: &str| object.get(name).map_or_else(Labels::everything, selector);
 
@@ -127,6 +127,7 @@ fn pods(peer: &Value) -> Option<Set> {
 }
 
 impl ClusterRule {
+    /// Parses a rule. `peers` is the JSON pointer of its peers: `/from` or `/to`.
     fn read(rule: &Value, peers: &str) -> Self {
         let name = text(rule, "/name").to_owned();
         let action = match text(rule, "/action") {
@@ -154,11 +155,13 @@ impl ClusterRule {
         }
     }
 
-    pub(crate) fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> TierRule {
-        TierRule { action: self.action, connections: self.rule.compile(own, sets) }
+    /// See [`Rule::compile`].
+    pub(crate) fn compile(&self, destination: Option<&Pod>, sets: &mut Vec<Set>) -> TierRule {
+        TierRule { action: self.action, connections: self.rule.compile(destination, sets) }
     }
 }
 
+/// Parses one entry of `from` or `to`. Returns `None` if it is not understood.
 fn peer_selectors(peer: &Value) -> Option<Vec<PeerSelector>> {
     if let Some(set) = pods(peer) {
         return Some(vec![PeerSelector::Pods(set)]);
@@ -168,6 +171,7 @@ fn peer_selectors(peer: &Value) -> Option<Vec<PeerSelector>> {
     peer.get("networks")?.as_array()?.iter().map(block).collect()
 }
 
+/// Parses one entry of `protocols` or `ports`, whose only key gives its form. Returns `None` if it is not understood.
 fn ports(port: &Value) -> Option<Vec<Port>> {
     const ALL: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
     let (kind, fields) = port.as_object()?.iter().next()?;

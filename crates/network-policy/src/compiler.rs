@@ -81,6 +81,7 @@ pub struct Compiler {
 }
 
 impl Set {
+    /// Returns the set's ID, which is a hash of its definition.
     pub(crate) fn id(&self) -> String {
         Sha256::digest(self.to_string()).iter().take(ID_BYTES).map(|byte| format!("{byte:02x}")).collect()
     }
@@ -96,14 +97,14 @@ impl Compiler {
         if !replace(&mut self.policies, key, policy) {
             return;
         }
-        self.mark(had_policies, Some(&namespace));
+        self.mark_rules_stale(had_policies, Some(&namespace));
     }
 
     /// Sets a cluster-wide policy, or removes it with `None`.
     pub fn set_cluster_policy(&mut self, name: &str, policy: Option<&Value>) {
         let had_policies = self.has_policies();
         if replace(&mut self.cluster, name.to_owned(), policy.and_then(ClusterPolicy::read)) {
-            self.mark(had_policies, None);
+            self.mark_rules_stale(had_policies, None);
         }
     }
 
@@ -117,12 +118,12 @@ impl Compiler {
             self.set_pod((String::new(), name.to_owned()), Some(pod));
         }
         self.node_services = node_services;
-        self.mark(self.has_policies(), None);
+        self.mark_rules_stale(self.has_policies(), None);
     }
 
     /// Marks the rules of one namespace's pods, or of all pods, as stale. All are stale if the first policy was added
     /// or the last one removed.
-    fn mark(&mut self, had_policies: bool, namespace: Option<&str>) {
+    fn mark_rules_stale(&mut self, had_policies: bool, namespace: Option<&str>) {
         let toggled = had_policies != self.has_policies();
         let namespace = namespace.filter(|_| !toggled);
         let local = self.pods.iter().filter(|(key, pod)| pod.is_local && namespace.is_none_or(|only| key.0 == only));
@@ -143,7 +144,7 @@ impl Compiler {
         if replace(&mut self.namespaces, name.to_owned(), namespace.map(labels)) {
             // Its labels decide which egress rules select the proxy.
             if name == proxy::NAMESPACE {
-                self.mark(self.has_policies(), None);
+                self.mark_rules_stale(self.has_policies(), None);
             }
 
             let within = self.pods.range((name.to_owned(), String::new())..).take_while(|(key, _)| key.0 == name);
@@ -189,6 +190,8 @@ impl Compiler {
         members.into_iter().chain(rules).collect()
     }
 
+    /// Recompiles a pod's rules and updates the sets that they use. Returns `None` if the rules are unchanged. The
+    /// empty key is the marker that policies exist.
     fn update_rules(&mut self, key: Key) -> Option<Change> {
         let mut sets = Vec::new();
         let is_marker = key == Key::default();
@@ -212,7 +215,7 @@ impl Compiler {
         change
     }
 
-    /// Combines the rules of all policies that select a pod.
+    /// Combines the rules of all policies that select a pod, and collects the sets that they use in `sets`.
     fn rules_of(&self, namespace: &str, pod: &Pod, sets: &mut Vec<Set>) -> Rules {
         let policies = self.policies.range((namespace.to_owned(), String::new())..);
         let policies = policies.take_while(|(key, _)| key.0 == namespace).map(|(_, policy)| policy);
@@ -220,14 +223,14 @@ impl Compiler {
 
         for policy in policies.filter(|policy| policy.pods.matches(&pod.labels)) {
             if let Some(ingress) = &policy.ingress {
-                let all = ingress.iter().flat_map(|rule| rule.compile(Some(pod), sets));
+                let connections = ingress.iter().flat_map(|rule| rule.compile(Some(pod), sets));
                 // Even a policy without rules isolates the pod, so `None` becomes an empty set.
-                rules.ingress.get_or_insert_default().extend(all);
+                rules.ingress.get_or_insert_default().extend(connections);
             }
             if let Some(egress) = &policy.egress {
                 let implied = self.node_services.implied_rules(egress, self.namespace_labels(proxy::NAMESPACE));
-                let all = egress.iter().chain(&implied).flat_map(|rule| rule.compile(None, sets));
-                rules.egress.get_or_insert_default().extend(all);
+                let connections = egress.iter().chain(&implied).flat_map(|rule| rule.compile(None, sets));
+                rules.egress.get_or_insert_default().extend(connections);
             }
         }
 
@@ -254,9 +257,9 @@ impl Compiler {
             return;
         }
 
-        let within = self.pods.iter().filter(|(key, pod)| self.is_in(&set, &key.0, pod));
-        let within: Vec<_> = within.map(|(key, _)| key.clone()).collect();
-        self.stale_members.extend(within);
+        let in_set = self.pods.iter().filter(|(key, pod)| self.is_in(&set, &key.0, pod));
+        let in_set: Vec<_> = in_set.map(|(key, _)| key.clone()).collect();
+        self.stale_members.extend(in_set);
         self.sets.insert(id, UsedSet { set, users: 0 });
     }
 
@@ -279,23 +282,25 @@ impl Compiler {
             self.sets.remove(id);
             let is_in_set =
                 |member: &Member| member.sets.contains(id) || member.ports.iter().any(|(set, ..)| set == id);
-            let within = self.members.iter().filter(|(_, member)| is_in_set(member));
-            self.stale_members.extend(within.map(|(key, _)| key.clone()));
+            let in_set = self.members.iter().filter(|(_, member)| is_in_set(member));
+            self.stale_members.extend(in_set.map(|(key, _)| key.clone()));
         }
     }
 
+    /// Returns whether a pod in `namespace` belongs to a set.
     fn is_in(&self, set: &Set, namespace: &str, pod: &Pod) -> bool {
         match set {
             _ if pod.stands_in_for(set) => true,
             Set::Within(only, pods) => only == namespace && pods.matches(&pod.labels),
             Set::Among(namespaces, pods) => {
-                let found = self.namespaces.get(namespace);
-                found.is_some_and(|labels| namespaces.matches(labels)) && pods.matches(&pod.labels)
+                let namespace_labels = self.namespaces.get(namespace);
+                namespace_labels.is_some_and(|labels| namespaces.matches(labels)) && pods.matches(&pod.labels)
             }
             Set::Port(protocol, name) => pod.ports_named(*protocol, name).next().is_some(),
         }
     }
 
+    /// Recomputes the sets that a pod belongs to. Returns `None` if they are unchanged.
     fn update_member(&mut self, key: Key) -> Option<Change> {
         let member = self.pods.get(&key).map(|pod| self.member(&key.0, pod));
         let member = member.filter(|member| !(member.sets.is_empty() && member.ports.is_empty()));

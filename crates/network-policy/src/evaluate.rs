@@ -53,6 +53,7 @@ pub fn evaluate_connection<'a>(
     other: ConnectionPeer<'_>,
     destination_port: (Protocol, u16),
 ) -> PolicyVerdict {
+    // The first matching rule of a tier decides. `None` leaves the decision to the next step.
     let tier_verdict = |tier| {
         let selecting =
             ordered(cluster).into_iter().filter(|(_, policy)| policy.tier == tier && policy.selects(namespace, pod));
@@ -114,6 +115,8 @@ fn evaluate_namespaced<'a>(
 }
 
 impl Rule {
+    /// Returns whether the rule matches a connection with `other` to this port. Named ports are resolved against
+    /// `server`, the pod that receives the connection.
     pub(crate) fn matches(
         &self,
         other: ConnectionPeer<'_>,

@@ -69,6 +69,7 @@ impl NodeServices {
         }
     }
 
+    /// Returns the rules for the nodes' listeners and for DNS that these egress rules imply.
     pub(crate) fn implied_rules(&self, egress: &[Rule], system_labels: Labels<'_>) -> Vec<Rule> {
         let dns = self.pod_ranges.iter().filter_map(|range| self.dns_rule(egress, range));
         self.listener_rule(egress, system_labels).into_iter().chain(dns).collect()
@@ -93,6 +94,8 @@ impl NodeServices {
         (!ports.is_empty()).then_some(Rule { peers, ports: Some(ports) })
     }
 
+    /// Returns a rule for those of the nodes' listeners (API, HTTP and HTTPS) that `egress` allows, or `None` if it
+    /// allows none.
     fn listener_rule(&self, egress: &[Rule], system_labels: Labels<'_>) -> Option<Rule> {
         let mut names = Vec::new();
         if egress.iter().any(|rule| self.allows_api_service(rule)) {
@@ -110,6 +113,8 @@ impl NodeServices {
         (!ports.is_empty()).then(|| Rule { peers: vec![PeerSelector::Any], ports: Some(ports) })
     }
 
+    /// Returns whether a rule allows the `kubernetes` Service's address and port, with a block inside the Service
+    /// range.
     fn allows_api_service(&self, rule: &Rule) -> bool {
         let Some(range) = self.service_range else { return false };
         let Some(address) = range.hosts().find(|address| *address != range.network()) else { return false };
@@ -121,6 +126,7 @@ impl NodeServices {
         rule.matches(ConnectionPeer { address, pod: None }, None, (Protocol::Tcp, API_SERVICE_PORT))
     }
 
+    /// Returns whether a rule allows a TCP port of the ingress proxy's pseudo-pod.
     fn allows_proxy(&self, rule: &Rule, port: u16, system_labels: Labels<'_>) -> bool {
         let Some(pod) = &self.proxy else { return false };
         let Some(&address) = pod.addresses.first() else { return false };

@@ -74,6 +74,7 @@ impl Pod {
 }
 
 impl NamedPort {
+    /// Parses a container port. Returns `None` if it has no name or no valid number.
     fn read(port: &Value) -> Option<Self> {
         let name = text(port, "/name");
         let number = port.get("containerPort")?.as_u64()?.try_into().ok()?;

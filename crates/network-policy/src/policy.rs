@@ -92,11 +92,13 @@ impl Policy {
     }
 }
 
+/// Parses a label selector. An invalid one matches nothing.
 pub(crate) fn selector(selector: &Value) -> Labels {
     Labels::from_object(selector).unwrap_or_else(|_| Labels::nothing())
 }
 
 impl Rule {
+    /// Parses a rule. `peers` is the JSON pointer of its peers: `/from` or `/to`.
     fn read(namespace: &str, rule: &Value, peers: &str) -> Self {
         let peers = items(rule, peers);
         let ports = items(rule, "/ports");
@@ -112,13 +114,13 @@ impl Rule {
     }
 
     /// Returns the connections that the rule matches, and adds the sets that it refers to. Named ports are resolved
-    /// against `own` if that pod is the destination.
-    pub(crate) fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> BTreeSet<ConnectionMatch> {
+    /// against `destination` if it is known, as it is for ingress.
+    pub(crate) fn compile(&self, destination: Option<&Pod>, sets: &mut Vec<Set>) -> BTreeSet<ConnectionMatch> {
         let ports: Option<Vec<Ports>> = self.ports.as_ref().map(|ports| {
-            let mut all: Vec<_> = ports.iter().flat_map(|port| port.compile(own, sets)).collect();
-            all.sort();
-            all.dedup();
-            all
+            let mut compiled: Vec<_> = ports.iter().flat_map(|port| port.compile(destination, sets)).collect();
+            compiled.sort();
+            compiled.dedup();
+            compiled
         });
 
         // For example, the pod has no port with any of the names.
@@ -131,6 +133,7 @@ impl Rule {
 }
 
 impl PeerSelector {
+    /// Parses one entry of `from` or `to`. Returns `None` if it is invalid.
     fn read(namespace: &str, peer: &Value) -> Option<Self> {
         if let Some(block) = peer.get("ipBlock") {
             let range = |text: &str| text.parse::<IpNet>().ok().map(|range| range.trunc());
@@ -160,6 +163,7 @@ impl PeerSelector {
 }
 
 impl Port {
+    /// Parses one entry of `ports`. Returns `None` if its number is invalid.
     fn read(port: &Value) -> Option<Self> {
         let protocol = Protocol::read(text(port, "/protocol"));
         let number =
@@ -175,8 +179,10 @@ impl Port {
         }
     }
 
-    fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> Vec<Ports> {
-        match (self, own) {
+    /// Resolves a named port against `destination`. Without one, refers to the set of all pod ports with that name, and
+    /// adds it to `sets`.
+    fn compile(&self, destination: Option<&Pod>, sets: &mut Vec<Set>) -> Vec<Ports> {
+        match (self, destination) {
             (Self::Numbers(ports), _) => vec![ports.clone()],
             (Self::Named(protocol, name), Some(pod)) => {
                 let numbers = pod.ports_named(*protocol, name);
