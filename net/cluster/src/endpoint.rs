@@ -130,6 +130,7 @@ impl Endpoint {
         Self::start_on(config, Arc::new(Adapter(datagrams)))
     }
 
+    /// Builds the router, the acceptor and the pool around a socket, and starts their tasks.
     fn start_on(
         config: EndpointConfig,
         socket: Arc<impl quinn::AsyncUdpSocket + router::Socket>,
@@ -354,15 +355,15 @@ fn follow_members(peers: Arc<PeerTable>, pool: Arc<Pool>, hints: Arc<Hints>) -> 
             pool.sweep();
             hints.sweep();
 
-            let now = peers.load();
-            for (old, new) in now.moved_since(&before) {
+            let current = peers.load();
+            for (old, new) in current.moved_since(&before) {
                 // A record without addresses says nothing about where the member is.
                 if !new.addresses.is_empty() {
                     pool.disconnect_except(new.id, &new.addresses);
                 }
                 hints.add(new.id, Source::Previous, &old.addresses);
             }
-            before = now;
+            before = current;
         }
     }
 }

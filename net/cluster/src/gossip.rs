@@ -136,7 +136,8 @@ impl Gossip {
         self.informants.subscribe()
     }
 
-    /// Returns whether a voter is among the [`Gossip::informants`]. Only then is silence proof that nothing changed.
+    /// Returns whether a voter is among the [`Gossip::informants`]. Only then does the absence of new decisions prove
+    /// that nothing has changed.
     pub fn hears_voter(&self) -> bool {
         let informants = self.informants.borrow();
         self.peers.load().voters().any(|voter| informants.contains(&voter.id))
@@ -156,6 +157,7 @@ impl Gossip {
         });
     }
 
+    /// Stores decisions if the trusted CA has signed them and they are newer than the stored ones.
     fn merge_decisions(&self, signed: SignedDecisions) {
         self.decided.send_if_modified(|decided| {
             let is_newer = decided.latest.as_ref().is_none_or(|stored| stored.entry.version < signed.entry.version);

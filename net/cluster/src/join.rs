@@ -72,7 +72,7 @@ pub struct Joined {
     pub dialed: SocketAddr,
 }
 
-/// A connection to a member.
+/// A connection to the member through which this node joins.
 pub(crate) struct Entry {
     endpoint: quinn::Endpoint,
     pub(crate) connection: quinn::Connection,
@@ -208,6 +208,7 @@ impl From<CallError> for JoinError {
 }
 
 impl JoinError {
+    /// Returns the voters' addresses if the error is a redirect to them.
     fn voters(&self) -> Option<Vec<SocketAddr>> {
         if let Self::Refused(rejection) = self { rejection.voters() } else { None }
     }
@@ -225,6 +226,7 @@ impl JoinError {
     }
 }
 
+/// Makes one attempt to join: connects, sends the request and waits for the decision.
 async fn send_request(
     credentials: &Arc<Credentials>,
     token: &Token,
@@ -326,6 +328,8 @@ impl Connector<'_> {
         Ok(Entry { endpoint: self.endpoint.clone(), connection, details })
     }
 
+    /// Connects over TCP after UDP's head start. Returns a UDP connection instead if one then succeeds, and `None` if
+    /// TCP fails.
     async fn fall_back_to_tcp(&self) -> Option<Entry> {
         sleep(TCP_DELAY).await;
         if self.addresses.is_empty() {
@@ -365,6 +369,7 @@ async fn first_success(
     }
 }
 
+/// Opens a QUIC connection whose datagrams travel over TLS on TCP.
 pub(crate) async fn connect_over_tcp(
     to: SocketAddr,
     credentials: &Arc<Credentials>,

@@ -149,6 +149,8 @@ impl Monitor {
         }
     }
 
+    /// Sends the heartbeats and probes that are due, and publishes the responsive members. Forgets those that are
+    /// neither responsive nor connected.
     fn poll(&self, socket: &dyn AsyncUdpSocket, now: Instant) {
         let peers = self.table.load();
         let socket = self.is_serving.load(Ordering::Relaxed).then_some(socket);
@@ -174,6 +176,7 @@ impl Monitor {
         });
     }
 
+    /// Returns the heartbeat intervals to and from a member.
     fn intervals(&self, peers: &Peers, member: NodeId, reaches_voter: bool) -> Intervals {
         let is_voter = |id| peers.get(id).is_some_and(|peer| peer.role == Role::Voter);
         let outgoing = Direction { from_voter: is_voter(self.me), to_voter: is_voter(member) };
@@ -202,6 +205,7 @@ impl MemberState {
             monitored.progress.observe(frames(&monitored.connection), &mut self.pair, now - TICK);
         }
 
+        // The digest is the sum of the connections' IDs, so it is equal at both ends if they have the same connections.
         let digest = self.connections.iter().map(|monitored| monitored.id).reduce(u64::wrapping_add).map(Digest);
         let plan = self.pair.poll(intervals, digest, now);
 
@@ -229,6 +233,7 @@ impl MemberState {
 }
 
 impl MonitoredConnection {
+    /// Probes or closes the connection if its progress calls for that. `wants_probe` forces a probe.
     fn check(&mut self, wants_probe: bool) {
         match self.progress.decide(wants_probe, self.connection.rtt()) {
             Verdict::Keep => {}
@@ -238,7 +243,8 @@ impl MonitoredConnection {
     }
 }
 
-/// Counts frames, because quinn counts datagrams before it has authenticated them.
+/// Returns a connection's frame counters. Its datagram counters would not do, because quinn counts datagrams before it
+/// has authenticated them.
 fn frames(connection: &Connection) -> Frames {
     let stats = connection.stats();
     let eliciting = |frames: &FrameStats| frames.stream + frames.ping + frames.max_data;

@@ -129,6 +129,7 @@ impl Peers {
         next
     }
 
+    /// Adds or updates a member, unless it was removed or its ID and key conflict with this snapshot or with `before`.
     fn admit(&mut self, peer: Peer, before: &Self) -> Result<(), RejectedPeer> {
         if self.is_removed(peer.id, &peer.key) {
             return Err(RejectedPeer::Removed(peer.id));

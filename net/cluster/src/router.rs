@@ -334,7 +334,8 @@ impl Router {
         if self.local.is_ipv6() { address::mapped(address) } else { address }
     }
 
-    /// Returns the link to another member, which is created idle if there is none.
+    /// Returns the link to another member, which is created idle if there is none. Returns `None` for this node and for
+    /// non-members.
     fn link(self: &Arc<Self>, peer: NodeId) -> Option<Arc<Link>> {
         if let Some(link) = self.links.load().by_peer.get(&peer) {
             return Some(link.clone());
@@ -362,6 +363,7 @@ impl Router {
         Some(link)
     }
 
+    /// Changes a copy of the links and publishes it, so that readers need no lock.
     fn update_links<T>(&self, change: impl FnOnce(&mut Links) -> T) -> T {
         let _updating = self.updating.lock();
         let mut links = Links::clone(&self.links.load());

@@ -140,6 +140,7 @@ impl Ca {
         Self::certify(self.kind, cluster, key, now.max(old_expiry - CA_VALIDITY))
     }
 
+    /// Creates a CA from a key, with a new self-signed certificate.
     fn certify(kind: CaKind, cluster: &str, key: KeyPair, now: SystemTime) -> Result<Self, CaError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("mesh-{}-ca", kind.as_str()));
@@ -260,6 +261,7 @@ impl Ca {
         self.sign(profile, &key_of_csr(csr)?, now, validity, SHORT_BACKDATE)
     }
 
+    /// Issues a DER certificate for a public key. It is valid from `backdate` before `now` until `validity` after it.
     fn sign(
         &self,
         profile: &Profile,
@@ -277,6 +279,7 @@ impl Ca {
         let signed = params.signed_by(key, &self.issuer)?.der().to_vec();
 
         match profile {
+            // rcgen keeps only one group, so the subject is rewritten and signed again.
             Profile::Client { user, groups } if groups.len() > 1 => {
                 subject::replace(&signed, user, groups, self.issuer.key())
             }
@@ -295,6 +298,7 @@ impl CaKind {
     }
 }
 
+/// Returns a CSR's public key, after verifying that the CSR is signed by it.
 fn key_of_csr(csr: &[u8]) -> Result<rcgen::PublicKey, CaError> {
     if csr.len() > CSR_LIMIT {
         return Err(CaError::Request("longer than 16 KiB".into()));

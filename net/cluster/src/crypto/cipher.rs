@@ -121,6 +121,7 @@ impl Header {
     fn to_bytes(self) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
         bytes[0] = self.kind as u8;
+        // The key ID has only three bytes on the wire.
         bytes[1..4].copy_from_slice(&self.id.to_be_bytes()[1..]);
         bytes[4..].copy_from_slice(&self.counter.to_be_bytes());
         bytes
@@ -169,6 +170,7 @@ impl Key {
     /// Builds the nonce as TLS 1.3 does (RFC 8446 §5.3).
     fn nonce(&self, counter: u64) -> Nonce {
         let mut nonce = self.salt;
+        // The counter is XORed into the last eight of the nonce's twelve bytes.
         for (byte, counter_byte) in nonce[4..].iter_mut().zip(counter.to_be_bytes()) {
             *byte ^= counter_byte;
         }

@@ -108,6 +108,7 @@ impl SealKey {
         opened
     }
 
+    /// Decrypts with this key only, without trying its successor.
     fn open_alone(&self, context: &str, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
         let damaged = || OpenError::Damaged(context.into());
         let (version, rest) = sealed.split_first().ok_or_else(damaged)?;

@@ -128,6 +128,7 @@ pub enum Expect {
 }
 
 impl Expect {
+    /// Returns whether a server's chain has the expected identity. `others` are the certificates after the leaf.
     fn is_met(&self, leaf: &[u8], others: &[CertificateDer<'_>]) -> bool {
         match self {
             Self::Key(key) => key::of_certificate(leaf) == Some(*key),

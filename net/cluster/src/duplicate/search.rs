@@ -90,6 +90,7 @@ impl Detector {
             while let Some(finding) = paths.next().await {
                 match finding {
                     Some(Finding::Duplicate(duplicate)) => return Some(duplicate),
+                    // This process has not contacted the members, so a witness that reaches it rules out a duplicate.
                     Some(Finding::Confirmed) if !search.is_announced => return None,
                     Some(Finding::Confirmed) | None => {}
                 }
@@ -111,6 +112,7 @@ impl Detector {
         witnesses
     }
 
+    /// Challenges whatever holds this node's key at an address. Returns `None` unless that is another process.
     async fn challenge_address(&self, address: SocketAddr, nonce: Nonce) -> Option<Finding> {
         let connection = self.connect(self.key, &[address], false).await?;
 
@@ -125,6 +127,8 @@ impl Detector {
         (responder == Responder::Other).then_some(Finding::Duplicate(Duplicate::At(address)))
     }
 
+    /// Has a witness challenge the machine that it reaches under this node's ID. Returns `None` without a valid
+    /// response.
     async fn challenge_through(
         &self,
         witness: Arc<Peer>,

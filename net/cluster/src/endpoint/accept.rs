@@ -152,6 +152,7 @@ impl Acceptor {
         }
     }
 
+    /// Starts a task for an incoming connection. Under load, asks the peer to prove its address first, or rejects it.
     fn receive(self: &Arc<Self>, incoming: Incoming, connections: &mut JoinSet<()>) {
         let in_progress = HANDSHAKES - self.handshakes.available_permits();
         let busy = in_progress > HANDSHAKES_UNVALIDATED;
@@ -165,13 +166,14 @@ impl Acceptor {
 
         match self.handshakes.clone().try_acquire_owned() {
             Ok(permit) => {
-                connections.spawn(self.clone().connection(incoming, permit));
+                connections.spawn(self.clone().serve_connection(incoming, permit));
             }
             Err(_) => incoming.refuse(),
         }
     }
 
-    async fn connection(self: Arc<Self>, incoming: Incoming, permit: OwnedSemaphorePermit) {
+    /// Completes a handshake, which releases `permit`, and serves the connection until it closes.
+    async fn serve_connection(self: Arc<Self>, incoming: Incoming, permit: OwnedSemaphorePermit) {
         let address = incoming.remote_address();
         let connecting = match incoming.accept() {
             Ok(connecting) => connecting,
@@ -367,6 +369,7 @@ fn reject_stream(mut writer: SendStream, mut reader: RecvStream, code: VarInt) {
     let _ = reader.stop(code);
 }
 
+/// Reads the method number that starts a stream. Returns `None` if it does not arrive in time.
 async fn read_method(reader: &mut RecvStream) -> Option<Method> {
     let mut method = [0; 2];
     match timeout(METHOD_TIMEOUT, reader.read_exact(&mut method)).await {

@@ -86,6 +86,8 @@ pub(super) async fn connect_member(
     router.suspect_if_slow(member, try_addresses(endpoint, config, table, hints, router, member)).await
 }
 
+/// Dials each known address once, with staggered starts, and returns the first connection. Fails once all attempts have
+/// failed.
 async fn try_addresses(
     endpoint: &quinn::Endpoint,
     config: &quinn::ClientConfig,

@@ -93,8 +93,10 @@ impl DialBack {
         handlers.insert(DIAL_BACK, Arc::new(serve));
     }
 
+    /// Dials the caller from a new port, and reports which addresses worked. Returns `None` if no test is possible, as
+    /// when the call took a detour.
     async fn dial(&self, caller: &Peer, from: SocketAddr) -> Option<Outcome> {
-        // One broken path says nothing about a barrier in front of the caller.
+        // A detour shows only that one path is broken, not that the caller is behind a NAT or a firewall.
         if self.router.is_diverted(from) && matches!(self.router.paths().get(&caller.id)?.via, Via::Relay(_)) {
             return None;
         }

@@ -100,6 +100,7 @@ impl Future for Task {
             }
         }
 
+        // The task was woken during both polls, so let the runtime schedule it again.
         context.waker().wake_by_ref();
         Poll::Pending
     }

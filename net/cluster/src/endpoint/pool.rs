@@ -213,6 +213,7 @@ impl Pool {
         Ok(())
     }
 
+    /// Records a verification, or fails if the member had one within [`VERIFY_INTERVAL`].
     fn limit_verification_rate(&self, member: NodeId) -> Result<(), VerifyError> {
         let mut verified = self.verified.lock();
         verified.retain(|_, at| at.elapsed() < VERIFY_INTERVAL);
@@ -231,6 +232,7 @@ impl Pool {
         connect_member(&self.endpoint, &config, &self.table, &self.hints, &self.router, member).await.ok()
     }
 
+    /// Returns the pooled connection to a member, and dials if there is none.
     async fn connection(&self, to: NodeId, protocol: Protocol) -> Result<Connection, DialError> {
         let peer = self.table.load().get(to).cloned().ok_or(DialError::Unknown(to))?;
         let connection = self.reuse_or_dial(peer, protocol).await?.connection;
@@ -289,10 +291,11 @@ impl Pool {
             let heartbeats = if protocol.has_heartbeats() { sealer.map(Arc::new) } else { None };
             monitor.add(id, peer.key, &connection);
 
-            let closed = connection.clone();
+            // When the connection closes, count its traffic, and check whether the reason is this node's removal.
+            let watched = connection.clone();
             tokio::spawn(async move {
-                let end = closed.closed().await;
-                *closed_traffic.lock().entry(protocol).or_default() += bytes(&closed);
+                let end = watched.closed().await;
+                *closed_traffic.lock().entry(protocol).or_default() += bytes(&watched);
 
                 let role = table.load().get(id).map_or(peer.role, |peer| peer.role);
                 // Trust only voters, so that a compromised worker cannot stop other nodes.

@@ -72,6 +72,8 @@ pub(crate) fn probe(connection: &Connection) {
     connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
 }
 
+/// Returns the settings that all connections share. `peer_streams` is how many streams the peer may open, and `window`
+/// is the connection's receive window.
 fn config(peer_streams: u32, window: u32) -> TransportConfig {
     // Acknowledge immediately. Most exchanges are one or two packets, and a delayed acknowledgement would wake both
     // ends again.

@@ -110,6 +110,7 @@ impl Link {
 }
 
 impl Ends {
+    /// Processes the neighbor's messages, beginning with `greeting`, until it closes the link.
     async fn respond(&self, greeting: Option<Bytes>, mut receiver: Receiver<Messages>) -> Result<(), LinkError> {
         let mut informant = Informant { ends: self, is_listed: false };
         let mut next = match greeting {
@@ -131,6 +132,7 @@ impl Ends {
         Ok(())
     }
 
+    /// Begins an exchange now, and again after each change or idle round. Returns only on failure.
     async fn push_changes(&self) -> Result<(), LinkError> {
         let server = &self.gossip.server;
         let mut changes = server.changes.subscribe();
@@ -162,7 +164,7 @@ impl Ends {
     }
 }
 
-/// A link's place among [`Gossip::informants`], which it loses when it closes.
+/// A link's entry in [`Gossip::informants`], the neighbors that claim to have decisions. It is removed on drop.
 struct Informant<'a> {
     ends: &'a Ends,
     is_listed: bool,

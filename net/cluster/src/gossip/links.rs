@@ -86,6 +86,7 @@ impl Gossip {
 }
 
 impl Dialer<'_> {
+    /// Keeps one slot linked to any of its choices, and redials with backoff. Returns when the slot leaves the plan.
     async fn keep_linked(&self, slot: Slot, mut choices: watch::Receiver<Choices>) {
         let mut pause = RETRY_FIRST;
         let mut previous = None;
@@ -132,7 +133,8 @@ impl Dialer<'_> {
         (NON_VOTER_DELAY_PER_MEMBER * members).clamp(NON_VOTER_DELAY, NON_VOTER_DELAY_MAX)
     }
 
-    /// Dials the members in order with staggered starts, and returns the first link that opens.
+    /// Dials the members in order with staggered starts, and returns the first link that opens. Returns `None` if all
+    /// attempts fail or the slot leaves the plan.
     async fn connect_first(&self, members: &[NodeId], choices: &watch::Receiver<Choices>) -> Option<(Link, Claim<'_>)> {
         let mut untried = members.iter();
         let mut attempts = FuturesUnordered::new();
@@ -151,6 +153,7 @@ impl Dialer<'_> {
         None
     }
 
+    /// Reserves a member for one slot. Returns `None` if another slot has it.
     fn claim(&self, member: NodeId) -> Option<Claim<'_>> {
         let is_free = self.claimed.lock().insert(member);
         // A `Claim` releases the member when it is dropped, so it must not even be built if another slot has that

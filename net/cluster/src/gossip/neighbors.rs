@@ -110,6 +110,8 @@ impl Situation<'_> {
 
         let is_lower = member.id < self.local.id;
         let is_costly = self.is_large || self.local.reachability.metered || member.reachability.metered;
+        // While the voters are reachable, only a non-voter links to another, from the higher ID, and only if that is
+        // cheap.
         if self.has_majority && (votes || is_costly || !is_lower) {
             return Vec::new();
         }

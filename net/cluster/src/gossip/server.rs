@@ -120,6 +120,7 @@ impl Gossip {
         panic!("{error}");
     }
 
+    /// Serves the links' requests one at a time, and keeps the instance up to date. Returns only if chitchat stops.
     async fn serve_requests(&self) -> Result<std::convert::Infallible, Stopped> {
         let mut requests = self.server.receiver.lock().await;
         let mut members = self.peers.changes();
@@ -145,6 +146,7 @@ impl Gossip {
 
             banned.retain(|_, since| since.elapsed() < BAN);
             if banned.contains_key(&neighbor) {
+                // Dropping `respond` makes the link fail.
                 continue;
             }
 
@@ -164,6 +166,8 @@ impl Gossip {
         }
     }
 
+    /// Returns the authors that the instance should track: the members and the cluster's CA. Also drops the records of
+    /// former members.
     fn desired_authors(&self) -> BTreeMap<Author, DesiredAuthor> {
         self.forget_former_members();
         let records = self.records.borrow().clone();
@@ -239,6 +243,7 @@ impl<'a> Server<'a> {
         Ok(())
     }
 
+    /// Gives the instance the authors that it lacks, and the entries that are newer than its own.
     async fn load(&mut self, desired: BTreeMap<Author, DesiredAuthor>) {
         let mut state = self.instance.state().await;
 
@@ -252,7 +257,8 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// After an error, the instance may hold anything.
+    /// Merges a neighbor's message and verifies what it changed. After an error, the instance may hold unverified
+    /// entries and must be rebuilt.
     async fn process(&mut self, bytes: &[u8]) -> Result<Outcome, InvalidMessage> {
         let received = message::decode(bytes, self.authors.keys().copied())?;
         let is_answer = matches!(received.message, ChitchatMessage::SynAck { .. });
@@ -265,6 +271,7 @@ impl<'a> Server<'a> {
         Ok(Outcome { message, is_answer, has_decisions: received.has_decisions })
     }
 
+    /// Verifies and stores each entry that chitchat has changed since it was last verified.
     async fn verify_changes(&mut self) -> Result<(), InvalidEntry> {
         let state = self.instance.state().await;
 

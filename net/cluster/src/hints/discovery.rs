@@ -144,7 +144,7 @@ impl Discovery {
             let Some(sender) = self.accept(&announcement, source) else { continue };
 
             replied.retain(|_, at| at.elapsed() < REPLY_INTERVAL);
-            if !announcement.wants_reply() || !self.replies() || replied.contains_key(&announcement.node()) {
+            if !announcement.wants_reply() || !self.should_reply() || replied.contains_key(&announcement.node()) {
                 continue;
             }
             replied.insert(announcement.node(), Instant::now());
@@ -172,7 +172,8 @@ impl Discovery {
         Some(sender)
     }
 
-    fn replies(&self) -> bool {
+    /// Returns whether this node replies to announcements. In a large cluster only voters do.
+    fn should_reply(&self) -> bool {
         let peers = self.endpoint.hints().peers.load();
         peers.count() <= ALL_REPLY_MAX || peers.get(self.endpoint.id()).is_some_and(|local| local.role == Role::Voter)
     }

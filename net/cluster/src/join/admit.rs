@@ -111,6 +111,8 @@ impl Gate {
         send_decision(sender, key, from, self.decide(request, arrival, Some(entry)).await).await;
     }
 
+    /// Validates a request and passes it to [`Admission`]. A timeout in the queue or in the decision tells the node to
+    /// retry.
     async fn decide(&self, request: JoinRequest, arrival: Arrival, entry: Option<NodeId>) -> Decision {
         if arrival.details.features < features::OLDEST_PEER {
             return Err(outdated_joiner());
@@ -152,7 +154,8 @@ async fn send_decision(sender: Sender<ReplyFrames>, key: KeyFingerprint, from: S
     }
 }
 
-/// Every release prints the text of this variant, and could not decode a new one.
+/// Returns the rejection for a node whose release is too old. It uses [`JoinRejection::Invalid`], because old releases
+/// print that variant's text and could not decode a new variant.
 fn outdated_joiner() -> JoinRejection {
     let cause = outdated::cause("the joining node");
     JoinRejection::Invalid(format!("{cause}: install {RELEASE} on it, and run the same command again"))
@@ -165,7 +168,8 @@ pub async fn forward(dial: &dyn Dial, voter: NodeId, request: JoinRequest, arriv
     exchange(stream, &request, arrival).await.ok()
 }
 
-/// Sends a request with its details, and returns the decision.
+/// Sends a request with its details, and returns the decision. An error means that the exchange failed, whereas a
+/// rejection is a [`Decision`].
 pub(crate) async fn exchange<Details: Encoding>(
     (sender, receiver): End<Then<RequestFrame, Details>, ReplyFrames>,
     request: &JoinRequest,

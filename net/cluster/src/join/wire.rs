@@ -264,6 +264,7 @@ pub(crate) fn encode_reply(reply: Result<JoinResponse, JoinRejection>) -> Vec<u8
     codec::encode(&ReplyWire::V1(reply))
 }
 
+/// Decodes a reply, which is itself either a response or a rejection.
 pub(crate) fn decode_reply(bytes: &[u8]) -> Result<Result<JoinResponse, JoinRejection>, Malformed> {
     let ReplyWire::V1(reply) = codec::decode::<_, REPLY_LIMIT>(bytes)?;
     Ok(reply)

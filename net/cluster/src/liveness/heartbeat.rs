@@ -39,6 +39,7 @@ fn exported(connection: &Connection, purpose: Purpose, sender: Side) -> Option<(
         (Purpose::Liveness, Side::Server) => "listener ",
     };
 
+    // A key ID has three bytes, so the first stays zero.
     let mut id = [0; 4];
     connection.export_keying_material(&mut id[1..], LABEL, format!("{prefix}id").as_bytes()).ok()?;
     let key = Key::export(connection, LABEL, format!("{prefix}key").as_bytes())?;
@@ -109,6 +110,7 @@ struct Opener {
 }
 
 impl Opener {
+    /// Decrypts a heartbeat. Returns `None` if it is not authentic, or not newer than all earlier ones.
     fn open(&self, header: Header, mut datagram: [u8; LENGTH]) -> Option<ReceivedHeartbeat> {
         self.key.open(header, &mut datagram)?;
 

@@ -125,7 +125,8 @@ impl Pair {
         self.last_heartbeat = None;
     }
 
-    /// Call this once per [`TICK`]. `digest` is `None` if no connection is open.
+    /// Decides whether to send a heartbeat or to probe, and whether the member is responsive. Call this once per
+    /// [`TICK`]. `digest` is `None` if no connection is open.
     pub(super) fn poll(&mut self, intervals: Intervals, digest: Option<Digest>, now: Instant) -> Plan {
         let idle = now.saturating_duration_since(self.received_at);
         let Some(digest) = digest else {
@@ -146,6 +147,8 @@ impl Pair {
         Plan { send_heartbeat, probe, is_responsive: idle < intervals.timeout() }
     }
 
+    /// A heartbeat is due if the digest has changed, nothing was sent for `interval`, or other traffic has replaced
+    /// heartbeats for too long.
     fn is_heartbeat_due(&self, interval: Duration, digest: Digest, now: Instant) -> bool {
         let Some((heartbeat_at, last_digest)) = self.last_heartbeat else { return true };
         let due = (self.sent_at + interval).min(heartbeat_at + interval.max(DIGEST_INTERVAL));
@@ -214,6 +217,7 @@ impl Progress {
         self.waiting.is_some_and(|waiting| waiting >= TICK.max(round_trip() * 3))
     }
 
+    /// Decides by how long a response has been outstanding. A probe starts that wait if there is none yet.
     pub(super) fn decide(&mut self, wants_probe: bool, round_trip: Duration) -> Verdict {
         let waiting = self.waiting.unwrap_or_default();
         if waiting >= ACK_TIMEOUT + round_trip * 3 {

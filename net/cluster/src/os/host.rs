@@ -39,6 +39,7 @@ pub(crate) fn local_addresses() -> Vec<LocalAddress> {
     entries.filter_map(local_address).collect()
 }
 
+/// Converts an entry of `getifaddrs`. Returns `None` unless it is an IP address that the machine really uses.
 fn local_address(entry: InterfaceAddress) -> Option<LocalAddress> {
     let ip = ip_of(entry.address?)?;
     let netmask = ip_of(entry.netmask?)?;

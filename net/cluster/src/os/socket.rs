@@ -66,9 +66,8 @@ impl AsyncUdpSocket for Adapter {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let (Some(buffer), Some(meta)) = (buffers.first_mut(), meta.first_mut()) else {
-            return Poll::Ready(Ok(0));
-        };
+        let Some(buffer) = buffers.first_mut() else { return Poll::Ready(Ok(0)) };
+        let Some(meta) = meta.first_mut() else { return Poll::Ready(Ok(0)) };
 
         let (length, from) = ready!(self.0.poll_receive(context, buffer))?;
         *meta = RecvMeta { addr: from, len: length, stride: length, ..RecvMeta::default() };

@@ -22,6 +22,7 @@ pub fn is_virtual(address: SocketAddr) -> bool {
 
 /// Returns the address of the nth member that this process has used.
 pub(super) fn of_member(index: u32) -> SocketAddr {
+    // The result lies between 0.0.0.0 and the first address of a stream, and is neither.
     (Ipv4Addr::from(index % (STREAM - 1) + 1), PORT).into()
 }
 

@@ -144,8 +144,8 @@ impl Router {
         self.detours.dialed.lock().retain(|member, _| peers.get(*member).is_some());
     }
 
-    /// Returns the recorded address that a detour stands in for. A QUIC client accepts packets only from the address that
-    /// it dialed, whereas a server follows its client to any address.
+    /// Returns a peer's plain address: the recorded one whose traffic a detour carries. It is the last one dialed if
+    /// possible, because a QUIC client accepts packets only from that, whereas a server follows its client anywhere.
     pub(super) fn plain_address(&self, peer: NodeId) -> Option<SocketAddr> {
         let peers = self.peers.load();
         let recorded = &peers.get(peer)?.addresses;
@@ -181,6 +181,7 @@ impl Router {
         self.detours.active.store(Arc::new(active));
     }
 
+    /// Returns the plain address whose datagrams the link should carry, or `None` if it should carry no detour.
     fn address_to_divert(&self, link: &Link, working: Option<Via>) -> Option<SocketAddr> {
         if matches!(working?, Via::Direct(_)) || !link.state.lock().may_detour || self.separates(link.peer) {
             return None;
@@ -193,12 +194,14 @@ impl Router {
         (!is_shared).then_some(address)
     }
 
+    /// Returns the link to a peer if it has a working path.
     fn working_link(&self, peer: NodeId, now: Instant) -> Option<Arc<Link>> {
         let link = self.links.load().by_peer.get(&peer)?.clone();
         let works = link.state.lock().paths.working(now).is_some();
         works.then_some(link)
     }
 
+    /// Lists the members that could relay a detour to `peer`.
     fn relay_candidates(&self, peer: NodeId) -> Vec<Candidate> {
         let mut in_use = BTreeSet::new();
         for link in self.detours.active.load().values() {

@@ -60,7 +60,8 @@ impl Router {
         (is_usable && !standing.contains(&via)).then_some(via)
     }
 
-    /// A relay is dialed at its recorded address, as is a peer on a plain network, so those need no remembered path.
+    /// Returns whether a direct path to the peer needs hole punching. A relay is dialed at its recorded address, as is
+    /// a peer on a plain network.
     fn needs_punching(&self, peer: NodeId) -> bool {
         let topology = self.topology.load();
         let involves_relay = topology.relays.contains_key(&self.me) || topology.relays.contains_key(&peer);

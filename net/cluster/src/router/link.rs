@@ -86,10 +86,12 @@ impl State {
         if self.is_on_plain_lan { LAN_IDLE_TIMEOUT } else { IDLE_TIMEOUT }
     }
 
+    /// Returns whether this node has used the link recently.
     pub(super) fn is_used(&self, now: Instant) -> bool {
         self.used_at.is_some_and(|at| now < at + self.idle_timeout())
     }
 
+    /// Returns whether either end has used the link recently.
     pub(super) fn is_needed(&self, now: Instant) -> bool {
         self.is_used(now) || self.peer_used_at.is_some_and(|at| now < at + self.idle_timeout())
     }
@@ -128,7 +130,7 @@ impl Link {
         self.route.load().as_deref().copied()
     }
 
-    /// Returns whether the link is up because of a barrier, which this node's topology may not show yet.
+    /// Returns whether the link is up because of a NAT or a firewall, which this node's topology may not show yet.
     pub(super) fn suggests_barrier(&self) -> bool {
         let Some(route) = self.active_route() else { return false };
         matches!(route.via, Via::Tcp(_)) || self.has_virtual_traffic.load(Ordering::Relaxed)

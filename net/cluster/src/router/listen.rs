@@ -63,6 +63,7 @@ impl Router {
         });
     }
 
+    /// Binds the TCP port and serves its connections. Never returns.
     async fn serve_port(self: &Arc<Self>, audience: Audience) {
         let listener = self.bind().await;
         let Ok(config) = tls::server_over_tcp(self.credentials.clone(), &[Protocol::Link]) else {
@@ -86,6 +87,7 @@ impl Router {
         }
     }
 
+    /// Binds the TCP port, and retries until that succeeds.
     async fn bind(&self) -> TcpListener {
         let mut has_warned = false;
         loop {
@@ -101,7 +103,8 @@ impl Router {
         }
     }
 
-    /// Authenticates a connection, and serves it until it closes or its peer loses access.
+    /// Authenticates a connection, and serves it until it closes or its peer loses access. The result has no meaning;
+    /// it only lets `?` drop the connection.
     async fn serve_stream(
         &self,
         stream: TcpStream,
@@ -118,6 +121,7 @@ impl Router {
             let _buffers = permit.charge(Cost::TLS_HANDSHAKE);
             acceptor.accept(stream).await
         };
+        // Give up if the budget sheds this connection, or if the handshake times out.
         let accepted = permit.until_shed(pin!(timeout(CONNECT_TIMEOUT, handshake))).await?.ok()?;
         let stream = accepted.inspect_err(|error| debug!(%from, %error, "TLS handshake failed")).ok()?;
 

@@ -95,6 +95,8 @@ impl Attempts {
         true
     }
 
+    /// Schedules the next attempt on a path, with backoff. A success pauses all paths while probes test the new
+    /// session.
     fn finish(&mut self, attempt: FinishedAttempt, longest_pause: Duration, now: Instant) {
         let schedule = self.schedule.entry(attempt.via).or_default();
         let backoff = RETRY_FIRST * (1 << schedule.failures.min(MAX_DOUBLINGS));
@@ -158,7 +160,7 @@ impl Router {
         relays
     }
 
-    /// Runs until the peer is removed.
+    /// Runs a link's task until the peer is removed.
     pub(super) async fn maintain(self: Arc<Self>, link: Arc<Link>) {
         let mut attempts = Attempts::default();
         while self.links.load().by_address.contains_key(&link.address) {
@@ -178,7 +180,8 @@ impl Router {
         self.update_detour(&link, None);
     }
 
-    /// Does what is due, and returns when to run again.
+    /// Sends the probes and starts the handshakes that are due. Returns when to run again, or `None` if the link is
+    /// idle.
     fn step(self: &Arc<Self>, link: &Arc<Link>, peer: &Peer, attempts: &mut Attempts, now: Instant) -> Option<Instant> {
         if !self.check_needed(link, now) {
             self.update_detour(link, None);
@@ -193,7 +196,7 @@ impl Router {
         self.update_detour(link, working);
         self.remember_direct(peer.id, working);
         if working.is_some_and(Via::is_relayed) && topology.separates(self.me, peer.id) {
-            self.offer(link, now);
+            self.offer_punch(link, now);
         }
 
         // A relay is useful only within one hop, which may take TCP.
@@ -340,7 +343,7 @@ impl Router {
     }
 
     /// Starts hole punching if it is due.
-    fn offer(&self, link: &Link, now: Instant) {
+    fn offer_punch(&self, link: &Link, now: Instant) {
         let candidates = self.candidates(now);
         let Some(hops) = link.state.lock().punch.poll(&candidates, now) else { return };
         let Some(route) = link.active_route() else { return };

@@ -96,6 +96,7 @@ impl Router {
         self.handle_run(&links, route, run_action, &mut buffer[run_start..], meta, deliver);
     }
 
+    /// Carries out the action of consecutive datagrams, and records their arrival on the links that they passed.
     fn handle_run(
         self: &Arc<Self>,
         links: &Links,
@@ -136,6 +137,8 @@ impl Router {
         }
     }
 
+    /// Authenticates a datagram's envelope and decides what to do with it. Handshake packets and signals are handled
+    /// here, and invalid datagrams are dropped.
     fn classify(self: &Arc<Self>, links: &Links, route: Route, datagram: &mut [u8]) -> Action {
         if !wire::is_routed(datagram) {
             return Action::Pass;
@@ -178,6 +181,7 @@ impl Router {
     }
 
     /// Records how a peer addresses this node, and returns the source address that the endpoint expects from it.
+    /// Returns `None` if the datagrams must be dropped.
     fn on_delivery(&self, link: &Link, addressing: Addressing) -> Option<SocketAddr> {
         match addressing {
             Addressing::Virtual => {
@@ -194,7 +198,7 @@ impl Router {
         }
     }
 
-    /// Removes the envelopes in place.
+    /// Removes the envelopes in place, and delivers the datagrams as coming from `source`.
     fn unwrap(&self, source: SocketAddr, run: &mut [u8], stride: usize, deliver: &mut dyn FnMut(&mut [u8], RecvMeta)) {
         let mut len = 0;
         for start in (0..run.len()).step_by(stride) {
@@ -277,6 +281,8 @@ impl Router {
         }
     }
 
+    /// Puts datagrams for `peer` in envelopes and sends them to the next hop, which is the relay or the peer itself.
+    /// Drops them if that hop has no session or is itself behind a relay.
     fn send_wrapped(&self, peer: NodeId, via: Via, addressing: Addressing, datagrams: &[u8], stride: usize) {
         let (next_hop, direction, member) = match via {
             Via::Relay(relay) => (relay, Direction::To, peer),

@@ -139,6 +139,7 @@ impl Candidate {
         self.round_trip.is_some() && self.dead_at.is_none_or(|at| now < at)
     }
 
+    /// Returns whether this is a learned path that has missed too many probes.
     fn is_exhausted(&self) -> bool {
         let limit = if matches!(self.route.via, Via::Tcp(_)) { TCP_MISSES } else { LEARNED_MISSES };
         !self.is_standing && self.misses >= limit
@@ -200,6 +201,7 @@ impl Candidate {
         would_be_better.then_some(UPGRADE_INTERVAL)
     }
 
+    /// Records a probe and returns its nonce. It counts as a miss until it is answered.
     fn probe(&mut self, now: Instant) -> [u8; 8] {
         let nonce = rand::random();
         if self.probes.len() > TCP_MISSES as usize {
@@ -256,7 +258,7 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    /// Sets the paths that follow from the topology.
+    /// Sets the standing paths, which follow from the topology and are kept even if they fail.
     pub(super) fn set_standing(&mut self, standing: &[Via]) {
         for path in &mut self.candidates {
             path.is_standing = standing.contains(&path.route.via);

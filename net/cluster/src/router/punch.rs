@@ -45,6 +45,7 @@ impl Punch {
         self.next_offer = Some(now + OFFER_INTERVAL);
 
         let routers_to_pass = if self.attempts.is_multiple_of(2) { 1 } else { 2 };
+        // A packet passes one router fewer than its hop limit.
         Some(routers_to_pass + 1)
     }
 

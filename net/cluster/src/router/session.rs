@@ -33,6 +33,7 @@ struct SessionKey {
 fn exported(connection: &Connection, sender: Side) -> Option<SessionKey> {
     let side = if sender.is_client() { "dialer" } else { "listener" };
 
+    // A key ID has three bytes, so the first stays zero.
     let mut id = [0; 4];
     connection.export_keying_material(&mut id[1..], LABEL, format!("{side} id").as_bytes()).ok()?;
     let key = Key::export(connection, LABEL, format!("{side} key").as_bytes())?;
@@ -74,7 +75,7 @@ impl Session {
         let expected = self.incoming.key.tag(envelope.counter, &datagram[..AUTHENTICATED]);
 
         // No early exit, so that the time does not reveal how many bytes match.
-        let difference = expected.iter().zip(&datagram[AUTHENTICATED..ENVELOPE]).fold(0, |all, (a, b)| all | (a ^ b));
+        let difference = expected.iter().zip(&datagram[AUTHENTICATED..ENVELOPE]).fold(0, |bits, (a, b)| bits | (a ^ b));
         std::hint::black_box(difference) == 0 && self.window.lock().record(envelope.counter)
     }
 

@@ -71,6 +71,7 @@ impl Router {
         }
     }
 
+    /// Carries out one step of hole punching, and sends the peer the next.
     fn on_punch(&self, link: &Link, route: Route, step: Step, mut peer_candidates: Vec<SocketAddr>, now: Instant) {
         let topology = self.topology.load();
         for address in &mut peer_candidates {
@@ -93,6 +94,8 @@ impl Router {
         }
     }
 
+    /// Sends each of the peer's addresses a packet that expires after `hops`. That opens this node's NAT without
+    /// reaching the peer's.
     fn open_nat(&self, link: &Link, candidates: &[SocketAddr], hops: u8, now: Instant) {
         let hops = hops.clamp(*HOPS.start(), *HOPS.end());
         for &address in candidates {
@@ -103,6 +106,7 @@ impl Router {
         }
     }
 
+    /// Adds the peer's addresses as paths, and probes them at once.
     fn probe_candidates(&self, link: &Link, candidates: &[SocketAddr], now: Instant) {
         let mut state = link.state.lock();
         state.punch.on_attempt(now);

@@ -52,7 +52,8 @@ impl Topology {
         self.is_translated(member) || self.is_translated(other)
     }
 
-    /// A member with a mapped address counts too: its address can change, and its router may admit only some hosts.
+    /// Returns whether a member is behind a NAT or a firewall. One with a mapped address counts too: its address can
+    /// change, and its router may admit only some hosts.
     pub(super) fn is_translated(&self, member: NodeId) -> bool {
         self.closed.contains(&member) || self.mapped.contains_key(&member)
     }
@@ -108,7 +109,8 @@ pub fn is_on_link(address: SocketAddr, local: &[IpNet]) -> bool {
     local.iter().any(|network| network.contains(&address.ip().to_canonical()))
 }
 
-/// The SplitMix64 finalizer. **Never change it**: members of different releases must agree.
+/// Returns a relay's rank for a member, from the SplitMix64 finalizer. **Never change it**: members of different
+/// releases must agree.
 fn weight(member: NodeId, relay: NodeId) -> u64 {
     let mixed = member.0.rotate_left(32) ^ relay.0;
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

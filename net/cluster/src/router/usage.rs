@@ -55,6 +55,7 @@ impl Usage {
     /// Returns when the path in use needs a probe, unless more traffic comes first.
     pub(super) fn probe_due(&self, last_probe: Instant, round_trip: Duration, pace: Pace) -> Instant {
         let gap = if pace == Pace::Local { LOCAL_GAP } else { DISTANT_GAP };
+        // `None` is the minimum, so this is the last probe unless traffic has gone both ways since.
         let used_both_ways = self.sent_at.min(self.received_at).map_or(last_probe, |at| at.max(last_probe));
         let idle_at = used_both_ways + gap;
 

@@ -99,6 +99,7 @@ impl Envelope {
     pub(super) fn to_bytes(self) -> [u8; AUTHENTICATED] {
         let mut bytes = [0; AUTHENTICATED];
         bytes[0] = self.direction as u8 + self.addressing as u8;
+        // The key ID has only three bytes on the wire.
         bytes[1..4].copy_from_slice(&self.key.to_be_bytes()[1..]);
         bytes[4..12].copy_from_slice(&self.counter.to_be_bytes());
         bytes[12..].copy_from_slice(&self.member.0.to_be_bytes());

@@ -72,6 +72,7 @@ impl PipeListener {
 
         loop {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
+            // A `JoinSet` keeps each finished task until it is joined.
             while pipes.try_join_next().is_some() {}
 
             match listener.accept().await {

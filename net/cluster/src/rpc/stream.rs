@@ -92,6 +92,7 @@ impl<Frames> Receiver<Frames> {
         Self(receiver, PhantomData)
     }
 
+    /// Reads one message, or `None` if the peer has finished. An encoding without a frame reads nothing.
     async fn read<E: Encoding>(&mut self) -> Result<Option<E::Message>, CallError> {
         let frame = if E::HAS_FRAME { self.0.receive_within(E::LIMIT).await? } else { Some(Bytes::new()) };
         frame.map(E::decode).transpose()

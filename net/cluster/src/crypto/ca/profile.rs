@@ -123,6 +123,7 @@ fn ascii(name: &str) -> Result<Ia5String, CaError> {
     Ia5String::from_str(checked(name)?).map_err(|_| CaError::Name(name.into()))
 }
 
+/// Returns the name if a certificate may contain it: printable ASCII without spaces, neither empty nor too long.
 fn checked(name: &str) -> Result<&str, CaError> {
     let printable = name.bytes().all(|byte| byte.is_ascii_graphic());
     if name.is_empty() || name.len() > NAME_LIMIT || !printable {

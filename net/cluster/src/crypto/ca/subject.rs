@@ -40,6 +40,7 @@ pub(super) fn replace(certificate: &[u8], user: &str, groups: &[String], key: &K
     Ok(value(SEQUENCE, &[body.as_slice(), &ALGORITHM, &signature].concat()))
 }
 
+/// Encodes a distinguished name with the user as its CN and one O for each group.
 fn name(user: &str, groups: &[String]) -> Vec<u8> {
     let mut attributes = attribute(&COMMON_NAME, user);
     for group in groups {
@@ -67,6 +68,7 @@ fn value(tag: u8, content: &[u8]) -> Vec<u8> {
 
 /// Returns the size of a DER value's tag and length.
 fn header_size(value: &[u8]) -> usize {
+    // The tag and the first length byte are always present.
     match value.get(1) {
         Some(first) if first & LONG_FORM != 0 => 2 + usize::from(first & !LONG_FORM),
         _ => 2,

@@ -40,7 +40,7 @@ impl DemuxSocket {
         Arc::new(Self { socket, router, other: Box::new(other), unwrapped: Mutex::default() })
     }
 
-    /// Takes datagrams from the router.
+    /// Takes datagrams from the router. Queues the QUIC packets for quinn, and passes the rest to the other handler.
     fn enqueue(&self, datagrams: &mut [u8], meta: RecvMeta) {
         let len = demux(datagrams, meta.stride, |datagram| (self.other)(datagram, meta.addr));
         if len > 0 {

@@ -114,6 +114,7 @@ impl AsyncUdpSocket for Udp {
         loop {
             let mut guard = ready!(self.socket.poll_read_ready(context))?;
             let attempt = guard.try_io(|_| self.state.recv(self.socket().into(), buffers, meta));
+            // An error from `try_io` only means that the socket was not readable after all.
             if let Ok(received) = attempt {
                 return Poll::Ready(received);
             }

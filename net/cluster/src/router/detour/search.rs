@@ -117,6 +117,7 @@ impl Searches {
         Some(Queries { relays, pause })
     }
 
+    /// Ends a search without a result, and lengthens the pause before the next one.
     fn fail(&mut self, peer: NodeId, pace: Pace, now: Instant) {
         self.running.remove(&peer);
 
