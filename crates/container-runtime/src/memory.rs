@@ -113,7 +113,7 @@ impl MemoryRuntime {
 
     /// Simulates a reboot: the records remain, but nothing is running.
     pub fn reboot(&self) {
-        let running: Vec<ContainerId> = {
+        let containers: Vec<ContainerId> = {
             let mut state = self.shared.state.lock();
             for sandbox in state.sandboxes.values_mut() {
                 sandbox.ready = false;
@@ -121,11 +121,12 @@ impl MemoryRuntime {
             state.containers.keys().cloned().collect()
         };
 
-        for id in &running {
+        for id in &containers {
             self.end(id, None, false);
         }
     }
 
+    /// Makes a running container exit. Does nothing if it is not running.
     fn end(&self, id: &ContainerId, code: Option<i32>, oom_killed: bool) {
         let mut state = self.shared.state.lock();
         let Some(entry) = state.containers.get_mut(id) else { return };
@@ -330,6 +331,7 @@ impl ContainerRuntime for MemoryRuntime {
     }
 
     async fn start(&self, id: &ContainerId) -> Result<(), RuntimeError> {
+        // The lock is released before `notify` and `end` run.
         let program = {
             let mut state = self.shared.state.lock();
             state.last_pid += 1;
@@ -439,6 +441,7 @@ impl ContainerRuntime for MemoryRuntime {
 
         // Its startup output was printed before the attach.
         let program = FakeProgram { prints: String::new(), ..program };
+        // The attachment is simulated by an exec of the same program, whose exit marks the end of the input.
         let echoing = run(program, &ExecSpec { stdin, tty: true, ..ExecSpec::default() });
         let Exec { exit: input_ended, .. } = echoing;
 

@@ -96,6 +96,7 @@ pub(crate) fn container(input: &Input<'_>) -> Result<Value, RuntimeError> {
     }))
 }
 
+/// Builds the `linux` section of a container's OCI spec.
 fn linux(input: &Input<'_>, capabilities: &[String]) -> Result<Value, RuntimeError> {
     let security = &input.spec.security;
     let mut linux = json!({
@@ -167,6 +168,8 @@ pub(crate) fn check_sysctls<'a>(
     Ok(())
 }
 
+/// Returns the container's namespaces for its OCI spec. An entry with a `path` joins an existing namespace, and one
+/// without creates a new one. A type without an entry is shared with the host.
 fn namespaces(input: &Input<'_>) -> Vec<Value> {
     let mut namespaces = vec![json!({ "type": "mount" })];
     if let Some(users) = &input.namespaces.users {

@@ -92,7 +92,9 @@ pub(crate) fn end(dir: &Path) -> io::Result<()> {
     File::open(dir.join(LOCK_FILE))?.lock()
 }
 
-/// Implements `<program> pause <dir> [<users>]`.
+/// Implements `<program> pause <dir> [<users>]`: starts the pod's init process in a new PID namespace, and waits until
+/// it is ready. `users` is a user namespace to enter first. The init process inherits the lock on the sandbox's lock
+/// file.
 pub(crate) fn spawn_init(dir: &Path, users: Option<&Path>) -> io::Result<()> {
     if !dir.is_absolute() {
         return Err(io::Error::other(format!(
@@ -126,7 +128,8 @@ pub(crate) fn spawn_init(dir: &Path, users: Option<&Path>) -> io::Result<()> {
     Ok(())
 }
 
-/// Implements `/pause`, which starts with the sandbox's lock file as stdin.
+/// Implements `/pause`, a pod's init process: reports on stdout whether it is ready, then reaps orphaned processes
+/// until it is killed. It starts with the sandbox's lock file as stdin.
 pub(crate) fn run_init() -> io::Result<()> {
     if std::process::id() != 1 {
         return Err(io::Error::other(format!(

@@ -44,6 +44,7 @@ impl Containerd {
         }
     }
 
+    /// Returns the host directory that a container writes to, or `None` if it has no snapshot.
     pub(super) async fn writable_layer_of(&self, id: &ContainerId) -> Result<Option<PathBuf>, RuntimeError> {
         let request = MountsRequest { snapshotter: self.snapshotter(), key: id.to_string() };
         match SnapshotsClient::new(self.channel()).mounts(self.request(request)).await {
@@ -53,19 +54,20 @@ impl Containerd {
         }
     }
 
+    /// Mounts a container's root filesystem and starts its task. Does nothing if it has already started or exited.
     pub(super) async fn start_container(&self, id: &ContainerId) -> Result<(), RuntimeError> {
         let record = self.existing(id).await?;
 
         // The start time is recorded after the task is created, and before it is started.
-        let was_created = record.labels.contains_key(labels::STARTED_AT);
-        let has_started = was_created && !self.task(id.as_str()).await?.is_some_and(|task| is_waiting(&task));
+        let task_was_created = record.labels.contains_key(labels::STARTED_AT);
+        let has_started = task_was_created && !self.task(id.as_str()).await?.is_some_and(|task| is_waiting(&task));
         if has_started || labels::exit_from_labels(&record.labels).is_some() {
             return Ok(());
         }
 
         // containerd undoes a cancelled task creation in the background, over several seconds and by ID. It would refuse
         // or destroy another task with that ID.
-        if !was_created && self.streams(id.as_str()).exists() {
+        if !task_was_created && self.streams(id.as_str()).exists() {
             return Err(RuntimeError::Interrupted(id.to_string()));
         }
 
@@ -83,6 +85,7 @@ impl Containerd {
         started
     }
 
+    /// Returns a container's record, or fails if there is none.
     pub(super) async fn existing(&self, id: &ContainerId) -> Result<Record, RuntimeError> {
         let missing = || RuntimeError::NotFound { what: "container", id: id.to_string() };
         self.record(id.as_str()).await?.ok_or_else(missing)
@@ -98,8 +101,11 @@ impl Containerd {
         Ok(record)
     }
 
+    /// Sends a container its stop signal, kills it if it still runs after `grace`, and records the exit. Succeeds if
+    /// the container does not exist or has no task.
     pub(super) async fn stop_container(&self, id: &ContainerId, grace: Duration) -> Result<(), RuntimeError> {
         // A start whose caller was dropped may be about to create the task.
+        // Taking the lock waits for that start to end.
         drop(self.shared.operations.lock(id.as_str()).await);
 
         let Some(record) = self.record(id.as_str()).await? else { return Ok(()) };
@@ -144,6 +150,7 @@ impl Containerd {
         self.run_to_completion(id.as_str(), send).await
     }
 
+    /// Kills a container and removes its streams, mounts, files and record. Succeeds if it does not exist.
     pub(super) async fn remove_container(&self, id: &ContainerId) -> Result<(), RuntimeError> {
         self.stop_container(id, Duration::ZERO).await?;
 
@@ -175,6 +182,7 @@ impl Containerd {
         }
     }
 
+    /// Lists the containers of the pod with the UID `pod`, or of all pods.
     pub(super) async fn list_containers(&self, pod: Option<&str>) -> Result<Vec<Container>, RuntimeError> {
         let records = self.records(labels::CONTAINER, pod.map(|uid| (labels::UID, uid))).await?;
         let may_run = |record: &&Record| labels::exit_from_labels(&record.labels).is_none();
@@ -185,7 +193,7 @@ impl Containerd {
             let Some(identity) = Identity::from_labels(&record.labels) else { continue };
             let Some(labels::ContainerIdentity { sandbox, name }) = identity.container.clone() else { continue };
 
-            // The container was removed during the listing.
+            // A container has no state if it was removed during the listing.
             let Some(state) = self.state(&record, tasks.get(&record.id)).await? else { continue };
             containers.push(container(record, identity, sandbox, name, state));
         }
@@ -193,7 +201,8 @@ impl Containerd {
         Ok(containers)
     }
 
-    /// Returns a container's state. A newly noticed exit is stored in the record.
+    /// Returns a container's state, or `None` if its record was removed meanwhile. A newly noticed exit is stored in
+    /// the record.
     async fn state(&self, record: &Record, task: Option<&Process>) -> Result<Option<ContainerState>, RuntimeError> {
         if let Some(exit) = labels::exit_from_labels(&record.labels) {
             return Ok(Some(ContainerState::Exited(exit)));
@@ -207,8 +216,9 @@ impl Containerd {
         }
     }
 
-    /// Confirms an exit. The record and the task were not read atomically, so read the task and then the record again.
-    /// See [`Self::reap`] and [`Self::start_task`] for the order of their writes.
+    /// Returns the state of a container that seems to have exited, or `None` if its record is gone. The record and the
+    /// task were not read atomically, so this reads the task and then the record again. See [`Self::reap`] and
+    /// [`Self::start_task`] for the order of their writes.
     async fn confirm_exit(&self, id: &str) -> Result<Option<ContainerState>, RuntimeError> {
         let task = self.task(id).await?;
         let Some(record) = self.record(id).await? else { return Ok(None) };

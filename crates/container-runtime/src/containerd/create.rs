@@ -59,6 +59,7 @@ impl Containerd {
         }
     }
 
+    /// Looks up what a new container depends on: its sandbox, which must be running, its image and its PID namespace.
     async fn new_container(&self, id: ContainerId, spec: ContainerSpec) -> Result<NewContainer, RuntimeError> {
         let sandbox = self.record(spec.sandbox.as_str()).await?.ok_or_else(|| no_sandbox(&spec))?;
         if !self.shared.pins.is_intact(&spec.sandbox) {
@@ -75,7 +76,9 @@ impl Containerd {
 
         let pid_namespace = match &spec.pid_target {
             Some(target) => Some(self.pid_namespace_of(target.as_str()).await?),
+            // The container joins no other PID namespace.
             None if !namespaces.shared_pid => None,
+            // The shared namespace belongs to the sandbox container if there is one, and is otherwise pinned to a file.
             None if has_container(&sandbox) => Some(self.pid_namespace_of(&sandbox.id).await?),
             None => Some(self.shared.pins.pid(&spec.sandbox)),
         };
@@ -91,11 +94,13 @@ impl Containerd {
         }
     }
 
+    /// Creates a container's root filesystem and host files, and returns its record, which the caller stores.
     async fn prepare_record(&self, container: NewContainer) -> Result<Record, RuntimeError> {
         let id = container.id.clone();
         let layers = layer_dirs(&self.rootfs(id.as_str(), &container.image.chain).await?);
         let is_private_copy = layers.len() == 1;
 
+        // The first `?` is for a failure of the thread, and the second for the error of `prepare`.
         let record = blocking("prepare a container", move || Ok(container.prepare(&layers))).await??;
 
         // No record protects the snapshot yet. With the native snapshotter, the files that were just read are in it.
@@ -153,10 +158,13 @@ impl NewContainer {
         Ok(record)
     }
 
+    /// Returns the directory for the volumes that the image declares, or `None` if it declares none or the spec names
+    /// no directory.
     fn anonymous_volumes_dir(&self) -> Option<PathBuf> {
         if self.image.image.config.volumes.is_empty() { None } else { self.spec.anonymous_volumes_dir.clone() }
     }
 
+    /// Gives the container's SELinux file label to the volumes that ask for it, and to the pod's shared memory.
     fn relabel_volumes(&self, labels: &SeLinuxLabels) -> Result<(), RuntimeError> {
         let shm = (!self.namespaces.host_ipc).then(|| self.containerd.shared.pins.shm(&self.spec.sandbox));
         let volumes = self.spec.mounts.iter().filter(|mount| mount.relabel).map(|mount| &mount.source);
@@ -169,9 +177,11 @@ impl NewContainer {
         Ok(())
     }
 
+    /// Builds the container's OCI runtime spec, without the cgroup settings that this host does not support.
     fn oci_spec(&self, user: ResolvedUser, selinux: Option<&SeLinuxLabels>) -> Result<Value, RuntimeError> {
         let shared = &self.containerd.shared;
         let spec = &self.spec;
+        // Only a runtime that brings its own kernel, such as gVisor or Kata, has a sandbox container.
         let uses_host_kernel = !has_container(&self.sandbox);
 
         let has_host_devices = spec.security.privileged && !self.sandbox.labels.contains_key(labels::HIDES_DEVICES);
@@ -215,6 +225,8 @@ impl NewContainer {
         Ok(oci_spec)
     }
 
+    /// Returns the labels of the container's record in containerd: its identity, and the settings that later calls
+    /// need.
     fn labels(&self, oci_spec: &Value) -> Result<HashMap<String, String>, RuntimeError> {
         let spec = &self.spec;
         let identity = Identity {
@@ -245,6 +257,7 @@ impl NewContainer {
         Ok(labels)
     }
 
+    /// Returns the shim and options that run the container.
     fn runtime(&self) -> Result<Runtime, RuntimeError> {
         let shared = &self.containerd.shared;
         let handler = self.sandbox.labels.get(labels::HANDLER).map(String::as_str).unwrap_or_default();

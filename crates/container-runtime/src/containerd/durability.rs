@@ -29,6 +29,7 @@ impl Containerd {
         self.plugin_dir(format!("type==io.containerd.snapshotter.v1,id=={}", self.snapshotter())).await
     }
 
+    /// Returns the root directory of the containerd plugin that matches `filter`, or `None` if none reports one.
     async fn plugin_dir(&self, filter: String) -> Result<Option<PathBuf>, RuntimeError> {
         let request = self.request(PluginsRequest { filters: vec![filter] });
         let response = IntrospectionClient::new(self.channel()).plugins(request).await;

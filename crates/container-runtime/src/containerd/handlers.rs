@@ -110,7 +110,7 @@ pub(super) fn find(
 ) -> Result<RuntimeHandler, HandlerError> {
     let documents = read(config)?;
     let default = settings(&documents, "default_runtime_name").filter_map(Item::as_str).last();
-    let section = |handler: &str| settings(&documents, "runtimes").filter_map(|table| table.get(handler)).last();
+    let section = |name: &str| settings(&documents, "runtimes").filter_map(|table| table.get(name)).last();
 
     // An operator who has configured runc expects it to be used.
     let automatic = if section(RUNC).is_none() && installed.prefers_crun() { "crun" } else { RUNC };
@@ -166,6 +166,7 @@ fn read(config: &Path) -> Result<Vec<DocumentMut>, HandlerError> {
     let mut files = vec![config.to_owned()];
     let mut documents = Vec::new();
 
+    // `files` is a queue that imports extend. The next file to read follows those that are already parsed.
     while documents.len() < FILES_MAX
         && let Some(path) = files.get(documents.len())
     {
@@ -198,10 +199,11 @@ fn settings<'a>(documents: &'a [DocumentMut], name: &'a str) -> impl Iterator<It
 
 /// Returns the options with stdio owned by `root`, the host ID of the root user in the container's user namespace.
 pub(super) fn with_io_owner(options: Option<Any>, root: u32) -> Any {
-    let decoded = options.and_then(|decoded| Options::decode(&*decoded.value).ok()).unwrap_or_default();
+    let decoded = options.and_then(|encoded| Options::decode(&*encoded.value).ok()).unwrap_or_default();
     any(&Options { io_uid: root, io_gid: root, ..decoded })
 }
 
+/// Encodes the runc shim's options as a protobuf `Any`.
 fn any(options: &Options) -> Any {
     Any { type_url: "containerd.runc.v1.Options".to_owned(), value: options.encode_to_vec() }
 }

@@ -71,6 +71,7 @@ impl CheckError {
     }
 }
 
+/// Returns whether a call failed because containerd was unreachable or slow, not because it rejected the call.
 fn is_unanswered(status: &Status) -> bool {
     // Only an error of the connection has a source.
     status.source().is_some()
@@ -79,6 +80,7 @@ fn is_unanswered(status: &Status) -> bool {
 }
 
 impl Containerd {
+    /// Checks the cgroups, then creates and removes a test container. Reports the problems and the parts left untested.
     pub(super) async fn try_host(&self) -> HostReport {
         // containerd can block the ID of an interrupted attempt, so each attempt has its own.
         let id = format!("mesh-check-{}-{}", std::process::id(), clock::now().as_nanosecond());
@@ -113,6 +115,7 @@ impl Containerd {
         report
     }
 
+    /// Creates a container as for a pod, but does not start it. The caller removes it, also after an error.
     async fn create_test_container(&self, id: &str) -> Result<(), CheckError> {
         let handler = handlers::find(&self.shared.config.config, &self.shared.installed, "");
         let runtime = handler.map_err(CheckError::Handler)?.runtime();
@@ -147,6 +150,7 @@ impl Containerd {
         self.create_test_task(id, rootfs).await
     }
 
+    /// Creates the test container's task without starting it. The error names the part of the host that failed.
     async fn create_test_task(&self, id: &str, rootfs: Vec<Mount>) -> Result<(), CheckError> {
         let streams = self.streams(id);
         let pipe = blocking("create a pipe", move || IdlePipe::create(&streams)).await;

@@ -93,6 +93,7 @@ impl Containerd {
         Ok(images)
     }
 
+    /// Returns a stored image by name, or else by the digest in `reference`. Returns `None` if there is none.
     pub(super) async fn find_image(&self, reference: &str) -> Result<Option<LocalImage>, RuntimeError> {
         let request = self.request(GetImageRequest { name: full(reference)? });
         match ImagesClient::new(self.channel()).get(request).await {
@@ -156,16 +157,18 @@ impl Containerd {
         Ok(Some(LocalImage { image, chain: details.chain.clone(), repo_digest }))
     }
 
+    /// Returns the details of the image whose manifest has `digest`. Returns `None` if the manifest or the
+    /// configuration is missing or cannot be parsed.
     async fn details(&self, digest: &str) -> Result<Option<Arc<Details>>, RuntimeError> {
         // The details of a digest never change, so cached entries need no invalidation.
         if let Some(cached) = self.shared.images.lock().get(digest) {
             return Ok(Some(cached.clone()));
         }
 
-        let Some(manifest) = self.content(digest).await? else { return Ok(None) };
-        let Ok(manifest) = go_json::from_slice::<Manifest>(&manifest) else { return Ok(None) };
-        let Some(config) = self.content(&manifest.config.digest).await? else { return Ok(None) };
-        let Ok(config) = Configuration::parse(&config) else { return Ok(None) };
+        let Some(manifest_bytes) = self.content(digest).await? else { return Ok(None) };
+        let Ok(manifest) = go_json::from_slice::<Manifest>(&manifest_bytes) else { return Ok(None) };
+        let Some(config_bytes) = self.content(&manifest.config.digest).await? else { return Ok(None) };
+        let Ok(config) = Configuration::parse(&config_bytes) else { return Ok(None) };
 
         let details = Arc::new(Details {
             chain: chains(&config.rootfs.diff_ids).pop().unwrap_or_default(),
@@ -195,6 +198,7 @@ impl Containerd {
         loop {
             match stream.message().await {
                 Ok(Some(part)) if content.len() + part.data.len() <= JSON_BYTES_MAX => content.extend(part.data),
+                // The content is too large.
                 Ok(Some(_)) => return Ok(None),
                 Ok(None) => return Ok(Some(content)),
                 Err(status) if status.code() == Code::NotFound => return Ok(None),

@@ -19,6 +19,7 @@ pub(super) fn open_files_max(socket: &Path) -> io::Result<u64> {
     let peer = getsockopt(&UnixStream::connect(socket)?, sockopt::PeerCredentials)?;
     let limits = fs::read_to_string(format!("/proc/{}/limits", peer.pid())).unwrap_or_default();
 
+    // The row continues with the soft limit and then the hard one.
     let row = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
     match row.and_then(|row| row.split_whitespace().nth(1)?.parse().ok()) {
         Some(hard) => Ok(hard),

@@ -46,6 +46,7 @@ impl Containerd {
         self.shared.may_have_leaks.store(true, Ordering::Relaxed);
     }
 
+    /// Removes leaks, but only if something since the last search may have left one.
     pub(super) async fn collect_suspected_leaks(&self) -> Result<(), RuntimeError> {
         // Clear the flag before the search, so that a removal during the search causes another one.
         if !self.shared.may_have_leaks.swap(false, Ordering::Relaxed) {
@@ -55,6 +56,7 @@ impl Containerd {
         self.collect().await.inspect_err(|_| self.suspect_leaks())
     }
 
+    /// Removes the tasks, shims and sandbox namespaces that no record needs any more.
     async fn collect(&self) -> Result<(), RuntimeError> {
         // Each of these is created after its record, so the records must be listed last.
         let config = self.shared.config.clone();
@@ -74,7 +76,9 @@ impl Containerd {
         tasks.and(shims).and(namespaces)
     }
 
-    /// Finishes the deletion of tasks. It removes a container's streams last, so they show that it was interrupted.
+    /// Finishes interrupted deletions of tasks. A deletion removes the container's stream directory last, so one that
+    /// remains shows an interruption. `streams` holds the names of those directories, which are prefixes of container
+    /// IDs.
     async fn collect_tasks(&self, streams: &[String], records: &[Record]) -> Result<(), RuntimeError> {
         for short_id in streams {
             match records.iter().find(|record| record.id.starts_with(short_id)) {

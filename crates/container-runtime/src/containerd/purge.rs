@@ -52,7 +52,7 @@ impl Containerd {
         })
     }
 
-    /// Returns the number of images.
+    /// Deletes every image in the namespace, and returns how many there were.
     async fn delete_all_images(&self) -> Result<usize, RuntimeError> {
         let mut client = ImagesClient::new(self.channel());
         let request = self.request(ListImagesRequest { filters: Vec::new() });

@@ -17,6 +17,7 @@ use crate::{ContainerId, HandlerError, RuntimeError, Sandbox, SandboxId, Sandbox
 pub(super) const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
 
 impl Containerd {
+    /// Creates a sandbox's record and namespaces, and starts its sandbox container if the runtime handler needs one.
     pub(super) async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<SandboxId, RuntimeError> {
         oci::check_sysctls(spec.sysctls.keys(), &spec.namespaces)?;
         let id = SandboxId::of(&spec.pod.uid, spec.attempt);
@@ -50,6 +51,7 @@ impl Containerd {
         Ok(id)
     }
 
+    /// Kills a sandbox's containers and removes its namespaces. The records stay.
     pub(super) async fn terminate_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
         let _no_creation = self.shared.operations.lock(id.as_str()).await;
 
@@ -67,6 +69,7 @@ impl Containerd {
         blocking("remove a pod's namespaces", move || pins.remove(&id)).await
     }
 
+    /// Stops a sandbox and removes its containers and its record. The pod's last sandbox also removes the pod's cgroup.
     pub(super) async fn delete_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
         self.terminate_sandbox(id).await?;
         for container in self.containers_of(id).await? {
@@ -98,6 +101,7 @@ impl Containerd {
         Ok(sandboxes.collect())
     }
 
+    /// Converts a record to a sandbox. Returns `None` if its labels do not identify a pod.
     fn sandbox(&self, record: Record, is_container_ready: bool) -> Option<Sandbox> {
         let identity = Identity::from_labels(&record.labels)?;
         let id = SandboxId::from(record.id);
@@ -135,6 +139,7 @@ impl Containerd {
     }
 }
 
+/// Returns the record that represents a sandbox in containerd. Its labels hold the settings for the pod's containers.
 fn sandbox_record(
     id: &SandboxId,
     spec: &SandboxSpec,

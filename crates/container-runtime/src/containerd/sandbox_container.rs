@@ -92,11 +92,13 @@ impl Containerd {
         }
     }
 
+    /// Kills a task if it is alive, waits for its exit, and deletes it.
     pub(super) async fn end_task(&self, id: &str) -> Result<(), RuntimeError> {
         let Some(task) = self.task(id).await? else { return Ok(()) };
         if is_alive(&task) {
             self.kill(id, Signal::SIGKILL as i32, true).await?;
             let ended = timeout(EXIT_TIMEOUT, self.wait(id)).await;
+            // The first `?` is for the timeout, and the second for a failure of the wait.
             ended.map_err(|_| RuntimeError::Sandbox { message: format!("did not exit within {EXIT_TIMEOUT:?}") })??;
         }
 
@@ -114,7 +116,7 @@ pub(super) fn is_ready(record: &Record, task: Option<&Process>) -> bool {
     !has_container(record) || task.is_some_and(is_running)
 }
 
-/// A crash can leave a task that was created but never started.
+/// Returns whether a task is alive and has been started. A crash can leave one that was created but never started.
 fn is_running(task: &Process) -> bool {
     is_alive(task) && !is_waiting(task)
 }

@@ -117,6 +117,7 @@ pub(super) fn store(record: &mut Record, selinux: &SeLinuxLabels) {
     record.labels.insert(labels::SELINUX.to_owned(), serde_json::json!(selinux).to_string());
 }
 
+/// Returns the SELinux labels stored in a record, or `None` if it runs unlabelled.
 fn load(record: &Record) -> Result<Option<SeLinuxLabels>, RuntimeError> {
     let stored = record.labels.get(labels::SELINUX).map(|text| serde_json::from_str(text));
     stored.transpose().map_err(RuntimeError::host("read the stored SELinux labels"))

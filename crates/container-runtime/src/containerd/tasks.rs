@@ -29,6 +29,7 @@ impl Containerd {
         TasksClient::new(self.channel())
     }
 
+    /// Returns a container's task, which is containerd's term for its process, or `None` if it has none.
     pub(super) async fn task(&self, id: &str) -> Result<Option<Process>, RuntimeError> {
         let request = self.request(GetRequest { container_id: id.to_owned(), exec_id: String::new() });
         match self.tasks().get(request).await {
@@ -100,6 +101,7 @@ impl Containerd {
         Err(RuntimeError::Start { message })
     }
 
+    /// Creates a container's task unless it exists, records the start time, and starts the task.
     async fn create_and_start(&self, record: &Record, create: CreateTaskRequest) -> Result<(), Status> {
         if let Err(status) = self.create_task(record, create).await
             && status.code() != Code::AlreadyExists

@@ -180,7 +180,8 @@ fn read_layout_entry(
     }))
 }
 
-/// Resolves an entry through any indexes to its manifest.
+/// Resolves an entry through any indexes to its manifest, and returns the manifest's descriptor and bytes. Returns
+/// `None` if the archive has no image for this platform.
 fn resolve_manifest(
     tar: &mut Tar<impl Read + Seek>,
     entry: &Descriptor,
@@ -194,7 +195,7 @@ fn resolve_manifest(
 
         // `docker save` keeps the whole index of an image, but only the platforms that it has.
         let mut index: Index = parse(&entry.digest, &bytes)?;
-        index.manifests.retain(|entry| tar.find(&blob_path(&entry.digest)).is_some());
+        index.manifests.retain(|child| tar.find(&blob_path(&child.digest)).is_some());
         match index.select() {
             Some(selected) => entry = selected,
             None => return Ok(None),
@@ -275,6 +276,7 @@ struct Tar<R> {
 }
 
 impl<R: Read + Seek> Tar<R> {
+    /// Scans a tar file once, and indexes the position of each file and the target of each link.
     fn new(mut file: R) -> Result<Self, ArchiveError> {
         let length = file.seek(SeekFrom::End(0))?;
         check_magic(&mut file)?;
@@ -315,6 +317,7 @@ impl<R: Read + Seek> Tar<R> {
         Ok(Self { file: archive.into_inner(), entries, links })
     }
 
+    /// Returns the position of a file in the archive, following links, or `None` if there is no such file.
     fn find(&self, name: &str) -> Option<Extent> {
         let mut name = name;
         for _ in 0..DEPTH_MAX {
@@ -342,6 +345,7 @@ impl<R: Read + Seek> Tar<R> {
         Ok((&mut self.file).take(extent.size))
     }
 
+    /// Reads a small file, such as a manifest, into memory. Returns `None` if it is missing.
     fn read_document(&mut self, name: &str) -> Result<Option<Vec<u8>>, ArchiveError> {
         let Some(extent) = self.find(name) else { return Ok(None) };
         if extent.size > JSON_BYTES_MAX {

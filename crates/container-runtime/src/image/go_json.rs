@@ -86,6 +86,7 @@ impl<'de> Visitor<'de> for FieldMatcher {
         f.write_str("an object")
     }
 
+    /// Keeps the entries whose keys match a struct field in any letter case, as Go does. Null values are dropped.
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> std::result::Result<Self::Value, A::Error> {
         let mut entries = BTreeMap::new();
         while let Some((key, value)) = object.next_entry::<String, Lenient<'de>>()? {

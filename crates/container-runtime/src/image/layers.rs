@@ -50,7 +50,8 @@ fn find(layers: &[File], path: &Path) -> Option<File> {
     open(layer, &path, OFlag::O_NONBLOCK)
 }
 
-/// Follows the symlinks in an existing path, and returns it relative to the image's root.
+/// Follows the symlinks in a path, and returns it relative to the image's root. Returns `None` if the path does not
+/// exist, has too many symlinks, or is the root itself.
 fn resolve(layers: &[File], path: &Path) -> Option<PathBuf> {
     // A stack of the remaining path components.
     let mut remaining = parts(path);
@@ -130,6 +131,7 @@ fn lookup<'a>(layers: &'a [File], path: &Path) -> Option<(&'a File, fs::Metadata
     top
 }
 
+/// Returns whether overlayfs treats a directory as opaque, which hides its contents in lower layers.
 fn is_opaque(dir: &File) -> bool {
     let path = host_fs::descriptor_path(dir);
     let is_set = |attribute: &str| {

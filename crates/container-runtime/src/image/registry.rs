@@ -122,7 +122,8 @@ impl Registry {
         Ok(manifest)
     }
 
-    /// A digest becomes part of a URL, where other text could name a tag or another repository.
+    /// Rejects a descriptor with a malformed digest. A digest becomes part of a URL, where other text could name a tag
+    /// or another repository.
     fn check_digest_syntax(&self, descriptor: &Descriptor) -> Result<(), PullError> {
         if crate::image::reference::is_digest(&descriptor.digest) {
             return Ok(());

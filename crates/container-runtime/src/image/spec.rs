@@ -57,7 +57,7 @@ impl Descriptor {
         self.media_type.ends_with("index.v1+json") || self.media_type.ends_with("manifest.list.v2+json")
     }
 
-    /// A manifest may also list other blobs as layers, such as signatures.
+    /// Returns whether a layer holds files. A manifest may also list other blobs as layers, such as signatures.
     pub(crate) fn is_filesystem_layer(&self) -> bool {
         self.media_type.contains(".image.layer.") || self.media_type.contains(".image.rootfs.")
     }

@@ -61,6 +61,7 @@ impl Cgroups {
         Self::at(Path::new(ROOT))
     }
 
+    /// Detects the cgroup version that is mounted at `root`. Only cgroup v2 has `cgroup.controllers` there.
     fn at(root: &Path) -> Self {
         if root.join("cgroup.controllers").exists() {
             Self::Unified(root.to_owned())
@@ -78,6 +79,7 @@ impl Cgroups {
         oom_kills(&self.memory_events(relative(cgroup))) > 0
     }
 
+    /// Returns the contents of the file that counts a cgroup's OOM kills.
     fn memory_events(&self, cgroup: &Path) -> String {
         read(match self {
             Self::Unified(root) => root.join(cgroup).join("memory.events"),
@@ -154,6 +156,7 @@ impl Cgroups {
         Ok(())
     }
 
+    /// Returns the hierarchy that has the `hugetlb` controller, if any. On a hybrid host that can be the v2 hierarchy.
     fn hugetlb(&self) -> Option<HugeTlb> {
         if !self.is_unified()
             && let Some(root) = self.hierarchy("hugetlb")

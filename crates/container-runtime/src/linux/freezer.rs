@@ -108,6 +108,7 @@ pub fn thaw(directories: &[PathBuf]) {
     }
 }
 
+/// Freezes or thaws a cgroup, through the control file of cgroup v2 or else that of v1.
 fn set(dir: &Path, is_frozen: bool) -> io::Result<()> {
     let (file, value) = if dir.join("cgroup.freeze").exists() {
         ("cgroup.freeze", if is_frozen { "1" } else { "0" })

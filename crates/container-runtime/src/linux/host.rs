@@ -82,7 +82,9 @@ impl Host {
         Ok(Self { thermal_throttles, ..Self::parse(&read("status")?, &read("oom_score_adj")?, IdMap::read_groups()?) })
     }
 
+    /// Builds the description from the contents of this process's `status` and `oom_score_adj` files in `/proc`.
     fn parse(status: &str, oom_score_adj: &str, groups: IdMap) -> Self {
+        // `CapBnd` is a hexadecimal mask with one bit for each entry of `CAPABILITIES`.
         let bounding = status.lines().find_map(|line| line.strip_prefix("CapBnd:"));
         let bounding = bounding.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
         let capabilities = CAPABILITIES.iter().enumerate().filter(|(bit, _)| bounding & (1 << bit) != 0);

@@ -32,6 +32,8 @@ impl IdMap {
         Ok(text.as_deref().map(Self::parse).unwrap_or_default())
     }
 
+    /// Parses a `uid_map` or `gid_map`. Each line has the first ID inside the namespace, the first outside, and a
+    /// count.
     pub(crate) fn parse(text: &str) -> Self {
         let extent = |line: &str| {
             let mut numbers = line.split_whitespace().map_while(|word| word.parse::<u32>().ok()).map(u64::from);

@@ -109,6 +109,7 @@ impl PinnedNamespaces {
             return false;
         }
 
+        // `None` means that the sandbox has no init process, so there is none to lose.
         matches!(pause::is_alive(&dir), Ok(Some(true) | None))
     }
 
@@ -188,6 +189,7 @@ fn create_and_pin(dir: &Path, spec: &SandboxSpec, holder: Option<&NamespaceHolde
     sysctl::set_all(&spec.sysctls)
 }
 
+/// Keeps this thread's namespace `name` alive by bind-mounting it to a file in `dir`.
 fn pin(dir: &Path, name: &str) -> io::Result<()> {
     let file = dir.join(name);
     File::create(&file)?;

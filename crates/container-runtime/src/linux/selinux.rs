@@ -99,7 +99,7 @@ pub(crate) fn free_level(pod_uid: &str, used: &HashSet<String>) -> Option<String
         let second = pair % CATEGORIES;
         let level = format!("s0:c{},c{}", first.min(second), first.max(second));
 
-        // Every pair that contains a single category would have access to it.
+        // The categories must differ. A level with only one is accessible to every pod whose pair includes it.
         (first != second && !used.contains(&level)).then_some(level)
     })
 }

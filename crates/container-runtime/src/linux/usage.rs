@@ -25,7 +25,8 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Returns `None` if memory accounting is unavailable.
+    /// Parses the contents of a cgroup's files. `unified` means cgroup v2. Returns `None` if memory accounting is
+    /// unavailable.
     pub(crate) fn read(&self, unified: bool) -> Option<CgroupUsage> {
         let cpu = |name| stat_value(&self.cpu, name);
         // On cgroup v1, the counters that include descendants have a `total_` prefix.

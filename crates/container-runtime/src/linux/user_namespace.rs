@@ -133,6 +133,7 @@ impl NamespaceHolder {
         Self(None)
     }
 
+    /// Starts the helper process that holds a user namespace, and waits until it reports that it is ready.
     fn start(program: &Path, users: Option<&Path>) -> io::Result<Self> {
         let mut command = Command::new(program);
         command.arg(SUBCOMMAND).args(users).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -173,7 +174,9 @@ impl Drop for NamespaceHolder {
     }
 }
 
-/// Implements `<program> userns [<file>]`.
+/// Implements `<program> userns [<file>]`. Without a file, creates a user namespace. With one, enters that user
+/// namespace and creates network, IPC and UTS namespaces in it. Then reports that it is ready, and holds them until
+/// stdin closes.
 pub(crate) fn run_helper(users: &Path) -> io::Result<()> {
     if users.as_os_str().is_empty() {
         unshare(CloneFlags::CLONE_NEWUSER)?;

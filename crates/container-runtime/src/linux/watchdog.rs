@@ -97,6 +97,7 @@ impl Watchdog {
         if needs_helper { self.ensure_running() } else { Ok(()) }
     }
 
+    /// Starts the watchdog's helper process unless it is running, and waits until it is ready.
     fn ensure_running(&self) -> io::Result<()> {
         let Some(program) = &self.program else { return Ok(()) };
         let lock = File::open(&self.dir)?;

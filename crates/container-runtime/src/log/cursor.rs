@@ -147,17 +147,18 @@ impl LogCursor {
     /// Opens the next file. If this one has been removed, all remaining files are newer.
     fn successor(&self) -> io::Result<File> {
         let rotated = rotate::rotated(&self.path)?;
-        let is_this = |number: &u64| {
+        let is_open_file = |number: &u64| {
             fs::metadata(rotate::numbered(&self.path, *number))
                 .is_ok_and(|metadata| identity(&metadata) == self.identity)
         };
-        let next = match rotated.iter().position(is_this) {
-            Some(this) => rotated.get(this + 1),
+        let next = match rotated.iter().position(is_open_file) {
+            Some(position) => rotated.get(position + 1),
             None => rotated.first(),
         };
 
         match next.map(|number| File::open(rotate::numbered(&self.path, *number))) {
             Some(Ok(file)) => Ok(file),
+            // The next file may have been pruned since the listing.
             Some(Err(_)) => oldest(&self.path),
             None => File::open(&self.path),
         }
@@ -182,6 +183,7 @@ fn entry_older_than(file: &mut File, from: u64, time: &str) -> io::Result<Option
     Ok(is_older.then_some(from + start as u64))
 }
 
+/// Opens the oldest file of a log. Retries if a rotation removes the file between the listing and the open.
 fn oldest(path: &Path) -> io::Result<File> {
     let mut tries = 0;
     loop {
@@ -202,7 +204,8 @@ fn identity(metadata: &fs::Metadata) -> FileId {
     FileId { device: metadata.dev(), inode: metadata.ino() }
 }
 
-/// Finds the last `count` lines. A line ends with a non-partial entry.
+/// Returns the offset at which the last `count` lines start, or the number of lines if the file has fewer. A line ends
+/// with a non-partial entry.
 fn last_lines(file: &mut File, count: u64) -> io::Result<Tail> {
     // The end offsets of the latest lines, and of the line before them.
     let mut ends: VecDeque<u64> = VecDeque::new();
@@ -240,8 +243,8 @@ fn last_lines(file: &mut File, count: u64) -> io::Result<Tail> {
 
     // An incomplete last line counts too.
     let complete = usize::try_from(count - u64::from(unfinished)).unwrap_or(usize::MAX);
-    let before = ends.len().saturating_sub(complete);
-    Ok(Tail::StartsAt(if before == 0 { 0 } else { ends[before - 1] }))
+    let lines_before = ends.len().saturating_sub(complete);
+    Ok(Tail::StartsAt(if lines_before == 0 { 0 } else { ends[lines_before - 1] }))
 }
 
 #[cfg(test)]

@@ -76,7 +76,8 @@ impl LogJobs {
         self.inherited.call_once(|| self.watch_inherited(jobs));
     }
 
-    /// The logger of an earlier process is no child, so only the release of a job's lock shows that it has died.
+    /// Starts a thread that resumes these jobs if their logger dies. The logger of an earlier Mesh process is not a
+    /// child of this one, so only the release of a job's lock shows that it has died.
     fn watch_inherited(self: &Arc<Self>, paths: Vec<PathBuf>) {
         let jobs = Arc::downgrade(self);
 
@@ -118,6 +119,7 @@ impl LogJobs {
 
     /// Sends a job to the current logger, or to a new one if that does not respond.
     fn submit(self: &Arc<Self>, logger: &mut Option<Connection>, job: &Path) -> io::Result<()> {
+        // The outer error means that the logger is unreachable. `failure` is its message if only this job failed.
         let failure = match logger.as_mut().map(|connection| request(connection, job)) {
             Some(Ok(failure)) => failure,
             None | Some(Err(_)) => {
@@ -132,7 +134,8 @@ impl LogJobs {
         failure.map_or(Ok(()), |message| Err(io::Error::other(message)))
     }
 
-    /// Starts a logger with its first job. It has its own process group, so that signals to Mesh do not reach it.
+    /// Starts a logger with its first job. Returns the connection to it, and the logger's error message if the job
+    /// failed. The logger has its own process group, so that signals to Mesh do not reach it.
     fn spawn(self: &Arc<Self>, job: &Path) -> io::Result<(Connection, Option<String>)> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_read_timeout(Some(RESPONSE_TIMEOUT))?;

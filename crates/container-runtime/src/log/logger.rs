@@ -31,6 +31,8 @@ pub(crate) fn logger_main(argument: &str) -> io::Result<()> {
     if argument == SHARED { serve_jobs() } else { serve_one(argument) }
 }
 
+/// Reads jobs from stdin, one JSON value per line, and starts each. Responds on stdout with `null` or an error message.
+/// Returns once stdin is closed and all jobs have ended.
 fn serve_jobs() -> io::Result<()> {
     close_inherited()?;
     progress::start_in_helper(progress::Role::Logger);

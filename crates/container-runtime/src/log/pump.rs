@@ -75,7 +75,7 @@ pub(super) struct Pump {
 }
 
 impl Pump {
-    /// Opens everything, without waiting for a writer.
+    /// Opens the log file, the attach socket and the container's two output pipes, without waiting for a writer.
     pub(super) fn open(config: &LogConfig) -> io::Result<Self> {
         let log = RotatingFile::open(config.path.clone(), config.bytes_max, config.files_max);
         let log = log.map_err(with_path(&config.path))?;
@@ -103,6 +103,7 @@ impl Pump {
     pub(super) fn run(mut self) -> io::Result<()> {
         let mut buffer = vec![0; READ_BYTES];
         while !self.sources.is_empty() {
+            // `ready` has a flag for each source, in order, and then one for the attach socket.
             let mut ready = self.wait()?.into_iter();
 
             // `copy` needs all of `self`, so the sources are moved out meanwhile.

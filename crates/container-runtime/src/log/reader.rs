@@ -97,6 +97,7 @@ impl LogReader {
                 changed.mark_unchanged();
             }
 
+            // The position moves to a blocking thread and back. It stays `None` after the end or an error.
             let Some(mut position) = self.position.take() else { return Ok(None) };
             let (position, read) =
                 blocking(move || position.read().map(|read| (position, read))).await.map_err(LogError::Io)?;
@@ -157,10 +158,12 @@ impl Position {
         }
     }
 
+    /// Returns whether the reader has reached its byte or line limit.
     fn is_full(&self) -> bool {
         self.bytes_left == 0 || self.lines_left == 0
     }
 
+    /// Reads the next part of the log and formats its complete entries, within the remaining line and byte limits.
     fn read(&mut self) -> io::Result<Read> {
         let step = self.cursor.step(&mut self.unparsed)?;
         let unparsed = std::mem::take(&mut self.unparsed);
@@ -185,6 +188,7 @@ impl Position {
         Ok(Read { output, step })
     }
 
+    /// Appends an entry to `output` in the requested format, unless the stream filter or `since` excludes it.
     fn append_entry(&mut self, entry: &Entry<'_>, output: &mut Vec<u8>) {
         if self.stream.is_some_and(|stream| stream != entry.stream) {
             return;

@@ -197,6 +197,7 @@ fn sizes(path: &Path) -> io::Result<Vec<(u64, u64)>> {
     Ok(rotated(path)?.into_iter().map(size).collect())
 }
 
+/// Takes the exclusive lock on a log file, waiting briefly for a previous writer to release it.
 fn lock(file: &File) -> io::Result<()> {
     for _ in 0..LOCK_TRIES {
         match file.try_lock() {

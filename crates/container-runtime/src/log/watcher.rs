@@ -105,8 +105,10 @@ impl LogWatcher {
     }
 }
 
+/// Reads inotify events and notifies the readers of each affected directory. Returns only if inotify fails.
 async fn read(source: Arc<AsyncFd<Source>>, dirs: Arc<Mutex<Dirs>>) {
     while let Ok(mut guard) = source.readable().await {
+        // The outer error means that the read would block. The inner one is a failure of the read.
         let Ok(events) = guard.try_io(|source| source.get_ref().0.read_events().map_err(io::Error::from)) else {
             continue;
         };

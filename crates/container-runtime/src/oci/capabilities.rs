@@ -50,6 +50,7 @@ pub(super) fn resolve(security: &Security, host: &Host) -> Vec<String> {
     granted
 }
 
+/// Returns capability names in upper case and without the `CAP_` prefix. Warns about unknown ones.
 fn normalize(names: &[String]) -> BTreeSet<String> {
     let mut normalized = BTreeSet::new();
 

@@ -182,6 +182,8 @@ fn in_directory(dir: &Path, target: &Path) -> Result<Vec<Device>, RuntimeError> 
     Ok(devices)
 }
 
+/// Adds the device nodes in the host directory `dir` to `devices`, placed under `target` in the container. Descends at
+/// most `depth` levels.
 fn walk(dir: &Path, target: &Path, depth: usize, devices: &mut Vec<Device>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

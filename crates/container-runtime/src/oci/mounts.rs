@@ -83,6 +83,7 @@ fn propagation_option(propagation: Propagation) -> &'static str {
     }
 }
 
+/// Returns the kernel filesystems that every container gets.
 fn defaults(input: &Input<'_>) -> Vec<OciMount> {
     let access = if input.spec.security.privileged { "rw" } else { "ro" };
     let terminals = ["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"];
@@ -107,6 +108,7 @@ fn shared_memory(input: &Input<'_>) -> OciMount {
     OciMount::bind(&input.shm, target, &["rbind", "rprivate", "nosuid", "nodev", "noexec"])
 }
 
+/// Converts a volume mount to an OCI bind mount. `has_recursive_read_only` says whether the host supports `rro`.
 fn volume(mount: &Mount, has_recursive_read_only: bool) -> Result<OciMount, RuntimeError> {
     // The OCI runtime would resolve a relative source in containerd's directory.
     if !mount.source.is_absolute() {
@@ -127,6 +129,7 @@ fn volume(mount: &Mount, has_recursive_read_only: bool) -> Result<OciMount, Runt
     Ok(OciMount::bind(&mount.source, &mount.target, &options))
 }
 
+/// Converts a mount from a CDI spec. Without a type, it is a recursive bind mount.
 fn cdi(mount: &CdiMount) -> OciMount {
     let kind = mount.kind.as_deref().filter(|kind| !kind.is_empty()).unwrap_or("bind");
 

@@ -74,6 +74,7 @@ fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
     serde_json::to_value(serde_json::from_slice::<LinuxSeccomp>(text)?)
 }
 
+/// Returns the `RuntimeDefault` seccomp filter for a container with these capabilities.
 fn default(capabilities: &[String]) -> Value {
     let has = |capability: &str| capabilities.iter().any(|granted| granted == capability);
 

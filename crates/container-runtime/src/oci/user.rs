@@ -66,6 +66,7 @@ impl UserDatabase {
         })
     }
 
+    /// Returns the IDs of the groups that list `user` as a member in the image's `/etc/group`.
     fn memberships(&self, user: &str) -> Vec<u32> {
         let groups = records(&self.group).filter_map(|fields| {
             let [name, _, gid, members, ..] = fields[..] else { return None };
@@ -79,6 +80,7 @@ impl UserDatabase {
     }
 }
 
+/// Splits each line of a `passwd` or `group` file into its fields, skipping comments.
 fn records(file: &str) -> impl Iterator<Item = Vec<&str>> {
     file.lines().map(str::trim).filter(|line| !line.starts_with('#')).map(|line| line.split(':').collect())
 }

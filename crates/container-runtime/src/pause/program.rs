@@ -62,6 +62,7 @@ pub(crate) fn bytes() -> Option<Vec<u8>> {
     }
 }
 
+/// Assembles an ELF executable for `machine`: its headers, then `code`, then the words of `IGNORED`.
 fn file(machine: u16, code: &[u8]) -> Vec<u8> {
     let length = CODE_OFFSET + code.len() as u64 + size_of_val(&IGNORED) as u64;
 

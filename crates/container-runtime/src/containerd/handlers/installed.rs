@@ -99,7 +99,7 @@ impl InstalledHandlers {
         self.current().prefers_crun
     }
 
-    /// Reads the directories again if they have changed.
+    /// Returns the installed handlers, after scanning the directories again if they have changed.
     fn current(&self) -> MutexGuard<'_, Scan> {
         let changed = self.dirs.iter().filter_map(|dir| fs::metadata(dir).ok()?.modified().ok()).max();
 
@@ -123,6 +123,7 @@ impl InstalledHandlers {
         String::from_utf8(output.stdout).ok()
     }
 
+    /// Returns a handler for each known OCI runtime and each containerd shim that is installed.
     fn find_handlers(&self) -> Handlers {
         let mut handlers = Handlers::new();
         for (name, binary) in RUNC_COMPATIBLE {

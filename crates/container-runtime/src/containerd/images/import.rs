@@ -21,11 +21,13 @@ use crate::{Image, RuntimeError};
 const PARTS_MAX: usize = 2;
 
 impl Containerd {
+    /// Imports the images of an archive. If any of them fails, returns the first error.
     pub(crate) async fn import_archive(&self, path: &Path) -> Result<Vec<Image>, RuntimeError> {
         let _import_guard = self.shared.import.lock().await;
 
         let archive_path = path.to_owned();
         let archived = spawn_blocking(move || archive::read(&archive_path)).await;
+        // The first `?` is for a failure of the thread, and the second for an unreadable archive.
         let archived = archived.map_err(io::Error::other).map_err(RuntimeError::host("read an archive"))??;
 
         let lease = self.lease(None).await?;
@@ -44,12 +46,14 @@ impl Containerd {
         first_error.map_or(Ok(imported), Err)
     }
 
+    /// Stores the missing layers of one image from the archive at `path`. Returns the image once for each of its names.
     async fn import_one(&self, path: &Path, image: &ArchivedImage, lease: &Lease) -> Result<Vec<Image>, RuntimeError> {
         for (layer, offset) in image.manifest.layers.iter().zip(&image.layers) {
             let _guard = self.shared.storing.lock(&layer.digest).await;
             let labels = HashMap::new();
             if !self.is_stored(layer, &labels, lease).await? {
                 let parts = section(path.to_owned(), *offset, layer.size);
+                // The outer error comes from containerd, and the inner one from reading the archive.
                 let written = self.write(layer, parts, labels, lease).await?;
                 written.map_err(RuntimeError::host("read an image's layer"))?;
             }
@@ -79,6 +83,7 @@ fn section(path: PathBuf, offset: u64, size: u64) -> Parts {
     ReceiverStream::new(receiver).boxed()
 }
 
+/// Sends `size` bytes of a file, starting at `offset`, in parts. Stops early if the receiver is gone. Blocking.
 fn read(path: &Path, offset: u64, size: u64, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(offset))?;

@@ -49,6 +49,7 @@ impl Leases {
         id.starts_with(PREFIX) && !self.in_use.contains(id) && self.retained.iter().all(|lease| lease.id != id)
     }
 
+    /// Keeps only the newest `RETAINED_MAX` retained leases whose image `is_wanted`.
     fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
         let before = self.retained.len();
         self.retained.retain(|lease| is_wanted(&lease.image));
@@ -74,6 +75,7 @@ impl Lease {
 }
 
 impl Drop for Lease {
+    /// Retains the lease if it still names an image, as after an unfinished pull. Otherwise marks it for deletion.
     fn drop(&mut self) {
         let mut leases = self.leases.lock();
         leases.in_use.remove(&self.id);
@@ -104,6 +106,7 @@ impl Containerd {
         Ok(lease)
     }
 
+    /// Picks a unique ID for a new lease and marks it as in use. containerd is not called.
     fn register_lease(&self, now: Timestamp, image: Option<&str>) -> Lease {
         let mut leases = self.shared.leases.lock();
         leases.created += 1;
@@ -120,7 +123,8 @@ impl Containerd {
         }
     }
 
-    /// Deletes a lease, and gives up those of earlier attempts. If `has_failed`, waits until its content is deleted.
+    /// Deletes a lease, and gives up those retained from earlier pulls of the same image. If `has_failed`, waits until
+    /// its content is deleted.
     pub(super) async fn end_lease(&self, mut lease: Lease, has_failed: bool) {
         if let Some(image) = lease.image.take() {
             self.shared.leases.lock().retain(|other| other != image);
@@ -150,6 +154,7 @@ impl Containerd {
         .await
     }
 
+    /// Deletes the leases that are no longer needed. Returns whether there were any.
     async fn delete_garbage_leases(&self) -> Result<bool, RuntimeError> {
         let mut garbage = self.lease_ids().await?;
         garbage.retain(|id| self.shared.leases.lock().is_garbage(id));

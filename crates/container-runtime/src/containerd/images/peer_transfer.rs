@@ -25,6 +25,7 @@ const JSON_BYTES_MAX: usize = 4 << 20;
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Containerd {
+    /// Streams a blob of the image `reference`. Returns `None` if the image is missing or the blob is not part of it.
     pub(crate) async fn read_blob(&self, reference: &str, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
         let Some(local) = self.find_image(reference).await? else { return Ok(None) };
         if !self.image_has_blob(&local.image.digest, digest).await? {
@@ -34,6 +35,7 @@ impl Containerd {
         self.stream_content(digest).await
     }
 
+    /// Streams a layer for another node. Returns `None` if it is not stored here or not labelled as shared.
     pub(crate) async fn read_shared_layer(&self, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
         let request = self.request(InfoRequest { digest: digest.to_owned() });
         let info = match ContentClient::new(self.channel()).info(request).await {
@@ -63,16 +65,17 @@ impl Containerd {
 
     /// Returns whether a blob belongs to the image with this manifest, so that an image name cannot be used to read
     /// other content.
-    async fn image_has_blob(&self, manifest: &str, digest: &str) -> Result<bool, RuntimeError> {
-        if manifest == digest {
+    async fn image_has_blob(&self, manifest_digest: &str, digest: &str) -> Result<bool, RuntimeError> {
+        if manifest_digest == digest {
             return Ok(true);
         }
 
-        let bytes = self.content(manifest).await?.unwrap_or_default();
+        let bytes = self.content(manifest_digest).await?.unwrap_or_default();
         let Ok(manifest) = go_json::from_slice::<Manifest>(&bytes) else { return Ok(false) };
         Ok(manifest.layers.iter().chain([&manifest.config]).any(|blob| blob.digest == digest))
     }
 
+    /// Copies the image whose manifest has `digest` from another node, and stores it under `reference`.
     pub(crate) async fn receive_image(
         &self,
         reference: &str,

@@ -15,6 +15,7 @@ use crate::{BlobStream, Image, LayerFetcher, MissingLayer, PullError, labels};
 pub(crate) const LAYERS_MAX: usize = 3;
 
 impl Containerd {
+    /// Pulls and unpacks an image, unless the local copy has the digest that the registry reports.
     pub(crate) async fn pull_image(
         &self,
         reference: &str,
@@ -106,6 +107,7 @@ impl Containerd {
         fetcher.fetch_layer(missing).await
     }
 
+    /// Writes a downloaded layer to containerd's content store.
     async fn store_layer(
         &self,
         layer: &Descriptor,
@@ -114,6 +116,7 @@ impl Containerd {
         full_ref: &str,
         lease: &Lease,
     ) -> Result<(), PullError> {
+        // The outer error comes from containerd, and the inner one from the download.
         let written = self.write(layer, blob, labels, lease).await.map_err(PullError::runtime(full_ref))?;
         written.map_err(|error| PullError::Unreachable {
             reference: full_ref.to_owned(),

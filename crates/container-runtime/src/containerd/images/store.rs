@@ -101,6 +101,7 @@ impl Containerd {
         Ok(images)
     }
 
+    /// Stores a manifest or a configuration with its labels, unless containerd already has it.
     async fn store_bytes(
         &self,
         blob: &Descriptor,
@@ -114,6 +115,7 @@ impl Containerd {
         }
 
         let parts = futures::stream::iter([Ok(Bytes::copy_from_slice(bytes))]).boxed();
+        // The outer error comes from containerd, and the inner one from `parts`.
         self.write(blob, parts, labels, lease).await?.map_err(RuntimeError::host("read content"))
     }
 
@@ -208,13 +210,14 @@ impl Containerd {
         }
     }
 
-    /// Unpacks a layer on top of its parent, unless the snapshot already exists.
+    /// Unpacks a layer on top of the snapshot `parent`, unless the resulting snapshot, named `chain`, already exists.
+    /// `diff_id` is the digest that the uncompressed layer must have.
     async fn unpack(
         &self,
         layer: &Descriptor,
         parent: &str,
         chain: &str,
-        diff: &str,
+        diff_id: &str,
         lease: &Lease,
     ) -> Result<(), RuntimeError> {
         let mut snapshots = SnapshotsClient::new(self.channel());
@@ -252,8 +255,8 @@ impl Containerd {
             DiffClient::new(self.channel()).apply(request).await.map_err(self.call_error("unpack a layer"))?;
 
         let applied = applied.into_inner().applied.map(|applied| applied.digest).unwrap_or_default();
-        if applied != diff {
-            let reason = format!("unpacks to {applied}, not {diff}: the image is damaged");
+        if applied != diff_id {
+            let reason = format!("unpacks to {applied}, not {diff_id}: the image is damaged");
             return Err(RuntimeError::Invalid { field: "layer", value: layer.digest.clone(), reason });
         }
 
@@ -266,6 +269,7 @@ impl Containerd {
         }
     }
 
+    /// Points the image name `name` at a manifest, replacing the name's previous target.
     async fn name(&self, name: &str, image: &ImageMetadata<'_>) -> Result<(), RuntimeError> {
         let mut client = ImagesClient::new(self.channel());
         let labels = HashMap::from([(labels::TAG_DIGEST.to_owned(), image.repo_digest.to_owned())]);

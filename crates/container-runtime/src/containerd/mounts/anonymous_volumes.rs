@@ -51,6 +51,7 @@ pub(crate) fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// Returns whether a volume that the image declares at `target` must be created, given the container's other `mounts`.
 fn needs_volume(target: &Path, mounts: &[Mount]) -> bool {
     if target == Path::new("/") {
         return false;
@@ -61,12 +62,14 @@ fn needs_volume(target: &Path, mounts: &[Mount]) -> bool {
         return false;
     }
 
-    // containerd would divert the writes of a database whose claim is mounted one level too high, and lose them.
+    // Inside a persistent volume, writes must reach that volume. containerd would add an anonymous volume there, and so
+    // lose the data of a database whose claim is mounted one level too high.
     if !mount.read_only {
         return !mount.persistent;
     }
 
-    // The OCI runtime cannot create a mount point here, and a reader must see what the writers stored.
+    // The enclosing mount is read-only, so the OCI runtime cannot create the mount point and it must already exist. It
+    // must also be empty in a persistent volume, whose data the new volume would hide.
     fs::read_dir(host_path).is_ok_and(|mut entries| !mount.persistent || entries.next().is_none())
 }
 

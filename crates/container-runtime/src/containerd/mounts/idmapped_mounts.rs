@@ -75,6 +75,8 @@ impl Containerd {
         blocking("unmount a container's idmapped mounts", move || unmount_idmapped(&dir)).await
     }
 
+    /// Returns a container's user namespace and the directory of its idmapped mounts, or `None` if it has no user
+    /// namespace.
     fn idmap_context(&self, record: &Record) -> Option<(UserNamespaceSpec, PathBuf)> {
         let users = serde_json::from_str(record.labels.get(labels::USERS)?).ok()?;
         let sandbox = Identity::from_labels(&record.labels)?.container?.sandbox;
@@ -82,6 +84,7 @@ impl Containerd {
         Some((users, self.shared.pins.idmapped_dir(&sandbox, &ContainerId::from(record.id.clone()))))
     }
 
+    /// Tests whether pods can have user namespaces on this host, by trying an idmapped mount.
     pub(crate) async fn find_features(&self) -> Result<Features, RuntimeError> {
         let images = self.images_dir().await?;
         let pins = self.shared.pins.clone();
@@ -92,6 +95,7 @@ impl Containerd {
             fs::create_dir_all(&dir)?;
 
             let result = try_idmapping(&pins, &dir, images.as_deref());
+            // The inner result is the answer. The outer one fails only if the test could not be set up.
             Ok(unmount_idmapped(&dir).and(result))
         });
 

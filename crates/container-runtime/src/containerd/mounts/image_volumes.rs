@@ -22,6 +22,8 @@ const ROOT: &str = "containerd.io/gc.root";
 const FLAGS: MsFlags = MsFlags::MS_RDONLY.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NODEV);
 
 impl Containerd {
+    /// Mounts an image at `dir` through a snapshot view named `key`. With `users`, the files' owners are mapped into
+    /// that user namespace.
     pub(crate) async fn view_image(
         &self,
         reference: &str,
@@ -89,6 +91,7 @@ fn snapshot_key(key: &str) -> String {
     format!("view/{key}")
 }
 
+/// Mounts a snapshot view's `mounts` read-only at `dir`.
 fn mount_all(mounts: &[Mount], dir: &Path) -> std::io::Result<()> {
     for spec in mounts {
         if spec.r#type == "bind" {

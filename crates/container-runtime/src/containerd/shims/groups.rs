@@ -92,6 +92,8 @@ impl Containerd {
         deletion.await.map_err(|error| Status::internal(error.to_string()))?
     }
 
+    /// Writes the shim group to the annotations of a record's OCI spec. Without the annotation, the group is the
+    /// record's ID.
     async fn set_group(&self, record: &Record, group: &str) -> Result<(), Status> {
         let Any { type_url, value } = record.spec.clone().unwrap_or_default();
         let mut spec: Value = serde_json::from_slice(&value).map_err(|error| Status::internal(error.to_string()))?;

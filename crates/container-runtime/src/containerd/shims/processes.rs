@@ -60,6 +60,7 @@ impl ShimProcess {
         Ok(true)
     }
 
+    /// Describes a process, or returns `None` if it is gone or is not a serving shim.
     fn read(pid: Pid) -> Option<Self> {
         // Reading the command line of an arbitrary process can block on its memory.
         if !fs::read_to_string(proc_path(pid, "comm")).ok()?.starts_with("containerd-shim") {
@@ -82,7 +83,8 @@ impl ShimProcess {
         Some(Self { pid, id: flag("-id")?, namespace: flag("-namespace")?, address: flag("-address")? })
     }
 
-    /// A containerd inside a container can have the same address, so this compares files instead of paths.
+    /// Returns whether the shim serves the containerd at `socket`. A containerd inside a container can have the same
+    /// address, so this compares files instead of paths.
     fn belongs_to(&self, socket: &Path) -> bool {
         is_same_file(&proc_path(self.pid, "ns/pid"), Path::new("/proc/self/ns/pid"))
             && is_same_file(&proc_path(self.pid, &format!("root/{}", self.address)), socket)

@@ -30,6 +30,8 @@ const DETACH_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Containerd {
+    /// Attaches to a running container. The output comes from the process that writes its log. The returned `exit`
+    /// yields 0 when the container exits or the client detaches, whatever the container's exit code.
     pub(crate) async fn attach_container(&self, id: &ContainerId, stdin: bool) -> Result<Exec, RuntimeError> {
         let record = self.running_record(id).await?;
         let terminal = record.labels.contains_key(labels::TTY);
@@ -99,7 +101,8 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Demultiplexes a logger's frames. The first frame, usually a greeting, confirms the attachment.
+/// Copies a logger's frames to `output` and `errors` until the connection ends. The first frame, usually a greeting,
+/// confirms the attachment through `on_greeting`.
 async fn listen(
     mut logger: UnixStream,
     on_greeting: oneshot::Sender<()>,

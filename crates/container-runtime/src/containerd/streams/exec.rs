@@ -50,6 +50,7 @@ struct Process {
 }
 
 impl Containerd {
+    /// Starts a command in a running container, and returns its streams and its future exit code.
     pub(crate) async fn run_exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Exec, RuntimeError> {
         let record = self.running_record(id).await?;
         let process_spec = oci::exec(&crate::containerd::stored_spec(&record), spec)?;
@@ -87,7 +88,8 @@ struct Streams {
 }
 
 impl Process {
-    /// `dir_name` is `UNIQUE.CONTAINER`. Release 0.3.0 omitted the container, so only its directories can be removed.
+    /// Describes the exec process whose streams are in `dir_name`, which is `UNIQUE.CONTAINER`. Release 0.3.0 omitted
+    /// the container, so for its commands only the directory can be removed.
     fn new(containerd: &Containerd, dir_name: &str) -> Self {
         let (unique, container) = dir_name.split_once('.').unwrap_or((dir_name, ""));
 
@@ -99,6 +101,7 @@ impl Process {
         }
     }
 
+    /// Creates the process's FIFOs, starts the process in its container, and returns this side's ends of the FIFOs.
     async fn start(&self, spec: &ExecSpec, process_spec: Vec<u8>) -> Result<Streams, RuntimeError> {
         let dir = self.dir.clone();
         let has_stdin = spec.stdin;
@@ -216,6 +219,7 @@ impl Process {
         let _ = self.containerd.tasks().kill(self.containerd.request(kill)).await;
     }
 
+    /// Copies the caller's input to the command's stdin, and then closes that unless it is a terminal.
     async fn pump(self, mut from: DuplexStream, stdin: Stdin, is_terminal: bool) {
         // This fails once the command has exited.
         if let Ok(mut to) = stdin.connect().await {
@@ -233,7 +237,8 @@ impl Process {
         let _ = self.containerd.tasks().close_io(self.containerd.request(close)).await;
     }
 
-    /// Lets a command of an earlier process finish, and then deletes it.
+    /// Takes over a command that an earlier Mesh process started: discards its output, waits for its exit, and deletes
+    /// it.
     async fn adopt(self) {
         let open = |name| pipe::OpenOptions::new().open_receiver(self.dir.join(name)).ok();
         let stdout = open("stdout");

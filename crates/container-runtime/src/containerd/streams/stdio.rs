@@ -45,6 +45,7 @@ pub(crate) struct IdlePipe {
 }
 
 impl IdlePipe {
+    /// Creates a FIFO in `dir` and holds it open, so that a shim can open it for writing.
     pub(crate) fn create(dir: &Path) -> io::Result<Self> {
         let [stdout, _] = FIFOS;
         fs::create_dir_all(dir)?;

@@ -45,6 +45,7 @@ pub fn read_archive(archive: impl Read + Seek) -> Result<ArchiveImages, ArchiveE
     if images.is_empty() { Err(ArchiveError::NoLinuxImage) } else { Ok(images) }
 }
 
+/// Reads the images of an OCI layout, for all architectures. `index` is its `index.json`.
 fn read_layout(tar: &mut Tar<impl Read + Seek>, index: &Index) -> Result<ArchiveImages, ArchiveError> {
     let mut images = ArchiveImages::new();
     let mut budget = MANIFESTS_MAX;
@@ -60,6 +61,7 @@ fn read_layout(tar: &mut Tar<impl Read + Seek>, index: &Index) -> Result<Archive
     Ok(images)
 }
 
+/// Reads the images of a `docker save` archive. `saved` holds the entries of its `manifest.json`.
 fn read_docker_save(tar: &mut Tar<impl Read + Seek>, saved: &[DockerSaveEntry]) -> Result<ArchiveImages, ArchiveError> {
     if saved.len() > IMAGES_MAX {
         return Err(too_many_images());
@@ -111,7 +113,8 @@ fn add(
     if images.len() > IMAGES_MAX { Err(too_many_images()) } else { Ok(()) }
 }
 
-/// Collects the images below an entry of an OCI layout. As in a pull, an architecture's baseline is preferred.
+/// Adds the images below an entry of an OCI layout to `platforms`, by architecture. As in a pull, an image that needs
+/// no particular CPU level is preferred. `budget` is the number of manifests that may still be read.
 fn collect(
     tar: &mut Tar<impl Read + Seek>,
     entry: &Descriptor,
@@ -137,8 +140,8 @@ fn collect(
 
         let mut index: Index = parse(&entry.digest, &manifest)?;
         // The sort is stable, and the first image of each architecture is kept.
-        index.manifests.sort_by_key(|entry| entry.platform.as_ref().is_none_or(Platform::has_cpu_level));
-        return index.manifests.iter().try_for_each(|entry| collect(tar, entry, depth + 1, budget, platforms));
+        index.manifests.sort_by_key(|child| child.platform.as_ref().is_none_or(Platform::has_cpu_level));
+        return index.manifests.iter().try_for_each(|child| collect(tar, child, depth + 1, budget, platforms));
     }
 
     let blobs = ManifestBlobs::parse(&manifest)?;

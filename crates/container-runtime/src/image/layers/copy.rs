@@ -74,6 +74,7 @@ fn names(layers: &[File], path: &Path) -> io::Result<BTreeSet<OsString>> {
     Ok(names)
 }
 
+/// Copies one entry with its owner, permissions and extended attributes. A directory is created empty.
 fn copy_entry(source: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> {
     match FileType::from_raw_mode(metadata.mode()) {
         FileType::Directory => fs::create_dir(target)?,
@@ -95,6 +96,7 @@ fn copy_entry(source: &Path, metadata: &Metadata, target: &Path) -> io::Result<(
     }
 }
 
+/// Copies a file's extended attributes.
 fn copy_attributes(source: &Path, target: &Path) -> Result<(), Errno> {
     let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
     let length = rustix::fs::llistxattr(source, &mut names[..])?;

@@ -91,6 +91,7 @@ impl PullSecrets {
     }
 }
 
+/// Converts one entry of a Docker configuration's `auths`. Returns `None` if it holds no credentials.
 fn entry(registry: &str, auth: Auth) -> Option<Entry> {
     let bare = registry.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));

@@ -32,7 +32,8 @@ pub(crate) fn choose(headers: &HeaderMap) -> Option<Challenge> {
     basic
 }
 
-/// Commas separate both challenges and parameters. A word that is not followed by `=` starts a new challenge.
+/// Parses a `WWW-Authenticate` header, skipping unknown schemes. Commas separate both challenges and parameters, so a
+/// word that is not followed by `=` starts a new challenge.
 fn parse(mut text: &str) -> Vec<Challenge> {
     let mut challenges = Vec::new();
     let mut current = None;

@@ -49,6 +49,7 @@ pub(super) async fn start(repository: Arc<Repository>, layer: Descriptor) -> Res
 }
 
 impl Download {
+    /// Returns the next chunk of the layer, or `None` at its end. Resumes an interrupted download, with growing delays.
     async fn next(&mut self) -> Result<Option<Bytes>, FetchError> {
         // Stopping here bounds an endless response. The digest decides whether the bytes were right.
         if self.layer.size > 0 && self.delivered >= self.layer.size {
@@ -92,6 +93,8 @@ impl Download {
         Ok(None)
     }
 
+    /// Requests the layer from the first byte that has not been delivered. If the server starts earlier, the result's
+    /// `overlap` is the number of bytes to skip.
     async fn open(&self) -> Result<Source, FetchError> {
         let resource = Resource::Blob { digest: &self.layer.digest, offset: self.delivered };
         let mut response = self.repository.request(resource).await;
@@ -113,6 +116,7 @@ impl Download {
     }
 }
 
+/// Returns the first offset in a response's `Content-Range`, or `None` if that is missing or malformed.
 fn range_start(response: &Response<Body>) -> Option<u64> {
     let range = response.headers().get(header::CONTENT_RANGE)?.to_str().ok()?;
     range.strip_prefix("bytes ")?.split('-').next()?.parse().ok()

@@ -49,7 +49,7 @@ impl FetchError {
     pub(super) async fn of_response(url: &Uri, response: Response<Body>) -> Self {
         let status = response.status();
         let body = response.into_body().read_within(ERROR_BYTES_MAX, JSON_TIMEOUT).await.unwrap_or_default();
-        let errors = go_json::from_slice(&body).map(|response: ErrorResponse| response.errors).unwrap_or_default();
+        let errors = go_json::from_slice(&body).map(|parsed: ErrorResponse| parsed.errors).unwrap_or_default();
         let message = errors.first().map(|error| format!("{}: {}", error.code.to_lowercase(), error.message));
 
         Self::Status { url: redact(url), status, message }
@@ -60,6 +60,7 @@ impl FetchError {
         matches!(self, Self::Status { status, .. } if status.is_client_error() && !is_throttled(*status))
     }
 
+    /// Converts this error to the failure of a pull of `reference`.
     pub(super) fn for_image(self, reference: &str) -> PullError {
         let reference = reference.to_owned();
         let reason = self.to_string();

@@ -117,6 +117,7 @@ pub(super) fn authority(url: &str) -> &str {
     url.split('/').nth(2).unwrap_or_default()
 }
 
+/// Returns the host that serves a registry without any configuration.
 pub(super) fn default_host(registry: &str) -> RegistryHost {
     let host = actual_host(registry);
     // As in other runtimes, a loopback registry uses plain HTTP.
@@ -147,6 +148,7 @@ fn dial_timeout(table: &dyn TableLike) -> Result<Option<Duration>, HostsError> {
     }
 }
 
+/// Parses a `hosts.toml`. Returns its mirrors in order, followed by its `server` or else the registry itself.
 fn read(text: &str, dir: &Path, registry: &str) -> Result<Vec<RegistryHost>, HostsError> {
     let document: DocumentMut = text.parse().map_err(HostsError::Syntax)?;
 
@@ -166,6 +168,7 @@ fn read(text: &str, dir: &Path, registry: &str) -> Result<Vec<RegistryHost>, Hos
     Ok(hosts)
 }
 
+/// Reads one host's settings from its table in `hosts.toml`. Certificate paths are relative to `dir`.
 fn host(address: &str, table: &dyn TableLike, dir: &Path) -> Result<RegistryHost, HostsError> {
     let flag = |name: &str| table.get(name).and_then(Item::as_bool).unwrap_or_default();
     let ca_files = table.get("ca").map(texts).unwrap_or_default();
@@ -187,6 +190,7 @@ fn host(address: &str, table: &dyn TableLike, dir: &Path) -> Result<RegistryHost
     })
 }
 
+/// Returns a host's API base URL. The scheme defaults to HTTPS, and `/v2` is appended unless `override_path` is set.
 fn base_url(address: &str, override_path: bool) -> Result<String, HostsError> {
     let url = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
     let url = url.trim_end_matches('/');
@@ -196,7 +200,7 @@ fn base_url(address: &str, override_path: bool) -> Result<String, HostsError> {
     Ok(base)
 }
 
-/// A host without a list of capabilities has all of them.
+/// Returns whether a host has a capability. A host without a list of capabilities has all of them.
 fn has_capability(table: &dyn TableLike, name: &str) -> bool {
     let Some(capabilities) = table.get("capabilities") else { return true };
     texts(capabilities).iter().any(|capability| capability.eq_ignore_ascii_case(name))

@@ -102,7 +102,8 @@ impl RegistriesFile {
         hosts
     }
 
-    /// As in k3s, settings under `configs` also exempt a registry from the wildcard mirror.
+    /// Returns a registry's mirror, or else the wildcard mirror. As in k3s, settings under `configs` also exempt a
+    /// registry from the wildcard mirror.
     fn mirror(&self, registry: &str) -> Option<&Mirror> {
         let has_config = self.configs.get(actual_host(registry)).is_some_and(|config| *config != HostConfig::default());
         let fallback = if has_config { None } else { self.mirrors.get(WILDCARD) };

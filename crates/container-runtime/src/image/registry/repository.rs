@@ -33,7 +33,7 @@ pub(super) enum Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    /// Returns `None` for a tag.
+    /// Returns the digest by which the resource is requested, or `None` for a tag.
     pub(super) fn digest(self) -> Option<&'a str> {
         match self {
             Self::Manifest(name) | Self::ManifestHead(name) => name.contains(':').then_some(name),
@@ -94,6 +94,7 @@ impl Repository {
         Ok(Self { reference: reference.clone(), hosts })
     }
 
+    /// Returns the repository's name on a host, which a mirror may have rewritten.
     fn name_on<'a>(&'a self, host: &'a Host) -> &'a str {
         host.settings.repository.as_deref().unwrap_or(self.reference.repository())
     }
@@ -148,7 +149,8 @@ impl Repository {
         }
     }
 
-    /// Boxed, because the future is large and its callers are nested.
+    /// Requests a URL, follows redirects, and answers one authentication challenge per hop. The future is boxed,
+    /// because it is large and its callers are nested.
     fn request_url<'a>(
         &'a self,
         host: &'a Host,

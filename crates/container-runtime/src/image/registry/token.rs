@@ -42,7 +42,8 @@ impl TokenRequest<'_> {
         result.map_err(|cause| FetchError::Token { kind, cause: Box::new(cause) })
     }
 
-    /// Servers implement GET, POST or both, and reject the other with various statuses.
+    /// Requests a token with credentials. Servers implement GET, POST or both, and reject the other with various
+    /// statuses, so a rejected request is repeated with the other method. If both fail, returns the first error.
     async fn sign_in(&self, credentials: &Credentials) -> Result<HeaderValue, FetchError> {
         let Credentials { username, password, identity_token } = credentials;
         let get = self.get(Some(basic_auth(username, password)))?;
@@ -57,6 +58,7 @@ impl TokenRequest<'_> {
         }
     }
 
+    /// Builds a GET request for a token, with the challenge's service and scopes in the query.
     fn get(&self, authorization: Option<HeaderValue>) -> Result<Request<Bytes>, FetchError> {
         let Bearer { realm, service, scopes } = &self.challenge;
         let mut url = Url::parse(realm).map_err(|_| FetchError::Challenge("the token realm is not a URL"))?;
@@ -74,6 +76,7 @@ impl TokenRequest<'_> {
         Ok(request)
     }
 
+    /// Builds an OAuth 2 request for a token. `grant` holds the form fields with the grant type and the credentials.
     fn post(&self, grant: &[(&str, &str)]) -> Result<Request<Bytes>, FetchError> {
         let form = form_urlencoded::Serializer::new(String::new())
             .extend_pairs(grant)
@@ -89,6 +92,7 @@ impl TokenRequest<'_> {
         Ok(request)
     }
 
+    /// Sends a token request, follows redirects, and returns the token as an `Authorization` header value.
     async fn send(&self, mut request: Request<Bytes>) -> Result<HeaderValue, FetchError> {
         for _ in 0..HOPS_MAX {
             let response = self.transport.send(&request).await?;
@@ -99,7 +103,7 @@ impl TokenRequest<'_> {
                 return Err(FetchError::of_response(request.uri(), response).await);
             }
 
-            // Both the headers and the form can hold credentials.
+            // Another server gets an empty request, because both the headers and the form can hold credentials.
             let target = follow(request.uri(), &response, false)?;
             if !is_same_server(&Origin::of(request.uri())?, &Origin::of(&target)?) {
                 request = Request::default();

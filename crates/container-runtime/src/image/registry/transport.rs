@@ -44,6 +44,7 @@ pub(super) struct Transport {
 }
 
 impl Transport {
+    /// Creates the HTTP clients for a host. `is_last_host` means that there is no other host to fall back to.
     pub(super) fn new(host: &RegistryHost, is_last_host: bool) -> io::Result<Self> {
         let origin = Origin::of(&host.base.parse().map_err(io::Error::other)?).map_err(io::Error::other)?;
         let tls = tls::load(&host.trust)?;
@@ -68,7 +69,8 @@ impl Transport {
         is_same_server(&self.origin, server)
     }
 
-    /// Returns the last response, whatever its status.
+    /// Sends a request, and retries temporary failures for a limited time. Returns the last response, whatever its
+    /// status.
     pub(super) async fn send(&self, request: &Request<Bytes>) -> Result<Response<Body>, FetchError> {
         let mut wait_left = if self.is_last_host { WAIT_MAX } else { MIRROR_WAIT_MAX };
         let mut outcome = self.send_detecting_tls(request).await;
@@ -85,6 +87,7 @@ impl Transport {
         outcome.map_err(|cause| FetchError::Request { url: redact(request.uri()), cause })
     }
 
+    /// Returns how long to wait before repeating a request, or `None` if it should not be repeated.
     fn retry_delay(&self, outcome: &Outcome, retries: u32) -> Option<Duration> {
         let backoff = DELAY_MIN * (1 << retries);
         let response = match outcome {
@@ -98,6 +101,8 @@ impl Transport {
         should_retry.then(|| retry_after(response.headers()).unwrap_or_default().max(backoff))
     }
 
+    /// Sends a request. If the host is configured for plain HTTP but appears to expect TLS, repeats the request with
+    /// TLS and remembers that for later ones.
     async fn send_detecting_tls(&self, request: &Request<Bytes>) -> Outcome {
         if !self.may_need_tls || Origin::of(request.uri())? != self.origin {
             return self.send_once(request.clone()).await;

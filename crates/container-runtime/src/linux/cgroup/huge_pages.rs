@@ -42,14 +42,17 @@ fn all(requested: &BTreeMap<u64, u64>, dir: &Path) -> Vec<(String, u64)> {
     let mut sizes: Vec<u64> = fs::read_dir(dir).into_iter().flatten().flatten().filter_map(size_in_kib).collect();
     sizes.sort_unstable();
 
-    sizes.into_iter().map(|kib| (name(kib), requested.get(&(kib << 10)).copied().unwrap_or(0))).collect()
+    sizes.into_iter().map(|kib| (name(kib), requested.get(&(kib * 1024)).copied().unwrap_or(0))).collect()
 }
 
 /// Returns the kernel's name for a page size given in KiB.
 fn name(kib: u64) -> String {
+    const KIB_PER_MIB: u64 = 1024;
+    const KIB_PER_GIB: u64 = 1024 * KIB_PER_MIB;
+
     match kib {
-        kib if kib.is_multiple_of(1 << 20) => format!("{}GB", kib >> 20),
-        kib if kib.is_multiple_of(1 << 10) => format!("{}MB", kib >> 10),
+        kib if kib.is_multiple_of(KIB_PER_GIB) => format!("{}GB", kib / KIB_PER_GIB),
+        kib if kib.is_multiple_of(KIB_PER_MIB) => format!("{}MB", kib / KIB_PER_MIB),
         kib => format!("{kib}KB"),
     }
 }

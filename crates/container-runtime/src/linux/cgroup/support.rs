@@ -37,6 +37,7 @@ impl Cgroups {
         }
     }
 
+    /// Returns a problem for each cgroup controller that pods need and that is missing for `cgroup`.
     fn problems(&self, cgroup: &Path) -> Vec<HostProblem> {
         let enable = |controller: &str| {
             format!("enable and mount the {controller} controller, and check /proc/cmdline for cgroup_disable")

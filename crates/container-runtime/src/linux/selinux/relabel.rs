@@ -89,6 +89,7 @@ pub(crate) fn relabel(path: &Path, label: &Context) -> io::Result<()> {
     Ok(())
 }
 
+/// Opens an `O_PATH` descriptor for listing. Returns `None` if it is not a directory or was deleted.
 fn open_directory(file: &OwnedFd) -> Result<Option<Dir>, Errno> {
     match openat(file, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()) {
         Err(Errno::NOTDIR | Errno::NOENT) => Ok(None),

@@ -71,6 +71,7 @@ fn reload(dir: &Path, groups: &mut Groups) {
     }
 }
 
+/// Returns whether any pod with a deadline still has a process.
 fn guards_processes(groups: &Groups) -> bool {
     let guarded = groups.values().filter(|group| group.deadline.is_some());
     guarded.flat_map(|group| group.pods.values()).any(|cgroup| cgroups::has_processes(cgroup))

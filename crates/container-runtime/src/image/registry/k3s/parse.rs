@@ -55,6 +55,7 @@ impl RegistriesFile {
         Ok(file)
     }
 
+    /// Adds an entry of the `mirrors` section. An entry with an unusable name or without endpoints is skipped.
     fn add_mirror(&mut self, registry: String, entry: MirrorEntry) -> Result<(), ParseError> {
         self.warn_of_unknown(&format!("mirrors.{registry}."), &entry.unknown);
         if !self.check_name("mirrors", &registry) {
@@ -87,6 +88,7 @@ impl RegistriesFile {
         Ok(())
     }
 
+    /// Adds an entry of the `configs` section: the TLS settings and credentials of the host or URL `key`.
     fn add_config(&mut self, key: &str, entry: ConfigEntry) -> Result<(), ParseError> {
         let host = if key.contains("://") { authority(key) } else { key };
         if !self.check_name("configs", host) {
@@ -126,6 +128,7 @@ impl RegistriesFile {
         }
     }
 
+    /// Reads a host's `auth` section. Returns `None` if it is empty, or if it is for the wildcard host.
     fn read_auth(&mut self, host: &str, entry: AuthEntry) -> Result<Option<Credentials>, ParseError> {
         self.warn_of_unknown(&format!("configs.{host}.auth."), &entry.unknown);
 
@@ -170,6 +173,7 @@ fn non_empty(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }
 
+/// Decodes the base64 of `username:password`. Returns `None` if it is malformed.
 fn decode_auth(encoded: &str) -> Option<(String, String)> {
     let unwrapped: String = encoded.split_whitespace().collect();
     let decoded = String::from_utf8(BASE64_STANDARD.decode(unwrapped).ok()?).ok()?;
