@@ -277,6 +277,7 @@ impl Config {
         (config, errors)
     }
 
+    /// Reads every setting from `fields`. An invalid one is added to `errors` and keeps its default.
     fn from_fields(fields: &Value, default: Self, errors: &mut Vec<ConfigError>) -> Self {
         Self {
             seccomp_default: field::boolean(fields, "seccompDefault", errors).unwrap_or(default.seccomp_default),
@@ -304,6 +305,7 @@ impl Config {
     }
 }
 
+/// Returns the valid patterns of `allowedUnsafeSysctls`, and adds an error for each of the others.
 fn read_unsafe_sysctls(fields: &Value, errors: &mut Vec<ConfigError>) -> Vec<String> {
     const FIELD: &str = "allowedUnsafeSysctls";
     let Some(entries) = field::read(fields, FIELD, "a list", Value::as_array, errors) else { return Vec::new() };
@@ -334,6 +336,7 @@ fn read_eviction_thresholds(fields: &Value, errors: &mut Vec<ConfigError>) -> Op
     }
 }
 
+/// Reads `userNamespaces.idsPerPod`. Returns `None` if it is unset or invalid.
 fn read_ids_per_pod(fields: &Value, errors: &mut Vec<ConfigError>) -> Option<u32> {
     let value = field::get(&fields["userNamespaces"], "idsPerPod")?;
 
@@ -366,6 +369,7 @@ fn read_max_restart_backoff(fields: &Value, errors: &mut Vec<ConfigError>) -> Op
     Some(backoff)
 }
 
+/// Reads `podCongestionControl`. Returns `None` if it is unset or invalid. An empty name is valid.
 fn read_congestion<'a>(fields: &'a Value, errors: &mut Vec<ConfigError>) -> Option<&'a str> {
     let value = field::get(fields, "podCongestionControl")?;
     let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';

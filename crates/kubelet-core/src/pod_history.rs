@@ -85,7 +85,7 @@ pub struct CgroupLimits {
 }
 
 impl CgroupLimits {
-    /// Returns the higher limit for each resource.
+    /// Returns the higher limit for each resource. `None` means unlimited, and so is the highest.
     pub(crate) fn max(self, other: Self) -> Self {
         let max = |left: Option<i64>, right: Option<i64>| Some(left?.max(right?));
         Self {

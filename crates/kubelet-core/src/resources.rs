@@ -80,6 +80,7 @@ pub(crate) fn node_quantity(list: &ResourceList, resource: &str) -> Option<Quant
     Quantity::from_json(list.get(resource)?).ok()
 }
 
+/// Returns a quantity from a resource list. Zero counts as unset.
 fn positive(list: &Map, resource: &str) -> Option<Quantity> {
     quantity(list, resource).filter(|quantity| quantity.nanos() > 0)
 }
@@ -213,6 +214,7 @@ fn quota(milli: i64) -> i64 {
     (milli.saturating_mul(CPU_PERIOD as i64) / MILLIS_PER_CPU).max(CPU_QUOTA_MIN)
 }
 
+/// Converts millicores to cgroup v1 CPU shares.
 fn shares(milli: i64) -> u64 {
     (milli.saturating_mul(SHARES_PER_CPU) / MILLIS_PER_CPU).clamp(CPU_SHARES_MIN, CPU_SHARES_MAX).unsigned_abs()
 }
@@ -231,13 +233,15 @@ fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 
     i32::try_from(score).unwrap_or_default()
 }
 
+/// Returns the `oom_score_adj` of a container in a Burstable pod. The more memory it requests, the later it is killed.
 fn burstable_score(pod: &Pod, container: &Container, memory_capacity: i64) -> i64 {
     let shared = unrequested_memory_per_container(pod);
-    let score = |container: &Container| {
-        score_for_request(memory_request(container.resources()).saturating_add(shared), memory_capacity)
+    let score = |scored: &Container| {
+        score_for_request(memory_request(scored.resources()).saturating_add(shared), memory_capacity)
     };
 
-    // A sidecar must not be killed before every main container.
+    // A sidecar's score is capped at the highest score of the main containers, so that it is not the first to be
+    // killed.
     let runs_as_sidecar =
         pod.spec().init_containers().iter().any(|init| init.name() == container.name() && is_sidecar(init));
     if runs_as_sidecar && let Some(first_killed) = pod.spec().containers().iter().map(score).max() {
@@ -261,6 +265,7 @@ fn unrequested_memory_per_container(pod: &Pod) -> i64 {
     (pod_level - requested) / count.max(1)
 }
 
+/// Returns an `oom_score_adj` that falls as `request` takes a larger share of the node's memory.
 fn score_for_request(request: i64, memory_capacity: i64) -> i64 {
     let share = i128::from(request) * i128::from(OOM_SCALE) / i128::from(memory_capacity.max(1));
     let score = OOM_SCALE - i64::try_from(share).unwrap_or(OOM_SCALE);

@@ -97,8 +97,8 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(fields) if has_null(value) => {
-            let present = fields.iter().filter(|(_, value)| !value.is_null());
-            Value::Object(present.map(|(key, value)| (key.clone(), without_nulls(value))).collect())
+            let present = fields.iter().filter(|(_, field)| !field.is_null());
+            Value::Object(present.map(|(key, field)| (key.clone(), without_nulls(field))).collect())
         }
         Value::Array(items) => Value::Array(items.iter().map(without_nulls).collect()),
         other => other.clone(),
@@ -145,6 +145,7 @@ fn fail_missing(inits: &mut [ContainerStatus], mains: &mut [ContainerStatus]) {
     let is_initialized = inits.last().is_none_or(|last| succeeded(last.state()) || succeeded(last.last_state()))
         || mains.iter().any(reported::has_run);
 
+    // The init containers up to the last one that ran were due. If none ran, the first was.
     let due_inits = inits.iter().rposition(reported::has_run).map_or(1, |last| last + 1);
     let due_mains = if is_initialized { mains.len() } else { 0 };
     for status in inits.iter_mut().take(due_inits).chain(&mut mains[..due_mains]) {
@@ -154,6 +155,7 @@ fn fail_missing(inits: &mut [ContainerStatus], mains: &mut [ContainerStatus]) {
     }
 }
 
+/// Sets the pod's `reason` and `message` if the kubelet failed it, and clears them while it is not terminal.
 fn set_reason(run: &PlanRun<'_>, phase: Phase, status: &mut PodStatus) {
     if phase == Phase::Failed
         && let Some(failure) = &run.history.failure

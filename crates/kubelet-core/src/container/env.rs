@@ -109,6 +109,7 @@ pub fn resolve(sources: &Sources<'_>, files: &EnvFiles, container: &Container) -
     }
 
     for variable in container.env() {
+        // The value is `None` for an optional reference that is missing, and the variable is then left out.
         let value = match variable.value_from_opt() {
             Some(from) if variable.value().is_empty() => match from.file_key_ref_opt() {
                 Some(key_ref) => file::value(sources, files, key_ref)?,

@@ -58,7 +58,7 @@ pub fn decide(
         return Decision::Wait { reason: "InvalidImageName", message: invalid_name_message(image), until: None };
     }
 
-    let is_usable = present.is_some_and(|image| !image.withheld);
+    let is_usable = present.is_some_and(|local| !local.withheld);
     match policy(container) {
         "Never" | "IfNotPresent" if is_usable => return Decision::Present,
         "Never" => {
@@ -285,7 +285,8 @@ mod tests {
     #[test]
     fn backoff_doubles_up_to_five_minutes() {
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
-        let (mut backoff, mut now) = (Backoff::default(), start);
+        let mut backoff = Backoff::default();
+        let mut now = start;
         let mut waits = Vec::new();
         for _ in 0..7 {
             record_pull_failure(&mut backoff, "no".into(), now);

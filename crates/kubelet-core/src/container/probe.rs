@@ -236,7 +236,8 @@ mod tests {
     /// In `results`, `+` is a success, `-` a failure and `?` an error, one period apart. In `expect`, `.` is no change,
     /// `r` a new result and `R` a restart.
     fn check_run(kind: ProbeKind, fields: Value, results: &str, expect: &str, result: Option<bool>) {
-        let (probe, mut state) = (probe(fields), State::default());
+        let probe = probe(fields);
+        let mut state = State::default();
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let mut found = String::new();
         for probe_result in results.chars() {

@@ -123,11 +123,14 @@ fn user_name(image_user: &str) -> &str {
     image_user.split(':').next().unwrap_or_default()
 }
 
+/// Returns the UID in an image's `User`, which is root if unset. Returns `None` if it is a name.
 fn image_uid(image_user: &str) -> Option<u32> {
     let name = user_name(image_user);
     if name.is_empty() { Some(0) } else { name.parse().ok() }
 }
 
+/// Enforces `runAsNonRoot`. `user` is the effective `runAsUser`. Without it, the image must name a non-zero numeric
+/// user.
 fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_user: &str) -> Result<(), SecurityError> {
     let pod = quote(&pod_name(pod));
     let container = container.name().to_owned();

@@ -69,6 +69,7 @@ pub fn next(shortage: &Shortage, pods: &[PodUsage]) -> Option<Eviction> {
     Some(Eviction { uid, reason: REASON, message: message(shortage, usage), grace_seconds: GRACE_SECONDS })
 }
 
+/// Returns the status message of a pod that is evicted because of `shortage`.
 fn message(shortage: &Shortage, usage: &PodUsage) -> String {
     let resource = shortage.resource();
     let threshold = amount(shortage.threshold);

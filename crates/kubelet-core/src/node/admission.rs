@@ -129,6 +129,7 @@ pub(crate) struct InsufficientResource {
 }
 
 impl InsufficientResource {
+    /// Converts the amounts to the units of upstream's message: millicores for CPU, and otherwise whole units.
     fn from_nanos(name: &str, requested: i128, used: i128, capacity: i128) -> Self {
         let unit = if name == "cpu" { NANOS_PER_UNIT / i128::from(MILLIS_PER_CPU) } else { NANOS_PER_UNIT };
         Self { name: name.to_owned(), requested: requested / unit, used: used / unit, capacity: capacity / unit }
@@ -197,6 +198,7 @@ impl HostPort<'_> {
     }
 }
 
+/// Returns the host ports that a pod's main containers and sidecars occupy. With host networking, that is every port.
 fn host_ports(pod: &Pod) -> impl Iterator<Item = HostPort<'_>> {
     let sidecars = pod.spec().init_containers().iter().filter(|container| is_sidecar(container));
     let ports = pod.spec().containers().iter().chain(sidecars).flat_map(|container| container.ports());

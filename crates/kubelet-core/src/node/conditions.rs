@@ -76,6 +76,7 @@ impl NodePlan {
         true
     }
 
+    /// Adds a pressure condition. Once it is true, it stays true for at least `PRESSURE_MIN`.
     fn add_pressure(&mut self, pressure: &Pressure, stored: Option<&NodeCondition>, now: Timestamp) {
         let reported = stored.filter(|condition| condition.status() == "True");
         let reported_since = reported.and_then(|condition| meta::parse_time(condition.last_transition_time()));
@@ -158,6 +159,7 @@ struct Pressure {
     bad: Cause<'static>,
 }
 
+/// Returns the state of the node's three pressure conditions.
 fn pressures(host: &HostInfo, had_disk_pressure: bool) -> [Pressure; 3] {
     // A full disk keeps pods away only after the eviction manager has found that a clean-up does not free enough.
     let current = host.eviction_thresholds.shortages(host).into_iter().map(|shortage| shortage.signal);

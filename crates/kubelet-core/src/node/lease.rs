@@ -75,7 +75,8 @@ impl Schedule {
         let grid = self.renewal.min(period).as_millis();
         let now = now.as_duration().unsigned_abs().as_millis();
 
-        // A write completes a little after its turn, and must not miss the next one for that.
+        // A write completes a little after its scheduled time. A tenth of the interval is allowed for that, so that
+        // rounding up does not skip the next time.
         let due = (now + period.as_millis() - grid / 10).next_multiple_of(grid);
 
         u64::try_from(due - now).map_or(period, Duration::from_millis)

@@ -87,6 +87,7 @@ impl LogQuery {
     }
 }
 
+/// Validates a log query. It must name either one file, without options, or services (`names`).
 fn check(files: &[String], names: &[String], options: &Options) -> Result<(), QueryError> {
     let mut errors = Errors::new();
     let path = Path::new("query");
@@ -117,6 +118,7 @@ fn check(files: &[String], names: &[String], options: &Options) -> Result<(), Qu
     into_result(NOT_ACCEPTABLE, errors)
 }
 
+/// Succeeds if there are no errors. Otherwise joins them into one with the HTTP status `code`.
 fn into_result(code: u16, errors: Errors) -> Result<(), QueryError> {
     let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     match messages.as_slice() {

@@ -61,7 +61,8 @@ impl Reserved {
     /// but between 256 MiB and 1 GiB, and never more than a quarter.
     #[must_use]
     pub fn list(&self, memory_bytes: i64) -> ResourceList {
-        let default = (memory_bytes / 10).clamp(256 * MIB, 1024 * MIB).min(memory_bytes / 4) / MIB * MIB;
+        let unrounded = (memory_bytes / 10).clamp(256 * MIB, 1024 * MIB).min(memory_bytes / 4);
+        let default = unrounded / MIB * MIB;
         let memory = self.memory_bytes.unwrap_or(default);
 
         let mut list = ResourceList::new();

@@ -54,6 +54,7 @@ pub(super) fn lists(host: &HostInfo, status: &NodeStatus) -> (ResourceList, Reso
     (capacity, allocatable)
 }
 
+/// Returns the capacity of the built-in resources, each with the headroom that pods may not use.
 fn native_resources(host: &HostInfo) -> Vec<NativeResource> {
     let cpu_nanos = i128::from(host.cpu_milli) * NANOS_PER_UNIT / i128::from(MILLIS_PER_CPU);
     let pod_nanos = i128::from(host.pods_max) * NANOS_PER_UNIT;

@@ -58,6 +58,7 @@ impl Root {
     }
 }
 
+/// Moves a path from under `from` to under `to`. Any other path is unchanged.
 fn rebase(path: &Path, from: &Path, to: &Path) -> PathBuf {
     match path.strip_prefix(from) {
         Ok(rest) if rest.as_os_str().is_empty() => to.to_owned(),

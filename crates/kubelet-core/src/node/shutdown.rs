@@ -73,6 +73,7 @@ pub enum Connectivity {
     CutOff,
 }
 
+/// Decides what a node shutdown does to a pod, depending on whether a controller can replace it elsewhere.
 fn effect(pod: &Pod, connectivity: Connectivity) -> Effect {
     // A static pod's controller is its Node.
     let has_controller = !is_static(pod) && pod.metadata().owner_references().iter().any(|owner| owner.controller());
@@ -124,6 +125,8 @@ impl GracePeriods {
         })
     }
 
+    /// Parses the entries of `shutdownGracePeriodByPodPriority`. `has_total` means that `shutdownGracePeriod` is set
+    /// too, which is an error.
     fn by_priority(entries: &[Value], has_total: bool) -> Result<Self, ConfigError> {
         let periods: Option<Vec<Period>> = entries.iter().map(Period::read).collect();
         let mut periods = periods.ok_or(ConfigError::IncompleteShutdownPeriod)?;
@@ -135,6 +138,7 @@ impl GracePeriods {
         Ok(Self(periods))
     }
 
+    /// Splits `total` into a period for regular pods and a final one, `critical`, for critical pods.
     fn of(total: Duration, critical: Duration) -> Self {
         if total.as_secs() == 0 {
             return Self(Vec::new());

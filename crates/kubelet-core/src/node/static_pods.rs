@@ -57,6 +57,7 @@ fn check_name(name: &str, _: bool) -> Vec<String> {
     names::dns1123_subdomain(&names::mask_trailing_dash(name))
 }
 
+/// Converts a manifest to this node's static pod. As upstream, the name ends in the node's name and the UID is a hash.
 fn bind_to_node(file: &Value, node_name: &str) -> Result<Pod, StaticPodError> {
     if meta::kind(file) != "Pod" {
         return Err(StaticPodError::Kind(meta::kind(file).to_owned()));

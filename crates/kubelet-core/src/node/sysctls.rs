@@ -67,6 +67,7 @@ pub fn permit(pod: &Pod, allowed: &[String]) -> Result<(), PodFailure> {
     Ok(())
 }
 
+/// Checks that a sysctl is safe or matches a pattern in `allowed`, and that it would not change a host namespace.
 fn permit_one(pod: &Pod, name: &str, allowed: &[String]) -> Result<(), Forbidden> {
     let name = dotted(name);
     let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix));

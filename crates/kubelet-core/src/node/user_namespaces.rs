@@ -65,6 +65,7 @@ pub fn of_node(subuid: &str, subgid: &str) -> Result<IdRange, InvalidSubIds> {
     Ok(range)
 }
 
+/// Returns the `first:count` part of each line for the user `kubelet` in a `subuid` or `subgid` file.
 fn kubelet_ranges(file: &str) -> Vec<&str> {
     file.lines().filter_map(|line| line.trim().strip_prefix(KUBELET)?.strip_prefix(':')).collect()
 }
@@ -81,6 +82,7 @@ pub fn allocate(node: IdRange, count: u32, used: &[IdRange], random: u32) -> Opt
     lowest_free(upper, count, used).or_else(|| lowest_free(node, count, used))
 }
 
+/// Returns the lowest range of `count` IDs in `node` that overlaps none of `used`, or `None` if there is none.
 fn lowest_free(node: IdRange, count: u32, used: &[IdRange]) -> Option<IdRange> {
     let mut used = used.to_vec();
     used.sort_unstable_by_key(|range| range.first);
@@ -88,7 +90,7 @@ fn lowest_free(node: IdRange, count: u32, used: &[IdRange]) -> Option<IdRange> {
     let mut free = IdRange { first: node.first, count };
     for range in used {
         if free.overlaps(range) {
-            // That pod may have started with a different `idsPerPod`.
+            // Continue at the next aligned ID after that range, which may have been allocated with another `idsPerPod`.
             free.first = u32::try_from(range.end().next_multiple_of(u64::from(IDS))).ok()?;
         }
     }
@@ -170,7 +172,8 @@ mod tests {
         };
         check("", "", Some(ALL));
         check("me:100000:65536\nkubelets:1:1\n", "me:100000:65536\n", Some(ALL));
-        let (one, other) = ("me:1:1\nkubelet:131072:7208960\n", "kubelet:131072:65536\n");
+        let one = "me:1:1\nkubelet:131072:7208960\n";
+        let other = "kubelet:131072:65536\n";
         check(one, one, Some(range(2, 110)));
         check(one, other, None);
         check(one, "", None);

@@ -65,11 +65,15 @@ fn prune_sandboxes(run: &mut PlanRun<'_>) {
     let unused = observed.sandboxes.iter().filter(|sandbox| sandbox.attempt < newest.attempt && is_empty(&sandbox.id));
 
     let steps = unused.map(|sandbox| Step::RemoveSandbox { id: sandbox.id.clone() }).collect();
+    // No container has the empty name, so this sequence runs beside those of the containers.
     run.add_steps(SequenceKey::Ended(String::new()), steps);
 }
 
+/// Returns the steps that remove a container's exited attempts before `oldest_retained`, and superseded attempts that
+/// never started.
 fn remove_old_attempts(run: &PlanRun<'_>, view: &View<'_>, oldest_retained: Option<u32>) -> Vec<Step> {
     let is_old = |container: &&Container| match container.state {
+        // `None` is less than any `Some`, so nothing is old if there is no attempt to compare with.
         ContainerState::Exited(_) => Some(container.attempt) < oldest_retained,
         ContainerState::Created => {
             Some(container.attempt) < view.attempt() && !matches!(view.state, AttemptState::Created)

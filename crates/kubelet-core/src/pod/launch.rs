@@ -81,18 +81,23 @@ pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) 
             steps.extend(post_start(run, view, target));
             run.add_steps(key, steps);
         }
+        // A value that the environment needs is not known yet, which is not a failure.
         Err(ConfigureError::Env(EnvError::Waiting(_))) => {}
-        Err(error) => {
-            let message = error.to_string();
-            if run.set_waiting(view, "CreateContainerConfigError", message.clone()) {
-                report_image_present(run, view.name(), attempt);
-                run.event(view.warning("Failed", format!("Error: {message}")));
-            }
-            if !files.0.is_empty() {
-                // Changes to env files trigger no sync, so retry with backoff.
-                run.failed(&container_backoff_key(view.name()), &message);
-            }
-        }
+        Err(error) => report_config_error(run, view, attempt, &error, &files),
+    }
+}
+
+/// Records why a container's spec cannot be built. `files` are the env files that were read for this attempt.
+fn report_config_error(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32, error: &ConfigureError, files: &EnvFiles) {
+    let message = error.to_string();
+    if run.set_waiting(view, "CreateContainerConfigError", message.clone()) {
+        report_image_present(run, view.name(), attempt);
+        run.event(view.warning("Failed", format!("Error: {message}")));
+    }
+
+    if !files.0.is_empty() {
+        // Changes to env files trigger no sync, so retry with backoff.
+        run.failed(&container_backoff_key(view.name()), &message);
     }
 }
 
@@ -182,6 +187,7 @@ fn pull_error_shown_until(run: &PlanRun<'_>, view: &View<'_>) -> Option<Timestam
     (reason == "ErrImagePull" && until > run.input.now).then_some(until)
 }
 
+/// Plans a pull of the container's image, and reports it in an event.
 fn pull(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) {
     let reference = view.spec.image();
     warn_missing_secrets(run);
@@ -237,6 +243,7 @@ struct Configured {
     spec: ContainerSpec,
 }
 
+/// Builds the runtime's spec for one attempt of a container, and lists the host files that must be prepared first.
 fn configure(
     run: &mut PlanRun<'_>,
     view: &View<'_>,
@@ -306,8 +313,8 @@ fn pid_target(run: &PlanRun<'_>, container: &Container) -> Result<Option<Contain
         return Ok(None);
     }
 
-    let attempts = run.input.observed.containers.iter().filter(|container| container.name == target);
-    match attempts.max_by_key(|container| container.attempt) {
+    let attempts = run.input.observed.containers.iter().filter(|candidate| candidate.name == target);
+    match attempts.max_by_key(|candidate| candidate.attempt) {
         Some(newest) => Ok(Some(newest.id.clone())),
         None => Err(ConfigureError::TargetNotFound(target.to_owned())),
     }

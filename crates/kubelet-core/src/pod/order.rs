@@ -20,6 +20,7 @@ pub(super) fn advance(run: &mut PlanRun<'_>, sandbox: &Sandbox) {
         }
     }
 
+    // While an init container is current, only it and the sidecars before it may run.
     let active: Vec<&View<'_>> = match current_init(run, &views, sandbox) {
         Some(current) => views[..current].iter().filter(|view| view.is_sidecar()).chain([&views[current]]).collect(),
         None => {
@@ -66,6 +67,8 @@ fn is_init_done(run: &PlanRun<'_>, view: &View<'_>) -> bool {
     }
 }
 
+/// Launches the due containers in the order of the spec. Once one holds up the rest (`is_held`), the later ones only
+/// have their images pulled, each image once.
 fn start_in_order(run: &mut PlanRun<'_>, views: &[&View<'_>], sandbox: &Sandbox) {
     let mut is_held = false;
     for (index, view) in views.iter().enumerate() {

@@ -92,6 +92,7 @@ fn stop(container: &Container, since: Timestamp) -> StepSequence {
     }
 }
 
+/// Returns the steps that remove what is left of the pod. `torn_down` means that its volumes were already removed once.
 fn remove(observed: &Observed, torn_down: bool) -> Vec<Step> {
     let ready = observed.sandboxes.iter().filter(|sandbox| sandbox.ready);
     let mut steps: Vec<Step> = ready.map(|sandbox| Step::StopSandbox { id: sandbox.id.clone() }).collect();

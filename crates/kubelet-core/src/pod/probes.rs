@@ -69,6 +69,7 @@ pub(super) fn record(run: &mut PlanRun<'_>, target: &Target, kind: ProbeKind, st
     }
 }
 
+/// Requests the stop of a container that failed its liveness or startup probe.
 fn stop_unhealthy(run: &mut PlanRun<'_>, view: &View<'_>, kind: ProbeKind, probe: &Probe) {
     // A hung process may still exit with 0 on SIGTERM, which must not count as a completion.
     let restart = view.policy(run.input.pod) != RestartPolicy::Never;
@@ -108,6 +109,7 @@ fn state_of<'a>(run: &'a mut PlanRun<'_>, target: &Target, kind: ProbeKind) -> &
     state
 }
 
+/// Plans a probe if it is due and not already running. If it is due later, requests a sync for that time.
 fn schedule_probe(run: &mut PlanRun<'_>, view: &View<'_>, kind: ProbeKind, probe: &Probe, started_at: Timestamp) {
     let target = view.target();
     let now = run.input.now;

@@ -71,6 +71,7 @@ pub(super) fn advance(run: &mut PlanRun<'_>) {
     }
 }
 
+/// Returns the running or replaced containers that do not have the spec's resources yet, and how to resize each.
 fn due_resizes<'a>(run: &PlanRun<'a>) -> Vec<DueResize<'a>> {
     let mut due = Vec::new();
     for view in run.views().into_iter().filter(|view| view.running_since().is_some() || view.replaced) {
@@ -82,6 +83,8 @@ fn due_resizes<'a>(run: &PlanRun<'a>) -> Vec<DueResize<'a>> {
     due
 }
 
+/// Returns the steps of a resize: widen the pod's cgroup to fit both the old and the new limits, resize the running
+/// containers, then set the cgroup to the new limits. The last step waits while any container needs a restart.
 fn steps(run: &PlanRun<'_>, due: &[DueResize<'_>]) -> Vec<Step> {
     let pod = run.input.pod;
     let node = run.input.node;
@@ -101,12 +104,12 @@ fn steps(run: &PlanRun<'_>, due: &[DueResize<'_>]) -> Vec<Step> {
     }
 
     let in_place = due.iter().filter(|resize| resize.action == ResizeAction::InPlace && resize.is_running());
-    let resize = |DueResize { view, .. }: &DueResize<'_>| Step::ResizeContainer {
+    let to_step = |DueResize { view, .. }: &DueResize<'_>| Step::ResizeContainer {
         target: view.target(),
         resources: resources::container_resources(pod, view.spec, node.memory_bytes, node.pids_max),
         label: applied::label(pod, view.spec),
     };
-    let mut steps: Vec<Step> = in_place.map(resize).collect();
+    let mut steps: Vec<Step> = in_place.map(to_step).collect();
     if !steps.is_empty() {
         // The result of a step that narrowed the cgroup may have been lost in a restart.
         steps.insert(0, widen);
@@ -119,13 +122,15 @@ fn steps(run: &PlanRun<'_>, due: &[DueResize<'_>]) -> Vec<Step> {
     steps
 }
 
-/// Records a successful [`Step::ResizePod`].
+/// Records a successful [`Step::ResizePod`]. `completes` is the allocation that the step finished applying, or `None`
+/// if it only widened the cgroup.
 pub(super) fn record(run: &mut PlanRun<'_>, resources: &container_types::Resources, completes: Option<&Allocation>) {
     let history = &mut run.history;
     match completes {
         None => history.widened = history.actuated.is_some().then(|| limits(resources)),
         Some(applied) => {
             history.widened = None;
+            // If the allocation changed again meanwhile, the resize continues from the one just applied.
             history.actuated = (*applied != history.allocated).then(|| applied.clone());
         }
     }

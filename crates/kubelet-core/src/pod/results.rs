@@ -24,6 +24,7 @@ pub(super) fn apply(run: &mut PlanRun<'_>) {
     }
 }
 
+/// Updates the pod's history with the result of one step, and emits its events.
 fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
     let failure = match &result.outcome {
         Outcome::Failed { message } => Some(message.as_str()),
@@ -98,6 +99,7 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
     }
 }
 
+/// Stores an attempt's termination message, which is empty if it could not be read, and drops the oldest ones.
 fn store_termination_message(run: &mut PlanRun<'_>, target: &Target, outcome: &Outcome) {
     let text = if let Outcome::Text(text) = outcome { text.clone() } else { String::new() };
 
@@ -131,6 +133,7 @@ fn update_backoff(run: &mut PlanRun<'_>, backoff_key: &str, failure: Option<&str
     }
 }
 
+/// Records the result of an image pull for the container `name`. A failure extends the image's backoff.
 fn pulled(run: &mut PlanRun<'_>, result: &StepResult, reference: &str, name: &str, attempt: u32) {
     let Some((kind, _)) = run.input.pod.container(name) else { return };
 
@@ -173,6 +176,7 @@ fn report_create_error(run: &mut PlanRun<'_>, name: &str, attempt: u32, reason: 
     run.failed(&container_backoff_key(name), message);
 }
 
+/// Records the result of a container's creation. `failure` is the error message, if it failed.
 fn created(run: &mut PlanRun<'_>, name: &str, attempt: u32, failure: Option<&str>) {
     let Some((kind, _)) = run.input.pod.container(name) else { return };
     if failure.is_some() {
@@ -207,6 +211,7 @@ pub(super) fn start_backoff_key(container: &str) -> String {
     format!("start/{container}")
 }
 
+/// Records the result of a container's start. `failure` is the error message, if it failed.
 fn started(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str>) {
     let Some((kind, _)) = run.input.pod.container(&target.name) else { return };
 
@@ -227,6 +232,7 @@ fn started(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str>) {
     }
 }
 
+/// Records the result of a `postStart` hook. A failure stops the container.
 fn post_start_ended(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str>) {
     const REASON: &str = "FailedPostStartHook";
     let Some((kind, spec)) = run.input.pod.container(&target.name) else { return };
@@ -243,6 +249,7 @@ fn post_start_ended(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str
     stop::request(run, &view, StopRequest { cause: Some(REASON.to_owned()), ..StopRequest::default() });
 }
 
+/// Records that a `preStop` hook has run. A failure is reported, and the stop continues.
 fn pre_stop_ended(run: &mut PlanRun<'_>, target: &Target, action: &HookAction, failure: Option<&str>) {
     let Some((kind, _)) = run.input.pod.container(&target.name) else { return };
     run.container_history(&target.name).hook_done = Some(target.attempt);

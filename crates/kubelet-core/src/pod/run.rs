@@ -35,6 +35,7 @@ impl<'a> PlanRun<'a> {
         Self { input: *input, history: input.history.clone(), sequences: Vec::new(), events: Vec::new(), wake_at: None }
     }
 
+    /// Finishes the run. The plan asks for a checkpoint only if a significant part of the history has changed.
     pub(crate) fn into_plan(self, status: Option<api_json::Value>) -> Plan {
         let persist = significant(&self.history) != significant(self.input.history);
         let finished = self.history.confirmed;

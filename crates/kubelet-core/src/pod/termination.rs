@@ -140,6 +140,8 @@ fn tear_down(run: &mut PlanRun<'_>) {
     }
 }
 
+/// Returns the remaining steps that release a terminated pod's resources. For a deleted pod, the deletion is confirmed
+/// once no other step remains.
 fn teardown_steps(run: &PlanRun<'_>) -> Vec<Step> {
     let observed = run.input.observed;
     let pod = run.input.pod;

@@ -63,10 +63,12 @@ pub(crate) struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// Combines a container's spec, its attempts in the runtime and its history. An attempt is one run of the
+    /// container: each restart creates the next.
     pub(crate) fn of(input: &Input<'a>, history: &PodHistory, kind: Kind, spec: &'a Container) -> Self {
         let container_history = history.containers.get(spec.name());
-        let since = container_history.map_or(0, |history| history.since);
-        let attempts = container_history.map_or(0, |history| history.attempts);
+        let since = container_history.map_or(0, |recorded| recorded.since);
+        let attempts = container_history.map_or(0, |recorded| recorded.attempts);
 
         // If the latest attempt was removed, an earlier one must not take its place.
         let latest = since.max(attempts.saturating_sub(1));
@@ -84,7 +86,7 @@ impl<'a> View<'a> {
             .max_by_key(|(container, _)| container.attempt);
 
         let attempt = newest.map_or(latest, |container| container.attempt);
-        let has_message = container_history.is_some_and(|history| history.messages.contains_key(&attempt));
+        let has_message = container_history.is_some_and(|recorded| recorded.messages.contains_key(&attempt));
         let state = match newest.map(|container| &container.state) {
             None if attempts > since => AttemptState::Lost,
             None => AttemptState::Absent,
@@ -94,7 +96,7 @@ impl<'a> View<'a> {
             Some(ContainerState::Exited(exit)) => AttemptState::Reading(exit),
         };
 
-        let stop = container_history.and_then(|history| history.stop.as_ref()).filter(|stop| stop.attempt == attempt);
+        let stop = container_history.and_then(|recorded| recorded.stop.as_ref()).filter(|stop| stop.attempt == attempt);
         let replaced =
             stop.is_some() && newest.is_some_and(|container| needs_replacement(input.pod, history, container, spec));
         let status = input.history.last_status.as_ref().map_or(input.pod.status(), PodStatus::of);
@@ -106,7 +108,7 @@ impl<'a> View<'a> {
             previous,
             state,
             reported: reported::container(status, kind, spec.name()),
-            stopping: container_history.is_some_and(|history| history.killing_reported == Some(attempt)),
+            stopping: container_history.is_some_and(|recorded| recorded.killing_reported == Some(attempt)),
             must_restart: replaced || stop.is_some_and(|stop| stop.restart),
             replaced,
             since,

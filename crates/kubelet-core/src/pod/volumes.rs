@@ -67,8 +67,9 @@ pub(super) fn refresh_files(run: &mut PlanRun<'_>) {
     }
 }
 
-/// A local volume counts as initialized once a pod that names it has started, and from then on a missing directory means
-/// lost data. The directory is therefore created even if no container mounts it.
+/// Returns whether a volume may be a local one whose directory has yet to be created. A local volume counts as
+/// initialized once a pod that names it has started, and from then on a missing directory means lost data. The
+/// directory is therefore created even if no container mounts it.
 fn may_be_new_local_volume(pod: &Pod, spec: &api_views::Volume, planned: &Result<Volume, VolumeError>) -> bool {
     match planned {
         Ok(volume) => matches!(volume.source, Source::Persistent { create: true, .. }),
@@ -111,6 +112,7 @@ fn update(run: &mut PlanRun<'_>, volume: Volume) -> bool {
     has_failed && prepared.is_some()
 }
 
+/// Reports why a volume cannot be planned, unless it only waits for an object to be fetched.
 fn report_unresolved(run: &mut PlanRun<'_>, name: &str, error: &VolumeError) {
     if matches!(error, VolumeError::Waiting(_)) {
         return;
@@ -126,7 +128,7 @@ fn report_unresolved(run: &mut PlanRun<'_>, name: &str, error: &VolumeError) {
     run.failed_for(&key, &message, REPORT_INTERVAL_MAX);
     run.event(PodEvent::warning("FailedMount", message));
 
-    // Schedules the next Event.
+    // This is called for its side effect: it requests a sync when the backoff ends, which repeats the Event.
     run.must_wait(&key);
 }
 

@@ -102,6 +102,7 @@ impl AdmittedPod {
         RESIZABLE.iter().any(|name| nanos(&desired, name) > nanos(&allocated, name))
     }
 
+    /// Returns the sort key that orders pending resizes.
     fn rank(&self) -> Rank<'_> {
         let pod = &self.desired;
         let pending = reported::condition(pod.status(), "PodResizePending");
@@ -289,7 +290,8 @@ mod tests {
         let check = |one: Value, other: Value, expect: (bool, bool)| {
             assert_eq!((admit(&one, &other).is_ok(), admit(&other, &one).is_ok()), expect, "{one} {other}");
         };
-        let (early, late) = ("2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z");
+        let early = "2026-01-01T00:00:00Z";
+        let late = "2026-01-01T00:00:01Z";
         check(pod("3", 0, early), pod("3", 0, late), (true, false));
         check(pod("3", 0, early), pod("3", 1, late), (false, true));
         // A resize that does not fit blocks no other.

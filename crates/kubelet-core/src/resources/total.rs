@@ -80,8 +80,9 @@ pub(super) fn is_limited(pod: &Pod, name: &str) -> bool {
 /// Adds a list to a sum.
 pub(crate) fn add(sum: &mut Amounts, list: &Map) {
     for (name, amount) in amounts(list) {
-        let sum = sum.entry(name).or_insert_with(|| amount.minus(&amount));
-        *sum = sum.plus(&amount);
+        // `amount - amount` is a zero in the amount's own notation.
+        let total = sum.entry(name).or_insert_with(|| amount.minus(&amount));
+        *total = total.plus(&amount);
     }
 }
 

@@ -113,6 +113,7 @@ pub fn cadvisor(stats: &NodeStats) -> String {
     page.text()
 }
 
+/// Writes one metric for the node, each pod and each container.
 fn cgroup_family(page: &mut Page, metric: &CgroupMetric, stats: &NodeStats) {
     let mut family = page.family(metric.name, metric.kind, metric.help);
     let mut add = |labels: &[(&str, &str)], usage: &Usage| {

@@ -49,9 +49,9 @@ impl Family<'_> {
         let text = &mut self.page.text;
         text.push_str(self.name);
 
-        for (index, (name, value)) in labels.iter().enumerate() {
+        for (index, (name, label_value)) in labels.iter().enumerate() {
             let separator = if index == 0 { '{' } else { ',' };
-            let _ = write!(text, "{separator}{name}=\"{}\"", escaped(value));
+            let _ = write!(text, "{separator}{name}=\"{}\"", escaped(label_value));
         }
         if !labels.is_empty() {
             text.push('}');

@@ -53,7 +53,7 @@ impl<'a> Collector<'a> {
             [("__name__", name), ("instance", node), ("node", node), ("job", "kubelet"), ("metrics_path", path)];
 
         let mut labels = [&scrape_labels, labels].concat();
-        labels.retain(|(_, value)| !value.is_empty());
+        labels.retain(|(_, text)| !text.is_empty());
         labels.sort_unstable();
 
         self.samples.push((labels, (value * MILLIS).round() / MILLIS));
@@ -62,7 +62,7 @@ impl<'a> Collector<'a> {
     /// Adds a sample whose name is one of its labels.
     fn add_labelled(&mut self, labels: &'a BTreeMap<String, String>, value: f64) {
         let name = labels.get("__name__").map_or("", String::as_str);
-        let pairs = labels.iter().map(|(label, value)| (label.as_str(), value.as_str()));
+        let pairs = labels.iter().map(|(label, text)| (label.as_str(), text.as_str()));
         let other_labels: Vec<_> = pairs.filter(|(label, _)| *label != "__name__").collect();
 
         self.add(name, &other_labels, value);

@@ -77,10 +77,10 @@ fn cpu(window: Window, usage: &Usage, previous: Option<&Usage>) -> Value {
 }
 
 fn memory(at: Timestamp, usage: &Usage) -> Value {
-    let (all, major) = usage.page_faults;
+    let (page_faults, major_page_faults) = usage.page_faults;
     json!({
         "time": format_time(at), "usageBytes": usage.memory, "workingSetBytes": usage.working_set, "rssBytes": usage.resident,
-        "pageFaults": all, "majorPageFaults": major,
+        "pageFaults": page_faults, "majorPageFaults": major_page_faults,
     })
 }
 
@@ -98,7 +98,7 @@ fn pod_summary(window: Window, pod: &Pod, previous: Option<&Pod>) -> Value {
 
     let mut containers = Vec::new();
     for container in &pod.containers {
-        let previous = previous.and_then(|pod| pod.container(&container.id));
+        let previous = previous.and_then(|earlier| earlier.container(&container.id));
         containers.push(container_summary(window, container, previous));
     }
 

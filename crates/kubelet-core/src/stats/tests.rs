@@ -92,7 +92,8 @@ fn endpoints_use_standard_names() {
 
 #[test]
 fn cpu_rate_needs_two_snapshots() {
-    let (before, now) = (node_stats(10, 1_000_000_000), node_stats(20, 6_000_000_000));
+    let before = node_stats(10, 1_000_000_000);
+    let now = node_stats(20, 6_000_000_000);
     let first = summary(&before, None);
     assert_eq!(first["node"]["cpu"].get("usageNanoCores"), None);
     let report = summary(&now, Some(&before));
@@ -110,7 +111,8 @@ fn cpu_rate_needs_two_snapshots() {
 
 #[test]
 fn reports_pod_usage_for_metrics_api() {
-    let (before, mut now) = (node_stats(10, 1_000_000_000), node_stats(20, 6_000_000_000));
+    let before = node_stats(10, 1_000_000_000);
+    let mut now = node_stats(20, 6_000_000_000);
     let report = usage(&now, &before);
     let same = |value: &api_json::Value| {
         assert_eq!((&value["timestamp"], &value["window"]), (&"1970-01-01T00:00:20Z".into(), &"10s".into()));

@@ -30,13 +30,14 @@ pub fn usage(now: &NodeStats, before: &NodeStats) -> Value {
     json!({ "node": node, "pods": pods })
 }
 
+/// Returns a pod's PodMetrics for the time since the sample `before`, or `None` if any container's usage is unknown.
 fn pod_metrics(pod: &Pod, at: Timestamp, before: &NodeStats) -> Option<Value> {
     let previous_pod = before.pod(&pod.uid);
 
     let mut window = 0;
     let mut containers = Vec::new();
     for container in &pod.containers {
-        let previous = previous_pod.and_then(|pod| pod.container(&container.id));
+        let previous = previous_pod.and_then(|earlier| earlier.container(&container.id));
         let (usage, nanos) = container_usage(container, previous, at, before.at)?;
         window = window.max(nanos);
         containers.push(json!({ "name": container.name, "usage": usage }));
@@ -69,12 +70,15 @@ fn since(at: Timestamp, then: Timestamp) -> i128 {
     at.duration_since(then).as_nanos()
 }
 
+/// Returns the average CPU usage over `window` nanoseconds, and the current memory usage. Returns `None` if the window
+/// is too short or the CPU counter went backwards.
 fn rate(usage: &Usage, previous_cpu_nanos: u64, window: i128) -> Option<Value> {
     if window < WINDOW_MIN {
         return None;
     }
 
     let used = usage.cpu_nanos.checked_sub(previous_cpu_nanos)?;
+    // A quantity counts in billionths of its unit, and `SECOND` serves as that factor.
     let cpu = Quantity::from_nanos(i128::from(used) * SECOND / window, Format::DecimalSi);
     let memory = Quantity::from_nanos(i128::from(usage.working_set) * SECOND, Format::BinarySi);
     Some(json!({ "cpu": cpu.to_string(), "memory": memory.to_string() }))

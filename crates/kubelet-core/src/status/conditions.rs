@@ -133,6 +133,7 @@ fn names(all: &[&str]) -> String {
     format!("[{}]", all.join(" "))
 }
 
+/// Returns the `Initialized` condition: every init container has completed, and every sidecar has started.
 fn initialized(run: &PlanRun<'_>, phase: Phase, inits: &[ContainerStatus], mains: &[ContainerStatus]) -> Condition {
     const KIND: &str = "Initialized";
     if phase == Phase::Succeeded {
@@ -141,6 +142,7 @@ fn initialized(run: &PlanRun<'_>, phase: Phase, inits: &[ContainerStatus], mains
 
     let mut incomplete = Vec::new();
     for (spec, status) in run.input.pod.spec().init_containers().iter().zip(inits) {
+        // The status of a regular init container is `ready` once it has completed.
         let is_done = if is_sidecar(spec) { status.started() } else { status.ready() };
         if !is_done {
             incomplete.push(status.name());
@@ -156,6 +158,7 @@ fn initialized(run: &PlanRun<'_>, phase: Phase, inits: &[ContainerStatus], mains
     condition(KIND, false, "ContainersNotInitialized", message)
 }
 
+/// Returns the `ContainersReady` condition, which covers the sidecars and the main containers.
 fn containers_ready(
     run: &PlanRun<'_>,
     phase: Phase,
@@ -171,8 +174,8 @@ fn containers_ready(
 
     let inits = run.input.pod.spec().init_containers().iter().zip(inits);
     let sidecars = inits.filter(|(spec, _)| is_sidecar(spec)).map(|(_, status)| status);
-    let all = sidecars.chain(mains);
-    let unready: Vec<&str> = all.filter(|status| !status.ready()).map(ContainerStatus::name).collect();
+    let long_running = sidecars.chain(mains);
+    let unready: Vec<&str> = long_running.filter(|status| !status.ready()).map(ContainerStatus::name).collect();
     if unready.is_empty() {
         return condition(KIND, true, "", String::new());
     }

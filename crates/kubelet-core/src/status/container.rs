@@ -113,6 +113,7 @@ fn device_status(id: &str, health: &DeviceHealth) -> ResourceHealth {
     status
 }
 
+/// Returns a container's `restartCount`, which is the number of its latest attempt, counted from zero.
 fn restarts(run: &PlanRun<'_>, view: &View<'_>) -> u32 {
     if let Some(attempt) = view.attempt() {
         return attempt;
@@ -189,6 +190,7 @@ fn restarted_by_other_state() -> Value {
     }})
 }
 
+/// Returns a `waiting` state. `reason` is the recorded reason and message, if there is one.
 fn waiting(run: &PlanRun<'_>, reason: Option<&(String, String)>) -> Value {
     match reason {
         Some((reason, message)) if message.is_empty() => json!({"waiting": {"reason": reason}}),
@@ -200,6 +202,7 @@ fn waiting(run: &PlanRun<'_>, reason: Option<&(String, String)>) -> Value {
     }
 }
 
+/// Returns the `terminated` state of a container's status.
 fn terminated(run: &PlanRun<'_>, container: &Container, exit: &Exit) -> Value {
     let message = match &exit.message {
         Some(error) => Some(start_error(error)),

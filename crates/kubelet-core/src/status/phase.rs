@@ -66,6 +66,7 @@ pub(super) fn of(run: &PlanRun<'_>, views: &[View<'_>], terminating: bool) -> Ph
     }
 }
 
+/// Returns whether a container has not started yet and has no earlier exit.
 fn awaits_first_start(run: &PlanRun<'_>, view: &View<'_>) -> bool {
     let is_waiting = matches!(view.state, AttemptState::Absent | AttemptState::Created)
         || view.awaits_hook(&run.input, &run.history);

@@ -22,6 +22,7 @@ use crate::pod_spec::{PodContainers, strings};
 /// The annotation with which a volume of the built-in driver keeps its owners and modes, as a host path does.
 pub const IGNORE_FS_GROUP: &str = "local.mesh.dev/ignore-fs-group";
 
+/// Locates the volume behind a PersistentVolumeClaim, according to the driver of its PersistentVolume.
 pub(super) fn locate(sources: &Sources<'_>, spec: &Volume, claim_name: &str) -> Result<Location, VolumeError> {
     let claim = require(sources.references.claim(claim_name), "persistentvolumeclaim", claim_name)?;
     let claim = PersistentVolumeClaim::of(claim);
@@ -40,6 +41,7 @@ pub(super) fn locate(sources: &Sources<'_>, spec: &Volume, claim_name: &str) -> 
     Ok(location)
 }
 
+/// Returns the PersistentVolume that a claim is bound to. The claim of an ephemeral volume must belong to the pod.
 fn bound_volume<'a>(
     sources: &Sources<'a>,
     spec: &Volume,
@@ -98,6 +100,7 @@ fn block_device(volume: &PersistentVolume) -> Result<Location, VolumeError> {
     })
 }
 
+/// Locates a PersistentVolume that has no CSI driver: `nfs`, `hostPath` or `local`.
 fn in_tree(
     sources: &Sources<'_>,
     spec: &Volume,

@@ -27,6 +27,7 @@ pub(super) struct Selection<'a> {
     pub(super) optional: bool,
 }
 
+/// Returns the files of a ConfigMap volume. A missing optional ConfigMap has none.
 pub(super) fn config_map(
     sources: &Sources<'_>,
     spec: Selection<'_>,
@@ -56,6 +57,7 @@ pub(super) fn secret(sources: &Sources<'_>, spec: Selection<'_>, mode: Option<i6
         .map_err(|item| VolumeError::SecretKeyNotFound(item.key().to_owned()))
 }
 
+/// Returns the files of a downward API volume. `mode` applies to the items that set none.
 pub(super) fn downward(
     sources: &Sources<'_>,
     items: &[DownwardAPIVolumeFile],
@@ -102,7 +104,7 @@ pub(super) fn require<'a>(reference: &'a Reference, kind: &'static str, name: &s
     }
 }
 
-/// The API server has validated the encoding. A null value is an empty file.
+/// Decodes the base64 values of a map, which the API server has validated. A null value is an empty file.
 fn decode(encoded: &Map) -> Data {
     let decode = |value: &Value| STANDARD.decode(value.as_str().unwrap_or_default()).ok();
     encoded.iter().filter_map(|(key, value)| Some((key.clone(), decode(value)?))).collect()

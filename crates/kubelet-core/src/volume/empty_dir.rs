@@ -10,6 +10,7 @@ use crate::env::Sources;
 use crate::pod_spec::{PodContainers, size_limit};
 use crate::resources::{memory_limit, node_quantity};
 
+/// Returns what backs an `emptyDir` volume. For huge pages, exactly one page size that the pod requests must match.
 pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDirVolumeSource) -> Result<Medium, VolumeError> {
     let failed = |cause| Err(VolumeError::Medium { medium: spec.medium().to_owned(), cause });
 
@@ -33,7 +34,8 @@ pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDirVolumeSource) -> Resu
     }
 }
 
-/// A tmpfs counts toward its writers' memory, so the pod's limit and the node's allocatable memory also bound its size.
+/// Returns the medium of a volume in memory. A tmpfs counts toward its writers' memory, so the pod's limit and the
+/// node's allocatable memory also bound its size.
 pub(super) fn memory(sources: &Sources<'_>, size_limit: Option<i64>) -> Medium {
     let allocatable = node_quantity(&sources.node.allocatable, "memory").map(|memory| memory.value());
     let bounds = [size_limit, memory_limit(sources.pod), allocatable];

@@ -33,6 +33,7 @@ pub fn path(sources: &Sources<'_>, spec: &Volume) -> Option<PathBuf> {
     locate(sources, spec).ok().map(|location| location.path)
 }
 
+/// Returns where one of the pod's volumes is on the host, and how it may be mounted.
 pub(super) fn locate(sources: &Sources<'_>, spec: &Volume) -> Result<Location, VolumeError> {
     let metadata = sources.pod.metadata();
 
@@ -63,6 +64,7 @@ pub(super) fn pod_dir(sources: &Sources<'_>) -> PathBuf {
     sources.node.pods_dir.join(sources.pod.metadata().uid())
 }
 
+/// Locates a `hostPath` volume. `kind` is its `type` field.
 pub(super) fn host_path(sources: &Sources<'_>, path: &str, kind: &str) -> Location {
     let check = match kind {
         "Directory" => HostCheck::Directory,

@@ -117,6 +117,7 @@ struct GeneratedFile<'a> {
 }
 
 impl Mounts {
+    /// Adds the mount for `spec`, the container's `volumeMounts` entry at `index`, and what must be prepared for it.
     fn add_volume(
         &mut self,
         sources: &Sources<'_>,
@@ -128,7 +129,8 @@ impl Mounts {
         let location = locate(sources, volume)?;
         let mut source = location.path.clone();
 
-        // This waits for the container, because an init container or another volume may create the path as a file.
+        // A host path without a type is created only just before the container, because an init container or another
+        // volume may create it as a file.
         if location.source == Some(Source::Host { check: HostCheck::Unset }) {
             self.prepare.push(Prepare::HostPath(source.clone()));
         }
@@ -182,6 +184,7 @@ impl Mounts {
         Ok(())
     }
 
+    /// Adds the generated `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname`.
     fn add_etc_files(&mut self, sources: &Sources<'_>, container: NewContainer<'_>) {
         let Sources { pod, pod_ips, node, .. } = *sources;
         let dir = pod_dir(sources);
@@ -201,8 +204,8 @@ impl Mounts {
             self.events.extend(warnings.into_iter().map(|warning| PodEvent::warning("DNSConfigForming", warning)));
         }
 
-        // These belong to the sandbox, so an init container's changes last. Unlike `/etc/hosts`, they also count as part
-        // of the root file system.
+        // These two files are written once per sandbox, so an init container's changes to them last. Unlike
+        // `/etc/hosts`, they are read-only if the root file system is.
         let sandbox_file = |name: &str, target, text| GeneratedFile {
             source: dir.join(name),
             target,
@@ -280,7 +283,8 @@ fn sub_path(spec: &VolumeMount, env: &Environment) -> Result<Option<PathBuf>, Mo
     Ok(Some(path))
 }
 
-/// An empty variable counts as missing. Otherwise the container would get the parent directory, with other pods' data.
+/// Expands the variables in a `subPathExpr`, and fails if any is missing. An empty variable counts as missing, because
+/// the container would otherwise get the parent directory, with other pods' data.
 fn expand_strictly(expression: &str, env: &Environment) -> Result<String, MountError> {
     let missing = RefCell::new(BTreeSet::new());
     let expanded = expand(expression, |name| {

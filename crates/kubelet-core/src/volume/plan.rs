@@ -57,6 +57,7 @@ pub(crate) fn is_used_by(container: &Container, volume: &str) -> bool {
         || env_files.any(|file| file.volume_name() == volume)
 }
 
+/// Returns the source of an `emptyDir` or image volume, or of a volume whose files the kubelet generates.
 fn inline_source(sources: &Sources<'_>, spec: &api_views::Volume) -> Result<Source, VolumeError> {
     if let Some(empty_dir) = spec.empty_dir_opt() {
         return Ok(Source::Empty { medium: empty_dir::medium(sources, empty_dir)? });

@@ -42,6 +42,7 @@ pub(crate) fn refresh_at(token: &Token, request: &TokenRequest) -> Timestamp {
     later(token.issued_at, (lifetime * RENEWAL_PERCENT / 100).clamp(AGE_MIN, AGE_MAX))
 }
 
+/// Describes the file of a projected ServiceAccount token. Its content is a request, which the kubelet sends later.
 pub(super) fn file(pod: &Pod, volume: &str, spec: &ServiceAccountTokenProjection, mode: Option<i64>) -> File {
     let service_account = match pod.spec().service_account_name() {
         "" => "default",

@@ -89,6 +89,8 @@ pub fn resource(sources: &Sources<'_>, current: &Container, from: &ResourceField
     Ok(in_units(name, amount, from.divisor()))
 }
 
+/// Returns the container's limit, or else the pod's, or else the node's allocatable amount. A zero limit counts as
+/// unset.
 fn effective_limit(sources: &Sources<'_>, container: &Container, name: &str) -> Option<Quantity> {
     let limit_in = |limits| quantity(limits, name).filter(|limit| !limit.is_zero());
 

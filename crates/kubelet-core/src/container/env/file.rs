@@ -63,6 +63,7 @@ pub fn referenced_files(sources: &Sources<'_>, container: &Container) -> Vec<Env
     files
 }
 
+/// Returns the env file that a variable refers to, or `None` if its volume does not exist or cannot be located.
 fn file(sources: &Sources<'_>, from: &FileKeySelector) -> Option<EnvFile> {
     let volume = sources.pod.spec().volumes().iter().find(|volume| volume.name() == from.volume_name())?;
     Some(EnvFile { root: volume::path(sources, volume)?, path: from.path().to_owned() })

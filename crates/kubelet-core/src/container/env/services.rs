@@ -31,6 +31,7 @@ pub fn services(all: &[Arc<Value>], namespace: &str, links: bool) -> BTreeMap<St
     visible.values().flat_map(|service| variables(service)).collect()
 }
 
+/// Returns the environment variables that announce a Service, such as `NAME_SERVICE_HOST`.
 fn variables(service: &Service) -> Vec<(String, String)> {
     let prefix = upper(service.metadata().name());
     let address = service.spec().cluster_ip();

@@ -70,11 +70,11 @@ fn http(get: &HTTPGetAction, container: &Container, pod_ip: Option<IpAddr>, agen
 /// Resolves a port given by number or name.
 fn resolve_port(container: &Container, port: &Value) -> Option<u16> {
     match port {
-        Value::Number(number) => number.as_u64().and_then(|port| u16::try_from(port).ok()),
+        Value::Number(number) => number.as_u64().and_then(|wide| u16::try_from(wide).ok()),
         Value::String(name) => {
-            let named = container.ports().iter().find(|port| port.name() == name);
-            let number = named.map(|port| port_number(port.container_port()));
-            number.or_else(|| name.parse().ok()).filter(|port| *port > 0)
+            let named = container.ports().iter().find(|declared| declared.name() == name);
+            let number = named.map(|declared| port_number(declared.container_port()));
+            number.or_else(|| name.parse().ok()).filter(|resolved| *resolved > 0)
         }
         _ => None,
     }

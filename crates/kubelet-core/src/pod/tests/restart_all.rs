@@ -93,7 +93,8 @@ fn first_matching_rule_wins() {
         assert_eq!([state(&world, "a"), state(&world, "b")], expect, "{rules:?}");
         assert_eq!(world.status()["phase"], phase, "{rules:?}");
     };
-    let (one, all) = (rule("Restart", "In", 42), rule("RestartAllContainers", "NotIn", 0));
+    let one = rule("Restart", "In", 42);
+    let all = rule("RestartAllContainers", "NotIn", 0);
     check(&[one.clone(), all.clone()], ["running 1 ready", "running 0 ready"], "Running");
     check(&[all, one], ["running 1 ready", "running 1 ready"], "Running");
     check(&[rule("RestartAllContainers", "In", 41)], ["Error 0 unready", "running 0 ready"], "Running");

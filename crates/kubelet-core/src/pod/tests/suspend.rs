@@ -6,7 +6,8 @@ use crate::shutdown;
 
 #[test]
 fn bare_pod_stops_for_shutdown_and_runs_after_reboot() {
-    let (mut pod, mut sidecar) = (spec(&[container("a")]), container("s"));
+    let mut pod = spec(&[container("a")]);
+    let mut sidecar = container("s");
     sidecar["restartPolicy"] = json!("Always");
     pod["initContainers"] = json!([sidecar]);
     let mut world = World::new(pod, |name, _| if name == "a" { Behavior::IgnoreSignals } else { Behavior::Serve });

@@ -212,7 +212,8 @@ impl World {
                 self.object = None;
                 return;
             }
-            let (wake_at, wrote) = (plan.wake_at, plan.status.is_some());
+            let wake_at = plan.wake_at;
+            let wrote = plan.status.is_some();
             self.start_sequences(plan.sequences);
             if !self.runnable().is_empty() {
                 self.act();

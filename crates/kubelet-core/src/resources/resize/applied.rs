@@ -32,7 +32,7 @@ pub(crate) enum ResizeAction {
     Restart,
 }
 
-/// Returns the label that records a container's resources.
+/// Returns the label that records a container's resources, or `None` if it would be too long.
 pub(crate) fn label(pod: &Pod, spec: &Container) -> Option<(String, String)> {
     let pod_limits = pod.spec().resources().limits().clone();
     let applied = AppliedResources { container: Resources::of(spec.resources()), pod_limits: Some(pod_limits) };
@@ -41,6 +41,7 @@ pub(crate) fn label(pod: &Pod, spec: &Container) -> Option<(String, String)> {
     Some((RESOURCES_LABEL.to_owned(), text))
 }
 
+/// Returns the resources in a container's label, or `None` if the label is missing or malformed.
 fn read(container: &observed::Container) -> Option<AppliedResources> {
     serde_json::from_str(container.labels.get(RESOURCES_LABEL)?).ok()
 }
@@ -99,6 +100,8 @@ struct Amounts {
     limit: Option<i128>,
 }
 
+/// Returns the request and the limit for a resource. A missing limit is inherited from the pod, and zero counts as
+/// unset.
 fn amounts(resources: &Resources, pod_limits: Option<&Map>, name: &str) -> Amounts {
     let nanos = |list: &Map| quantity(list, name).map(|amount| amount.nanos()).filter(|nanos| *nanos > 0);
     Amounts { request: nanos(&resources.requests), limit: nanos(&resources.limits).or_else(|| nanos(pod_limits?)) }

@@ -107,7 +107,9 @@ impl World {
         );
         let own = self.observed.network.as_ref().map(|network| network.namespace.clone());
         assert_eq!(spec.namespaces.network, own, "the sandbox uses the attached network");
-        let (id, attempt, created_at) = (format!("s{}", spec.attempt).into(), spec.attempt, self.now);
+        let id = format!("s{}", spec.attempt).into();
+        let attempt = spec.attempt;
+        let created_at = self.now;
         self.observed.sandboxes.push(Sandbox {
             id,
             pod: spec.pod.clone(),
@@ -122,7 +124,8 @@ impl World {
         if !self.registry.contains(reference) {
             return Outcome::Failed { message: "not found".into() };
         }
-        let (full, digest) = (format!("reg/{reference}"), "sha256:1".to_owned());
+        let full = format!("reg/{reference}");
+        let digest = "sha256:1".to_owned();
         let image = Image { reference: full, digest, size: 7, user: String::new(), withheld: false };
         self.observed.images.insert(reference.to_owned(), image.clone());
         Outcome::Pulled(image)
