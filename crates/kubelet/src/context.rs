@@ -283,7 +283,7 @@ pub struct NetworkContext {
 }
 
 impl NetworkContext {
-    /// `simulated` replaces the host's pod network, which is otherwise opened later.
+    /// Creates the context. `simulated` replaces the host's pod network, which is otherwise opened later.
     pub(crate) fn new(simulated: Option<Arc<dyn Network>>, cni: Cni) -> Self {
         Self {
             // A simulated network has no policies.

@@ -21,7 +21,7 @@ use kubelet_core::observed::{Network, NodeInfo, References};
 use kubelet_core::pod_history::{PodFailure, PodHistory};
 use kubelet_core::pod_spec::PodContainers;
 use kubelet_core::resize::{self, AdmittedPod, PendingResize};
-use kubelet_core::{Input, Observed, Plan, pod};
+use kubelet_core::{Input, Observed, Plan, StepResult, pod};
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
 use tracing::{debug, warn};
@@ -83,6 +83,7 @@ impl Kubelet {
         Self { kubelet, workers: Mutex::default(), deferred: Mutex::default() }
     }
 
+    /// Plans and executes the next actions for one pod, which may no longer exist. Returns when to sync it again.
     async fn sync_pod(&self, uid: Uid) -> Result<Next, Error> {
         // Planning needs the runtime's state and the network. Each triggers a sync of all pods when it becomes ready.
         if !self.kubelet.is_ready() {
@@ -119,6 +120,7 @@ impl Kubelet {
         workers.entry(uid.clone()).or_insert_with(|| Arc::new(PodWorker::load(uid, &self.kubelet))).clone()
     }
 
+    /// Gathers everything that is known about a pod, calls the pure planner, and updates the lifecycle counters.
     async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Plan {
         let mut pod = Pod::of(object).clone();
         worker.set_pod_ref(&pod);
@@ -139,6 +141,7 @@ impl Kubelet {
         let now = follow_clock(&mut history);
         worker.inner.lock().volume_user = VolumeUser::of(&pod, &references, &node_info);
 
+        // Admission runs only when the pod is first seen. Later, only a CSI volume can cause a rejection.
         let rejection = match history.first_seen {
             None => self.admit(&pod, &node_info).await.err(),
             Some(_) => self.kubelet.plugins.csi.rejection(&worker.uid),
@@ -162,14 +165,18 @@ impl Kubelet {
         let plan = pod::plan(&input);
 
         self.kubelet.node.host_checks.observe(&results);
+        self.count_lifecycle(&pod, &results, &history, &plan);
+        plan
+    }
+
+    /// Counts the starts among `results`, and the terminations that `plan` adds to the status in `history`.
+    fn count_lifecycle(&self, pod: &Pod, results: &[StepResult], history: &PodHistory, plan: &Plan) {
         let mut counters = self.kubelet.counters.lifecycle.lock();
-        counters.count_starts(&pod, &results);
+        counters.count_starts(pod, results);
         if let Some(status) = &plan.history.last_status {
             let previous = history.last_status.as_ref().map_or(pod.status(), PodStatus::of);
             counters.count_terminations(previous, PodStatus::of(status));
         }
-
-        plan
     }
 
     /// Runs admission for a pod that is seen for the first time.
@@ -266,6 +273,8 @@ impl Kubelet {
         Some(attachment)
     }
 
+    /// Carries out a plan: stores the history, reports events and the status, and starts the steps. Returns when to
+    /// sync again. `object` is `None` if the pod no longer exists.
     fn execute(&self, worker: &Arc<PodWorker>, object: Option<&Pod>, plan: Plan) -> Next {
         self.kubelet.pods.readiness.update(&worker.uid, object, plan.history.last_status.as_ref().map(PodStatus::of));
 

@@ -60,7 +60,7 @@ impl std::fmt::Debug for Prober<'_> {
 }
 
 impl Prober<'_> {
-    /// Runs a probe.
+    /// Runs a probe. One that cannot be run, as opposed to one that fails, is tried up to `TRIES_MAX` times.
     pub async fn probe(&self, check: &Check, limit: Duration) -> ProbeResult {
         for _ in 1..TRIES_MAX {
             let result = self.probe_once(check, limit).await;
@@ -125,7 +125,8 @@ impl Prober<'_> {
         self.exec_within(command, Duration::MAX).await
     }
 
-    /// As in containerd's CRI plugin, `limit` counts from the command's start, so a slow runtime fails no probe.
+    /// Runs a command in the container, and returns its exit code and output. As in containerd's CRI plugin, `limit`
+    /// counts from the command's start, so a slow runtime fails no probe.
     async fn exec_within(&self, command: &[String], limit: Duration) -> Result<ExecOutput, ExecError> {
         let spec = ExecSpec { command: command.to_vec(), ..ExecSpec::default() };
         let exec = self.runtime.exec(&self.container, &spec).await.map_err(ExecError::Runtime)?;
@@ -179,6 +180,7 @@ fn dial_error(address: &str, error: &std::io::Error) -> String {
 
 async fn tcp(host: &str, port: u16, limit: Duration) -> ProbeResult {
     let address = host_port(host, port);
+    // The outer error is the timeout, and the inner one is a failure to connect.
     match timeout(limit, TcpStream::connect(&address)).await {
         Ok(Ok(_)) => ProbeResult::Success,
         Ok(Err(error)) => ProbeResult::Failure(dial_error(&address, &error)),

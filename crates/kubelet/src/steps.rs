@@ -112,6 +112,7 @@ impl<'a> StepExecutor<'a> {
         Prober { runtime: &*self.kubelet.runtime.client, container: self.id(target).unwrap_or_default() }
     }
 
+    /// Runs a probe and counts its result. A failure while the pod was frozen is retried instead of reported.
     async fn probe(&self, target: &Target, kind: ProbeKind, check: &Check, timeout: Duration) -> ProbeResult {
         let prober = self.prober(target);
         let is_success = |result: &ProbeResult| *result == ProbeResult::Success;
@@ -128,6 +129,7 @@ impl<'a> StepExecutor<'a> {
         Ok(self.kubelet.plugins.claims.prepare(&self.kubelet.api, Pod::of(&pod)).await?)
     }
 
+    /// Deletes the pod's API object, now that nothing of the pod is left on the node.
     async fn confirm_deletion(&self, uid: &str) -> Result<(), StepError> {
         let pod = self.worker.pod_ref();
         let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": uid } });

@@ -262,7 +262,8 @@ async fn device_is_exclusive_until_pod_ends() {
         node.until("a", |pod| pod.is_some_and(|pod| pod.to_string().contains("allocatedResourcesStatus"))).await;
     let listed = listed.unwrap().pointer("/status/containerStatuses/0/allocatedResourcesStatus/0").cloned().unwrap();
     assert_eq!((&listed["name"], &listed["resources"][0]["health"]), (&json!(GPU), &json!("Healthy")));
-    let (first, second) = (held("a").await, held("b").await);
+    let first = held("a").await;
+    let second = held("b").await;
     assert!(first != second && [&first, &second].iter().all(|one| one.contains("one") || one.contains("two")));
     let handles = actors::pod_resources(&node.kubelet.kubelet, node._dir.path().to_owned());
     let _pod_resources = tokio::task::JoinSet::from_iter([pod_resources::serve(handles)]);

@@ -124,6 +124,8 @@ impl CredentialProviders {
         }
     }
 
+    /// Returns one provider's credentials for an image, from the cache or by running the provider, and whose they are:
+    /// the node's or a ServiceAccount's.
     async fn secrets(
         &self,
         provider: &Provider,
@@ -160,6 +162,7 @@ impl CredentialProviders {
                 pull_identity.token(&attributes.service_account_token_audience).await?.into();
         }
         let invoked = timeout(TIMEOUT, provider.invoke(&self.dir, &request)).await;
+        // The first `?` is for the timeout, and the second for the provider's own failure.
         let response = invoked.map_err(|_| io::Error::other(format!("no response within {TIMEOUT:?}")))??;
 
         let mut secrets = PullSecrets::default();
@@ -209,7 +212,8 @@ struct CacheKeys {
 }
 
 impl CacheKeys {
-    /// `caller` names the provider, and the ServiceAccount if the provider receives one.
+    /// Returns the keys under which a response for an image may be cached. `caller` names the provider, and the
+    /// ServiceAccount if the provider receives one.
     fn new(caller: &str, reference: &str) -> Self {
         let registry = reference.split('/').next().unwrap_or_default();
         Self {
@@ -252,6 +256,7 @@ impl Provider {
         json!({ "apiVersion": self.api_version, "kind": "CredentialProviderRequest", "image": reference })
     }
 
+    /// Runs the provider's executable with `request` on its stdin, and parses its stdout.
     async fn invoke(&self, dir: &Path, request: &Value) -> io::Result<ProviderResponse> {
         if Path::new(&self.name).file_name().is_none_or(|name| name != self.name.as_str()) {
             return Err(io::Error::other("the provider name is not a plain file name"));
@@ -361,8 +366,9 @@ echo "{\"cacheKeyType\":\"Global\",\"auth\":{\"*.test\":{\"username\":\"u\",\"pa
     #[tokio::test]
     async fn provider_response_is_cached_per_registry() {
         let dir = tempfile::tempdir().unwrap();
-        let (providers, cluster, pod) =
-            (CredentialProviders::new(dir.path().to_owned()), Cluster::start().await, PodRef::default());
+        let providers = CredentialProviders::new(dir.path().to_owned());
+        let cluster = Cluster::start().await;
+        let pod = PodRef::default();
         let pull_identity = PullIdentity { api: &cluster.local_api(), pod: &pod, service_account: "" };
         assert!(
             providers.credentials("a.cloud.test/app:1", &pull_identity).await.is_empty(),

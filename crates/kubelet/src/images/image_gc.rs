@@ -59,9 +59,9 @@ impl ImageGc {
             return runtime.discard_partial_pulls(&self.named_by_pods()).await.map(drop);
         }
 
-        let excess = |host: &HostInfo| images::bytes_above(host, policy.low);
+        let excess = |measured: &HostInfo| images::bytes_above(measured, policy.low);
         runtime.discard_partial_pulls(&BTreeSet::new()).await?;
-        self.remove_while(policy.age, |host| excess(host) > 0).await?;
+        self.remove_while(policy.age, |measured| excess(measured) > 0).await?;
 
         let remaining = excess(&self.handles.host.info().await);
         if remaining > 0 {
@@ -96,6 +96,7 @@ impl ImageGc {
         Ok(())
     }
 
+    /// Records the current time as the last use of each image that is in use.
     fn track_use(&self) {
         let in_use = self.handles.cache.images_in_use();
         let now = Instant::now();
@@ -111,6 +112,7 @@ impl ImageGc {
         images::named_by(self.handles.pods.running().iter())
     }
 
+    /// Lists the runtime's images with what the garbage collector needs to know about each.
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
         let Handles { runtime, cache, pulled, .. } = &self.handles;
         let images = runtime.images().await?;

@@ -103,6 +103,7 @@ impl RecordsFile {
         self.images.entry(digest.to_owned()).or_default().entry(repository(reference).to_owned()).or_default()
     }
 
+    /// Calls [`Access::adopt_secrets`] if the image has a record. Returns whether that changed the record.
     fn adopt_secrets(&mut self, image: &Image, logins: &[Login]) -> bool {
         self.origin(&image.reference, &image.digest).is_some()
             && self.origin_or_new(&image.reference, &image.digest).adopt_secrets(logins)
@@ -234,6 +235,7 @@ impl PullRecords {
         }
     }
 
+    /// Writes the records, encrypted, unless they are unchanged since the last write.
     fn save(&self) -> io::Result<()> {
         let mut saved = self.saved.lock();
         let json = serde_json::to_vec(&*self.records.lock())?;
@@ -300,7 +302,9 @@ mod tests {
     fn image_is_usable_only_with_recorded_credentials() {
         let dir = tempfile::tempdir().unwrap();
         let open = || PullRecords::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));
-        let (private, public, imported) = (image("private", "d1"), image("public", "d2"), image("imported", "d3"));
+        let private = image("private", "d1");
+        let public = image("public", "d2");
+        let imported = image("imported", "d3");
         let pulled = open();
         pulled.record_start("reg.test/private:1").unwrap();
         assert!(!open().may_use("reg.test/private:1", &private, &[who("a")]), "an interrupted pull grants no access");

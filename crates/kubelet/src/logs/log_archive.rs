@@ -23,6 +23,7 @@ pub(crate) struct LabelRecorder {
 }
 
 impl LabelRecorder {
+    /// Saves the labels of each changed pod in the log archive, until dropped.
     pub(crate) async fn run(self) {
         let mut changes = self.pods.changes();
         loop {
@@ -114,6 +115,7 @@ impl LogArchive {
     }
 }
 
+/// Converts the retention settings to the oldest time, in Unix nanoseconds, and the total size that the archive keeps.
 fn limits(retention: Retention) -> Limits {
     let now = clock::now().as_nanosecond();
     let since = now - i128::try_from(clock::safe_age(retention.age).as_nanos()).unwrap_or(now);

@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn logs_are_in_standard_location_and_removed_with_pod() {
         let dir = tempfile::tempdir().unwrap();
-        let (own, collected) = (dir.path().join("data/logs/pods"), dir.path().join("var-log"));
+        let own = dir.path().join("data/logs/pods");
+        let collected = dir.path().join("var-log");
         let log = own.join("n_p_uid/c/0.log");
         for _ in 0..2 {
             prepare(&collected, &log).unwrap();
@@ -180,7 +181,8 @@ mod tests {
     #[test]
     fn links_do_not_resolve_symlinked_log_root() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, collected) = (dir.path().join("logs/pods/n_p_uid/c/0.log"), dir.path().join("var-log"));
+        let log = dir.path().join("logs/pods/n_p_uid/c/0.log");
+        let collected = dir.path().join("var-log");
         fs::create_dir(dir.path().join("other-disk")).unwrap();
         symlink("other-disk", &collected).unwrap();
         prepare(&collected, &log).unwrap();
@@ -194,7 +196,8 @@ mod tests {
     #[test]
     fn private_directories_of_earlier_release_are_opened_once() {
         let dir = tempfile::tempdir().unwrap();
-        let (own, collected) = (dir.path().join("logs/pods"), dir.path().join("var-log"));
+        let own = dir.path().join("logs/pods");
+        let collected = dir.path().join("var-log");
         prepare(&collected, &own.join("n_p_uid/c/0.log")).unwrap();
         let dirs = ["pods", "pods/n_p_uid", "pods/n_p_uid/c"].map(|name| collected.join(name));
         let make_private = |dir: &PathBuf| fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).unwrap();

@@ -111,6 +111,7 @@ impl Cni {
         checkpoint::write(&self.path(uid, "json"), &json).map_err(failed)
     }
 
+    /// Returns a pod's recorded plugins, or `None` if it has no readable record.
     fn load(&self, uid: &str) -> Option<Chain> {
         serde_json::from_slice(&fs::read(self.path(uid, "json")).ok()?).ok()
     }
@@ -134,7 +135,8 @@ impl Cni {
         Ok(Some(chain))
     }
 
-    /// Runs `ADD` of each plugin. `attach` is the work of Mesh's own. After an error, the caller must call [`Self::delete`].
+    /// Runs `ADD` of each plugin. `attach` creates the pod's interface, and stands for Mesh's own plugin. After an
+    /// error, the caller must call [`Self::delete`].
     pub(crate) async fn add(
         &self,
         uid: &str,
@@ -236,6 +238,7 @@ impl Cni {
         self.settings.bin_dir.join(plugin_type.file_name().unwrap_or_default())
     }
 
+    /// Runs one plugin with the CNI command `verb`, and returns its result. `previous` is passed as `prevResult`.
     async fn run(
         &self,
         verb: &'static str,
@@ -262,6 +265,7 @@ impl Cni {
             .env("CNI_PATH", &self.settings.bin_dir)
             .env("MESH_CNI_DIR", &self.records);
 
+        // The outer error is the timeout, and the inner one is the plugin's. Only `DEL` need not print a result.
         let cause = match tokio::time::timeout(TIMEOUT, invoke(command, &input)).await {
             Ok(Ok(result)) if result.is_object() || verb == "DEL" => return Ok(result),
             Ok(Ok(_)) => PluginError::NoResult,
@@ -315,15 +319,18 @@ async fn read(output: Option<impl AsyncRead + Unpin>) -> String {
 
 /// Describes the pod's link and addresses. `version` is for plugins that use a specification before 1.0.
 fn mesh_result(uid: &str, attachment: &Attachment) -> Value {
-    let address = |address: &std::net::IpAddr| {
+    // The position of the pod's link in `interfaces`.
+    const POD_INTERFACE: u32 = 1;
+
+    let ip_entry = |address: &std::net::IpAddr| {
         let (bits, version) = if address.is_ipv4() { (32, "4") } else { (128, "6") };
-        json!({ "interface": 1, "address": format!("{address}/{bits}"), "version": version })
+        json!({ "interface": POD_INTERFACE, "address": format!("{address}/{bits}"), "version": version })
     };
 
     json!({
         "cniVersion": config::VERSION,
         "interfaces": [{ "name": host_link(uid) }, { "name": POD_LINK, "sandbox": attachment.netns }],
-        "ips": attachment.addresses.iter().map(address).collect::<Vec<_>>(),
+        "ips": attachment.addresses.iter().map(ip_entry).collect::<Vec<_>>(),
     })
 }
 
@@ -336,7 +343,9 @@ mod tests {
     #[tokio::test]
     async fn plugins_run_in_order_and_are_undone_in_reverse() {
         let dir = tempfile::tempdir().unwrap();
-        let (conf_dir, bin_dir, log) = (dir.path().join("net.d"), dir.path().join("bin"), dir.path().join("log"));
+        let conf_dir = dir.path().join("net.d");
+        let bin_dir = dir.path().join("bin");
+        let log = dir.path().join("log");
         let cni =
             Cni::new(CniSettings { chaining: true, conf_dir: conf_dir.clone(), bin_dir: bin_dir.clone() }, dir.path());
         let pod =

@@ -166,6 +166,7 @@ pub(crate) async fn run(handles: Handles) {
     tokio::join!(checks.follow(check), follow_outages, record_events(&handles));
 }
 
+/// Returns the host's health after a check. A broken host keeps the time at which it first broke.
 fn next_health(previous: HostHealth, report: &HostReport, now: Timestamp) -> HostHealth {
     let problems: Vec<String> = report.blockers().map(ToString::to_string).collect();
     if problems.is_empty() {

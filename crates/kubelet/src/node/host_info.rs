@@ -89,6 +89,10 @@ pub fn devices(process: &str) -> Vec<Device> {
 
 /// Parses a line of `/proc/net/dev`: eight receive counters, then eight transmit counters.
 fn device(line: &str) -> Option<Device> {
+    const RECEIVE_COUNTERS: usize = 8;
+    // Each direction starts with bytes, packets, errors and drops.
+    const USED_COUNTERS: usize = 4;
+
     let (name, counts) = line.split_once(':')?;
     let name = name.trim();
     if name == "lo" {
@@ -96,11 +100,11 @@ fn device(line: &str) -> Option<Device> {
     }
 
     let counts: Vec<u64> = counts.split_whitespace().filter_map(|count| count.parse().ok()).collect();
-    let traffic = |from: usize| match counts.get(from..from + 4) {
+    let traffic = |from: usize| match counts.get(from..from + USED_COUNTERS) {
         Some(&[bytes, packets, errors, dropped]) => Some(Traffic { bytes, packets, errors, dropped }),
         _ => None,
     };
-    Some(Device { name: name.to_owned(), received: traffic(0)?, sent: traffic(8)? })
+    Some(Device { name: name.to_owned(), received: traffic(0)?, sent: traffic(RECEIVE_COUNTERS)? })
 }
 
 /// Returns the filesystem of a directory, or of its nearest existing ancestor.

@@ -73,6 +73,8 @@ impl MembershipFollower {
         }
     }
 
+    /// Applies a change of the membership: updates the settings, opens the pod network for the node's pod CIDRs, and
+    /// publishes the registration. `open` holds the network between calls.
     async fn apply(&self, membership: &Membership, open: &mut Option<OpenNetwork>) {
         self.apply_cluster_settings(membership);
         reboot::estimate_allocatable(&self.node_info);
@@ -97,6 +99,8 @@ impl MembershipFollower {
         self.node_status.refresh(());
     }
 
+    /// Copies the cluster's DNS settings, the kubelet configuration and this node's addresses into the shared node
+    /// info.
     fn apply_cluster_settings(&self, membership: &Membership) {
         let text = membership.kubelet_config.as_deref().unwrap_or_default();
         let (config, errors) = Config::read_with_defaults(text, self.default_config.clone());
@@ -127,6 +131,7 @@ impl MembershipFollower {
         }
     }
 
+    /// Sets the configured TCP congestion control for pods, and warns if the kernel rejects it.
     fn set_congestion(&self, network: &PodNetwork) {
         let within = self.membership.borrow().as_ref().map(|membership| membership.ranges.clone()).unwrap_or_default();
         let congestion = Congestion { control: self.node_info.get().config.congestion.clone(), within };

@@ -145,6 +145,7 @@ fn periods(membership: &Option<Arc<Membership>>) -> GracePeriods {
 async fn inhibit_loop(handles: &Handles, desired: &GracePeriods) {
     let mut last_error = String::new();
     loop {
+        // `watch` returns only on failure, so this pattern always matches.
         let Err(error) = match Connection::system().await {
             Ok(bus) => watch(handles, &bus, desired).await,
             Err(error) => Err(error.into()),
@@ -201,6 +202,7 @@ pub(crate) async fn watch(handles: &Handles, bus: &Connection, desired: &GracePe
     Err(Error::Closed)
 }
 
+/// Takes logind's inhibitor lock, which delays a shutdown until the descriptor is closed.
 async fn hold(logind: &LogindProxy<'_>) -> zbus::Result<OwnedFd> {
     logind.inhibit("shutdown", "mesh", "Mesh needs time to terminate pods", "delay").await
 }
@@ -225,6 +227,7 @@ async fn max_delay(logind: &LogindProxy<'_>) -> zbus::Result<Duration> {
     logind.longest_delay().await.map(Duration::from_micros)
 }
 
+/// Writes a logind drop-in that sets `InhibitDelayMaxSec`, and makes logind reload its configuration.
 async fn override_max_delay(bus: &Connection, desired: Duration) -> Result<(), Error> {
     let path = Path::new(OVERRIDE);
     if let Some(dir) = path.parent() {

@@ -143,13 +143,15 @@ impl NodeStatusManager {
         }
     }
 
+    /// Creates or updates the Node, writes its status and renews its Lease, each if due. Returns when to run again.
     async fn refresh(&self) -> Result<Next, Error> {
         let Some(registration) = self.registration.borrow().clone() else { return Ok(Next::Done) };
         if !self.informer.synced() {
             return Ok(Next::Done);
         }
 
-        // The leader marks such a Node as not ready, because the node may be unable to. A status would undo that.
+        // The leader marks a node with a hung disk as not ready, because the node may be unable to. Writing a status
+        // would undo that.
         if self.handles.host_checks.has_hung_disk() {
             return Ok(Next::Done);
         }
@@ -190,6 +192,7 @@ impl NodeStatusManager {
         });
     }
 
+    /// Registers the Node, and returns the stored object.
     async fn create(&self, registration: &Registration) -> Result<Arc<Value>, NodeError> {
         let api = &self.handles.api;
         let created = match api.create(&NODE, "", &object(&self.handles.name, registration)).await {
@@ -249,6 +252,8 @@ impl NodeStatusManager {
         Ok(wake_at)
     }
 
+    /// Writes the Node's status, unless neither it nor the stored status has changed since the last write and the
+    /// periodic report is not due yet.
     async fn write_status_if_due(&self, node: &Node, status: &NodeStatus) -> Result<(), NodeError> {
         let computed = without_heartbeats(status);
         let stored = without_heartbeats(node.status());

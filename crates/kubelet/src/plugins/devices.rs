@@ -94,6 +94,8 @@ struct Offer {
 }
 
 impl Offer {
+    /// Returns the counts for the Node's status. For `GRACE` after its plugin has gone, the capacity is `None`, which
+    /// leaves the stored value unchanged.
     fn count(&self) -> DeviceCount {
         match &self.plugin {
             Some(plugin) => plugin.count(),
@@ -150,6 +152,7 @@ impl DeviceManager {
         self.offered.read().get(resource)?.plugin.clone()
     }
 
+    /// Makes `plugin` the provider of a resource, and saves the names of all offered resources.
     fn offer(&self, resource: &str, plugin: Plugin) {
         let mut offered = self.offered.write();
         offered.insert(resource.to_owned(), Offer { plugin: Some(plugin), absent_since: Instant::now() });
@@ -282,6 +285,8 @@ struct ContainerAllocation {
 }
 
 impl NodeAllocations {
+    /// Collects the devices that the `running` pods hold, separating `pod`'s containers from other pods. `pending` adds
+    /// allocations that the runtime may not list yet.
     fn collect(cache: &RuntimeCache, pod: &Pod, running: &BTreeSet<Uid>, pending: &PendingAllocations) -> Self {
         let mut node = Self::default();
 

@@ -225,14 +225,15 @@ impl DraManager {
         Ok(())
     }
 
+    /// Returns whether the claim `name` is already prepared and recorded for the pod with the UID `pod`.
     fn is_ready(&self, namespace: &str, name: &str, pod: &str) -> bool {
         let is_match =
             |record: &&Record| record.name == name && record.namespace == namespace && record.pods.contains(pod);
         self.records.lock().values().find(is_match).is_some_and(|record| record.is_ready)
     }
 
-    /// A force-deleted pod may still use the devices of an earlier claim with this name, which the scheduler has
-    /// already given to the new one.
+    /// Fails if another claim with the same name is still recorded. A force-deleted pod may still use that claim's
+    /// devices, which the scheduler has already given to the new one.
     fn check_no_predecessor(&self, claim: &ResourceClaim) -> Result<(), DraError> {
         let metadata = claim.metadata();
         let records = self.records.lock();
@@ -248,6 +249,7 @@ impl DraManager {
         Ok(())
     }
 
+    /// Records that the pod with the UID `pod` uses a claim, and has each of its drivers prepare it unless it is ready.
     async fn prepare_claim(&self, claim: &ResourceClaim, pod: &str) -> Result<(), DraError> {
         let uid = claim.metadata().uid();
         let claim_lock = self.claim_lock(uid);
@@ -333,6 +335,7 @@ impl DraManager {
         Ok(result)
     }
 
+    /// Returns the lock that serializes operations on the claim with this UID. It exists only while it is in use.
     fn claim_lock(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut claim_locks = self.claim_locks.lock();
         claim_locks.retain(|_, claim_lock| claim_lock.strong_count() > 0);
@@ -425,6 +428,7 @@ struct ClaimRequest<'a> {
     request: &'a str,
 }
 
+/// Returns the claim requests that a container uses, including those generated for its extended resources.
 fn container_requests<'a>(pod: &'a Pod, container: &str) -> Vec<ClaimRequest<'a>> {
     let mut requests = Vec::new();
 

@@ -104,6 +104,7 @@ where
     }
 }
 
+/// Serves the gRPC calls of one connection with `call`. The client's bytes pass through [`rewrite_authority`] first.
 async fn connection<C, F>(stream: UnixStream, call: C)
 where
     C: Fn(hyper::Request<Incoming>) -> F + Clone + Send + Sync + 'static,
@@ -224,9 +225,11 @@ async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Fr
     Ok(Some(Frame { kind, flags, stream: u32::from_be_bytes(stream), payload }))
 }
 
+/// Encodes an HTTP/2 frame (RFC 9113, 4.1).
 fn framed(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = (payload.len() as u32).to_be_bytes();
-    let mut frame = vec![length[1], length[2], length[3], kind, flags];
+    // The length field has 24 bits.
+    let [_, length_high, length_middle, length_low] = (payload.len() as u32).to_be_bytes();
+    let mut frame = vec![length_high, length_middle, length_low, kind, flags];
     frame.extend(stream.to_be_bytes());
     frame.extend(payload);
     frame
@@ -248,11 +251,13 @@ fn fragment(frame: &Frame) -> Option<&[u8]> {
     Some(fragment)
 }
 
-/// Encodes headers as literals without indexing (RFC 7541, 6.2.2).
+/// Encodes headers as literals without indexing (RFC 7541, 6.2.2), and replaces `:authority` with `localhost`.
 fn encoded(headers: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
+    const LITERAL_WITHOUT_INDEXING: u8 = 0;
+
     let mut block = Vec::new();
     for (name, value) in headers {
-        block.push(0);
+        block.push(LITERAL_WITHOUT_INDEXING);
         push_literal(&mut block, name);
         push_literal(&mut block, if name == b":authority" { b"localhost" } else { value });
     }
@@ -302,7 +307,8 @@ mod tests {
             encoder.encode(headers)
         };
         // The second block refers to the dynamic table entries from the first.
-        let (first, second) = (block(b"/v1.A/One"), block(b"/v1.A/Two"));
+        let first = block(b"/v1.A/One");
+        let second = block(b"/v1.A/Two");
         let (start, rest) = first.split_at(7);
         let padded = [&[2, 0, 0, 0, 0, 9][..], &second, &[0, 0]].concat();
         let from_client = [

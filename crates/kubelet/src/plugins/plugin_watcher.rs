@@ -183,13 +183,14 @@ async fn register_due(
     sockets.extend(join_all(attempts).await);
 }
 
+/// Registers a plugin, or returns when to retry. `tries` is the number of earlier failures.
 async fn try_register(handles: &Handles, path: &Path, tries: u32) -> RegistrationState {
     let error = match register(handles, path).await {
         Ok(info) => return RegistrationState::Registered(info),
         Err(error) => error,
     };
 
-    // Ignore the first failure, because a new socket may not have a listener yet.
+    // Warn only at the second failure, because a new socket may not have a listener yet.
     if tries == 1 {
         warn!(socket = %path.display(), %error, "cannot register a plugin; retrying");
     }

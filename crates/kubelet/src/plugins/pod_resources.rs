@@ -220,7 +220,8 @@ pub(crate) mod tests {
         }));
         let mut client = tonic::client::Grpc::new(channel);
         client.ready().await.unwrap();
-        let (path, codec) = (PathAndQuery::from_static("/v1.PodResourcesLister/List"), ProstCodec::default());
+        let path = PathAndQuery::from_static("/v1.PodResourcesLister/List");
+        let codec = ProstCodec::default();
         let listed: ListResponse =
             client.unary(tonic::Request::new(EmptyRequest {}), path, codec).await.unwrap().into_inner();
         let mut pods: Vec<_> = listed.pods.into_iter().collect();

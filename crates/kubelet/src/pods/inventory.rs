@@ -42,6 +42,7 @@ impl PodInventory {
         }
     }
 
+    /// Returns every pod that should run on this node or has left any state on it.
     pub(crate) fn uids(&self) -> BTreeSet<Uid> {
         let mut uids = self.pods.uids();
         uids.extend(self.last_known.uids());

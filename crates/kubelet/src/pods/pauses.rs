@@ -24,6 +24,7 @@ impl State {
         self.is_in_progress && self.pods.contains(uid)
     }
 
+    /// Returns whether the latest pause included the pod, and began after the first `count` pauses.
     fn was_frozen_since(&self, uid: &str, count: u64) -> bool {
         self.count > count && self.pods.contains(uid)
     }
@@ -80,7 +81,8 @@ mod tests {
 
     #[tokio::test]
     async fn probe_waits_for_a_pause_and_repeats_after_failing_in_one() {
-        let (pauses, runs) = (Pauses::default(), AtomicU32::new(0));
+        let pauses = Pauses::default();
+        let runs = AtomicU32::new(0);
         let guard = pauses.begin(["pod".to_owned()]);
         assert_eq!(pauses.around("pod", || async { true }, |is_ok| *is_ok).now_or_never(), None);
         assert_eq!(pauses.around("other", || async { false }, |is_ok| *is_ok).now_or_never(), Some(false));

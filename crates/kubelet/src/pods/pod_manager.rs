@@ -65,9 +65,9 @@ impl Changes {
         tokio::select! {
             keys = self.bound.next() => keys,
             Ok(()) = self.static_pods.changed() => {
-                let now: BTreeSet<Key> = self.static_pods.borrow_and_update().keys().cloned().collect();
-                let before = std::mem::replace(&mut self.static_keys, now.clone());
-                before.into_iter().chain(now).collect()
+                let current: BTreeSet<Key> = self.static_pods.borrow_and_update().keys().cloned().collect();
+                let previous = std::mem::replace(&mut self.static_keys, current.clone());
+                previous.into_iter().chain(current).collect()
             }
         }
     }
@@ -130,6 +130,7 @@ impl PodManager {
         Some(pod)
     }
 
+    /// Remembers a pod's namespace and name by its UID, so that the next lookup needs no scan.
     fn index(&self, pod: &Pod) {
         let metadata = pod.metadata();
 
@@ -140,6 +141,7 @@ impl PodManager {
         keys.insert(metadata.uid().to_owned(), (metadata.namespace().to_owned(), metadata.name().to_owned()));
     }
 
+    /// Searches the static pods and then the bound pods for a UID. Mirror pods never match.
     fn scan_for(&self, uid: &str) -> Option<Arc<Value>> {
         for ((namespace, name), pod) in self.static_pods().iter() {
             if meta::uid(pod) == uid {

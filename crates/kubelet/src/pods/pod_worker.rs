@@ -189,7 +189,7 @@ impl PodWorker {
         let is_change = !is_unchanged_success(&inner.history, &result);
         if !is_change {
             // A probe can succeed many times between two plans, and only its latest result matters.
-            inner.results.retain(|before| before.step != result.step);
+            inner.results.retain(|earlier| earlier.step != result.step);
         }
 
         if inner.results.len() < RESULTS_MAX {

@@ -48,7 +48,8 @@ pub(crate) async fn is_cut_off(api: &Api, node_name: &str) -> bool {
     }
 }
 
-/// Returns the addresses in the checkpoint. Call this before [`keep_checkpoint`], which makes a new node look old.
+/// Returns the pod addresses in the checkpoint. Call this before [`keep_checkpoint`]: once that has written a
+/// checkpoint, a new node looks as if it had run before.
 pub(crate) fn address_history(last_known: &PodStore, pods_dir: &Path, data_dir: &Path) -> AddressHistory {
     let mut reported = PodAddresses::new();
     for object in last_known.pods().iter().filter(|pod| needs_address(Pod::of(pod))) {
@@ -117,6 +118,7 @@ pub(crate) async fn keep_checkpoint(handles: Handles) {
     }
 }
 
+/// Checkpoints the node's pods and the objects that they use, then reports to IPAM which pods still need addresses.
 fn save(handles: &Handles) -> io::Result<()> {
     let pods = handles.pods.list();
     let views: Vec<Pod> = pods.iter().cloned().map(Pod::from).collect();
@@ -124,7 +126,7 @@ fn save(handles: &Handles) -> io::Result<()> {
 
     handles.last_known.save(pods, handles.references.objects(&views))?;
 
-    // Only now can no reboot bring back the other pods.
+    // This must follow the save. Until then, a reboot could restore a removed pod, which would need its address.
     if let Some(ipam) = handles.network.ipam() {
         ipam.set_active_pods(active);
     }

@@ -274,6 +274,7 @@ fn absence(kind: &Kind, key: &WatchKey) -> Arc<Value> {
     Arc::new(json!({ "kind": absent_kind(kind), "metadata": { "namespace": key.namespace, "name": key.name } }))
 }
 
+/// Returns the kind under which the checkpoint records that an object of `kind` does not exist.
 fn absent_kind(kind: &Kind) -> String {
     format!("Absent{}", kind.kind)
 }

@@ -31,6 +31,7 @@ impl PodWorker {
         self.inner.lock().last_seen.as_ref().is_some_and(|seen| seen.is_static && seen.is_removed)
     }
 
+    /// Marks the pod as removed, and returns its last known version, if there is one.
     fn mark_removed(&self) -> Option<LastSeen> {
         let mut inner = self.inner.lock();
         let seen = inner.last_seen.as_mut()?;

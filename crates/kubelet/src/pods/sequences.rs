@@ -39,6 +39,7 @@ impl PodWorker {
 }
 
 impl Inner {
+    /// Returns whether a planned sequence may start now.
     fn accepts(&self, sequence: &StepSequence) -> bool {
         // The plan has not seen this sequence's results, so it would repeat a hook. Another sync is already queued.
         if self.finished_since_plan.contains(&sequence.key) {
@@ -58,6 +59,8 @@ fn keeps_running(running: Option<Timestamp>, requested: Option<Timestamp>) -> bo
     }
 }
 
+/// Runs a sequence of steps. One with `repeat_after` repeats until a result needs a sync or the worker ends it.
+/// `number` tells this run from other runs with the same key.
 async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, sequence: StepSequence, number: u64) {
     let mut began = Instant::now();
     let mut needs_sync = execute(&worker, &kubelet, &sequence).await;
@@ -87,11 +90,12 @@ async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, sequence:
     }
 }
 
-/// Executes the steps. Returns whether the results require a new plan.
+/// Executes the steps until one fails. Returns whether the results require a new plan.
 async fn execute(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, sequence: &StepSequence) -> bool {
     let mut steps = StepExecutor::new(kubelet, worker);
 
-    // An empty sequence has cancelled another, which may have got partway, and the planner waits for that.
+    // An empty sequence exists only to cancel another. That one may have changed the runtime already, and the planner
+    // waits for its end, so both a relist and a sync are needed.
     let is_cancellation = sequence.steps.is_empty();
     let mut needs_sync = is_cancellation;
     let mut changes_runtime = is_cancellation;

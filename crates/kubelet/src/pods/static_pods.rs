@@ -80,6 +80,7 @@ pub(crate) async fn run(handles: Handles) {
     tokio::join!(follow_manifests(&handles), maintain_mirrors(&handles));
 }
 
+/// Rereads the manifest directory periodically, until dropped. Logs a file's error only when it changes.
 async fn follow_manifests(handles: &Handles) {
     let mut reported = BTreeMap::new();
     loop {

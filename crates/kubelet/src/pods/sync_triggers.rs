@@ -72,6 +72,7 @@ impl PodEvents {
         }
     }
 
+    /// Syncs each pod whose object changes, until dropped.
     async fn follow_pods(&self) {
         let mut changes = self.pods.changes();
         // Track each name's UID, so that both a deleted pod and its replacement are synced.
@@ -119,6 +120,8 @@ impl RuntimeEvents {
         tokio::join!(self.follow_runtime(), self.follow_outages(), self.follow_imports());
     }
 
+    /// Follows the runtime's events until dropped, and reconnects after an outage. Syncs all pods when the runtime is
+    /// back.
     async fn follow_runtime(&self) {
         let mut was_down = true;
         loop {
@@ -146,7 +149,7 @@ impl RuntimeEvents {
         }
     }
 
-    /// Returns when the stream ends or a listing fails.
+    /// Relists the containers that the runtime's events name. Returns when the stream ends or a listing fails.
     async fn relist_on_events(&self, mut events: Events) {
         while let Some(first) = events.next().await {
             let ids = gather(&mut events, first).await;
@@ -207,6 +210,8 @@ impl Resync {
         tokio::join!(self.resync(), runtime_leaks::collect(&*self.runtime, &self.cache));
     }
 
+    /// Periodically relists the runtime, syncs pods and archives orphaned logs, until dropped. Most rounds sync only
+    /// the unsettled pods. Every `SETTLED_ROUNDS` rounds, and when the clock jumps, all pods are synced.
     async fn resync(&self) {
         let mut ticks = interval(RESYNC);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -246,6 +251,7 @@ impl Resync {
     }
 }
 
+/// Returns whether a pod is ready and not being resized, debugged or deleted, so that it needs no frequent resync.
 fn is_settled(pod: &Pod) -> bool {
     let holds = |condition_type| condition::holds(pod.as_value(), condition_type);
     let is_resizing = holds("PodResizePending") || holds("PodResizeInProgress");

@@ -31,6 +31,7 @@ pub async fn remove_all_pods(kubelet: &KubeletContext) -> usize {
     }
 }
 
+/// Estimates how many pods still have containers, a network or exported volumes. It is zero only if none has any.
 fn count_remaining(kubelet: &KubeletContext) -> usize {
     let attached = kubelet.network_handle().attached_pods().len();
     let with_volumes = crate::volumes::export::pods(&kubelet.paths.pods).count();

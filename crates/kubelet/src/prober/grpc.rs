@@ -79,6 +79,7 @@ async fn connect(address: &str) -> TcpStream {
     }
 }
 
+/// Calls the gRPC health service over `stream`. Only the state `SERVING` is a success.
 async fn check(stream: TcpStream, address: &str, service: &str) -> ProbeResult {
     let state = match call(stream, address, service).await {
         Ok(body) => serving(&body),

@@ -93,6 +93,7 @@ pub(super) async fn hook(check: &HttpCheck) -> Outcome {
     Outcome::Failed { message: format!("HTTP hook {:?} failed: {error}", check.path) }
 }
 
+/// Sends a hook's request and waits for its response, whatever the status.
 async fn deliver(check: &HttpCheck) -> Result<(), HttpError> {
     let mut exchange = Exchange::new(check)?;
     let response = exchange.follow().await?;
@@ -112,6 +113,7 @@ struct Exchange<'a> {
 }
 
 impl<'a> Exchange<'a> {
+    /// Prepares the URL and the `Host` header of a check's first request.
     fn new(check: &'a HttpCheck) -> Result<Self, HttpError> {
         let address = host_port(&check.host, check.port);
         let scheme = if check.tls { "https" } else { "http" };
@@ -160,6 +162,7 @@ impl<'a> Exchange<'a> {
         Err(HttpError::TooManyRedirects)
     }
 
+    /// Sends one GET request for the current URL. Uses HTTP/2 only if the TLS handshake selects it.
     async fn get(&mut self) -> Result<Response<Incoming>, HttpError> {
         let uses_tls = match self.url.scheme() {
             "http" => false,
@@ -219,6 +222,7 @@ fn is_host(header_name: &str) -> bool {
     header_name.eq_ignore_ascii_case("Host")
 }
 
+/// Starts TLS without verifying the server's certificate, as upstream's probes do, and offers HTTP/2.
 async fn handshake(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, HttpError> {
     let name = ServerName::try_from(host.to_owned()).map_err(|error| HttpError::Tls(io::Error::other(error)))?;
     let mut config = tls_compat::insecure::builder().with_no_client_auth();

@@ -179,7 +179,8 @@ mod tests {
     #[test]
     fn counts_files_once_and_stays_inside_tree() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, outside) = (dir.path().join("root"), dir.path().join("outside"));
+        let root = dir.path().join("root");
+        let outside = dir.path().join("outside");
         fs::create_dir_all(root.join("a/b")).unwrap();
         fs::create_dir(&outside).unwrap();
         fs::write(outside.join("large"), vec![1; 8 * MIB]).unwrap();

@@ -88,6 +88,7 @@ impl EvictionManager {
         Self { images: ImageGc::new(handles.images.clone()), handles, due: Mutex::default(), state: Mutex::default() }
     }
 
+    /// Evicts pods that exceed their storage limits, then relieves node pressure. Returns when to run again.
     async fn refresh(&self) -> Result<Next, Error> {
         let Handles { cache, network, pods, host, .. } = &self.handles;
         if !network.is_open() || !pods.is_loaded() {

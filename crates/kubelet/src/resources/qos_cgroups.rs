@@ -66,6 +66,7 @@ pub(crate) async fn run(handles: Handles) {
     }
 }
 
+/// Returns the settings of the QoS cgroups. `memory_limit` applies to all pods together.
 fn desired_cgroups(pods: &PodManager, node_info: &NodeInfo, host: &HostInfo, memory_limit: Option<i64>) -> Cgroups {
     let root = &node_info.cgroup_root;
     let cpu_milli = host.cpu_milli.saturating_sub(node_info.config.reserved.cpu_milli);

@@ -126,12 +126,14 @@ impl StatsCollector {
         self.compare().await
     }
 
+    /// Takes a snapshot, and returns it with the earlier one to compute rates against.
     async fn compare(&self) -> Result<(Arc<NodeStats>, Arc<NodeStats>), Error> {
         let now = Arc::new(self.snapshot().await?);
         let earlier = self.snapshots.lock().rotate(&now);
         Ok((now, earlier))
     }
 
+    /// Measures the node and every pod that has a running container.
     async fn snapshot(&self) -> Result<NodeStats, Error> {
         let machine = self.host.info().await;
         let at = clock::now();
@@ -238,6 +240,7 @@ impl StatsCollector {
         }
     }
 
+    /// Returns the disk usage of the pod's PersistentVolumeClaims, leaving out those that cannot be measured.
     async fn claims(&self, pod: &api_views::Pod) -> Vec<Claim> {
         let references = self.references.of(pod);
         let node = self.node_info.get();

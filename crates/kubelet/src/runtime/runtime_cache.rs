@@ -120,7 +120,8 @@ impl RuntimeCache {
         let latest_request = self.requested.load(Ordering::Acquire);
         let waiting = latest_request - request;
 
-        // A failure for one pod does not mean that the runtime is down.
+        // List a few pods one by one, unless many requests are waiting. If that fails, fall back to a full listing,
+        // because a failure for one pod does not mean that the runtime is down.
         if let Some(uids) = self.pods_in(scope)
             && uids.len() as u64 + waiting <= SINGLY_MAX
             && let Ok(listed) = self.list_some(&uids).await
@@ -182,6 +183,7 @@ impl RuntimeCache {
         changed
     }
 
+    /// Publishes why the runtime is down, or `None` once it responds. An ongoing outage keeps its start time.
     fn set_outage(&self, why: Option<String>) {
         self.outage.send_if_modified(|published| {
             let since = published.as_ref().map_or_else(clock::now, |outage| outage.since);
@@ -242,6 +244,7 @@ impl RuntimeCache {
         present
     }
 
+    /// Returns an image from the cache or the runtime, or `None` if the node does not have it.
     async fn image(&self, reference: &str) -> Option<Image> {
         if let Some(cached) = self.images.read().get(reference)
             && cached.fetched_at.elapsed() < IMAGE_FRESH
@@ -304,7 +307,8 @@ mod tests {
         run("c").await;
         assert_eq!(changed(Scope::Pod("b")).await, ["b"]);
         runtime.remove_sandbox(&a).await.unwrap();
-        let (known, unknown) = ([a.to_string().into()], [ContainerId::from("other".to_owned())]);
+        let known = [a.to_string().into()];
+        let unknown = [ContainerId::from("other".to_owned())];
         assert_eq!(changed(Scope::Containers(&known)).await, ["a"]);
         assert_eq!(changed(Scope::Containers(&unknown)).await, ["c"], "only a full listing finds the owner");
         assert!(changed(Scope::All).await.is_empty());

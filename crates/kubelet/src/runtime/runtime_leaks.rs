@@ -12,7 +12,7 @@ use crate::runtime::runtime_cache::RuntimeCache;
 /// The same as the resync interval, so that an idle node wakes up once for both.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Runs until dropped.
+/// Periodically removes the runtime's leaked shims and mounts, until dropped.
 pub(crate) async fn collect(runtime: &dyn ContainerRuntime, cache: &RuntimeCache) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

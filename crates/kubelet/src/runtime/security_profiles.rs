@@ -111,6 +111,7 @@ pub(crate) async fn resolve_app_armor(profile: &AppArmor) -> Result<AppArmor, Pr
     resolve_with(profile, host_info::app_armor().as_deref(), load_default()).await
 }
 
+/// Returns the AppArmor profile that a container will run with, and loads the default profile if it is missing.
 /// `loaded` lists the kernel's profiles, or is `None` without AppArmor. `load` is awaited only if it is needed.
 async fn resolve_with(
     profile: &AppArmor,
@@ -175,6 +176,7 @@ fn default_profile(policy_dir: &Path) -> String {
     format!("abi <{ABI}>,\n{}", app_armor::PROFILE)
 }
 
+/// Loads the text of an AppArmor profile into the kernel, by piping it to the executable `parser`.
 async fn load(parser: &str, profile: &str) -> Result<(), LoadError> {
     let io_error = |cause| LoadError::Io { parser: parser.to_owned(), cause };
 
@@ -226,7 +228,8 @@ mod tests {
     #[tokio::test]
     async fn reports_why_profile_cannot_be_loaded() {
         let dir = tempfile::tempdir().unwrap();
-        let (parser, taken) = (dir.path().join("parser"), dir.path().join("taken"));
+        let parser = dir.path().join("parser");
+        let taken = dir.path().join("taken");
         let script = |text: &str| {
             std::fs::write(&parser, format!("#!/bin/sh\n{text}\n")).unwrap();
             std::fs::set_permissions(&parser, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -245,12 +248,14 @@ mod tests {
     #[tokio::test]
     async fn default_profile_is_loaded_when_a_container_needs_it() {
         let named = |name: &str| AppArmor::Profile(name.to_owned());
-        let (implicit, explicit) = (AppArmor::HostDefault, named(app_armor::RUNTIME_DEFAULT));
+        let implicit = AppArmor::HostDefault;
+        let explicit = named(app_armor::RUNTIME_DEFAULT);
         type Load = fn() -> Result<(), LoadError>;
         let works: Load = || Ok(());
         let fails: Load = || Err(LoadError::NoParser { parser: PARSER.to_owned() });
         let hangs: Load = || Err(LoadError::Timeout);
-        let (nothing, default): (&[String], &[String]) = (&[], &[app_armor::RUNTIME_DEFAULT.to_owned()]);
+        let nothing: &[String] = &[];
+        let default: &[String] = &[app_armor::RUNTIME_DEFAULT.to_owned()];
         let cases = [
             (&implicit, None, &works, Some(AppArmor::Unconfined)),
             (&implicit, Some(nothing), &works, Some(explicit.clone())),

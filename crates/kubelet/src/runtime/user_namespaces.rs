@@ -77,7 +77,8 @@ mod tests {
         let first = |uid: &str| {
             UserRanges::new(dir.path().to_owned()).get_or_allocate(uid, user_namespaces::IDS).unwrap().first
         };
-        let (one, other) = (first("one"), first("other"));
+        let one = first("one");
+        let other = first("other");
         assert_ne!(one, other);
         assert_eq!((first("one"), first("other")), (one, other));
         fs::remove_dir_all(dir.path().join("one")).unwrap();

@@ -42,6 +42,8 @@ impl StepExecutor<'_> {
         }
     }
 
+    /// Creates a container from its planned spec, after adding what the planner cannot know: security profiles and
+    /// devices.
     pub(super) async fn create_container(&self, planned: &ContainerSpec) -> Result<ContainerId, StepError> {
         let collected = &self.kubelet.paths.collected;
         if let Some(log) = &planned.log_path {
@@ -71,6 +73,7 @@ impl StepExecutor<'_> {
         Ok(id)
     }
 
+    /// Replaces the seccomp and AppArmor settings in a spec with the profiles that the runtime will apply.
     async fn resolve_profiles(&self, spec: &mut ContainerSpec) -> Result<(), StepError> {
         let root = &self.kubelet.node_info().root;
         let security = &mut spec.security;
@@ -80,6 +83,7 @@ impl StepExecutor<'_> {
         Ok(())
     }
 
+    /// Adds the container's devices from device plugins and DRA claims to its spec. Does nothing if the pod is gone.
     async fn add_devices(&self, spec: &mut ContainerSpec) -> Result<(), StepError> {
         let KubeletContext { pods, runtime, plugins, .. } = self.kubelet.as_ref();
         let Some(object) = pods.manager.desired(&self.worker.uid) else { return Ok(()) };
@@ -103,6 +107,7 @@ impl StepExecutor<'_> {
         Ok(self.kubelet.runtime.cache.refresh_and_wake(Scope::Pod(&self.worker.uid), &self.kubelet.pods.queue).await?)
     }
 
+    /// Sets the limits of the pod's cgroup. Fails if the pod already uses more memory than the new limit.
     pub(super) async fn resize_pod(&self, cgroup: &Path, resources: &Resources) -> Result<(), StepError> {
         let runtime = &self.kubelet.runtime.client;
 

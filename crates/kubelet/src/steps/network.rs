@@ -20,6 +20,7 @@ use crate::volumes::mounts::blocking;
 const POLICIES_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl StepExecutor<'_> {
+    /// Connects the pod to the network, once network policies are in force, and stores its addresses in the worker.
     pub(super) async fn attach(&self) -> Result<(), StepError> {
         let cni = &self.kubelet.network.cni;
         let uid = &self.worker.uid;
@@ -34,7 +35,7 @@ impl StepExecutor<'_> {
         let chain = cni.begin(Pod::of(&pod))?;
         let attached = self.create_attachment(chain).await;
 
-        // An attached pod would start without its plugins.
+        // If a plugin failed after the pod was attached, undo that. The pod would otherwise start without its plugins.
         if attached.is_err() && cni.is_interrupted(uid) {
             self.detach().await?;
         }
@@ -55,7 +56,8 @@ impl StepExecutor<'_> {
         Ok(())
     }
 
-    /// If the pod has a user namespace, that owns the network namespace, so the pod can change its settings.
+    /// Creates the pod's network namespace and attaches it. If the pod has a user namespace, that owns the network
+    /// namespace, so the pod can change its settings.
     async fn create_attachment(&self, chain: Option<Chain>) -> Result<Attachment, StepError> {
         let network = self.network()?;
         let Some(users) = self.users().await? else { return self.attach_in(&*network, chain, None).await };

@@ -28,7 +28,7 @@ impl StepExecutor<'_> {
         secrets: &[String],
         any: bool,
     ) -> Result<Image, StepError> {
-        // A node that is cut off probably has no registry either, and nothing would replace the pod.
+        // A node without quorum probably cannot reach the registry either, and no controller would replace the pod.
         if let Some(image) = self.image_of_earlier_attempt(container, reference).await
             && reboot::is_cut_off(&self.kubelet.api, &self.kubelet.node.name).await
         {
@@ -62,6 +62,7 @@ impl StepExecutor<'_> {
         self.kubelet.pod(&self.worker.uid).map(Pod::from)
     }
 
+    /// Returns whether a container's pull policy is `IfNotPresent`.
     fn accepts_local_image(&self, container: &str) -> bool {
         let Some(pod) = self.pulling_pod() else { return false };
 
@@ -96,6 +97,8 @@ impl StepExecutor<'_> {
         Ok(image)
     }
 
+    /// Pulls an image with each matching login in turn, and returns all errors if none works. `any` means that any copy
+    /// of the image will do, so it may come from another node.
     async fn pull_from_any_source(
         &self,
         reference: &str,
@@ -138,10 +141,13 @@ impl StepExecutor<'_> {
         Err(errors)
     }
 
+    /// Copies an image from another node. Returns `None` if sharing is off or no node provides it.
     async fn copy_from_peer(&self, reference: &str, source: ImageSource) -> Option<Image> {
         self.kubelet.images.peers.as_ref()?.fetch(reference, source).await.map(Image::from)
     }
 
+    /// Pulls an image with `login`, or else with the node's login or anonymously, and updates the pull records. Only an
+    /// anonymous pull shares layers with other nodes.
     async fn pull_as(&self, reference: &str, login: Option<Login>) -> Result<Image, PullError> {
         let credentials = login.as_ref().map(|login| login.credentials.clone());
         let login = login.or_else(|| self.node_login(reference));
@@ -165,8 +171,8 @@ impl StepExecutor<'_> {
         pulled
     }
 
-    /// Returns a login that stands for the credentials in the node's `registries.yaml`, which only the runtime reads.
-    /// It keeps the image from other nodes.
+    /// Returns a login that stands for the credentials in the node's `registries.yaml`, which only the runtime reads,
+    /// or `None` if there are none. An image that is pulled with a login is not shared with other nodes.
     fn node_login(&self, reference: &str) -> Option<Login> {
         let login = Login { credentials: Credentials::default(), owner: Owner::Node };
         self.kubelet.runtime.client.has_node_credentials(reference).then_some(login)
@@ -229,6 +235,7 @@ impl StepExecutor<'_> {
         Pod::of(&pod).spec().service_account_name().to_owned()
     }
 
+    /// Returns the pod's ServiceAccount as an owner of credentials, or `None` if it has none or it cannot be fetched.
     async fn service_account(&self) -> Option<Owner> {
         let name = self.service_account_name();
         if name.is_empty() {

@@ -36,8 +36,8 @@ pub(super) fn remove_log(log: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the end of the termination message file, or the tail of the log if the file is empty. Of that, `bytes_max`
-/// keeps the start, as upstream.
+/// Reads a container's termination message: the last [`FILE_TAIL_BYTES`] bytes of `file`, or the end of `log` if the
+/// file is empty. As upstream, a message longer than `bytes_max` is then cut off at its end.
 pub(super) async fn read_termination_message(file: PathBuf, bytes_max: usize, log: Option<PathBuf>) -> Outcome {
     let read = blocking(move || {
         let mut message = read_tail(&file, FILE_TAIL_BYTES)?;
@@ -72,6 +72,7 @@ fn read_tail(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Returns the text of a log's last [`LOG_LINES_MAX`] entries, cut to its last [`LOG_BYTES_MAX`] bytes.
 fn log_end(log: &Path) -> io::Result<Vec<u8>> {
     let bytes = read_tail(log, LOG_TAIL_BYTES)?;
     let entries: Vec<Entry<'_>> = bytes.split(|byte| *byte == b'\n').filter_map(Entry::parse).collect();
@@ -95,7 +96,8 @@ mod tests {
     #[tokio::test]
     async fn message_comes_from_file_or_log_tail() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, log) = (dir.path().join("words"), dir.path().join("0.log"));
+        let file = dir.path().join("words");
+        let log = dir.path().join("0.log");
         let check = async |max: usize, with_log: bool, expect: &str| {
             let contents = read_termination_message(file.clone(), max, with_log.then(|| log.clone())).await;
             assert_eq!(contents, Outcome::Text(expect.to_owned()));

@@ -46,6 +46,8 @@ impl StepExecutor<'_> {
         }
     }
 
+    /// Creates, checks or mounts a volume, depending on its source. The result says whether a token could not be
+    /// renewed.
     async fn set_up(&self, volume: &Volume) -> Result<Freshness, StepError> {
         let path = volume.path.clone();
         let fs_group = volume.fs_group;
@@ -93,6 +95,7 @@ impl StepExecutor<'_> {
         }
     }
 
+    /// Writes the generated files of a volume, fetching the ServiceAccount tokens among them.
     async fn write_files(
         &self,
         volume: &Volume,
@@ -144,6 +147,7 @@ impl StepExecutor<'_> {
         Ok(freshness)
     }
 
+    /// Exposes a volume under the kubelet's root directory, where node agents expect it, if the volume has an export.
     async fn export(&self, volume: &Volume) -> Result<(), StepError> {
         let Some(export) = volume.export.clone() else { return Ok(()) };
         let node = self.kubelet.node_info();

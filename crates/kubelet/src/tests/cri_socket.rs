@@ -10,7 +10,8 @@ use crate::runtime::cri;
 
 #[tokio::test]
 async fn lists_and_inspects_but_never_changes_containers() {
-    let (node, dir) = (node().await, tempfile::tempdir().unwrap());
+    let node = node().await;
+    let dir = tempfile::tempdir().unwrap();
     node.create("web", "serve", Value::Null).await;
     node.until("web", |pod| pod.is_some_and(|pod| pod["status"]["phase"] == "Running")).await;
     let mut serving = Box::pin(cri::serve(actors::cri(&node.kubelet.kubelet, dir.path().into())));

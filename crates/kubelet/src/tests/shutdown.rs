@@ -40,7 +40,8 @@ async fn shutdown_waits_for_pods() {
     let (one, other) = UnixStream::pair().unwrap();
     let server = Builder::unix_stream(one).server(Guid::generate()).p2p().serve_at(LOGIND, Logind(given)).build();
     let (server, bus) = tokio::join!(server, Builder::unix_stream(other).p2p().build());
-    let (server, bus) = (server.unwrap(), bus.unwrap());
+    let server = server.unwrap();
+    let bus = bus.unwrap();
 
     let node = node().await;
     node.create("bare", "serve", Value::Null).await;

@@ -86,6 +86,7 @@ fn check_path(path: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns whether the file under `data` already has the payload's mode and contents.
 fn is_current(data: &Path, file: &Payload, fs_group: Option<u32>) -> bool {
     let path = data.join(&file.path);
     let Ok(metadata) = fs::metadata(&path) else { return false };

@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn creates_dirs_and_rejects_escaping_symlinks() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, outside) = (dir.path().join("root"), dir.path().join("outside"));
+        let root = dir.path().join("root");
+        let outside = dir.path().join("outside");
         std::fs::create_dir(&root).unwrap();
         std::fs::create_dir(&outside).unwrap();
         fs::set_permissions(&root, fs::Permissions::from_mode(0o750)).unwrap();

@@ -109,6 +109,7 @@ pub(crate) fn add_volume(node: &NodeInfo, uid: &str, source: &Path, export: &Exp
     }
 }
 
+/// Creates a pod's directory under the kubelet's root directory, and a symlink that records it for the later removal.
 fn create_pod_dir(node: &NodeInfo, uid: &str) -> io::Result<PathBuf> {
     let dir = node.root.join("pods").join(uid);
     ensure_symlink(&dir, &records_dir(&node.pods_dir).join(uid))?;
@@ -131,6 +132,7 @@ fn ensure_symlink(target: &Path, link: &Path) -> io::Result<()> {
     }
 }
 
+/// Bind-mounts a volume at `target`, under a shared mount so that node agents see it.
 fn bind(node: &NodeInfo, source: &Path, target: &Path) -> io::Result<()> {
     let source = beneath::open_path(source)?;
 
@@ -170,6 +172,7 @@ pub(super) fn remove(pods_dir: &Path, uid: &str) -> io::Result<()> {
     if_exists(fs::remove_file(record)).map(drop)
 }
 
+/// Removes the exported volumes in a pod's `volumes` directory. The volumes of external CSI drivers are left alone.
 fn remove_volumes(volumes_dir: &Path) -> io::Result<()> {
     for plugin_dir in dirs::list(volumes_dir)? {
         for volume in dirs::list(&plugin_dir)? {

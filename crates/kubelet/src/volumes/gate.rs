@@ -49,7 +49,7 @@ pub struct LocalVolume {
 }
 
 impl VolumeUser {
-    /// Returns `None` if the pod has no built-in local volume.
+    /// Describes a pod as a user of built-in local volumes. Returns `None` if it has none.
     pub(crate) fn of(pod: &Pod, references: &References, node: &NodeInfo) -> Option<Self> {
         let volumes: Vec<_> = references.volumes.values().filter_map(LocalVolume::of).collect();
         if volumes.is_empty() {
@@ -61,6 +61,7 @@ impl VolumeUser {
 }
 
 impl LocalVolume {
+    /// Describes a PersistentVolume, or returns `None` if it is unavailable or is not of the built-in driver.
     fn of(reference: &Reference) -> Option<Self> {
         let Reference::Found(object) = reference else { return None };
         let csi = PersistentVolume::of(object).spec().csi();

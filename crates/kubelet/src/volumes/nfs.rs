@@ -61,6 +61,7 @@ pub(crate) async fn mount(from: &str, options: &[String], at: &Path) -> Result<(
     }
     command.stdin(Stdio::null()).kill_on_drop(true);
 
+    // The outer error is the timeout, and the inner one is a failure to run the helper.
     match timeout(TIMEOUT, command.output()).await {
         Ok(Ok(exited)) if exited.status.success() => Ok(()),
         Ok(Ok(exited)) => Err(mount_error(from, options, at, &exited)),

@@ -99,6 +99,7 @@ fn apply_fs_group(path: &Path, group: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Gives one file or directory to `group`, and adds the permissions that `fsGroup` grants.
 fn set_group(file: &File, group: u32) -> io::Result<()> {
     // The mode is read first, because chown clears the setuid and setgid bits.
     let metadata = file.metadata()?;
@@ -141,7 +142,9 @@ mod tests {
     fn applies_fs_group_only_inside_volume_as_root() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to change the owner of files");
         let dir = tempfile::tempdir().unwrap();
-        let (root, marker, outside) = (dir.path().join("v/pvc"), dir.path().join("marker"), dir.path().join("outside"));
+        let root = dir.path().join("v/pvc");
+        let marker = dir.path().join("marker");
+        let outside = dir.path().join("outside");
         prepare(&root, &marker, true, false, None).unwrap();
         assert_eq!((gid_and_mode(&root).1, gid_and_mode(dir.path().join("v").as_path()).1), (0o777, 0o700));
         fs::create_dir_all(root.join("a/b")).unwrap();
@@ -183,7 +186,8 @@ mod tests {
     #[test]
     fn missing_dir_is_an_error_unless_created() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, marker) = (dir.path().join("none"), dir.path().join("marker"));
+        let path = dir.path().join("none");
+        let marker = dir.path().join("marker");
         let error = prepare(&path, &marker, false, false, None).unwrap_err();
         assert_eq!(error.to_string(), format!("path {path:?} does not exist: {MISSING}"));
         assert!(!marker.exists());

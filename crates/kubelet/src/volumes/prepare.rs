@@ -62,6 +62,7 @@ fn write_file(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(mode))
 }
 
+/// Creates the mount point for `source` at `path` inside the volume `root`: a directory or a file, as `source` is.
 /// Containers cannot write to `root`, so its only symlinks are those of the atomic writer.
 fn create_mount_point(root: &Path, path: &Path, source: &Path) -> io::Result<()> {
     let point = root.join(path);
@@ -92,7 +93,8 @@ mod tests {
     #[test]
     fn file_is_overwritten_whatever_it_contained() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, outside) = (dir.path().join("pod/etc-hosts"), dir.path().join("outside"));
+        let path = dir.path().join("pod/etc-hosts");
+        let outside = dir.path().join("outside");
         write_file(&path, "one\n", 0o644).unwrap();
         for existing in ["", "one\n", "two\n", "one\ntwo\n"] {
             fs::write(&path, existing).unwrap();

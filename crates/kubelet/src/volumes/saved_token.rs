@@ -34,13 +34,15 @@ pub(crate) struct SavedToken {
 impl SavedToken {
     /// Refers to the file of the token `name`, which consists of its volume and path.
     pub(crate) fn new(pods_dir: &Path, uid: &str, name: &str, key: SealKey) -> Self {
-        let hash: String = sha256(&[name.as_bytes()])[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+        const HASH_BYTES: usize = 8;
+
+        let hash: String = sha256(&[name.as_bytes()])[..HASH_BYTES].iter().map(|byte| format!("{byte:02x}")).collect();
         let path = pods_dir.join(uid).join(format!("token-{hash}.sealed"));
 
         Self { path, key, context: format!("node/tokens/1/{uid}/{name}") }
     }
 
-    /// Returns the token, even if it has expired.
+    /// Returns the saved token, even if it has expired, or `None` if it is missing or unreadable.
     pub(crate) fn load(&self) -> Option<VolumeToken> {
         match self.read() {
             Ok(Contents { token, issued_at, expires_at }) => {

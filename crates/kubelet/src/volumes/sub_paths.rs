@@ -20,7 +20,7 @@ pub(super) fn pin(root: &Path, path: &Path, pin: &Path) -> io::Result<()> {
     mounts::bind(&source, pin)
 }
 
-/// Removes all of a pod's pins.
+/// Removes all of a pod's pins, the bind mounts that hold its resolved subPaths.
 pub(super) fn remove(pod_dir: &Path) -> io::Result<()> {
     let pins_dir = pod_dir.join(SUB_PATHS);
 
@@ -45,7 +45,9 @@ mod tests {
     fn pin_is_unaffected_by_later_path_changes_as_root() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");
         let dir = tempfile::tempdir().unwrap();
-        let (pod, root, outside) = (dir.path().join("pod"), dir.path().join("volume"), dir.path().join("outside"));
+        let pod = dir.path().join("pod");
+        let root = dir.path().join("volume");
+        let outside = dir.path().join("outside");
         let at = |name: &str| pod.join(SUB_PATHS).join("v/c").join(name);
         for dir in [&root, &outside] {
             fs::create_dir(dir).unwrap();

@@ -55,7 +55,9 @@ pub(crate) enum TokenError {
     Expiration(jiff::Error),
 }
 
-/// Returns the token for the file `token_path`, and keeps its saved copy current.
+/// Returns the token for the file `token_path`, and keeps its saved copy current. The token in the file is reused until
+/// it must be renewed, and also if the renewal fails. Without that file, as after a reboot, the saved copy is the
+/// fallback.
 pub(crate) async fn get(
     api: &Api,
     pod: &PodRef,
@@ -71,7 +73,8 @@ pub(crate) async fn get(
     let token = match in_volume {
         Some(current) if !request.renew && !current.bytes.is_empty() => current,
         Some(current) => fetch().await.unwrap_or_else(|error| current.not_renewed(error)),
-        // If the copy is lost, an empty token serves the pod as well as an expired one: there is no API to use it on.
+        // If the saved copy is lost too, the fallback is an empty token. It is used only while the API is unreachable,
+        // when no token would be of use.
         None => match saved.load().or_else(|| Some(VolumeToken::new(Vec::new(), validity?))) {
             Some(earlier) => fetch_or_restore(fetch, earlier).await?,
             None => fetch().await?,

@@ -60,6 +60,7 @@ impl Access {
         }
     }
 
+    /// Returns whether a pod with these logins may use the image without pulling it.
     pub(super) fn allows(&self, logins: &[Login]) -> bool {
         self.imported || self.anybody || self.node_pods || logins.iter().any(|login| self.knows(login))
     }
@@ -88,6 +89,7 @@ impl Access {
         self.secrets.len() > count
     }
 
+    /// Returns whether the image was pulled by this login's owner, or with the same credentials.
     fn knows(&self, login: &Login) -> bool {
         self.knows_owner(&login.owner) || self.credentials.contains(&hash(&login.credentials))
     }
@@ -101,6 +103,8 @@ fn insert_bounded(set: &mut BTreeSet<String>, entry: String) {
     set.insert(entry);
 }
 
+/// Returns a hexadecimal SHA-256 fingerprint of credentials. Each part is hashed first, so that parts cannot run
+/// together.
 fn hash(credentials: &Credentials) -> String {
     let Credentials { username, password, identity_token } = credentials;
     let parts = [username, password, identity_token.as_ref().unwrap_or(username)];

@@ -42,7 +42,7 @@ impl LeaseRenewer {
     /// Renews the Lease if it is due, and returns the delay until the next renewal. Returns `None` if renewal fails,
     /// for example without quorum. The Lease then correctly goes stale.
     pub(super) async fn renew_if_due(&self, handles: &Handles, node: &Node) -> Option<Duration> {
-        // After a step, the stored time is wrong.
+        // After a jump of the wall clock, the renewal time in the stored Lease is wrong.
         if self.clock_steps.lock().borrow_and_update().has_changed() {
             self.make_due();
         }
@@ -75,6 +75,7 @@ pub(super) fn schedule(handles: &Handles) -> Schedule {
     Schedule::new(handles.node_info.get().config.lease, nodes)
 }
 
+/// Renews the node's Lease, or creates it if it does not exist. Returns the stored Lease.
 async fn renew(handles: &Handles, node: &Node, duration: Duration) -> Result<Value, ApiError> {
     let spec = renewal(&handles.name, duration, clock::now());
     let annotations = json!({ EXTENDED: handles.node_info.get().config.lease.is_none().to_string() });

@@ -9,7 +9,8 @@ pub(super) struct NodeEvent {
     pub(super) message: String,
 }
 
-/// `previous` is the Node as this process last observed it.
+/// Returns the Event for the kubelet's start, or for a Node that was cordoned or uncordoned. `previous` is the Node as
+/// this process last observed it.
 pub(super) fn on_observed(previous: Option<&Node>, node: &Node) -> Option<NodeEvent> {
     let Some(previous) = previous else {
         return Some(NodeEvent { severity: "Normal", reason: "Starting", message: "Starting kubelet.".to_owned() });

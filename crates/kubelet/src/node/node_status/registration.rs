@@ -167,6 +167,7 @@ pub(super) fn node_patch(name: &str, registration: &Registration, node: &Node) -
     patch.into()
 }
 
+/// Returns the merge patch that brings the Node's labels up to date. A null removes a label.
 fn labels_patch(name: &str, registration: &Registration, node: &Node) -> Map {
     let mut desired = labels(name, registration);
     // An external cloud provider owns the zone label.
@@ -189,6 +190,7 @@ fn labels_patch(name: &str, registration: &Registration, node: &Node) -> Map {
     patch
 }
 
+/// Returns the merge patch that brings the Node's annotations up to date. A null removes an annotation.
 fn annotations_patch(registration: &Registration, node: &Node) -> Map {
     let mut patch = Map::new();
     for (key, value) in annotations(registration) {

@@ -109,6 +109,7 @@ async fn wait_for_node_status(csi: &Csi, record: &Record) -> Result<(), CsiError
     Ok(())
 }
 
+/// Returns the metadata of the VolumeAttachment `name`. Fails unless it is attached and not being deleted.
 async fn fetch_metadata(csi: &Csi, name: String) -> Result<HashMap<String, String>, CsiError> {
     let attachment = match csi.handles.api.get(&VOLUME_ATTACHMENT, "", &name).await {
         Ok(attachment) => VolumeAttachment::from(attachment),

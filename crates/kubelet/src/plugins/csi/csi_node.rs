@@ -139,6 +139,7 @@ fn entry(name: &str, driver: &Driver) -> CSINodeDriver {
     entry.into()
 }
 
+/// Creates or updates this node's CSINode so that it lists exactly the desired drivers.
 async fn write_csi_node(handles: &Handles, desired: &Published) -> Result<(), ApiError> {
     let Handles { api, name, .. } = handles;
     let Published { node_uid, entries } = desired;

@@ -57,6 +57,7 @@ pub(super) async fn expand(
     if is_in_use { Ok(()) } else { Err(failure) }
 }
 
+/// Records a finished expansion in the claim's status, unless it is already there, and in events.
 async fn report_success(handles: &Handles, key: &VolumeKey, expansion: &Expansion) -> Result<(), ApiError> {
     let message = format!("MountVolume.NodeExpandVolume succeeded for volume {:?} {}", key.volume, handles.name);
 
@@ -80,6 +81,7 @@ async fn patch_status(handles: &Handles, expansion: &Expansion, status: Value) -
     handles.api.patch(&PERSISTENT_VOLUME_CLAIM, namespace, name, "status", &patch, PatchType::StrategicPatch).await
 }
 
+/// Returns the patch for a claim's status once its volume has grown to `bytes`.
 fn finished(bytes: i64) -> Value {
     let capacity = Quantity::from_nanos(i128::from(bytes) * NANOS, Format::BinarySi).to_string();
     let removals = CONDITIONS.map(|kind| json!({ "$patch": "delete", "type": kind }));

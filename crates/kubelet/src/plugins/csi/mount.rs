@@ -149,6 +149,7 @@ async fn driver_spec(api: &Api, driver: &str) -> Result<CsiDriverSpec, ApiError>
 }
 
 impl Mounting {
+    /// Stages, publishes and expands the volume, as far as each is needed, under the volume's lock.
     async fn run(self) -> Result<(), OperationError> {
         let set_up_failed = |cause| OperationError::SetUp { volume: self.key.volume.clone(), cause };
         let stage_failed = |cause| OperationError::Stage { volume: self.key.volume.clone(), cause };
@@ -180,6 +181,7 @@ impl Mounting {
         Ok(())
     }
 
+    /// Calls `NodeExpandVolume` if the driver supports it and the volume still has to grow on this node.
     async fn expand_if_due(&self, capabilities: &[i32], expansion: &Expansion) -> Result<(), CsiError> {
         if !capabilities.contains(&EXPAND_VOLUME) || self.csi_volume.read_only {
             return Ok(());
@@ -261,6 +263,7 @@ impl Mounting {
         Err(status.into())
     }
 
+    /// Calls `NodePublishVolume` to mount the volume for the pod, then applies `fsGroup`.
     async fn publish(&self, capabilities: &[i32]) -> Result<(), CsiError> {
         // The driver creates the last path component.
         let target = &self.volume.path;
@@ -316,6 +319,7 @@ impl Mounting {
         self.csi.root.container_path(path).display().to_string()
     }
 
+    /// Returns the CSI `VolumeCapability` that describes how the pod uses the volume. `capabilities` are the driver's.
     fn capability(&self, capabilities: &[i32]) -> VolumeCapability {
         let mode = mode(&self.csi_volume.access_modes, capabilities.contains(&SINGLE_NODE_MULTI_WRITER));
         let access = Some(Access { mode: mode as i32 });

@@ -53,12 +53,14 @@ pub(crate) async fn run(handles: Handles) {
     }
 }
 
+/// Returns the mounted volumes whose driver requires republishing.
 fn due(csi: &Csi) -> Vec<VolumeKey> {
     let volumes = csi.volumes.lock();
     let due = volumes.iter().filter(|(_, record)| record.requires_republish && record.state == State::Mounted);
     due.map(|(key, _)| key.clone()).collect()
 }
 
+/// Calls `NodePublishVolume` again for a mounted volume. Does nothing if its pod is gone or is being deleted.
 async fn republish(handles: &Handles, key: &VolumeKey) -> Result<(), OperationError> {
     let csi = &handles.csi;
     let Some(object) = csi.handles.pods.desired(&key.pod) else { return Ok(()) };

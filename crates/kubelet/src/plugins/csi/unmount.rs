@@ -106,6 +106,7 @@ pub async fn retry_unstage(csi: Arc<Csi>) {
     }
 }
 
+/// Unpublishes a pod's volume and then releases it. A failed release is not an error: [`retry_unstage`] repeats it.
 async fn unmount_volume(csi: Arc<Csi>, key: VolumeKey) -> Result<(), CsiError> {
     let Some(record) = csi.record(&key) else { return Ok(()) };
     let volume_lock = csi.volume_lock(&record);
@@ -128,7 +129,7 @@ async fn unmount_volume(csi: Arc<Csi>, key: VolumeKey) -> Result<(), CsiError> {
         // The volume may be partly unstaged, so the next pod must stage it again. This holds in memory even if the record
         // cannot be written.
         let _ = csi.set_state(&key, State::Mounting).await;
-        csi.volumes.lock().entry(key).and_modify(|record| record.is_unpublished = true);
+        csi.volumes.lock().entry(key).and_modify(|stored| stored.is_unpublished = true);
         csi.changed.send_replace(());
     }
     Ok(())
@@ -146,6 +147,7 @@ async fn release(csi: &Csi, key: &VolumeKey, record: &Record) -> bool {
     true
 }
 
+/// Unstages a volume unless another pod uses it, and removes the pod's record of it.
 async fn try_release(csi: &Csi, key: &VolumeKey, record: &Record) -> Result<(), CsiError> {
     if !csi.is_used_by_other(key, record) {
         let driver = csi.driver(&record.driver).await.map_err(CsiError::NoDriverToUnstage)?;
@@ -162,6 +164,7 @@ impl Record {
     }
 }
 
+/// Calls `NodeUnpublishVolume`, and removes the pod's mount point.
 async fn unpublish(csi: &Csi, driver: &Driver, key: &VolumeKey, record: &Record) -> Result<(), CsiError> {
     let target = csi.target(key, record);
     let request = UnpublishRequest {
@@ -180,6 +183,7 @@ async fn unpublish(csi: &Csi, driver: &Driver, key: &VolumeKey, record: &Record)
     Ok(())
 }
 
+/// Calls `NodeUnstageVolume` if the driver stages volumes, and removes the staging directory.
 async fn unstage(csi: &Csi, driver: &Driver, record: &Record) -> Result<(), CsiError> {
     let path = csi.staging(record);
     if !path.exists() {

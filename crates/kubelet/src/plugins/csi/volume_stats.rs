@@ -76,6 +76,7 @@ pub async fn run(csi: Arc<Csi>) {
     }
 }
 
+/// Calls `NodeGetVolumeStats`. Returns `None` if the volume or driver is gone, or the call is unsupported or fails.
 async fn query_stats(csi: &Csi, key: &VolumeKey) -> Option<Disk> {
     let record = csi.record(key)?;
     let driver = csi.drivers.borrow().get(&record.driver).cloned()?;
@@ -104,6 +105,7 @@ struct Amounts {
     total: i64,
 }
 
+/// Returns the free and total amounts in `unit`, or `None` if the driver did not report that unit.
 fn amounts(reported: &[Usage], unit: i32) -> Option<Amounts> {
     let usage = reported.iter().find(|usage| usage.unit == unit)?;
 

@@ -131,6 +131,7 @@ fn read_file(path: &Path) -> io::Result<SpecFile> {
     serde_saphyr::from_str(&fs::read_to_string(path)?).map_err(io::Error::other)
 }
 
+/// Adds a CDI spec's `containerEdits` to a container. The root group is never added.
 fn apply(edits: &Edits, spec: &mut ContainerSpec) {
     let env = edits.env.iter().filter_map(|variable| variable.split_once('='));
     spec.env.0.extend(env.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn applies_common_edits_once() {
-        let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let old = tempfile::tempdir().unwrap();
+        let new = tempfile::tempdir().unwrap();
         fs::write(old.path().join("gpu.json"), GPU.replace("DRIVER=5", "DRIVER=4")).unwrap();
         fs::write(new.path().join("gpu.yaml"), GPU).unwrap();
         fs::write(new.path().join("broken.json"), "{").unwrap();

@@ -138,6 +138,7 @@ impl Plugin {
         Ok(preferred.iter().chain(rest).take(count).cloned().collect())
     }
 
+    /// Returns the devices among `free` that the plugin prefers. Returns none if the call fails.
     async fn prefer(&self, free: &BTreeSet<String>, count: usize) -> BTreeSet<String> {
         let choice = ContainerPreference {
             available: free.iter().cloned().collect(),
@@ -180,6 +181,7 @@ fn path(method: &str) -> PathAndQuery {
     PathAndQuery::try_from(format!("/v1beta1.DevicePlugin/{method}")).unwrap_or_else(|_| PathAndQuery::from_static("/"))
 }
 
+/// Adds the variables, mounts and devices from a plugin's `Allocate` response to a container's spec.
 fn apply_response(response: ContainerResponse, spec: &mut ContainerSpec) -> Result<(), AllocationError> {
     let mut env: Vec<(String, String)> = response.env.into_iter().collect();
     env.sort();
@@ -243,7 +245,8 @@ mod tests {
     #[test]
     fn missing_host_path_becomes_a_directory() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, missing) = (dir.path().join("file"), dir.path().join("a/b"));
+        let file = dir.path().join("file");
+        let missing = dir.path().join("a/b");
         std::fs::write(&file, "").unwrap();
         let mount = |path: &PathBuf| wire::Mount { source: path.display().to_string(), ..wire::Mount::default() };
         let response = ContainerResponse { mounts: [&file, &missing].map(mount).into(), ..Default::default() };

@@ -78,6 +78,7 @@ fn register(devices: &Arc<DeviceManager>, registration: RegisterRequest) -> Resu
     Ok(Empty {})
 }
 
+/// Checks a registration's API version, that it names an extended resource, and that its endpoint is a plain file name.
 fn check(registration: &RegisterRequest) -> Result<(), InvalidRegistration> {
     let RegisterRequest { version, endpoint, resource, .. } = registration;
     if version != VERSION {
@@ -108,6 +109,7 @@ async fn watch_plugin(devices: Weak<DeviceManager>, plugin: Plugin, resource: St
     }
 }
 
+/// Follows a plugin's device list until its stream ends. The node offers the resource once the first list has arrived.
 async fn read_updates(devices: &Weak<DeviceManager>, plugin: &Plugin, resource: &str) -> Result<(), Status> {
     plugin.read_options().await;
 
@@ -117,11 +119,11 @@ async fn read_updates(devices: &Weak<DeviceManager>, plugin: &Plugin, resource: 
     while let Some(listed) = updates.message().await? {
         plugin.set_devices(listed);
 
-        let Some(devices) = devices.upgrade() else { break };
+        let Some(manager) = devices.upgrade() else { break };
         if is_offered {
-            devices.changed.send_replace(());
+            manager.changed.send_replace(());
         } else {
-            devices.offer(resource, plugin.clone());
+            manager.offer(resource, plugin.clone());
             is_offered = true;
         }
     }

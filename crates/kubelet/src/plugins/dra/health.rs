@@ -143,7 +143,7 @@ pub(crate) async fn follow(handles: Handles) {
     }
 }
 
-/// Returns if the driver does not report health.
+/// Follows a driver's health stream and reconnects when it ends. Returns only if the driver does not report health.
 async fn follow_driver(handles: &Handles, name: &str, driver: &Driver) {
     loop {
         let result = read_stream(handles, name, driver).await;
@@ -160,6 +160,7 @@ async fn follow_driver(handles: &Handles, name: &str, driver: &Driver) {
     }
 }
 
+/// Copies a driver's device health reports to the cache until its stream ends, and syncs pods when health changes.
 async fn read_stream(handles: &Handles, name: &str, driver: &Driver) -> Result<(), Status> {
     let cache = &handles.claims.health;
     let mut stream = driver.watch_health().await?;
@@ -195,7 +196,8 @@ mod tests {
 
     #[test]
     fn health_is_unknown_without_a_current_report() {
-        let (cache, start) = (HealthCache::default(), Instant::now());
+        let cache = HealthCache::default();
+        let start = Instant::now();
         let device = Device { driver: "gpu".into(), pool: "p".into(), device: "d".into(), ..Device::default() };
         let steps = [
             (0, Vec::new(), false, "Unknown"),

@@ -88,7 +88,8 @@ mod tests {
     #[tokio::test]
     async fn connects_to_socket_with_long_path() {
         let dir = tempfile::tempdir().unwrap();
-        let (short, long) = (dir.path().join("s"), dir.path().join("s".repeat(200)));
+        let short = dir.path().join("s");
+        let long = dir.path().join("s".repeat(200));
         let _listener = tokio::net::UnixListener::bind(&short).unwrap();
         std::fs::rename(short, &long).unwrap();
         connect(&long).await.unwrap();

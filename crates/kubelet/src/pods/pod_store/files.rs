@@ -64,7 +64,8 @@ impl Files {
         Self { data_dir: data_dir.into(), key, written: None }
     }
 
-    /// Returns `None` if there is no checkpoint.
+    /// Reads the checkpoint, skipping unreadable files and deleting stray ones. Returns `None` if there is no
+    /// checkpoint, or if it is damaged and has no readable pod.
     pub(super) fn read(&mut self) -> io::Result<Option<Checkpoint>> {
         // If both exist, an earlier release wrote the single file after a rollback.
         if let Some(contents) = if_exists(self.read_file(&self.data_dir.join(SINGLE_FILE), SINGLE_FILE_VERSION))? {
@@ -86,7 +87,7 @@ impl Files {
                 pods.extend(contents.pods);
                 objects.extend(contents.objects);
             } else {
-                // It may hold a Secret that is deleted later.
+                // A stray file may hold a copy of a Secret, which would outlive the Secret's deletion.
                 _ = fs::remove_file(path);
             }
         }
@@ -99,6 +100,7 @@ impl Files {
         Ok(Some(checkpoint))
     }
 
+    /// Reads and decrypts one checkpoint file, which must have the format `version`.
     fn read_file(&self, path: &Path, version: u32) -> io::Result<Contents> {
         if fs::metadata(path)?.len() > FILE_LIMIT {
             return Err(io::Error::other("the file is too large"));
@@ -111,11 +113,12 @@ impl Files {
         }
     }
 
+    /// Brings the checkpoint on disk up to date, writing only the differences if its current contents are known.
     pub(super) fn write(&mut self, new: &Checkpoint) -> io::Result<()> {
         let dir = self.data_dir.join(DIR);
         if self.written.is_none() {
-            // After a failed write, the disk says what is left to do. Rewriting everything could fill it. If it cannot be
-            // read either, it is replaced.
+            // The contents are unknown, as after a failed write. Read them, because rewriting everything could fill the
+            // disk. If they cannot be read either, the directory is replaced.
             _ = self.read();
         }
 
@@ -210,8 +213,10 @@ pub(super) fn concurrently<T: Copy + Sync>(
 
 /// Names a file by a hash, because an object's name may be too long and is not encrypted otherwise.
 fn path(dir: &Path, key: &str) -> PathBuf {
+    const HASH_BYTES: usize = 16;
+
     let hash = digest(&SHA256, key.as_bytes());
-    let name: String = hash.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    let name: String = hash.as_ref().iter().take(HASH_BYTES).map(|byte| format!("{byte:02x}")).collect();
     dir.join(name).with_extension(EXTENSION)
 }
 

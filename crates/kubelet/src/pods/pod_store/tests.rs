@@ -48,7 +48,8 @@ fn writes_only_what_changed() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     open(dir).save(vec![pod("a", "1"), pod("b", "1"), pod("c", "1")], vec![secret()]).unwrap();
-    let (before, store) = (files(dir), open(dir));
+    let before = files(dir);
+    let store = open(dir);
     store.save(vec![pod("a", "1"), pod("b", "2")], vec![secret()]).unwrap();
     assert_eq!((files(dir).len(), files(dir).intersection(&before).count()), (3, 2));
     assert_eq!((open(dir).uids(), open(dir).get("b")), (vec!["a".to_owned(), "b".to_owned()], Some(pod("b", "2"))));

@@ -50,7 +50,9 @@ async fn new_pod_waits_for_claims_and_old_pod_uses_checkpoint() {
 
 #[tokio::test]
 async fn checkpoints_only_services_that_local_pods_need() {
-    let (cluster, dir, kind) = (Cluster::start().await, tempfile::tempdir().unwrap(), &api::kinds::service::SERVICE);
+    let cluster = Cluster::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let kind = &api::kinds::service::SERVICE;
     for name in ["n", "n2"] {
         let metadata = json!({ "name": name });
         let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata });
@@ -64,7 +66,8 @@ async fn checkpoints_only_services_that_local_pods_need() {
     let watched = |api: Api| {
         ReferenceCache::new(api.clone(), Informer::start(api, kind, "", &[]), last_known.clone(), PodQueue::default())
     };
-    let (online, pods) = (watched(cluster.local_api()), vec![Arc::new(pod("old"))]);
+    let online = watched(cluster.local_api());
+    let pods = vec![Arc::new(pod("old"))];
     online.services().wait_synced().await;
     last_known.save(pods.clone(), online.objects(&[Pod::from(pods[0].clone())])).unwrap();
     assert_eq!(["n", "n2"].map(|name| last_known.object("Service", name, name).is_some()), [true, false]);

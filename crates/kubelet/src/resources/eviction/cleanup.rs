@@ -45,7 +45,7 @@ impl EvictionManager {
         }
     }
 
-    /// Measures a signal again.
+    /// Measures the host again, and returns the signal's shortage, or `None` if it has ended.
     pub(super) async fn shortage(&self, signal: Signal) -> Option<Shortage> {
         let host = self.handles.host.info().await;
         host.eviction_thresholds.shortage(&host, signal)
@@ -85,6 +85,7 @@ impl EvictionManager {
         pods
     }
 
+    /// Removes the stopped containers of finished pods. Returns whether any was removed.
     async fn remove_finished_containers(&self) -> Result<bool, Error> {
         let finished = self.finished_pods();
         let mut removed = Vec::new();
@@ -104,6 +105,7 @@ impl EvictionManager {
         Ok(!removed.is_empty())
     }
 
+    /// Frees the space of deleted volumes on the disk that `signal` refers to, until the shortage ends or none is left.
     async fn purge_deleted_volumes(&self, signal: Signal) -> Result<(), Error> {
         let dir = if signal.covers_pod_files() {
             Some(self.handles.paths.pods.clone())

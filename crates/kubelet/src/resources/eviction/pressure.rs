@@ -41,7 +41,7 @@ enum Relief {
 impl EvictionManager {
     /// Takes the next step against node pressure, or else collects images.
     pub(super) async fn relieve_pressure(&self) -> Next {
-        // Until then, a measurement would blame another pod for the evicted one's usage.
+        // Until an evicted pod has released its resources, a measurement would blame another pod for its usage.
         if self.is_awaiting_release().await {
             return RECHECK;
         }
@@ -66,8 +66,9 @@ impl EvictionManager {
             }
         }
 
-        // A collection that times out continues in the next run.
+        // Measure again if something may have been freed.
         let host = if shortages.is_empty() { host } else { self.handles.host.info().await };
+        // The outer error, a timeout, is ignored, because the collection continues in the next run.
         if let Ok(Err(error)) = timeout(RUN_MAX, self.images.collect(&host)).await {
             warn!(%error, "image garbage collection failed");
         }
@@ -88,6 +89,7 @@ impl EvictionManager {
         }
     }
 
+    /// Tries to end a disk shortage without an eviction: first by cleaning up, then by cancelling image pulls.
     async fn relieve_disk(&self, shortage: &Shortage, has_image_disk: bool) -> Relief {
         let has_timed_out = timeout(RUN_MAX, self.clean_disk(shortage.signal, has_image_disk)).await.is_err();
         let Some(remaining) = self.shortage(shortage.signal).await else {
@@ -112,11 +114,12 @@ impl EvictionManager {
         Relief::Insufficient(remaining)
     }
 
-    /// Returns whether a pod was evicted.
+    /// Evicts the pod that ranks first for a shortage. Returns whether a pod was evicted.
     async fn evict_one(&self, shortage: &Shortage, has_image_disk: bool) -> bool {
         let mut usages = self.pod_usages(shortage.signal, has_image_disk).await;
 
-        // If the API does not show the last eviction, nothing may replace the next pod either, so it must be worth it.
+        // While the API does not show an earlier eviction, the next pod may not be replaced either. So evict only a pod
+        // that uses a significant amount.
         let unreported = self.unreported_evictions();
         if !unreported.is_empty() {
             usages.retain(|usage| !unreported.contains(usage.pod.metadata().uid()) && usage.is_significant(shortage));
@@ -131,6 +134,7 @@ impl EvictionManager {
         true
     }
 
+    /// Marks a pod as evicted and syncs it. Its pod worker then stops it.
     pub(super) fn evict(&self, eviction: Eviction) {
         let uid = eviction.uid.clone();
         if self.handles.evictions.lock().insert(uid.clone(), eviction.clone()).is_none() {

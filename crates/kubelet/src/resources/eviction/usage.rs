@@ -66,13 +66,15 @@ impl EvictionManager {
         usages
     }
 
+    /// Returns one cgroup `counter` for a pod and for each of its containers. A cgroup that cannot be read counts as
+    /// zero.
     async fn cgroup_usage(&self, pod: Pod, counter: fn(&CgroupUsage) -> i64) -> PodUsage {
         let cgroup = cgroup_parent(&self.handles.node_info.get().cgroup_root, &pod);
         let containers = self.latest_containers(pod.metadata().uid());
 
         let cgroups = containers.values().map(|id| cgroup.join(id.as_str())).chain([cgroup.clone()]).collect();
         let usages = self.handles.runtime.usage(cgroups).await.unwrap_or_default();
-        let used = |cgroup: &Path| usages.get(cgroup).map_or(0, counter);
+        let used = |path: &Path| usages.get(path).map_or(0, counter);
 
         let containers = containers.into_iter().map(|(name, id)| (name, used(&cgroup.join(id.as_str()))));
         PodUsage { pod, used: used(&cgroup), containers: containers.collect() }
@@ -92,6 +94,7 @@ impl EvictionManager {
         Ok(blocking(move || measure_pod(&paths, unit)).await?)
     }
 
+    /// Returns the directories to measure for a pod. Containers are included only if `required` asks for them.
     async fn pod_paths(&self, pod: &Pod, required: &Measurements) -> Result<PodPaths, Error> {
         let metadata = pod.metadata();
         let dir = self.handles.paths.pods.join(metadata.uid());
