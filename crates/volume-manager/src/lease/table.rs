@@ -335,7 +335,10 @@ impl LeaseTable {
                 match ruling.verdict {
                     Verdict::Granted | Verdict::Unneeded => held.lease.lift(),
                     Verdict::Denied => result = Err(LeaseError::FailingOver(held.label())),
-                    Verdict::Replaced => held.lease = Lease::expired(held.lease.terms.clone()),
+                    Verdict::Replaced => {
+                        held.is_replaced = true;
+                        held.lease = Lease::expired(held.lease.terms.clone());
+                    }
                 }
             }
             result

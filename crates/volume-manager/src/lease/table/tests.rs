@@ -201,3 +201,13 @@ fn only_a_stored_suspension_lifts_the_lease_and_nothing_undoes_it() {
     assert!(matches!(machine.accept(6), Err(LeaseError::Stopping)));
     assert_eq!(machine.watchdog().load()[HANDLE].deadline, None);
 }
+
+#[test]
+fn volume_that_a_suspension_finds_replaced_stays_fenced() {
+    let machine = Machine::with_lease();
+    machine.table.close();
+    machine.table.apply_suspension(&rulings(Verdict::Replaced)).unwrap();
+
+    assert!(matches!(machine.table.unfence("shop", "data"), Err(LeaseError::Replaced(_))));
+    assert_eq!(machine.watchdog().load()[HANDLE].deadline, Some(at(0)));
+}
