@@ -1,7 +1,9 @@
 //! Evaluates a syntax tree. Spec: <https://github.com/google/cel-spec/blob/master/doc/langdef.md#evaluation>.
 //!
-//! Each kind of node has its own function, which keeps the recursive stack frames small. The constants passed to `add_cost` are
-//! upstream's, including those of the loops that it expands macros to.
+//! Each kind of node has its own function, which keeps the recursive stack frames small.
+//!
+//! There are two counters. `charge` counts this evaluator's own work, and `add_cost` the cost that upstream would
+//! compute. The constants of the latter are upstream's, including those of the loops that it expands macros to.
 
 use std::sync::Arc;
 
@@ -258,12 +260,14 @@ impl<'a> Evaluator<'a> {
                 let Some(value) = inner.items.first() else {
                     return self.meter.add_cost(2).map(|()| Value::Optional(inner));
                 };
-                // Upstream evaluates the receiver twice.
-                self.meter
-                    .add_cost(cost_left_before - self.meter.cost_left() + 2 + u64::from(mode == Binding::OptMap))?;
+
+                // Upstream evaluates the receiver twice, so its cost is added again.
+                let receiver_cost = cost_left_before - self.meter.cost_left();
+                self.meter.add_cost(receiver_cost + 2 + u64::from(mode == Binding::OptMap))?;
                 value.clone()
             }
-            (other, _) => return other.and(Err(Error::NoOverload)),
+            (Ok(_), _) => return Err(Error::NoOverload),
+            (Err(error), _) => return Err(error),
         };
 
         self.locals.push((name, value));

@@ -158,7 +158,7 @@ pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Times
     renewal.filter(|at| *at > now).map_or(Due::Now, Due::At)
 }
 
-/// Returns the route that answers challenges for these hosts, or `None` if there are no hosts.
+/// Returns the route that answers challenges for these hosts, or `None` without hosts or a thumbprint.
 #[must_use]
 pub fn challenge_source(thumbprint: &str, hosts: BTreeSet<String>) -> Option<Source> {
     if hosts.is_empty() || thumbprint.is_empty() {

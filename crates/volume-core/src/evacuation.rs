@@ -65,6 +65,7 @@ impl Cluster {
     /// Lists the volumes that keep `node` from leaving: those in an operation that concerns it, and those that must
     /// move.
     fn add_volumes(&self, node: &str, survey: &Survey, evacuation: &mut Evacuation) {
+        // The record of the cluster's own state describes no volume.
         for (name, record) in self.records.iter().filter(|(name, _)| *name != STATE) {
             let subject = self.describe(name);
             let is_copy = |item: &Item| {
@@ -80,8 +81,10 @@ impl Cluster {
             }
 
             let Some(volume) = self.volumes.get(name).filter(|volume| volume.node == node) else { continue };
-            let is_lost = volume.is_initialized && !is_on_disk;
-            if !is_lost && !self.is_disposable(name) {
+
+            // A volume that was used and whose directory is gone has nothing to move.
+            let is_data_missing = volume.is_initialized && !is_on_disk;
+            if !is_data_missing && !self.is_disposable(name) {
                 evacuation.volumes.push(format!("{subject}: on this node"));
                 evacuation.to_move.push(name.clone());
             }

@@ -133,10 +133,14 @@ fn number(ip: IpAddr) -> u128 {
     }
 }
 
+/// Returns how many of `count` values form the lower band.
+fn band_size(count: u128, (band_max, band_divisor): (u128, u128)) -> u128 {
+    if count <= BAND_MIN { 0 } else { (count / band_divisor).clamp(BAND_MIN, band_max) }
+}
+
 impl Range {
-    fn new(is_ipv4: bool, first: u128, count: u128, (band_max, band_divisor): (u128, u128)) -> Self {
-        let band = if count <= BAND_MIN { 0 } else { (count / band_divisor).clamp(BAND_MIN, band_max) };
-        Self { is_ipv4, first, count, band }
+    fn new(is_ipv4: bool, first: u128, count: u128, band_limits: (u128, u128)) -> Self {
+        Self { is_ipv4, first, count, band: band_size(count, band_limits) }
     }
 
     /// Parses a CIDR range. Excludes the first address, and for IPv4 also the last.
@@ -148,12 +152,14 @@ impl Range {
         let width = if address.is_ipv4() { 32 } else { 128 };
         let host_bits = width - u32::from(bits);
         if !HOST_BITS.contains(&host_bits) {
-            return Err(error("its prefix leaves too few or too many addresses"));
+            return Err(error("its prefix must be at most /30 for IPv4, and from /64 to /126 for IPv6"));
         }
 
         let size = 1u128 << host_bits;
         let base = number(address) & !(size - 1);
-        let band = Self::new(is_ipv4, 0, size, ADDRESS_BAND).band;
+
+        // The band's size follows from the whole CIDR, including the excluded addresses.
+        let band = band_size(size, ADDRESS_BAND);
         Ok(Self { is_ipv4, first: base + 1, count: size - 1 - u128::from(is_ipv4), band })
     }
 
@@ -187,6 +193,7 @@ mod tests {
             assert_eq!((range.first, range.count, range.band), (expect, count, band));
         };
         check("10.43.0.0/16", "10.43.0.1", 65_534, 256);
+        check("10.0.0.0/20", "10.0.0.1", 4094, 256);
         check("10.0.0.0/24", "10.0.0.1", 254, 16);
         check("10.0.0.0/28", "10.0.0.1", 14, 0);
         check("fd00::/108", "fd00::1", (1 << 20) - 1, 256);

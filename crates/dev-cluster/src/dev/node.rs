@@ -254,7 +254,8 @@ impl Node<'_> {
             network::plug(self.sandbox, self, false)?;
         }
 
-        // Killing comes second, because unmounting a container's overlay syncs the whole disk.
+        // Copy the disk before `kill_all`. That unmounts the containers' overlays, which would flush the writes that
+        // must be lost.
         processes::signal(&self.processes()?, Signal::SIGSTOP);
         let captured = disk.capture();
         // The stopped processes are killed even if the copy failed.

@@ -304,7 +304,7 @@ impl LeaseTable {
         self.update(|_| Ok(()))
     }
 
-    /// Lifts a lease on an operator's order, and returns the volume's label.
+    /// Removes a lease's deadline on an operator's order, so that its pods may run. Returns the volume's label.
     pub(super) fn unfence(&self, namespace: &str, name: &str) -> Result<String, LeaseError> {
         self.update(|state| {
             // An earlier claim of the same name may have left a lease behind.
@@ -326,7 +326,9 @@ impl LeaseTable {
         self.leases()
     }
 
-    /// Lifts the leases that a voter has suspended. Fails if it was too late for any.
+    /// Applies a voter's response to the request to suspend failover while this node is stopped. Removes the deadline
+    /// of each lease that can no longer fail over, and expires those whose volume has moved. Fails if a failover has
+    /// already begun.
     pub(super) fn apply_suspension(&self, rulings: &Rulings) -> Result<(), LeaseError> {
         self.update(|state| {
             let mut result = Ok(());
