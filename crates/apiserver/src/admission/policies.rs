@@ -121,20 +121,23 @@ pub(crate) fn mutate(shared: &ServerState, view: &View, input: &AdmissionRequest
     }
 
     let policies = shared.policies.of(view);
-    let mut to_reinvoke = Vec::new();
-    for policy in policies.iter().filter(|policy| policy.mutates) {
-        let changed = run_mutating_policy(view, input, policy, &mut object)?;
-        if changed {
-            // Earlier policies with `reinvocationPolicy: IfNeeded` run once more.
-            let earlier = policies.iter().take_while(|other| !std::ptr::eq(*other, policy));
-            to_reinvoke.extend(earlier.filter(|other| other.reinvoked));
+    let mutating = || policies.iter().filter(|policy| policy.mutates).enumerate();
+
+    let mut last_change = 0;
+    for (position, policy) in mutating() {
+        if run_mutating_policy(view, input, policy, &mut object)? {
+            last_change = position;
         }
     }
 
-    to_reinvoke.dedup_by_key(|policy| std::ptr::from_ref(*policy));
-    for policy in to_reinvoke {
-        run_mutating_policy(view, input, policy, &mut object)?;
+    // A policy with `reinvocationPolicy: IfNeeded` runs once more if another has changed the object since its turn.
+    let mut has_changed_again = false;
+    for (position, policy) in mutating().filter(|(_, policy)| policy.reinvoked) {
+        if position < last_change || has_changed_again {
+            has_changed_again |= run_mutating_policy(view, input, policy, &mut object)?;
+        }
     }
+
     Ok(object)
 }
 

@@ -183,6 +183,23 @@ async fn mutation_sees_the_result_of_the_previous_one() {
 }
 
 #[tokio::test]
+async fn policy_is_reinvoked_at_most_once() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    for (name, reinvocation) in [("a", "IfNeeded"), ("b", "IfNeeded"), ("c", "Never"), ("d", "IfNeeded")] {
+        let append = format!("[JSONPatch{{op: 'replace', path: '/data/a', value: object.data.a + '{name}'}}]");
+        let mutation = json!({ "patchType": "JSONPatch", "jsonPatch": { "expression": append } });
+        let policy = json!({ "matchConstraints": maps(), "reinvocationPolicy": reinvocation, "mutations": [mutation] });
+        make(&mut admin, "mutatingadmissionpolicies", name, policy).await;
+        make(&mut admin, "mutatingadmissionpolicybindings", name, json!({ "policyName": name })).await;
+    }
+
+    let create = http_request(&format!("POST {MAPS}")).json(&map("m", &json!({ "a": "-" })));
+    let made = check(&mut admin, create, 201, "").await;
+    assert_eq!(made.json()["data"]["a"], "-abcdabd");
+}
+
+#[tokio::test]
 async fn failed_audit_annotation_denies_the_request() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
