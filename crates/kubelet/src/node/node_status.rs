@@ -350,8 +350,8 @@ impl NodeStatusManager {
         images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.reference.cmp(&b.reference)));
 
         let entries = images.iter().take(IMAGES_MAX).map(|image| {
-            let repository = image.reference.rsplit_once(':').map_or(image.reference.as_str(), |(name, _)| name);
-            json!({ "names": [format!("{repository}@{}", image.digest), image.reference], "sizeBytes": image.size })
+            let names = image_names(&image.reference, &image.digest);
+            json!({ "names": names, "sizeBytes": image.size })
         });
         Some(entries.collect())
     }
@@ -373,6 +373,17 @@ impl NodeStatusManager {
                 recorder.node(name, "Normal", reason, &format!("Node {name} status is now: {reason}"));
             }
         }
+    }
+}
+
+/// Returns an image's names in the Node's status: the one with its digest, and then the one with its tag, if any.
+fn image_names(reference: &str, digest: &str) -> Vec<String> {
+    let name = reference.split_once('@').map_or(reference, |(name, _)| name);
+
+    match name.rsplit_once(':') {
+        // A colon before the last slash belongs to the registry's port.
+        Some((repository, tag)) if !tag.contains('/') => vec![format!("{repository}@{digest}"), name.to_owned()],
+        _ => vec![format!("{name}@{digest}")],
     }
 }
 
@@ -431,6 +442,20 @@ impl Work for NodeStatusManager {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn image_is_listed_by_digest_and_by_tag() {
+        let cases: [(&str, &[&str]); 4] = [
+            ("example.com/app:1", &["example.com/app@sha256:ab", "example.com/app:1"]),
+            ("example.com/app@sha256:ab", &["example.com/app@sha256:ab"]),
+            ("example.com:5000/app@sha256:ab", &["example.com:5000/app@sha256:ab"]),
+            ("example.com:5000/app:1@sha256:ab", &["example.com:5000/app@sha256:ab", "example.com:5000/app:1"]),
+        ];
+
+        for (reference, names) in cases {
+            assert_eq!(image_names(reference, "sha256:ab"), names, "{reference}");
+        }
+    }
 
     #[test]
     fn heartbeat_times_are_not_a_change() {
