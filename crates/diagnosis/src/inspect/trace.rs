@@ -400,7 +400,7 @@ fn policy_step(at: &str, verdict: PolicyVerdict) -> Step {
         PolicyVerdict::Passes(by) => Step::new(at, true, format!("allowed by {}", by.join(", "))),
         PolicyVerdict::Denied(by) => Step::new(at, false, format!("dropped: denied by {by}")),
         PolicyVerdict::Dropped(by) => {
-            Step::new(at, false, format!("dropped: isolated by {}, none of which allows it", by.join(", ")))
+            Step::new(at, false, format!("dropped: isolated by {}, and no network policy allows it", by.join(", ")))
         }
     }
 }
