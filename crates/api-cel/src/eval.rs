@@ -174,6 +174,8 @@ impl<'a> Evaluator<'a> {
     fn conditional(&mut self, [condition, then, otherwise]: &'a [Expr; 3]) -> Outcome {
         self.meter.charge(1)?;
         let branch = if self.boolean(condition)? { then } else { otherwise };
+
+        // Upstream charges no base cost for the variable that a branch starts from.
         self.attribute(branch, 0)
     }
 

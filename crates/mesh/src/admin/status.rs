@@ -106,6 +106,10 @@ async fn collect(node: &Node) -> Result<Status> {
 
     let observe = |observation: &Observation| api_json::to_value(observation).unwrap_or_default();
     let routes = node.api.borrow().is_some().then(|| node.route_problems.borrow().shortened());
+
+    // A node with a copy of the Raft log sees a new level there before it reaches the feed.
+    let feature_level = feature_level_in_feed(node).max(Some(features::level(&view)));
+
     Ok(Status {
         name: node.local.name.clone(),
         id: node.local.id(),
@@ -114,9 +118,9 @@ async fn collect(node: &Node) -> Result<Status> {
         cluster_name: actors::api::names::cluster_name(&view),
         leader: raft.leader.map(|id| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone())),
         term: raft.term,
-        // A node with a copy of the Raft log sees a new level there before it reaches the feed.
-        feature_level: feature_level(node).max(Some(features::level(&view))),
-        newest_feature_level: feature_level(node).max(Some(features::AUTOMATIC)),
+        feature_level,
+        // An upgrade raises the level only to `AUTOMATIC`, but a feature in use may have raised it further.
+        newest_feature_level: feature_level.max(Some(features::AUTOMATIC)),
         applied: raft.last_applied,
         members: members.collect(),
         dataplane: dataplane(node).await,
@@ -132,7 +136,7 @@ async fn collect(node: &Node) -> Result<Status> {
 }
 
 /// Returns the feature level in this node's membership feed.
-fn feature_level(node: &Node) -> Option<u32> {
+fn feature_level_in_feed(node: &Node) -> Option<u32> {
     node.members.feed.borrow().as_ref().map(|feed| feed.feature_level).filter(|level| *level > 0)
 }
 

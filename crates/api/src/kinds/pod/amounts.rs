@@ -126,40 +126,42 @@ fn reserved_amounts(spec: &Value, status: &Value, infeasible: bool) -> Vec<(&'st
 /// Returns whether the pod has pod-level requests or limits.
 #[must_use]
 pub fn has_pod_level_resources(spec: &Value) -> bool {
-    ["/resources/requests", "/resources/limits"].iter().any(|which| pod_level(spec, which).next().is_some())
+    ["/resources/requests", "/resources/limits"].iter().any(|pointer| pod_level(spec, pointer).next().is_some())
 }
 
 /// Returns the pod-level amounts. Only CPU, memory and huge pages are supported at pod level.
-fn pod_level<'a>(spec: &'a Value, which: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
-    quantities(spec, which).filter(|(name, _)| ["cpu", "memory"].contains(name) || name.starts_with("hugepages-"))
+fn pod_level<'a>(spec: &'a Value, pointer: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
+    quantities(spec, pointer).filter(|(name, _)| ["cpu", "memory"].contains(name) || name.starts_with("hugepages-"))
 }
 
-fn quantities<'a>(object: &'a Value, which: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
-    entries(object, which).filter_map(|(name, amount)| Some((name, Quantity::from_json(amount).ok()?)))
+/// Returns the valid amounts in the map at a JSON pointer, such as `/resources/requests` or `/overhead`.
+fn quantities<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
+    entries(object, pointer).filter_map(|(name, amount)| Some((name, Quantity::from_json(amount).ok()?)))
 }
 
 /// Returns the most that a pod's containers need at one time: the larger of what its containers and sidecars need
-/// together, and what any init container needs with the sidecars started before it. `which` selects requests or limits.
-fn aggregate<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
+/// together, and what any init container needs with the sidecars started before it. `pointer` selects requests or
+/// limits.
+fn aggregate<'a>(spec: &'a Value, pointer: &str) -> BTreeMap<&'a str, Quantity> {
     let mut sum: BTreeMap<&str, Quantity> = BTreeMap::new();
     let mut sidecars = sum.clone();
     let mut peak = sum.clone();
 
     for container in items(spec, "/containers") {
-        add(&mut sum, container, which);
+        add(&mut sum, container, pointer);
     }
 
     for container in items(spec, "/initContainers") {
         if text(container, "/restartPolicy") == "Always" {
-            add(&mut sum, container, which);
-            add(&mut sidecars, container, which);
+            add(&mut sum, container, pointer);
+            add(&mut sidecars, container, pointer);
         }
 
         // Only the resources that this container names can reach a new peak.
         let running = |(name, _)| sidecars.get(name).map(|amount: &Quantity| (name, amount.clone()));
-        let mut concurrent: BTreeMap<&str, Quantity> = quantities(container, which).filter_map(running).collect();
+        let mut concurrent: BTreeMap<&str, Quantity> = quantities(container, pointer).filter_map(running).collect();
         if text(container, "/restartPolicy") != "Always" {
-            add(&mut concurrent, container, which);
+            add(&mut concurrent, container, pointer);
         }
         raise(&mut peak, concurrent);
     }
@@ -168,8 +170,8 @@ fn aggregate<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
     sum
 }
 
-fn add<'a>(sum: &mut BTreeMap<&'a str, Quantity>, container: &'a Value, which: &str) {
-    for (name, amount) in quantities(container, which) {
+fn add<'a>(sum: &mut BTreeMap<&'a str, Quantity>, container: &'a Value, pointer: &str) {
+    for (name, amount) in quantities(container, pointer) {
         let total = sum.get(name).map_or_else(|| amount.clone(), |known| known.plus(&amount));
         sum.insert(name, total);
     }
