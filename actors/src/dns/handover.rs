@@ -25,12 +25,19 @@ pub(super) async fn hand_over(server: Server) {
 }
 
 /// Stops a server that new clients no longer reach, and deletes its conntrack entries. They would otherwise lead a
-/// client that keeps its socket to the closed port for as long as it retries.
+/// client to the closed port, if it keeps its socket or gets the port of an earlier query.
 pub(super) async fn retire(server: Server) {
     let sockets = server.addresses().to_vec();
-    server.shutdown().await;
 
-    let deleted = tokio::task::spawn_blocking(move || Conntrack::open()?.delete_udp_of(&sockets)).await;
+    // A busy node has thousands of entries, and deleting them takes a while. The server must still respond to the
+    // clients that they lead to it in the meantime.
+    delete_flows(sockets.clone(), Conntrack::delete_answered_udp_to).await;
+    server.shutdown().await;
+    delete_flows(sockets, Conntrack::delete_udp_of).await;
+}
+
+async fn delete_flows(sockets: Vec<SocketAddr>, delete: fn(&mut Conntrack, &[SocketAddr]) -> io::Result<usize>) {
+    let deleted = tokio::task::spawn_blocking(move || delete(&mut Conntrack::open()?, &sockets)).await;
     if let Err(error) = deleted.map_err(io::Error::other).flatten() {
         warn!(%error, "failed to delete the conntrack entries of the previous DNS port");
     }
