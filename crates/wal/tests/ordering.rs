@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use common::{all, append_synced, keys, open, record, records, salts, segments};
-use wal::{Committer, Faults, Log, MemoryDisk, Record, Snapshots};
+use wal::{Committer, Faults, Log, MemoryDisk, ReadError, Record, Snapshots};
 
 /// The steps that make a segment appear atomically. The first removes a leftover temporary file.
 const NEW_SEGMENT: &str = "remove create write sync rename sync_directory";
@@ -105,6 +105,26 @@ fn change_during_a_sync_is_not_durable_and_deletes_nothing() {
 
     disk.power_cut();
     assert_eq!(all(&open(&disk.restart()).expect("sound").0), records(0..41));
+}
+
+#[test]
+fn segment_purged_during_a_read_is_not_a_disk_failure() {
+    let disk = MemoryDisk::new(1);
+    let (log, _) = open(&disk).expect("new");
+    append_synced(&log, 0..40);
+
+    let purger = Arc::downgrade(&log);
+    let hook = move |operation: &'static str| {
+        if operation == "read" {
+            let log = purger.upgrade().expect("the log is open");
+            log.purge_to(30, Bytes::new()).expect("room");
+            log.sync().expect("works");
+        }
+    };
+    disk.set_faults(Faults { hook: Some(Arc::new(hook)), ..Faults::default() });
+
+    let error = log.read(0..1, usize::MAX).expect_err("the segment is gone");
+    assert!(matches!(error, ReadError::Purged { index: 0, first: 31 }), "{error}");
 }
 
 #[test]

@@ -46,6 +46,15 @@ fn round_trips_at_any_size() {
 }
 
 #[test]
+fn reports_the_size_of_its_file() {
+    let disk = MemoryDisk::new(1);
+    write(&disk, b"meta", b"content").expect("room");
+
+    let reader = open(&disk).newest().expect("sound").expect("written");
+    assert_eq!(reader.file_bytes(), disk.used());
+}
+
+#[test]
 fn keeps_only_newest() {
     let disk = MemoryDisk::new(1);
     assert!(read(&disk).expect("none").is_none());
