@@ -1,6 +1,7 @@
 //! Tests schedules, expiry and the selection of backups, with tasks that take no time. The model test in `volume`
 //! covers operations and faults.
 
+mod evacuation;
 mod expiry;
 mod failover;
 mod protection;

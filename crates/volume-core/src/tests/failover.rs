@@ -1,7 +1,9 @@
 //! When a volume fails over, and what its status says. The model test checks that this is safe under faults.
 
 use super::*;
-use crate::lease::{self, Verdict};
+use crate::failover::replica;
+use crate::lease::{self, Terms, Verdict};
+use crate::values::MINUTE;
 
 type Change = fn(&mut Fixture);
 
@@ -211,6 +213,123 @@ fn volumes_of_a_pod_fail_over_together_if_one_is_lost() {
 
     fixture.request(&Action::Accept);
     assert!(fixture.cluster.records.values().all(|record| record.losses.is_empty()));
+}
+
+#[test]
+fn fence_gets_new_terms_exactly_when_its_conditions_change() {
+    let cases: [(&str, Change, bool); 4] = [
+        ("nothing", |_| (), false),
+        ("the delay", |fixture| fixture.volume().class = Some(parameters("failover-after=90s")), true),
+        ("the member", |fixture| fixture.cluster.nodes[0].id += 1, true),
+        ("the incarnation", |fixture| fixture.cluster.ownership.incarnation += 1, true),
+    ];
+    let number = |fixture: &Fixture| fixture.record().fence.as_ref().unwrap().terms.number;
+
+    for (what, change, is_renewed) in cases {
+        let mut fixture = running("failover-after=30s");
+        let before = number(&fixture);
+
+        change(&mut fixture);
+        fixture.after(0);
+
+        assert_eq!(number(&fixture) > before, is_renewed, "{what}");
+        assert!(fixture.cluster.has_failover("v"), "{what}: {}", fixture.problems());
+    }
+}
+
+#[test]
+fn lease_is_renewed_long_before_it_ends() {
+    for (seconds, interval) in [(24, 3), (80, 10), (3600, 30)] {
+        let terms = Terms { seconds, ..Terms::default() };
+        assert_eq!(terms.renewal_interval().as_secs(), interval, "{seconds} s");
+    }
+}
+
+#[test]
+fn replica_is_refreshed_only_from_the_applications_data() {
+    let cases = [
+        (Phase::Copying, false, true),
+        (Phase::Stopping, true, true),
+        (Phase::Stopping, false, false),
+        (Phase::Installing, true, false),
+        (Phase::Finishing, true, false),
+    ];
+
+    for (phase, has_pod, expected) in cases {
+        let mut fixture = running("failover-after=30s");
+        fixture.cluster.records.get_mut("v").unwrap().operation = Some(Operation { phase, ..Operation::default() });
+        if !has_pod {
+            fixture.stop_pod();
+        }
+
+        assert_eq!(replica::may_refresh(&fixture.cluster, "v"), expected, "{phase:?}, pod: {has_pod}");
+    }
+
+    let mut empty = running("failover-after=30s");
+    empty.volume().is_initialized = false;
+    assert!(!replica::may_refresh(&empty.cluster, "v"), "before its first use");
+
+    let mut lost = running("failover-after=30s");
+    lost.lose_node();
+    assert!(!replica::may_refresh(&lost.cluster, "v"), "during an outage");
+}
+
+#[test]
+fn replicas_of_a_pod_are_ready_only_if_complete_and_on_one_node() {
+    for (node, time, expected) in [("b", Some(1), Some("b")), ("b", None, None), ("c", Some(1), None)] {
+        let mut fixture = running("failover-after=30s");
+        fixture.add("w", "");
+        fixture.cluster.volumes.get_mut("w").unwrap().class = fixture.volume().class.clone();
+        fixture.start_pod(false);
+        fixture.refresh();
+
+        let other = fixture.cluster.records.get_mut("w").unwrap().replica.as_mut().unwrap();
+        other.node = node.into();
+        other.time = time;
+
+        assert_eq!(replica::ready_node(&fixture.cluster, "v"), expected, "{node}, {time:?}");
+    }
+}
+
+#[test]
+fn fast_clock_cannot_date_a_replica_after_its_report() {
+    let mut fixture = running("failover-after=30s");
+    fixture.after(HOUR);
+    fixture.volume().is_refresh_due = true;
+    let Step::Run(refresh) = fixture.cluster.next("v", Lane::Replica, &OnNodeB) else { panic!("no refresh") };
+
+    fixture.cluster.now += 10;
+    fixture.cluster.uptime += 10;
+    let report = Report { has_changed: true, captured_after: 600, ..Report::default() };
+    fixture.save(fixture.cluster.apply(&refresh, &report));
+
+    let replica = fixture.record().replica.as_ref().unwrap();
+    assert_eq!(replica.time, Some(fixture.cluster.now));
+    assert_eq!(replica.uptime, fixture.cluster.uptime);
+}
+
+#[test]
+fn new_leader_continues_from_the_latest_stored_uptime() {
+    let cases: [fn(&mut Record); 3] = [
+        |record| record.replica = Some(Replica { uptime: 70, ..Replica::default() }),
+        |record| record.outage = Some(Outage { uptime: 70, ..Outage::default() }),
+        |record| record.unschedulable = Some(Unschedulable { uptime: 70, ..Unschedulable::default() }),
+    ];
+
+    for change in cases {
+        let mut fixture = Fixture::new("");
+        fixture.cluster.uptime = 50;
+        assert_eq!(fixture.cluster.latest_uptime(), 50);
+
+        change(fixture.cluster.records.get_mut("v").unwrap());
+        assert_eq!(fixture.cluster.latest_uptime(), 70);
+    }
+}
+
+#[test]
+fn default_loss_limit_allows_one_missed_backup() {
+    let fixture = running("backup=peer backup-interval=1h restore-after=1m");
+    assert_eq!(fixture.cluster.failover("v").unwrap().max_loss, 2 * HOUR + 10 * MINUTE);
 }
 
 #[test]
