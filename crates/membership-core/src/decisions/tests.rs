@@ -103,6 +103,25 @@ fn any_earlier_roster_becomes_the_current_one_or_is_rejected() {
 }
 
 #[test]
+fn roster_that_missed_a_change_of_role_is_rejected() {
+    // The number of members stays the same, so only the revision shows the gap.
+    let mut world = World::with_members(80);
+    let mut history = Vec::new();
+    for id in 2..=80 {
+        history.push(world.roster());
+        world.put(id, Role::Standby);
+    }
+
+    let decisions = world.decisions();
+    assert!(history[1..].iter().any(|roster| roster.revision == decisions.since), "some changes are left out");
+
+    for earlier in &history {
+        let expected = (earlier.revision >= decisions.since).then(|| world.roster());
+        assert_eq!(decisions.apply_to(earlier), expected);
+    }
+}
+
+#[test]
 fn only_a_change_supersedes_decisions() {
     let mut world = World::with_members(3);
     let first = world.decisions();
@@ -134,6 +153,7 @@ fn follower_adopts_decisions_and_polls_only_with_a_reason() {
         assert_eq!(follower.next(world.roster(), settings, Some(&decisions), true), then);
 
         follower.on_fetched(decisions.revision);
+        assert_eq!(follower.fetched(), decisions.revision);
         assert_eq!(follower.next(world.roster(), SETTINGS, Some(&decisions), true), Step::Wait);
     }
 }

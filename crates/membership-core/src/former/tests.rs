@@ -86,10 +86,30 @@ fn fold_keeps_the_bits_of_earlier_folds() {
 }
 
 #[test]
+fn fold_counts_as_a_removal() {
+    let mut state = world(LEVEL);
+    let before = state.revision();
+    assert!(!is_removed_after(&state.view(), before));
+
+    let (guards, ops) = fold(&state.view()).unwrap();
+    apply(&mut state, guards, ops);
+
+    assert!(is_removed_after(&state.view(), before));
+    assert!(!is_removed_after(&state.view(), state.revision()));
+}
+
+#[test]
 fn does_not_fold_below_feature_level() {
     let state = world(LEVEL - 1);
     assert!(fold(&state.view()).is_none());
     assert_eq!(removed(&state.view()).len() as u64, REMOVED);
+}
+
+#[test]
+fn filter_seeds_are_stable() {
+    assert_eq!(seed_of_id(NodeId(7)), 7);
+    assert_eq!(seed_of_key(KeyFingerprint([0x12; 32])), 0x9212_1212_1212_1212);
+    assert_eq!(seed_of_key(KeyFingerprint([0xab; 32])), 0xabab_abab_abab_abab);
 }
 
 #[test]
