@@ -213,6 +213,23 @@ fn replace_removes_name_holder_in_same_transaction() {
 }
 
 #[test]
+fn member_that_reuses_a_pod_range_is_ranked_last_once_all_understand_ranks() {
+    for (level, is_last) in [(features::RELAYS - 1, false), (features::RELAYS, true)] {
+        let mut world = World::new();
+        let ops = vec![features::set_level(level)];
+        assert!(world.apply(Command { request: RequestId(2), guards: Vec::new(), ops }));
+
+        let former = world.admit(&candidate(2, "n2")).unwrap();
+        let older = world.admit(&candidate(3, "n3")).unwrap();
+        assert!(world.apply(remove(&former, RequestId(3))));
+
+        let joined = world.admit(&candidate(4, "n4")).unwrap();
+        assert_eq!(joined.pod_ranges, former.pod_ranges);
+        assert_eq!(joined.reachability.arrival > older.reachability.arrival, is_last, "level {level}");
+    }
+}
+
+#[test]
 fn bootstrap_happens_once() {
     let mut world = World::new();
     let command = bootstrap(&test_cluster(), &plain(5, "n5"), &[], RequestId(78));

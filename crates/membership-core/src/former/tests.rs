@@ -86,9 +86,10 @@ fn fold_keeps_the_bits_of_earlier_folds() {
 }
 
 #[test]
-fn fold_counts_as_a_removal() {
+fn removal_is_seen_before_and_after_a_fold() {
     let mut state = world(LEVEL);
     let before = state.revision();
+    assert!(is_removed_after(&state.view(), Revision(before.0 - 1)));
     assert!(!is_removed_after(&state.view(), before));
 
     let (guards, ops) = fold(&state.view()).unwrap();
