@@ -9,8 +9,8 @@ use testkit::build::{self, cargo};
 use testkit::system;
 
 /// The latest release. Update both when the workspace's version changes.
-const VERSION: &str = "0.3.0";
-const COMMIT: &str = "d91ea83e4e3a1c1c525753c1204e30ae74a27487";
+const VERSION: &str = "0.4.0";
+const COMMIT: &str = "6e17931c4c7f3b2985163d74eb49be9ccb46717f";
 
 /// With these targets, the dependencies have the same features as in the tests, so most are already compiled.
 const TARGETS: &[&str] = &["--workspace", "--bin", "mesh", "--example", "soak"];
