@@ -111,7 +111,7 @@ impl Applications {
         });
     }
 
-    /// Returns `None` if the member does not know, does not respond, or runs release 0.3.0.
+    /// Returns `None` if the member does not know or does not respond.
     async fn fetch_failing(&self, member: NodeId) -> Option<Vec<Verdict>> {
         let failing =
             timeout(VERDICTS_TIMEOUT, FAILING_WORKLOADS.call(&self.endpoint, member, &())).await.ok()?.ok()?;

@@ -18,6 +18,7 @@ pub mod overflow;
 mod paths;
 pub mod readiness;
 mod registries;
+mod releases;
 mod summary;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use membership::removal::NO_QUORUM_FIX;
-use membership_core::{Member, Role, features};
+use membership_core::{Member, Role};
 use net_cluster::gossip;
 use net_cluster::outdated::{self, PREVIOUS_RELEASE};
 use node_base::handles::problems::{CLUSTER, Problem, Severity};
@@ -31,8 +31,6 @@ pub(crate) struct MemberHealth {
     pub(super) contact: Contact,
     /// Whether it is unreachable because its release is too old.
     pub(super) is_outdated: bool,
-    /// Whether it runs the previous release, whose gossip this one does not receive.
-    pub(super) is_previous_release: bool,
     /// `None` if the member's record has not arrived.
     pub(super) summary: Option<Summary>,
     /// The problems that the member has found in the replicated state.
@@ -50,25 +48,20 @@ impl MemberHealth {
 
         let health_of = |member: &Arc<Member>| {
             let is_local = member.id == health.members.local_id;
-            let contact = if is_local || live.contains(&member.id) {
+            let is_outdated = outdated.contains(&member.id);
+            let contact = if is_local || (live.contains(&member.id) && !is_outdated) {
                 Contact::Reachable
-            } else if expected.contains(&member.id) || outdated.contains(&member.id) {
+            } else if expected.contains(&member.id) || is_outdated {
                 Contact::Unreachable
             } else {
                 Contact::Awaited
             };
-
-            // Its saved record dates from before this node's upgrade, or before its own rollback.
-            let is_previous_release = !is_local
-                && feed.supports(member.id, features::OLDEST_PEER)
-                && !feed.supports(member.id, features::GOSSIP);
-            let record = records.get(&member.id).filter(|_| !is_previous_release);
+            let record = records.get(&member.id);
 
             Self {
                 member: member.clone(),
                 contact,
-                is_outdated: contact == Contact::Unreachable && outdated.contains(&member.id),
-                is_previous_release,
+                is_outdated,
                 summary: record.and_then(|record| record.section(OWN_SECTION)),
                 cluster_problems: record.and_then(|record| record.section(CLUSTER_SECTION)).unwrap_or_default(),
             }
@@ -202,24 +195,13 @@ fn unreachable(health: &MemberHealth, has_quorum: bool) -> Option<Problem> {
 
 /// Warns that the list lacks the problems of some members.
 fn incomplete(members: &[MemberHealth]) -> Option<Problem> {
-    let previous = members.iter().filter(|health| health.is_previous_release && health.contact == Contact::Reachable);
-    let mut names: Vec<_> = previous.map(|health| health.member.name.as_str()).collect();
-    names.sort_unstable();
-
-    let (omitted, fix) = if !names.is_empty() {
-        let omitted = format!("the members that run {PREVIOUS_RELEASE} ({})", name_some(&names));
-        (omitted, "finish the upgrade; until then, also run `mesh status` on one of those members")
-    } else if members.len() > gossip::MEMBERS_MAX {
-        let omitted = format!("the workers beyond {} members", gossip::MEMBERS_MAX);
-        (omitted, "watch the Nodes' conditions with `kubectl get nodes`")
-    } else {
+    if members.len() <= gossip::MEMBERS_MAX {
         return None;
-    };
+    }
 
-    Some(
-        Problem::warn("health", format!("this list is incomplete: it lacks the problems of {omitted}"), fix)
-            .on(CLUSTER),
-    )
+    let message =
+        format!("this list is incomplete: it lacks the problems of the workers beyond {} members", gossip::MEMBERS_MAX);
+    Some(Problem::warn("health", message, "watch the Nodes' conditions with `kubectl get nodes`").on(CLUSTER))
 }
 
 /// Returns a failure if closed members need a relay and none is reachable. A cluster at one site needs none.

@@ -20,7 +20,7 @@ pub use super::host::KubeletHandles;
 use super::list::MemberHealth;
 use super::paths::PathChecker;
 use super::summary::{self, OverlayState};
-use super::{HealthList, PERIOD, dataplane, detours, host, readiness, registries};
+use super::{HealthList, PERIOD, dataplane, detours, host, readiness, registries, releases};
 
 /// How long a node may take to start, and a new member to become reachable.
 const START_TIME: Duration = Duration::from_secs(20);
@@ -73,7 +73,8 @@ impl Monitor {
         let uptime = self.started.elapsed();
         let mut history = self.history.lock().await;
 
-        *health.problems.outdated_members.lock() = self.handles.endpoint.outdated().current();
+        let outdated = releases::find_outdated(&health.members, &self.handles.endpoint).await;
+        *health.problems.outdated_members.lock() = outdated;
 
         let mut suspected = Vec::from_iter(readiness::check_voter(&health.node, store, &health.members, api));
         let mut overlay = OverlayState::Off;

@@ -47,7 +47,7 @@ pub(crate) struct Fetcher<'a> {
 }
 
 impl Fetcher<'_> {
-    /// Returns `None` if the member is starting, does not respond, or runs release 0.3.0.
+    /// Returns `None` if the member is starting or does not respond.
     async fn fetch<R: Encoding>(&self, member: NodeId, call: Call<Nothing, R>) -> Option<R::Message> {
         if !self.may_call {
             return None;

@@ -13,7 +13,7 @@ use super::summary::{OverlayState, Summary};
 use super::*;
 
 /// Returns the members `n0`, `n1` and so on: `v` is a voter, `w` a worker and `h` a voter behind a NAT. A capital letter
-/// is unreachable, `O` is an outdated voter, `p` runs the previous release, and `?` is a voter that is still awaited.
+/// is unreachable, `O` is an outdated voter, and `?` is a voter that is still awaited.
 pub(crate) fn cluster(letters: &str) -> Vec<MemberHealth> {
     let member = |(index, letter): (usize, char)| {
         let kind = letter.to_ascii_lowercase();
@@ -32,7 +32,6 @@ pub(crate) fn cluster(letters: &str) -> Vec<MemberHealth> {
                 _ => Contact::Reachable,
             },
             is_outdated: letter == 'O',
-            is_previous_release: kind == 'p',
             summary: Some(Summary { has_started: true, overlay: OverlayState::Up, ..Summary::default() }),
             cluster_problems: Vec::new(),
         }
@@ -71,8 +70,6 @@ fn derives_lost_members_quorum_and_relays() {
         ("vhh", ""),
         ("hhh", ""),
         ("v??", ""),
-        ("vvp", "(cluster) health"),
-        ("vvP", "n2 voters"),
         ("vvVW", "n2 voters, n3 members"),
         ("Vw", "(cluster) quorum, n0 voters"),
         ("vVV", "(cluster) quorum, n1 voters, n2 voters"),
@@ -94,7 +91,7 @@ fn outdated_members_are_to_be_upgraded_and_not_given_up() {
         assert_eq!(names(&problems), expected);
 
         for Problem { suggested_fix: fix, .. } in problems {
-            assert!(fix.contains("to 0.3.0") && !fix.contains("recover") && !fix.contains("remove"), "{fix}");
+            assert!(fix.contains("to 0.4.0") && !fix.contains("recover") && !fix.contains("remove"), "{fix}");
         }
     }
 }

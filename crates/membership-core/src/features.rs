@@ -32,7 +32,7 @@ pub const OLDEST: u32 = 1;
 pub const NEWEST: u32 = 7;
 
 /// The level that the previous release reports. A node that supports less cannot join.
-pub const OLDEST_PEER: u32 = 6;
+pub const OLDEST_PEER: u32 = 7;
 
 /// The highest level that is activated without being needed. A cluster that stays here can still be rolled back to the
 /// previous release, and admits its nodes.
@@ -40,9 +40,6 @@ pub const AUTOMATIC: u32 = 4;
 
 /// From this level on, every member can use relays. It is activated when a member first needs it.
 pub const RELAYS: u32 = 5;
-
-/// Members that support this level gossip with this release.
-pub const GOSSIP: u32 = 7;
 
 /// Members that support this level grant and obey the leases of local volumes, and store their replicas.
 pub const VOLUME_FAILOVER: u32 = 7;

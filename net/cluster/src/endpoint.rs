@@ -271,6 +271,11 @@ impl Endpoint {
         &self.shared.acceptor.monitor.outdated
     }
 
+    /// Updates [`Self::outdated`] for one member with a handshake. Does nothing if the member does not respond.
+    pub async fn check_release(&self, member: NodeId) {
+        self.shared.pool.check_release(member).await;
+    }
+
     /// The router, which reaches members that cannot be dialed.
     pub fn router(&self) -> &Arc<Router> {
         &self.shared.router

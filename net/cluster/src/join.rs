@@ -23,11 +23,10 @@ use crate::crypto::ca::{self, CaError, is_signed_by};
 use crate::crypto::key::{self, KeyError};
 use crate::crypto::tls::{self, Credentials, Expect, TlsError};
 use crate::endpoint::connect::{Unreachable, client_config, connect, connect_any};
-use crate::endpoint::transport;
 use crate::hints::canonical;
 use crate::os::host;
 use crate::os::socket::Adapter;
-use crate::outdated::{OUTDATED_RELEASES, PREVIOUS_RELEASE, RELEASE};
+use crate::outdated::{self, OUTDATED_RELEASES, PREVIOUS_RELEASE, RELEASE};
 use crate::router::tcp::JoinStream;
 use crate::rpc::{CallError, End};
 use crate::{Channel, ChannelError, Identity, KeyFingerprint, Method, Protocol, Token};
@@ -267,12 +266,9 @@ async fn check_release(credentials: &Arc<Credentials>, entry: &Entry) -> Result<
     let dialed = entry.details.dialed;
     let key = tls::peer_key(entry.connection.peer_identity()).ok_or(JoinError::BadResponse("it has no key"))?;
 
-    let crypto = tls::monitored_client(credentials.clone(), Protocol::Rpc, Expect::Key(key))?;
-    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
-    config.transport_config(transport::dialing());
-
+    let config = outdated::probe_config(credentials.clone(), key)?;
     match connect(&entry.endpoint, &config, entry.connection.remote_address()).await {
-        Ok(connection) if tls::is_monitored(connection.handshake_data()) => Ok(()),
+        Ok(connection) if outdated::is_supported(&connection) => Ok(()),
         Ok(_) => Err(JoinError::OutdatedCluster(dialed)),
         Err(error) => Err(JoinError::Unreachable { addresses: vec![dialed], reason: error.to_string() }),
     }

@@ -95,8 +95,6 @@ impl Monitor {
 
     /// Monitors a connection until it closes.
     pub(crate) fn add(&self, member: NodeId, key: KeyFingerprint, connection: &Connection) {
-        self.outdated.remove(member);
-
         let dialed = connection.side().is_client().then(|| connection.remote_address());
         self.router.on_connected(member, dialed);
 
@@ -133,6 +131,13 @@ impl Monitor {
         if let Some(state) = self.members.lock().get_mut(&to) {
             state.pair.on_sent(Instant::now());
         }
+    }
+
+    /// Returns a member's monitored connections, in both directions.
+    pub(crate) fn connections(&self, member: NodeId) -> Vec<Connection> {
+        let members = self.members.lock();
+        let monitored = members.get(&member).into_iter().flat_map(|state| &state.connections);
+        monitored.map(|monitored| monitored.connection.clone()).collect()
     }
 
     /// Drops all connections. They refer to the socket, which refers to the monitor.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use controllers::verdict::sockets::ClosedPorts;
 use controllers::verdict::{HostFault, Observations, RouteFault};
 use futures::future::join_all;
-use membership_core::{NodeId, features};
+use membership_core::NodeId;
 use net_cluster::gossip::Record;
 use node_base::handles::problems::{Problem, Severity, VOLUME_FENCE};
 
@@ -72,13 +72,9 @@ impl Observer {
     /// Updates each member's announced digest from its gossip record.
     fn read_announcements(&mut self, handles: &Applications) {
         let records = handles.gossip.records().borrow().clone();
-        let Some(feed) = handles.members.feed.get() else { return };
+        self.reports.retain(|id, _| records.contains_key(id));
 
-        // A member that was rolled back to release 0.3.0 leaves its last announcement behind.
-        let is_current = |id: NodeId| id == handles.members.local_id || feed.supports(id, features::VOLUME_FAILOVER);
-        self.reports.retain(|id, _| records.contains_key(id) && is_current(*id));
-
-        for (id, record) in records.iter().filter(|(id, _)| is_current(**id)) {
+        for (id, record) in records.iter() {
             let report = self.reports.entry(*id).or_default();
             if report.record.as_ref().is_none_or(|parsed| !Arc::ptr_eq(parsed, record)) {
                 report.record = Some(record.clone());

@@ -61,7 +61,7 @@ pub(super) struct Ledger(BTreeMap<ProblemId, u32>);
 #[serde(default)]
 pub(super) struct Excerpt {
     pub(super) ledger: Ledger,
-    /// Separate, because a sender of release 0.3.0 would report these problems as ended.
+    /// The entries of workloads. Release 0.4.0 sends and reads them under this name.
     pub(super) applications: Ledger,
     /// The digest of the whole ledger, if this is not all of it.
     pub(super) digest: Option<u64>,

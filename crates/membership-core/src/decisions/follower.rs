@@ -32,7 +32,7 @@ pub struct Follower {
 
 impl Follower {
     /// Returns the next step. `hears_voter` is whether this member gossips with a voter whose decisions it can
-    /// verify. That is not so with the previous release, after a CA rotation, or in a partition.
+    /// verify. That is not so after a CA rotation, or in a partition.
     pub fn next(
         &mut self,
         mut roster: Roster,

@@ -62,7 +62,7 @@ pub const PODS: &[Protocol] = &[Protocol::Pods];
 pub struct TlsError(#[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl TlsError {
-    fn new(error: impl std::error::Error + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(error: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self(Box::new(error))
     }
 }

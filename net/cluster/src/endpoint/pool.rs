@@ -232,9 +232,29 @@ impl Pool {
         connect_member(&self.endpoint, &config, &self.table, &self.hints, &self.router, member).await.ok()
     }
 
+    /// Finds out whether a member is outdated, and disconnects it if so. Does nothing if it does not respond.
+    pub(crate) async fn check_release(&self, member: NodeId) {
+        let Some(peer) = self.table.load().get(member).cloned() else { return };
+        let Ok(config) = outdated::probe_config(self.credentials.clone(), peer.key) else { return };
+
+        let probe = connect_member(&self.endpoint, &config, &self.table, &self.hints, &self.router, member).await;
+        match probe.map(|probe| outdated::is_supported(&probe)) {
+            Ok(true) => self.monitor.outdated.remove(member),
+            Ok(false) => {
+                self.monitor.outdated.insert(&peer);
+                self.monitor.connections(member).iter().for_each(close_outdated);
+            }
+            Err(_) => {}
+        }
+    }
+
     /// Returns the pooled connection to a member, and dials if there is none.
     async fn connection(&self, to: NodeId, protocol: Protocol) -> Result<Connection, DialError> {
         let peer = self.table.load().get(to).cloned().ok_or(DialError::Unknown(to))?;
+        if self.monitor.outdated.current().contains(&to) {
+            return Err(unreachable(to, outdated::cause(&peer.name)));
+        }
+
         let connection = self.reuse_or_dial(peer, protocol).await?.connection;
 
         // The member may have been removed during the dial.
@@ -282,7 +302,6 @@ impl Pool {
                 .map_err(|error| unreachable(id, error))?;
 
             if !tls::is_monitored(connection.handshake_data()) {
-                monitor.outdated.insert(&peer);
                 close_outdated(&connection);
                 return Err(unreachable(id, outdated::cause(&peer.name)));
             }

@@ -77,7 +77,7 @@ impl Link {
     /// Opens a link to a member.
     ///
     /// # Errors
-    /// Fails if the member is unreachable, does not know this node yet, or runs release 0.3.0.
+    /// Fails if the member is unreachable, or does not know this node yet.
     pub async fn connect(gossip: Arc<Gossip>, dial: &dyn Dial, neighbor: NodeId) -> Result<Self, LinkError> {
         let connect = async {
             let (sender, mut receiver) = CHITCHAT.open(dial, neighbor).await?;

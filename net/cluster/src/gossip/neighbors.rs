@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
+use membership_core::Member;
 use membership_core::decisions::{self, Roster};
-use membership_core::{Member, features};
 
 use crate::{NodeId, Role};
 
@@ -59,15 +59,14 @@ pub type Plan = BTreeMap<Slot, Choices>;
 /// Plans the links of the member `local`, which considers the members in `live` reachable.
 pub fn plan(local: NodeId, roster: &Roster, live: &BTreeSet<NodeId>) -> Plan {
     let Some(local) = roster.members.iter().find(|member| member.id == local) else { return Plan::new() };
-    let gossips = |member: &Member| features::supports(&roster.features, member.id, features::GOSSIP);
-    let is_usable = |member: &Member| member.id == local.id || live.contains(&member.id) && gossips(member);
+    let is_usable = |member: &Member| member.id == local.id || live.contains(&member.id);
 
     let voters = || roster.members.iter().filter(|member| member.role == Role::Voter);
     let has_majority = voters().filter(|voter| is_usable(voter)).count() * 2 > voters().count();
     let situation = Situation { local, has_majority, is_large: roster.members.len() > decisions::MEMBERS_MAX };
 
     let mut choices = Vec::new();
-    for member in roster.members.iter().filter(|member| member.id != local.id && gossips(member)) {
+    for member in roster.members.iter().filter(|member| member.id != local.id) {
         choices.extend(situation.slots_for(member, live.contains(&member.id)).into_iter().map(|slot| (slot, member)));
     }
 
@@ -144,7 +143,7 @@ mod tests {
             revision: Default::default(),
             incarnation: 0,
             members: (0..size).map(member).collect(),
-            features: (0..size).map(|id| (NodeId(id), features::GOSSIP)).collect(),
+            features: Vec::new(),
             removed: Vec::new(),
         }
     }
@@ -223,15 +222,5 @@ mod tests {
         for neighbor in &first[&Slot::FirstLower].dialed {
             assert!(later[&Slot::FirstLower].contains(*neighbor));
         }
-    }
-
-    #[test]
-    fn members_of_the_previous_release_are_not_dialed() {
-        let mut roster = roster(10);
-        roster.features.drain(..5);
-
-        let links = links(&roster, &ids(0..10));
-        assert!(links.iter().all(|[_, callee]| callee.0 >= 5));
-        assert!(hops(&links, &ids(5..10)) <= 3);
     }
 }

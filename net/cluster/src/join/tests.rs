@@ -157,7 +157,7 @@ async fn each_rejection_suggests_a_fix() {
 
 #[tokio::test]
 async fn admits_only_the_previous_release_or_later() {
-    for (release, level, is_admitted) in [("0.1.0", None, false), ("0.2.0", Some(5), false), ("0.3.0", Some(6), true)] {
+    for (release, level, is_admitted) in [("0.1.0", None, false), ("0.3.0", Some(6), false), ("0.4.0", Some(7), true)] {
         let lab = lab(vec![]);
         let key = lab.joiner.key();
         let credentials = Credentials::new(vec![ca::self_signed(key, SystemTime::now()).unwrap()], key).unwrap();
@@ -173,7 +173,7 @@ async fn admits_only_the_previous_release_or_later() {
         channel.finish().await.unwrap();
 
         let reply = wire::decode_reply(&with_timeout(channel.receive()).await.unwrap().unwrap()).unwrap();
-        let is_explained = matches!(&reply, Err(JoinRejection::Invalid(text)) if text.contains("0.2.0 or earlier"));
+        let is_explained = matches!(&reply, Err(JoinRejection::Invalid(text)) if text.contains("0.3.0 or earlier"));
         assert_eq!(is_explained, !is_admitted, "{release}: {reply:?}");
         assert_eq!(lab.fake.calls.load(Ordering::SeqCst), usize::from(is_admitted), "{release}");
     }

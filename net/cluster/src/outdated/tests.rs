@@ -1,4 +1,4 @@
-//! Tests real endpoints against a stand-in that offers only the ALPN IDs of release 0.2.0.
+//! Tests real endpoints against stand-ins that offer the ALPN IDs of earlier releases.
 
 use std::net::SocketAddr;
 use std::time::SystemTime;
@@ -15,6 +15,11 @@ use crate::testing::{Node, TIMEOUT, authority, certificate, serve_echo, voters, 
 use crate::wire::JoinRequest;
 use crate::{Identity, JoinError, Protocol, Token};
 
+/// The ALPN IDs that releases serve, in their order.
+const RELEASE_0_2: &[&str] = &["mesh/join/1", "mesh/raft/1", "mesh/rpc/1", "mesh/gossip/1", "mesh/pipe/1"];
+const RELEASE_0_3: &[&str] =
+    &["mesh/raft/2", "mesh/rpc/2", "mesh/gossip/2", "mesh/pipe/2", "mesh/join/1", "mesh/rpc/1"];
+
 /// Completes handshakes, and serves nothing.
 struct OldRelease {
     endpoint: quinn::Endpoint,
@@ -24,12 +29,12 @@ struct OldRelease {
 }
 
 impl OldRelease {
-    fn start(ca: &Ca, identity: &Identity) -> Self {
+    fn start(ca: &Ca, identity: &Identity, alpn: &[&str]) -> Self {
         let chain = vec![certificate(ca, identity, SystemTime::now()), ca.certificate().to_vec()];
         let credentials = Credentials::new(chain, identity.key()).unwrap();
 
         let mut crypto = tls::server_over_tcp(credentials.clone(), &[]).unwrap();
-        crypto.alpn_protocols = ["mesh/join/1", "mesh/raft/1", "mesh/rpc/1"].map(Vec::from).into();
+        crypto.alpn_protocols = alpn.iter().map(|id| id.as_bytes().to_vec()).collect();
         let config = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(crypto).unwrap()));
         let endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
 
@@ -62,33 +67,48 @@ const ECHO: u16 = 1;
 
 #[tokio::test]
 async fn outdated_member_is_rejected_until_it_is_upgraded() {
+    for alpn in [RELEASE_0_2, RELEASE_0_3] {
+        reject_and_upgrade(alpn).await;
+    }
+}
+
+async fn reject_and_upgrade(alpn: &[&str]) {
     let ca = authority();
     let nodes = voters(&ca, 2);
     let local = &nodes[0];
     let upgraded = &nodes[1];
     serve_echo(&local.endpoint, Protocol::Rpc);
 
-    let old = OldRelease::start(&ca, &upgraded.identity);
+    let old = OldRelease::start(&ca, &upgraded.identity, alpn);
     let record = Peer { addresses: vec![old.address], ..upgraded.peer(Role::Voter) };
     local.peers.replace(vec![local.peer(Role::Voter), record], &[]);
 
+    with_timeout(local.endpoint.check_release(upgraded.id())).await;
     let error = with_timeout(local.call(upgraded.id(), Protocol::Rpc, ECHO)).await.unwrap_err();
-    assert!(error.contains("runs mesh 0.2.0 or earlier"), "{error}");
+    assert!(error.contains("runs mesh 0.3.0 or earlier"), "{error}");
     assert_eq!(local.endpoint.outdated().current(), [upgraded.id()].into());
     assert_eq!(local.endpoint.liveness().last_contact(upgraded.id()), None);
 
     let reason = with_timeout(old.call(local)).await;
     assert!(matches!(&reason, quinn::ConnectionError::ApplicationClosed(close) if close.error_code == code::OUTDATED));
-    assert!(reason.to_string().contains("upgrade this node to 0.3.0"), "{reason}");
+    assert!(reason.to_string().contains("upgrade this node to 0.4.0"), "{reason}");
 
+    local.peers.replace(vec![local.peer(Role::Voter), upgraded.peer(Role::Voter)], &[]);
+    with_timeout(local.endpoint.check_release(upgraded.id())).await;
     with_timeout(upgraded.call(local.id(), Protocol::Rpc, ECHO)).await.unwrap();
     assert!(local.endpoint.outdated().current().is_empty());
 }
 
 #[tokio::test]
 async fn joining_an_outdated_cluster_fails_without_a_request() {
+    for alpn in [RELEASE_0_2, RELEASE_0_3] {
+        fail_to_join(alpn).await;
+    }
+}
+
+async fn fail_to_join(alpn: &[&str]) {
     let ca = authority();
-    let old = OldRelease::start(&ca, &Identity::ephemeral(&mut rand::rng()).unwrap());
+    let old = OldRelease::start(&ca, &Identity::ephemeral(&mut rand::rng()).unwrap(), alpn);
 
     let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
     let token = Token::create(&ca.fingerprint(), &mut rand::rng());
