@@ -70,16 +70,15 @@ pub enum Request {
     RevokeUser {
         /// The user name.
         user: String,
-        /// If set, the response is a report on what the user has issued. Release 0.3.0 neither sends nor
-        /// reads it.
-        issued: Option<IssuedAction>,
+        /// What to do about the credentials that the user has issued.
+        issued: IssuedAction,
     },
     /// Revokes one client certificate.
     RevokeCertificate {
         /// The DER-encoded certificate.
         certificate: Vec<u8>,
         /// As in [`Request::RevokeUser`].
-        issued: Option<IssuedAction>,
+        issued: IssuedAction,
     },
     /// Starts a rotation by adding new CAs next to the old ones.
     BeginRotation,
@@ -90,7 +89,7 @@ pub enum Request {
         /// Remove them even if they are still in use.
         force: bool,
     },
-    /// Replaces the CAs and keys at once. Returns the names of the voters that run an older release.
+    /// Replaces the CAs and keys at once.
     RotateNow,
     /// Removes another member from the cluster.
     Remove {

@@ -87,7 +87,6 @@ export class Verdicts {
     const { phase, error } = this.source;
     if (phase === 'live' || phase === 'loading') return null;
     if (error?.code === 403) return 'Health is unknown: you do not have permission to list pods here. Choose another namespace.';
-    if (error?.code === 404) return 'Health is unknown: the node that serves this page runs an older release.';
     return `Health is unknown: ${error?.message ?? 'the server does not respond'}.`;
   }
 }

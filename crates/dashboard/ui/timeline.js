@@ -33,7 +33,6 @@ function drawEntry({ time, kind, node, message }) {
 /** Draws the entries, newest first. @type {(timeline: Polled<{ entries: Entry[] }>) => HTMLElement} */
 export function drawTimeline({ value, error }) {
   if (error?.code === 403) return h('p.quiet', 'The timeline needs permission to list nodes and events.');
-  if (error?.code === 404) return h('p.quiet', 'The node that serves this page runs an older release, which has no timeline.');
   if (!value) return h('p.quiet', error ? `Cannot load the timeline: ${error.message}` : 'Loading…');
   if (!value.entries.length) return h('p.quiet', 'No recent failures.');
 

@@ -44,9 +44,6 @@ pub const RELAYS: u32 = 5;
 /// Members that support this level grant and obey the leases of local volumes, and store their replicas.
 pub const VOLUME_FAILOVER: u32 = 7;
 
-/// Members that support this level record who issues a credential, and accept dashboard sessions.
-pub const ISSUERS: u32 = 7;
-
 /// Members that support this level can revoke certificates that are backdated by only five minutes.
 pub const SHORT_BACKDATE: u32 = 5;
 

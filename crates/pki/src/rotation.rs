@@ -348,7 +348,7 @@ pub fn register(api: LocalApi, cluster_key: ClusterKey, handlers: &Handlers) {
 struct VoterStatus {
     /// Whether its disk holds the next cluster key.
     has_successor: bool,
-    /// The hash of that key, which may still be that of a superseded rotation. Release 0.3.0 sends none.
+    /// The hash of that key, which may still be that of a superseded rotation.
     successor_hash: Option<String>,
     /// When each user last authenticated with old and with new credentials, in Unix seconds.
     seen: BTreeMap<String, (i64, i64)>,
@@ -356,7 +356,7 @@ struct VoterStatus {
 
 impl VoterStatus {
     fn holds(&self, hash: &str) -> bool {
-        self.has_successor && self.successor_hash.as_deref().is_none_or(|held| held == hash)
+        self.has_successor && self.successor_hash.as_deref() == Some(hash)
     }
 
     fn local(api: &LocalApi, cluster_key: &ClusterKey) -> Self {
@@ -443,7 +443,7 @@ mod tests {
         for (status, expected) in [
             (r#"{"hasSuccessor":true,"successorHash":"new"}"#, true),
             (r#"{"hasSuccessor":true,"successorHash":"old"}"#, false),
-            (r#"{"hasSuccessor":true}"#, true),
+            (r#"{"hasSuccessor":true}"#, false),
             (r#"{"hasSuccessor":false}"#, false),
         ] {
             assert_eq!(serde_json::from_str::<VoterStatus>(status).unwrap().holds("new"), expected, "{status}");

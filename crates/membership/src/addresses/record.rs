@@ -1,12 +1,11 @@
 //! Writes a member's addresses into its record: the member's side and the voter's side.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use membership_core::addresses::{self, AddressError, Addresses};
 use membership_core::{Member, NodeId, keys, member};
 use net_cluster::declare_calls;
-use net_cluster::rpc::{Empty, Handlers, Json};
+use net_cluster::rpc::{Handlers, Json};
 use node_base::requests::{REQUEST_MAX, RequestError};
 use store::{Freshness, Storage};
 use supervisor::Error;
@@ -41,9 +40,6 @@ type SetAddressesResponse = Result<(), String>;
 declare_calls! {
     /// Records the addresses of the caller's endpoints.
     SET_ADDRESSES = Rpc 0x019 for Members: Json<Addresses, REQUEST_MAX> => Json<SetAddressesResponse, RESPONSE_MAX>;
-
-    /// Records the addresses of the caller's overlay endpoint. Only release 0.3.0 makes this call.
-    ANNOUNCE = Rpc 0x012 for Members: Json<Vec<SocketAddr>, REQUEST_MAX> => Empty;
 }
 
 /// Updates this node's record whenever it differs from the node's addresses. If another machine with this node's
@@ -126,18 +122,15 @@ async fn request_from(handles: &Handles, voter: NodeId, current: &Addresses) -> 
     Ok(SET_ADDRESSES.call(&handles.endpoint, voter, current).await?)
 }
 
-/// Serves `SET_ADDRESSES` and `ANNOUNCE`.
+/// Serves `SET_ADDRESSES`.
 pub fn register(handles: Handles, handlers: &Handlers) {
-    handlers.unary(SET_ADDRESSES, handles.clone(), |handles, caller, addresses| async move {
+    handlers.unary(SET_ADDRESSES, handles, |handles, caller, addresses| async move {
         set(&handles, caller, addresses).await
-    });
-
-    handlers.unary(ANNOUNCE, handles, |handles, caller, pods| async move {
-        Ok(update(&handles, caller, |recorded| Addresses { pods, ..recorded }).await??)
     });
 }
 
-/// Handles [`SET_ADDRESSES`] on a voter.
+/// Handles [`SET_ADDRESSES`] on a voter: verifies the addresses and commits them. Returns `Ok(Err(reason))` if they are
+/// rejected.
 ///
 /// # Errors
 /// If there is no quorum, or `id` is not a member.
@@ -145,23 +138,13 @@ async fn set(handles: &Handles, id: NodeId, requested: Addresses) -> Result<SetA
     if requested.control.is_empty() {
         return Ok(Err("a member needs a control address".into()));
     }
-    update(handles, id, |_| requested).await
-}
 
-/// Applies `change` to a member's recorded addresses, verifies the result and commits it. Returns `Ok(Err(reason))` if
-/// the addresses are rejected, and `Err` if the record cannot be read or written.
-async fn update(
-    handles: &Handles,
-    id: NodeId,
-    change: impl FnOnce(Addresses) -> Addresses,
-) -> Result<SetAddressesResponse, Error> {
     let view = handles.store.raft.read(Freshness::Linearizable).await?;
     let (member, unchanged) = member_record::read(&view, id)?;
     let feed = handles.members.feed_of(&view).ok_or(RecordError::NoCluster)?;
     let others: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).filter(|other| other.id != id).collect();
 
     let recorded = Addresses::of(&member);
-    let requested = change(recorded.clone());
     let (new, verdict) = match addresses::validate(&member, &requested, &others, &feed.reserved_ranges()) {
         Ok(()) => (requested, Ok(())),
         // The member still releases the addresses that it has left, which another member may be waiting for.

@@ -13,7 +13,7 @@ use pki::{revocation, rotation};
 
 use super::addresses::AddressView;
 use super::caller::Caller;
-use super::secrets::{view_and_secrets, voter_secrets};
+use super::secrets::voter_secrets;
 use super::{issuance, ping};
 
 /// How many other nodes a kubeconfig lists. With this node, that equals the maximum number of voters.
@@ -91,23 +91,21 @@ pub(super) async fn dashboard(node: &Node, caller: &Caller, server: Option<Strin
 
     let server = match server {
         Some(server) => server,
-        // Another address could lead to a voter that rejects the token.
-        None if !issuance::outdated_voters(&view).is_empty() => api_url(node, None),
         None => names::stable_url(&view).unwrap_or_else(|| api_url(node, caller.forwarder.as_ref())),
     };
     Ok(json!(format!("{}/ui/#token={token}", server.trim_end_matches('/'))))
 }
 
-/// Replaces the CAs and keys at once, and returns the voters that run an older release.
+/// Replaces the CAs and keys at once. The response is an empty list, which the CLI of release 0.4.0 expects.
 pub(super) async fn rotate_now(node: &Node, caller: &Caller) -> Result<Value> {
     ensure!(
         caller.credential.is_none(),
         "nothing was changed, because this kubeconfig would stop working too: run the command as root on a node"
     );
 
-    let (view, _) = view_and_secrets(node).await?;
+    voter_secrets(node).await?;
     rotation::replace_now(&node.rotation()).await?;
-    Ok(json!(issuance::outdated_voters(&view)))
+    Ok(json!([]))
 }
 
 /// Starts a rotation by adding new CAs next to the old ones.

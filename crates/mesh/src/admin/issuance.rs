@@ -7,11 +7,9 @@ use apiserver::credentials::issued::{Credential, CredentialKind, SessionOwner};
 use apiserver::credentials::session_token::SessionToken;
 use auth::certificate::{Certificate, key_id};
 use auth::user::{AUTHENTICATED, MASTERS};
-use membership_core::{Role, features, member};
 use node_base::handles::unix_now;
 use pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser, Secrets};
 use pki::{issuance, revocation};
-use store::View;
 use tracing::warn;
 
 use super::caller::Caller;
@@ -94,11 +92,4 @@ async fn record(node: &Node, credential: &Credential) -> Result<()> {
 
     let written = node.store.write(Vec::new(), ops).await;
     written.map_err(|error| anyhow!(error)).context("failed to record the credential")
-}
-
-/// Returns the names of the voters that neither record issuers nor accept dashboard sessions.
-pub(super) fn outdated_voters(view: &View) -> Vec<String> {
-    let outdated = features::lacking(view, features::ISSUERS);
-    let voters = member::members(view).into_iter().filter(|member| member.role == Role::Voter);
-    voters.map(|voter| voter.name).filter(|name| outdated.contains(name)).collect()
 }

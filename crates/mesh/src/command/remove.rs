@@ -33,7 +33,7 @@ impl RemovedMember {
 enum DiskContents {
     ClusterKeys,
     ClusterState,
-    /// Earlier roles are not recorded, and release 0.3.0 does not report the last one either.
+    /// Earlier roles are not recorded.
     #[default]
     PossiblyClusterKeys,
     PodSecrets,

@@ -34,15 +34,13 @@ pub(crate) async fn run(
     let mut reports = Vec::new();
     let mut lines = Vec::new();
     if let Some(user) = &user {
-        let response = target.call(&Request::RevokeUser { user: user.clone(), issued: Some(action) }).await?;
-        let report = decode(response, user, action)?;
+        let report: Report = target.call(&Request::RevokeUser { user: user.clone(), issued: action }).await?;
         lines.push(user_outcome(&report));
         reports.push(report);
     }
     if let Some(file) = file {
         for certificate in read(file).with_context(|| file.display().to_string())? {
-            let response = target.call(&Request::RevokeCertificate { certificate, issued: Some(action) }).await?;
-            let report = decode(response, "", action)?;
+            let report: Report = target.call(&Request::RevokeCertificate { certificate, issued: action }).await?;
             lines.push(format!("a certificate of {} is revoked", report.user));
             reports.push(report);
         }
@@ -78,25 +76,6 @@ fn user_outcome(report: &Report) -> String {
     } else {
         format!("all certificates issued to {user} so far are revoked")
     }
-}
-
-/// Decodes the response to a revocation. Release 0.3.0 ignores `action` and responds with null or the certificate's
-/// user, from which this builds a report with a warning.
-fn decode(response: Value, user: &str, action: IssuedAction) -> Result<Report> {
-    const OUTDATED: &str = "the node runs an older release, so dashboard links and what the user issued stay valid: \
-                            upgrade the cluster, and repeat the command";
-
-    if response.is_object() {
-        return Ok(api_json::from_value(response)?);
-    }
-
-    ensure!(action == IssuedAction::List, "the revocation is incomplete, because {OUTDATED}");
-    Ok(Report {
-        user: response.as_str().unwrap_or(user).into(),
-        issued: Vec::new(),
-        warnings: vec![OUTDATED.into()],
-        is_unknown_user: false,
-    })
 }
 
 fn render(issued: &[&IssuedCredential], action: IssuedAction) -> String {
@@ -151,21 +130,12 @@ mod tests {
 
     #[test]
     fn mistyped_name_is_not_reported_as_revoked() {
-        let outcome = |response| user_outcome(&decode(response, "anne", IssuedAction::List).unwrap());
+        let outcome = |response| user_outcome(&api_json::from_value(response).unwrap());
 
         let mut response = json!({ "user": "anne", "issued": [], "warnings": [] });
         assert_eq!(outcome(response.clone()), "all certificates issued to anne so far are revoked");
 
         response["isUnknownUser"] = true.into();
         assert!(outcome(response).starts_with("no known certificate was revoked"));
-    }
-
-    #[test]
-    fn older_node_does_not_pass_for_a_complete_revocation() {
-        for (response, requested) in [(Value::Null, "ann"), (json!("ann"), "")] {
-            let report = decode(response.clone(), requested, IssuedAction::List).unwrap();
-            assert_eq!((report.user.as_str(), report.warnings.len()), ("ann", 1));
-            assert!(decode(response, requested, IssuedAction::Revoke).is_err());
-        }
     }
 }

@@ -47,15 +47,10 @@ async fn now(force: bool, client_args: &ClusterArgs) -> Result<()> {
          restarted. Add --force to confirm, or use `mesh rotate begin` for a rotation without downtime"
     );
 
-    let outdated_voters: Vec<String> = Target::select(&client_args.at).await?.call(&Request::RotateNow).await?;
-    for voter in &outdated_voters {
-        eprintln!(
-            "warning: voter {voter} runs an older release, which keeps the watches of old tokens open: restart it now"
-        );
-    }
+    let _: Vec<String> = Target::select(&client_args.at).await?.call(&Request::RotateNow).await?;
 
     client_args.output.print(
-        &json!({ "finished": true, "outdatedVoters": outdated_voters }),
+        &json!({ "finished": true, "outdatedVoters": [] }),
         "The CAs and keys are replaced, and all earlier kubeconfigs and tokens are rejected. Next steps:\n- Replace \
          every kubeconfig with `mesh kubeconfig`.\n- Restart pods that use the API with `kubectl rollout restart`.\n\
          - Replace the recovery key and the Secrets: see docs/security/lost-machine.md.",

@@ -84,8 +84,7 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
     }
 }
 
-/// Returns the workloads that are down or degraded, or `None` if that is unknown. A node of release 0.3.0 rejects the
-/// request.
+/// Returns the workloads that are down or degraded, or `None` if that is unknown.
 async fn failing_applications(target: &Target) -> Option<Vec<Verdict>> {
     target.call(&Request::Applications).await.unwrap_or_default()
 }

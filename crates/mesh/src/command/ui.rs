@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use api_json::json;
-use apiserver::credentials::session_token;
 use cli_common::admin::Request;
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::age;
@@ -26,14 +25,10 @@ pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &
     let json = json!({ "address": address, "ttlSeconds": ttl_seconds });
     client_args.output.print(&with_both_names(&json, fields::UI)?, &address)?;
 
-    let revocation = if address.contains(session_token::PREFIX) {
-        "It acts as you, and ends when your credential expires or `mesh revoke` revokes it."
-    } else {
-        "The node runs an older release: to revoke the URL, delete the ServiceAccount kube-system/mesh-ui."
-    };
     eprintln!(
         "\nOpen this URL in a browser. It grants full access for up to {}, so protect it like a root password. \
-         {revocation}\nThe browser will warn about the certificate, because it does not trust the cluster's CA.",
+         It acts as you, and ends when your credential expires or `mesh revoke` revokes it.\n\
+         The browser will warn about the certificate, because it does not trust the cluster's CA.",
         age(ttl_seconds)
     );
     Ok(())

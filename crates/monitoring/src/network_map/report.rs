@@ -1,4 +1,4 @@
-//! One member's part of the network map, and the calls that carry it. **Stable wire format.** It holds no text, so
+//! One member's part of the network map, and the call that carries it. **Stable wire format.** It holds no text, so
 //! a member cannot write into the map.
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use futures::future::join_all;
 use membership::ping;
 use membership_core::NodeId;
 use net_cluster::router::{Path, Via};
-use net_cluster::rpc::{Bincode, Handlers, Json, Nothing};
+use net_cluster::rpc::{Bincode, Handlers, Nothing};
 use net_cluster::{Endpoint, declare_calls};
 use net_pod::dataplane::wire::NetworkView;
 use net_pod::dataplane::{self, DataplaneCommand, Report};
@@ -35,9 +35,6 @@ pub(super) const ADDRESSES_MAX: usize = 256;
 const REPORT_BYTES_MAX: usize = 256 << 10;
 
 declare_calls! {
-    /// Returns the callee's control and pod paths to other members.
-    PATHS = Rpc 0x230 for Voters: Nothing => Json<Vec<ReportedPath>, REPORT_BYTES_MAX>;
-
     /// Returns the callee's paths, and the addresses that it announces.
     NETWORK_REPORT = Rpc 0x231 for Voters: Nothing => Bincode<MemberReport, REPORT_BYTES_MAX>;
 }
@@ -49,7 +46,7 @@ pub(super) enum Traffic {
     Pods,
 }
 
-/// An element of the response to [`PATHS`].
+/// One of a member's control or pod paths to another member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ReportedPath {
     pub(super) to: NodeId,
@@ -67,7 +64,7 @@ impl ReportedPath {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct MemberReport {
     pub(super) paths: Vec<ReportedPath>,
-    /// `None` if the member has no data plane that responds, or runs 0.3.0.
+    /// `None` if the member has no data plane that responds.
     pub(super) dataplane: Option<NetworkView>,
 }
 
@@ -77,17 +74,11 @@ pub(super) async fn request(handles: &Handles, member: NodeId) -> Result<MemberR
         return Ok(local_report(handles).await);
     }
 
-    if let Ok(report) = NETWORK_REPORT.call(&handles.endpoint, member, &()).await {
-        return Ok(report);
-    }
-
-    // 0.3.0 knows only the older call.
-    Ok(MemberReport { paths: PATHS.call(&handles.endpoint, member, &()).await?, dataplane: None })
+    Ok(NETWORK_REPORT.call(&handles.endpoint, member, &()).await?)
 }
 
-/// Serves this node's paths and its part of the network map.
+/// Serves this node's part of the network map.
 pub fn register(handles: Handles, handlers: &Handlers) {
-    handlers.unary(PATHS, handles.clone(), |handles, _, ()| async move { Ok(local_paths(&handles).await) });
     handlers.unary(NETWORK_REPORT, handles, |handles, _, ()| async move { Ok(local_report(&handles).await) });
 }
 
