@@ -3,7 +3,6 @@
 //!
 //! The server leaves port 53 to other programs. The Services table redirects the queries to it (ADR 144).
 
-mod handover;
 mod metrics;
 
 use std::net::{IpAddr, SocketAddr};
@@ -45,8 +44,6 @@ struct Serving {
     addresses: Vec<IpAddr>,
     domain: String,
     server: Server,
-    /// Serves port 53 until the redirect is installed, because the predecessor may have left none.
-    interim: Option<Server>,
     metrics_port: MetricsPort,
 }
 
@@ -92,11 +89,6 @@ impl Dns {
         serving.metrics_port.sync(&self.state, &serving.server);
         serving.server.set_upstream(&upstream);
         self.update_zone(&serving.server.zone());
-
-        let is_redirected = *self.state.is_dns_redirected.borrow();
-        if let Some(interim) = serving.interim.take_if(|_| is_redirected) {
-            handover::retire(interim).await;
-        }
         Ok(())
     }
 
@@ -114,16 +106,12 @@ impl Dns {
             Server::start_on(config, zone.clone())
         };
 
-        // This succeeds only if a predecessor has left the addresses. At boot, it therefore cannot take the port from a
-        // DNS server that is starting on the host.
-        let mut interim = listen(DNS_PORT).await.ok();
         add_addresses(node).await?;
 
         let server = match listen(DNS_SERVER_PORT).await {
             Err(error) if error.is_taken() => {
                 warn!("port {DNS_SERVER_PORT} is in use, so cluster DNS takes port {DNS_PORT} from other programs");
                 self.state.dns_port.send_if_modified(|port| port.take().is_some());
-                interim = None;
                 listen(DNS_PORT).await?
             }
             started => {
@@ -133,7 +121,7 @@ impl Dns {
         };
 
         let metrics_port = MetricsPort::default();
-        Ok(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, interim, metrics_port })
+        Ok(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, metrics_port })
     }
 
     /// Returns the upstream servers that clients' queries fail on.
@@ -145,7 +133,7 @@ impl Dns {
     pub(crate) async fn shutdown(&self) {
         let serving = self.serving.lock().await.take();
         if let Some(serving) = serving {
-            handover::hand_over(serving.server).await;
+            serving.server.shutdown().await;
         }
     }
 

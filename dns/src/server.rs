@@ -192,12 +192,6 @@ impl Server {
         })
     }
 
-    /// Returns whether a server could start on an address, alone or beside another that shares it.
-    #[must_use]
-    pub fn can_listen(address: SocketAddr) -> bool {
-        listen::is_available(address)
-    }
-
     /// Returns the zone.
     #[must_use]
     pub fn zone(&self) -> SharedZone {

@@ -82,7 +82,6 @@ async fn wake_on_changes(state: Arc<DataPlaneState>, reconcilers: Vec<Handle<()>
         wake_on(state.dead.subscribe(), &reconcilers),
         wake_on(state.cut_off.subscribe(), &reconcilers),
         wake_on(state.dns_port.subscribe(), &reconcilers),
-        wake_on(state.is_dns_redirected.subscribe(), &reconcilers),
         wake_on(state.paths.subscribe(), &reconcilers),
     );
 }

@@ -111,7 +111,6 @@ impl Services {
             TableSize { services: proxy.table.services(), elements: proxy.table.elements() };
         self.state.set_error("services", outcome.as_ref().err().map(|error| node_base::errors::error_chain(error)));
         outcome?;
-        self.state.is_dns_redirected.send_if_modified(|is_redirected| !std::mem::replace(is_redirected, true));
 
         // Announce an address only now that the kernel has its rules. Otherwise it would attract traffic that is
         // dropped.

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use self::local_readiness::LocalReadiness;
 
-/// The port of the DNS server, which leaves port 53 to other programs. 0.3.0 uses the same one if port 53 is taken.
+/// The port of the DNS server, which leaves port 53 to other programs.
 pub const DNS_SERVER_PORT: u16 = 10_053;
 
 /// The parts that consume object changes, each at its own pace.
@@ -108,8 +108,6 @@ pub struct DataPlaneState {
     pub lans: watch::Sender<Vec<HostNetwork>>,
     /// The DNS server's port, unless it is 53.
     pub dns_port: watch::Sender<Option<u16>>,
-    /// Whether this process has installed the Services table, and with it the redirect to `dns_port`.
-    pub is_dns_redirected: watch::Sender<bool>,
     /// Whether this process received a full sync, rather than only loading state from disk.
     received_full_sync: AtomicBool,
     /// Number of connected control processes. It exceeds one only briefly.
@@ -150,7 +148,6 @@ impl DataPlaneState {
             cut_off: watch::Sender::default(),
             lans: watch::Sender::default(),
             dns_port: watch::Sender::new(Some(DNS_SERVER_PORT)),
-            is_dns_redirected: watch::Sender::default(),
             received_full_sync: AtomicBool::new(false),
             feeders: AtomicUsize::new(0),
             table_size: Mutex::default(),

@@ -22,11 +22,6 @@ pub(super) fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Tries only TCP and does not listen, because a UDP socket would take queries from a server that shares the address.
-pub(super) fn is_available(address: SocketAddr) -> bool {
-    bound(address, Type::STREAM, Protocol::TCP).is_ok()
-}
-
 fn bound(address: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, Some(protocol))?;
     if protocol == Protocol::TCP {

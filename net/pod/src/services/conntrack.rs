@@ -79,29 +79,6 @@ impl Conntrack {
         self.delete_matching(|flow| is_stale(flow, &frontends))
     }
 
-    /// Deletes the UDP flows to local sockets that are about to close, and returns their number. A flow that awaits its
-    /// first response is kept, because the response needs its address translation.
-    ///
-    /// # Errors
-    /// See [`Conntrack::delete_stale`].
-    pub fn delete_answered_udp_to(&mut self, sockets: &[SocketAddr]) -> io::Result<usize> {
-        self.delete_matching(|flow| {
-            flow.protocol == Protocol::Udp.number() && flow.is_answered && sockets.contains(&flow.reply_src)
-        })
-    }
-
-    /// Deletes the UDP flows of local sockets that have closed. A late response may have started a flow, so the socket
-    /// can be at either end. Returns their number.
-    ///
-    /// # Errors
-    /// See [`Conntrack::delete_stale`].
-    pub fn delete_udp_of(&mut self, sockets: &[SocketAddr]) -> io::Result<usize> {
-        self.delete_matching(|flow| {
-            let has_socket = sockets.contains(&flow.reply_src) || sockets.contains(&flow.client);
-            flow.protocol == Protocol::Udp.number() && has_socket
-        })
-    }
-
     /// Deletes the unanswered connection attempts through a frontend to these CIDRs, so that the client's next SYN
     /// selects another endpoint. Returns their number.
     ///
@@ -228,7 +205,6 @@ mod tests {
             reply_dst,
             original: Vec::new(),
             mark: 0,
-            is_answered: true,
             phase: None,
         };
         assert_eq!(is_stale(&flow, &BTreeMap::from([(frontend, &keep)])), stale, "{flow:?}");

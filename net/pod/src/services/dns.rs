@@ -1,11 +1,7 @@
 //! The rules for the cluster DNS addresses, whose port 53 is redirected to the node's server (ADR 144).
 
-use std::net::IpAddr;
-
 use super::chain::{digit, frontend_key, header};
 use super::frontend::Family;
-use super::nft::{Nft, NftError};
-use super::objects::Protocol;
 use super::skeleton::{NodeNetwork, TABLE};
 
 /// The port that clients query.
@@ -34,22 +30,4 @@ pub(super) fn text(network: &NodeNetwork) -> String {
     }
 
     lines.join("\n") + "\n"
-}
-
-impl Nft {
-    /// Lets new queries reach port 53 itself, until the next [`Nft::install`].
-    ///
-    /// # Errors
-    /// Fails if the addresses are not redirected. See also [`NftError`].
-    pub async fn remove_dns_redirect(&self, addresses: &[IpAddr]) -> Result<(), NftError> {
-        let mut text = String::new();
-        for address in addresses {
-            let digit = digit(Family::of(address));
-            for protocol in [Protocol::Udp.number(), Protocol::Tcp.number()] {
-                text += &format!("delete element {TABLE} services{digit} {{ {address} . {protocol} . {DNS_PORT} }}\n");
-            }
-        }
-
-        self.run(&text).await.map(drop)
-    }
 }

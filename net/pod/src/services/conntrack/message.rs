@@ -55,10 +55,6 @@ const PROTO_NUMBER: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
 
-/// CTA_STATUS, and its flag IPS_SEEN_REPLY.
-const STATUS: u16 = 3;
-const SEEN_REPLY: u32 = 1 << 1;
-
 /// CTA_MARK.
 const MARK: u16 = 8;
 
@@ -85,8 +81,6 @@ pub struct Flow {
     /// The raw original tuple, which identifies the flow.
     pub(super) original: Vec<u8>,
     pub(super) mark: u32,
-    /// Whether a packet has passed in the reply direction.
-    pub(super) is_answered: bool,
     /// `None` for other protocols than TCP.
     pub(super) phase: Option<TcpPhase>,
 }
@@ -236,7 +230,6 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
         reply_dst,
         original: original.to_vec(),
         mark: number(MARK).unwrap_or(0),
-        is_answered: number(STATUS).is_some_and(|status| status & SEEN_REPLY != 0),
         phase: TcpPhase::read(attributes),
     })
 }
@@ -304,7 +297,6 @@ mod tests {
             reply_dst: "10.42.0.9:4000".parse().unwrap(),
             original: original.clone(),
             mark: 0,
-            is_answered: false,
             phase: None,
         };
         assert_eq!(read(&read_all, 7), [Reply::Flow(flow.clone()), Reply::Done]);

@@ -1,11 +1,9 @@
 //! Tests cluster DNS beside other users of port 53, and across changes of its redirect. Requires root.
 
 use std::net::UdpSocket;
-use std::time::Duration;
 
-use super::lab::{Datagrams, Lab, NODE, NODE_V6, block_on, query, serve};
-use super::{HostPort, HostPorts, Nft, NodeNetwork, Protocol, Table, key, node_network, topology};
-use crate::services::conntrack::Conntrack;
+use super::lab::{Datagrams, Lab, NODE, NODE_V6, query, serve};
+use super::{HostPort, HostPorts, NodeNetwork, Protocol, Table, key, node_network, topology};
 use crate::testing::lab::parse;
 
 const ADDRESSES: [&str; 2] = ["10.43.0.10", "fd43::a"];
@@ -74,55 +72,10 @@ fn a_client_with_one_socket_follows_the_redirect_as_root() {
     assert_eq!(socket.query().unwrap(), "53");
 
     lab.change(|table| table.set_dns_port(Some(10_053)));
-    assert_eq!(socket.query().unwrap(), "10053", "after an upgrade");
-
-    lab.node.run(|| {
-        block_on(Nft::default().remove_dns_redirect(&ADDRESSES.map(parse))).unwrap();
-        Conntrack::open().unwrap().delete_udp_of(&[(parse(ADDRESSES[0]), 10_053).into()]).unwrap();
-    });
-    assert_eq!(socket.query().unwrap(), "53", "after a rollback");
+    assert_eq!(socket.query().unwrap(), "10053", "after the server has changed its port");
 
     lab.node.shell("nft flush ruleset");
     lab.verify();
     lab.change(|_| {});
     assert_eq!(socket.query().unwrap(), "10053", "after the table was restored");
-}
-
-#[test]
-fn only_clients_that_await_a_response_stay_with_a_retiring_server_as_root() {
-    let mut lab = start();
-    let (client, _) = lab.pod("client");
-    let successor = lab.node.run(|| bind(ADDRESSES[0], 53));
-    let retiring = lab.node.run(|| bind(ADDRESSES[0], 10_053));
-    lab.change(|table| table.set_dns_port(Some(10_053)));
-
-    // A connected socket accepts responses only from the address that it sent to.
-    let [answered, waiting] = [(); 2].map(|()| {
-        let socket = client.run(|| bind("0.0.0.0", 0));
-        socket.connect(FRONTENDS[0]).unwrap();
-        socket
-    });
-    let send_query = |from: &UdpSocket, to: &UdpSocket| {
-        from.send(b"?").unwrap();
-        to.recv_from(&mut [0]).expect("the query went elsewhere").1
-    };
-
-    retiring.send_to(b"!", send_query(&answered, &retiring)).unwrap();
-    answered.recv(&mut [0]).unwrap();
-    let waiting_address = send_query(&waiting, &retiring);
-
-    lab.node.run(|| {
-        block_on(Nft::default().remove_dns_redirect(&ADDRESSES.map(parse))).unwrap();
-        Conntrack::open().unwrap().delete_answered_udp_to(&[retiring.local_addr().unwrap()]).unwrap();
-    });
-
-    send_query(&answered, &successor);
-    retiring.send_to(b"!", waiting_address).unwrap();
-    waiting.recv(&mut [0]).expect("the response was not translated");
-}
-
-fn bind(address: &str, port: u16) -> UdpSocket {
-    let socket = UdpSocket::bind((address, port)).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    socket
 }
