@@ -6,6 +6,7 @@
 //!
 //! A record only says where to look. Deletions and restores are decided by what disks and repositories report.
 
+mod acceptance;
 mod backups;
 mod changes;
 mod cluster;
@@ -30,6 +31,7 @@ mod task;
 mod tests;
 mod values;
 
+pub use acceptance::Acceptance;
 pub use backups::verification::SLICES;
 pub use changes::{Changes, Event};
 pub use cluster::{Cluster, Keys, Node, Pin, Placement, Pod, STATE, Volume, describe};

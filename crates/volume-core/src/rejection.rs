@@ -94,7 +94,7 @@ pub enum Rejection {
     NotLost(String),
     #[error("node {0} may still be running its pods; make sure that the machine is off, and pass --force")]
     MayBeRunning(String),
-    #[error("there is nothing to accept")]
+    #[error("there is nothing to accept; `mesh volume list` shows its problems and their commands")]
     NothingToAccept,
     #[error("no volume has this directory's name; create the claim and its workload, and name the claim with --into")]
     NoClaim,

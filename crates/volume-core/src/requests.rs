@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backups::verification;
+use crate::acceptance::{self, Acceptance};
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
 use crate::failover::promotion;
 use crate::operation::{end, members, start};
-use crate::record::{Block, Phase};
+use crate::record::Phase;
 use crate::rejection::Rejection;
 
 /// What to do with a volume.
@@ -31,8 +31,10 @@ pub enum Action {
     Restore(RestoreOptions),
     /// Abandon a move or restore.
     Cancel,
-    /// Declare that its content and its remaining backups are as they should be.
+    /// Accept its most pressing irregularities.
     Accept,
+    /// Accept one irregularity. Release 0.4.0 rejects this variant.
+    AcceptOnly(Acceptance),
     /// Replace a lost volume with its replica, however old that is.
     Failover {
         /// Whether the operator vouches that its pods have stopped.
@@ -81,7 +83,8 @@ impl Cluster {
             Action::Restore(options) => return start::restore(self, name, options, false, placement),
             Action::Failover { force } => return promotion::start_requested(self, name, *force),
             Action::Cancel => return self.cancel(name),
-            Action::Accept => return self.accept(name),
+            Action::Accept => return acceptance::accept(self, name, Acceptance::most_pressing(&self.records[name])),
+            Action::AcceptOnly(one) => return acceptance::accept(self, name, &[*one]),
         }
 
         Ok(changes)
@@ -97,49 +100,6 @@ impl Cluster {
             operation.is_drain = true;
         }
 
-        Ok(changes)
-    }
-
-    /// Accepts the volume's most pressing irregularity: an unexpected directory, else a block, else all reported
-    /// losses.
-    fn accept(&self, name: &str) -> Result<Changes, Rejection> {
-        let mut changes = Changes::default();
-        let record = changes.edit(self, name);
-        if record.operation.is_some() {
-            return Err(Rejection::Busy);
-        }
-
-        // The operator gets one interval to load the dump, before the empty application is backed up.
-        if matches!(record.block, Some(Block::Dump(_))) {
-            for target in &mut record.targets {
-                target.attempted_at = self.now;
-                target.backup_requests = record.backup_requests;
-                target.failures = 0;
-            }
-        }
-
-        // Letting the pods start does not yet give up any other copy.
-        if record.usage.take_if(|usage| usage.is_mismatched).is_some() {
-            record.generation = None;
-            record.retire_replica();
-            record.keep_moved_copies();
-        } else if record.block.take().is_none() {
-            record.last_full = None;
-            record.vanished = None;
-            record.losses.clear();
-            verification::give_up_incomplete(record);
-        }
-
-        if *record == self.records[name] {
-            return Err(Rejection::NothingToAccept);
-        }
-
-        // A pod's volumes fail over together, and have lost the same period.
-        if record.losses.len() < self.records[name].losses.len() {
-            for companion in self.group(name) {
-                changes.edit(self, &companion).losses.clear();
-            }
-        }
         Ok(changes)
     }
 

@@ -28,9 +28,7 @@ static MARKING: Mutex<()> = Mutex::new(());
 
 /// Why a directory is not the current one.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{path:?} {finding}; put the right directory back, restore the volume, or run `mesh volume accept` to use this one"
-)]
+#[error("{path:?} {finding}; put the right directory back, restore the volume, or run `mesh volume use-directory`")]
 pub struct Mismatch {
     path: Box<Path>,
     finding: &'static str,

@@ -71,7 +71,7 @@ impl Access {
             Request::ListVolumes | Request::Volumes(_, Action::List) => Cluster(Operation::LIST_VOLUMES, Reads),
             Request::Volumes(_, Action::BackUp | Action::Verify) => Cluster(Operation::BACK_UP_VOLUMES, Adds),
             Request::Volumes(_, Action::Accept | Action::Cancel | Action::Move { .. } | Action::Restore(_))
-            | Request::Volumes(_, Action::Failover { .. })
+            | Request::Volumes(_, Action::AcceptOnly(_) | Action::Failover { .. })
             | Request::AdoptBackups
             | Request::AdoptReportedData(_) => Cluster(Operation::CHANGE_VOLUMES, Disrupts),
 

@@ -123,6 +123,7 @@ fn volume_action(selector: &Selector, action: &Action) -> Option<AuditAction> {
         Action::Failover { force } => volumes("failover", selector).with("force", force),
         Action::Cancel => volumes("cancel", selector),
         Action::Accept => volumes("accept", selector),
+        Action::AcceptOnly(acceptance) => volumes("accept", selector).with("command", acceptance.command()),
     })
 }
 

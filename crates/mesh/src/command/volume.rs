@@ -10,7 +10,7 @@ use api_json::json;
 use clap::{Args, Subcommand};
 use cli_common::admin::{Request, client};
 use cli_common::text::printable;
-use volume_core::{Action, RestoreOptions};
+use volume_core::{Acceptance, Action, RestoreOptions};
 use volume_manager::requests::adoption::Adoption;
 use volume_manager::requests::{Listing, Selector, VolumeStatus};
 
@@ -67,10 +67,23 @@ pub(crate) enum VolumeCommand {
     Cancel(VolumeArgs),
     /// Use data that `mesh volume list` shows as unclaimed: a directory as a volume, or a repository as its backups
     Adopt(AdoptArgs),
-    /// Accept a volume's current content
+    /// Use the directory on the volume's node although it is an outdated copy or another volume's
+    UseDirectory(VolumeArgs),
+    /// Start the pods that wait after a dump was restored, or after a restore was interrupted
+    StartPods(VolumeArgs),
+    /// Stop reporting the writes that a failover has lost. Deletes nothing
+    DismissLostWrites(VolumeArgs),
+    /// Stop reporting backups that have vanished. Deletes nothing
+    DismissVanishedBackups(VolumeArgs),
+    /// Confirm that a volume is nearly empty on purpose. Its last full backup then expires like any other
+    ConfirmEmpty(VolumeArgs),
+    /// Delete the backups that damage has left incomplete
+    DeleteIncompleteBackups(VolumeArgs),
+    /// Former name of six commands
     ///
-    /// Starts the pods after a dump was restored, or on a directory with the wrong identity. Dismisses a warning about
-    /// writes lost in a failover, a nearly empty volume or vanished backups.
+    /// Runs use-directory if that applies, or else start-pods. Otherwise runs dismiss-lost-writes,
+    /// dismiss-vanished-backups, confirm-empty and delete-incomplete-backups.
+    #[command(hide = true)]
     Accept(VolumeArgs),
 }
 
@@ -167,6 +180,12 @@ pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
         VolumeCommand::Move { volume, to, force } => (volume, Action::Move { to, force }),
         VolumeCommand::Failover { volume, force } => (volume, Action::Failover { force }),
         VolumeCommand::Cancel(args) => (args, Action::Cancel),
+        VolumeCommand::UseDirectory(args) => (args, Action::AcceptOnly(Acceptance::Directory)),
+        VolumeCommand::StartPods(args) => (args, Action::AcceptOnly(Acceptance::StartPods)),
+        VolumeCommand::DismissLostWrites(args) => (args, Action::AcceptOnly(Acceptance::LostWrites)),
+        VolumeCommand::DismissVanishedBackups(args) => (args, Action::AcceptOnly(Acceptance::VanishedBackups)),
+        VolumeCommand::ConfirmEmpty(args) => (args, Action::AcceptOnly(Acceptance::NearlyEmpty)),
+        VolumeCommand::DeleteIncompleteBackups(args) => (args, Action::AcceptOnly(Acceptance::IncompleteBackups)),
         VolumeCommand::Accept(args) => (args, Action::Accept),
     };
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cli_common::text::{Output, printable};
 use tokio::time::{Instant, sleep};
-use volume_core::{Action, Target, describe};
+use volume_core::{Acceptance, Action, Target, describe};
 use volume_manager::requests::{Selector, VolumeStatus};
 
 use super::render::ID_DIGITS;
@@ -112,6 +112,7 @@ fn ending(action: &Action, requested: &VolumeStatus, volumes: &[VolumeStatus]) -
         // These actions are complete once the request returns. A listing is never waited for.
         Action::List | Action::Cancel => Some(Ending::success("cancelled")),
         Action::Accept => Some(Ending::success("accepted its current content; its pods can run")),
+        Action::AcceptOnly(acceptance) => Some(Ending::success(accepted(*acceptance))),
         Action::BackUp => {
             let endings = targets.map(|target| backup_ending(target, requested.record.backup_requests));
             // While a repository is still pending, an obstacle ends the wait with a failure.
@@ -132,6 +133,17 @@ fn ending(action: &Action, requested: &VolumeStatus, volumes: &[VolumeStatus]) -
             let outcome = latest.record.outcome.as_ref().filter(|outcome| outcome.number >= number)?;
             Some(Ending { is_success: outcome.is_success, message: outcome.message.clone() })
         }
+    }
+}
+
+fn accepted(acceptance: Acceptance) -> &'static str {
+    match acceptance {
+        Acceptance::Directory => "it now uses the directory on its node; delete any pod that is running",
+        Acceptance::StartPods => "its pods can start",
+        Acceptance::LostWrites => "the lost writes are no longer reported",
+        Acceptance::VanishedBackups => "the vanished backups are no longer reported",
+        Acceptance::NearlyEmpty => "its last full backup now expires like any other",
+        Acceptance::IncompleteBackups => "its incomplete backups will be deleted",
     }
 }
 

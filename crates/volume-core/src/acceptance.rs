@@ -1,0 +1,162 @@
+//! The irregularities of a volume that an operator can accept.
+
+use serde::{Deserialize, Serialize};
+
+use crate::backups::verification;
+use crate::changes::Changes;
+use crate::cluster::Cluster;
+use crate::record::{Block, Record};
+use crate::rejection::Rejection;
+
+/// One irregularity to accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Acceptance {
+    /// Use a directory that is an outdated copy or another volume's.
+    Directory,
+    /// Start the pods that wait after a dump was restored, or after a restore was interrupted.
+    StartPods,
+    /// Stop reporting the writes that failovers have lost.
+    LostWrites,
+    /// Stop reporting backups that have vanished.
+    VanishedBackups,
+    /// Let the last full backup of a nearly empty volume expire.
+    NearlyEmpty,
+    /// Delete the backups that damage has left incomplete.
+    IncompleteBackups,
+}
+
+impl Acceptance {
+    /// Returns the subcommand of `mesh volume`.
+    #[must_use]
+    pub fn command(self) -> &'static str {
+        match self {
+            Self::Directory => "use-directory",
+            Self::StartPods => "start-pods",
+            Self::LostWrites => "dismiss-lost-writes",
+            Self::VanishedBackups => "dismiss-vanished-backups",
+            Self::NearlyEmpty => "confirm-empty",
+            Self::IncompleteBackups => "delete-incomplete-backups",
+        }
+    }
+
+    /// Returns what `mesh volume accept` means for a record: an unexpected directory, else a block, else all the rest.
+    /// Letting the pods start thus never gives up another copy.
+    pub(crate) fn most_pressing(record: &Record) -> &'static [Self] {
+        if record.usage.is_some_and(|usage| usage.is_mismatched) {
+            &[Self::Directory]
+        } else if record.block.is_some() {
+            &[Self::StartPods]
+        } else {
+            &[Self::LostWrites, Self::VanishedBackups, Self::NearlyEmpty, Self::IncompleteBackups]
+        }
+    }
+
+    fn apply(self, record: &mut Record, now: i64) {
+        match self {
+            Self::Directory => {
+                if record.usage.take_if(|usage| usage.is_mismatched).is_some() {
+                    record.generation = None;
+                    record.retire_replica();
+                    record.keep_moved_copies();
+                }
+            }
+            Self::StartPods => {
+                // The operator gets one interval to load the dump, before the empty application is backed up.
+                if let Some(Block::Dump(_)) = record.block.take() {
+                    for target in &mut record.targets {
+                        target.attempted_at = now;
+                        target.backup_requests = record.backup_requests;
+                        target.failures = 0;
+                    }
+                }
+            }
+            Self::LostWrites => record.losses.clear(),
+            Self::VanishedBackups => record.vanished = None,
+            Self::NearlyEmpty => record.last_full = None,
+            Self::IncompleteBackups => verification::give_up_incomplete(record),
+        }
+    }
+}
+
+/// Accepts these irregularities of a volume, and no others. Fails if it has none of them.
+pub(crate) fn accept(cluster: &Cluster, name: &str, accepted: &[Acceptance]) -> Result<Changes, Rejection> {
+    let mut changes = Changes::default();
+    let record = changes.edit(cluster, name);
+    if record.operation.is_some() {
+        return Err(Rejection::Busy);
+    }
+
+    for acceptance in accepted {
+        acceptance.apply(record, cluster.now);
+    }
+    if *record == cluster.records[name] {
+        return Err(Rejection::NothingToAccept);
+    }
+
+    // A pod's volumes fail over together, and have lost the same period.
+    if record.losses.len() < cluster.records[name].losses.len() {
+        for companion in cluster.group(name) {
+            changes.edit(cluster, &companion).losses.clear();
+        }
+    }
+    Ok(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Acceptance::*;
+    use super::*;
+    use crate::record::{Backup, Location, Loss, Target, Usage, Vanished};
+
+    const ALL: [Acceptance; 6] = [Directory, StartPods, LostWrites, VanishedBackups, NearlyEmpty, IncompleteBackups];
+
+    fn with_every_irregularity() -> Cluster {
+        let backups = vec![Backup { id: "b1".into(), ..Backup::default() }];
+        let record = Record {
+            usage: Some(Usage { is_mismatched: true, ..Usage::default() }),
+            block: Some(Block::Interrupted),
+            losses: vec![Loss { operation: 1, from: 1, to: 2, node: "a".into(), path: None }],
+            vanished: Some(Vanished { location: Location::Peer("b".into()), count: 1, uptime: 0 }),
+            last_full: Some(Backup::default()),
+            targets: vec![Target { backups, incomplete: ["b1".to_owned()].into(), ..Target::default() }],
+            ..Record::default()
+        };
+        Cluster { records: [("v".to_owned(), record)].into(), ..Cluster::default() }
+    }
+
+    fn irregularities(record: &Record) -> Vec<Acceptance> {
+        let is_present = |acceptance: &Acceptance| match acceptance {
+            Directory => record.usage.is_some(),
+            StartPods => record.block.is_some(),
+            LostWrites => !record.losses.is_empty(),
+            VanishedBackups => record.vanished.is_some(),
+            NearlyEmpty => record.last_full.is_some(),
+            IncompleteBackups => !record.targets[0].backups.is_empty(),
+        };
+        ALL.into_iter().filter(is_present).collect()
+    }
+
+    #[test]
+    fn each_form_accepts_only_its_own_irregularity() {
+        for acceptance in ALL {
+            let mut cluster = with_every_irregularity();
+            cluster.records.extend(accept(&cluster, "v", &[acceptance]).unwrap().records);
+
+            let others: Vec<_> = ALL.into_iter().filter(|other| *other != acceptance).collect();
+            assert_eq!(irregularities(&cluster.records["v"]), others);
+            assert_eq!(accept(&cluster, "v", &[acceptance]), Err(Rejection::NothingToAccept));
+        }
+    }
+
+    #[test]
+    fn old_form_lets_the_pods_start_before_it_gives_up_a_copy() {
+        let mut cluster = with_every_irregularity();
+
+        for remaining in [&ALL[1..], &ALL[2..], &[]] {
+            let accepted = Acceptance::most_pressing(&cluster.records["v"]);
+            cluster.records.extend(accept(&cluster, "v", accepted).unwrap().records);
+            assert_eq!(irregularities(&cluster.records["v"]), remaining);
+        }
+    }
+}
