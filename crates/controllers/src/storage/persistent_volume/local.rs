@@ -148,7 +148,25 @@ fn create(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> A
     let object = volume(claim, class, node);
     let message = format!("Successfully provisioned volume {}", meta::name(&object));
     let create = Action::Create { kind: &PERSISTENT_VOLUME, namespace: String::new(), object };
-    create.then(normal(claim, "ProvisioningSucceeded", message))
+    let create = create.then(normal(claim, "ProvisioningSucceeded", message));
+
+    match one_node_warning(claim, node) {
+        Some(warning) => create.then(warning),
+        None => create,
+    }
+}
+
+/// Warns a claim's owner who expects to mount the volume on several nodes.
+fn one_node_warning(claim: &PersistentVolumeClaim, node: &Node) -> Option<Action> {
+    let mut modes = claim.spec().access_modes().iter().filter_map(|mode| mode.as_str());
+    let mode = modes.find(|mode| matches!(*mode, "ReadWriteMany" | "ReadOnlyMany"))?;
+
+    let message = format!(
+        "{mode} works, but a local volume is on one node, so all of its pods run on node {}. To spread them over \
+         nodes, use NFS or a CSI driver with shared storage",
+        node.name()
+    );
+    Some(warning(claim, "VolumeOnOneNode", message))
 }
 
 /// Builds the volume for a claim on a node. Its name is derived from the claim's UID, so it is never created twice.
