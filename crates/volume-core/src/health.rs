@@ -1,12 +1,17 @@
 //! The problems of a volume, for `mesh status`, the dashboard and metrics.
 
+mod finding;
+mod recovery;
+
+pub use self::finding::{Finding, Topic};
+use crate::acceptance::Acceptance;
 use crate::backups::schedule;
 use crate::cluster::{Cluster, STATE, Volume};
 use crate::failover::promotion;
 use crate::operation::selection;
-use crate::record::{Backup, Block, Search, Target, Usage};
+use crate::record::{Backup, Block, Loss, Search, Target, Usage};
 use crate::rejection::Rejection;
-use crate::values::{DAY, MINUTE, age};
+use crate::values::{DAY, MINUTE};
 
 /// A backup is stale after two intervals and this many seconds.
 pub(crate) const STALE_SLACK: i64 = 10 * MINUTE;
@@ -17,40 +22,51 @@ const VANISHED_PERIOD: i64 = 7 * DAY;
 const MOUNTED: &str = "something is mounted inside it on the host, and no copy includes that";
 
 impl Cluster {
-    /// Returns what is wrong with a volume. The text does not depend on the time, so storing it causes no periodic writes.
+    /// Returns [`Self::findings`] as sentences.
     #[must_use]
     pub fn problems(&self, name: &str) -> Vec<String> {
+        self.findings(name).iter().map(ToString::to_string).collect()
+    }
+
+    /// Returns what is wrong with a volume. The text does not depend on the time, so storing it causes no periodic writes.
+    #[must_use]
+    pub fn findings(&self, name: &str) -> Vec<Finding> {
         let record = &self.records[name];
-        let mut problems = Vec::new();
+        let claim = self.describe(name);
+        let mut findings = Vec::new();
+        let mut protection = Vec::new();
 
         if let Some(volume) = self.volumes.get(name) {
-            self.check_data(name, volume, &mut problems);
-            problems.extend(self.policy(name).errors);
+            self.check_data(name, volume, &mut findings);
+            protection.extend(self.policy(name).errors);
 
             if !self.ownership.is_drill {
-                self.check_group(name, volume, &mut problems);
-                self.check_failover(name, volume, &mut problems);
+                findings.extend(lost_writes(&claim, &record.losses));
+                self.check_group(name, volume, &mut protection);
+                self.check_failover(name, volume, &mut protection);
             }
         }
 
         // No user has requested automatic backups, so their absence is listed instead of raising an alert.
         if !self.policy(name).is_automatic {
-            self.check_backups(name, &mut problems);
+            self.check_backups(name, &mut protection);
         }
+        findings.extend(protection.into_iter().map(|message| Finding::new(Topic::Protection, message)));
 
         if let Some(vanished) = &record.vanished
             && self.uptime - vanished.uptime < VANISHED_PERIOD
         {
-            let advice = if name == STATE { "" } else { "; `mesh volume accept CLAIM` dismisses this" };
-            problems.push(format!("{vanished}{advice}"));
+            let finding = Finding::new(Topic::Protection, vanished.to_string());
+            let dismiss = format!("to dismiss this, run {}", command(Acceptance::VanishedBackups, &claim));
+            findings.push(if name == STATE { finding } else { finding.with_fix(dismiss) });
         }
 
         for target in record.targets.iter().filter(|target| self.knows(&target.location)) {
-            problems.extend(target.upkeep_failure.clone());
-            problems.extend(damaged(target));
+            findings.extend(target.upkeep_failure.clone().map(|failure| Finding::new(Topic::Protection, failure)));
+            findings.extend(damaged(name, &claim, target));
         }
 
-        problems
+        findings
     }
 
     /// Returns why a volume could not be recovered after the loss of its node, with the setting that would cover it.
@@ -102,15 +118,9 @@ impl Cluster {
         }
     }
 
-    /// Adds the losses of past failovers, and the reasons why the next one would not work.
+    /// Adds the reasons why a failover would not work.
     fn check_failover(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
         let record = &self.records[name];
-
-        let losses: Vec<String> = record.losses.iter().map(ToString::to_string).collect();
-        if !losses.is_empty() {
-            problems.push(format!("{}; `mesh volume accept CLAIM` dismisses this", losses.join("; ")));
-        }
-
         if !volume.is_initialized || record.operation.is_some() || self.is_lost(name) {
             return;
         }
@@ -130,56 +140,45 @@ impl Cluster {
         }
     }
 
-    /// Says what happens to a lost volume, or what the operator can do about it.
-    fn remedy(&self, name: &str) -> String {
+    /// Adds the problems of the volume's own directory, such as being unreachable, missing or too large.
+    fn check_data(&self, name: &str, volume: &Volume, findings: &mut Vec<Finding>) {
         let record = &self.records[name];
-        let manual = match record.last_backup() {
-            _ if record.replica.as_ref().is_some_and(|replica| replica.time.is_some() && self.is_up(&replica.node)) => {
-                "`mesh volume failover` promotes its replica, and loses any later writes"
-            }
-            Some(_) if record.backups().all(|(target, _)| !self.reaches(target)) => "its backups are unavailable",
-            Some(_) => "`mesh volume restore` restores the latest backup",
-            None => "there is no backup",
-        };
+        let claim = self.describe(name);
 
-        let Some(outage) = &record.outage else { return manual.to_owned() };
-        if let Err(why) = promotion::check(self, name) {
-            return format!("it does not fail over, because {why}; {manual}");
+        if record.operation.is_none() {
+            findings.extend(self.unavailable(name, volume));
         }
 
-        match record.outcome.as_ref().filter(|last| !last.is_success && last.number >= outage.number) {
-            Some(failure) => format!("{}; {manual}", failure.message),
-            None => {
-                let delay = self.failover(name).map_or(0, |failover| failover.delay);
-                format!("it fails over if that lasts for {}", age(delay))
-            }
-        }
+        findings.extend(record.block.as_ref().map(|block| blocked(&claim, block)));
+        findings.extend(record.last_full.as_ref().map(|full| nearly_empty(&claim, full)));
+        findings.extend(record.usage.filter(Usage::is_over).as_ref().map(over_size));
     }
 
-    /// Adds the problems of the volume's own directory, such as being unreachable, missing or too large.
-    fn check_data(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+    /// Returns why a volume's pods cannot use its data, if they cannot.
+    fn unavailable(&self, name: &str, volume: &Volume) -> Option<Finding> {
         let record = &self.records[name];
         let node = &volume.node;
 
-        if record.operation.is_none() {
-            if volume.lost_for.is_some() || (record.outage.is_some() && !self.is_up(node)) {
-                problems.push(format!("node {node} is unreachable; {}", self.remedy(name)));
-            } else if record.usage.is_some_and(|usage| usage.is_mismatched) {
-                problems.push(format!(
-                    "its directory on node {node} is an outdated copy or another volume's; put the right one back, or \
-                     run `mesh volume accept CLAIM` to use this one; {}",
-                    self.remedy(name)
-                ));
-            } else if volume.is_initialized && record.is_missing() {
-                problems.push(format!("its directory is missing on node {node}; {}", self.remedy(name)));
-            } else if record.outage.is_some() && self.is_lost(name) {
-                problems.push(format!("node {node} has lost another volume of its pod; {}", self.remedy(name)));
-            }
+        if volume.lost_for.is_some() || (record.outage.is_some() && !self.is_up(node)) {
+            let repair = self.node(node).map(|_| format!("start {node}, which loses no writes"));
+            return Some(recovery::finding(self, name, format!("node {node} is unreachable"), repair));
         }
 
-        problems.extend(record.block.as_ref().map(blocked));
-        problems.extend(record.last_full.as_ref().map(nearly_empty));
-        problems.extend(record.usage.filter(Usage::is_over).as_ref().map(over_size));
+        if record.usage.is_some_and(|usage| usage.is_mismatched) {
+            let message = format!("its directory on node {node} is an outdated copy or another volume's");
+            let accept = command(Acceptance::Directory, &self.describe(name));
+            let repair = format!("put the right directory back; to use this one, run {accept}");
+            return Some(recovery::finding(self, name, message, Some(repair)));
+        }
+
+        let message = if volume.is_initialized && record.is_missing() {
+            format!("its directory is missing on node {node}")
+        } else if record.outage.is_some() && self.is_lost(name) {
+            format!("node {node} has lost another volume of its pod")
+        } else {
+            return None;
+        };
+        Some(recovery::finding(self, name, message, Some(format!("mount the disk on {node}, which loses no writes"))))
     }
 
     /// Adds the reasons why the requested backups are missing, failing or stale.
@@ -284,8 +283,9 @@ impl Cluster {
                 {
                     problems.push(format!(
                         "it was not backed up at the same instant as {}, which its pod also uses; run `mesh volume \
-                         backup CLAIM`",
-                        self.describe(other)
+                         backup {}`",
+                        self.describe(other),
+                        self.describe(name)
                     ));
                 }
             }
@@ -302,49 +302,76 @@ impl Cluster {
     }
 }
 
+/// Returns the command that accepts an irregularity, in backticks.
+fn command(acceptance: Acceptance, claim: &str) -> String {
+    format!("`mesh volume {} {claim}`", acceptance.command())
+}
+
+fn lost_writes(claim: &str, losses: &[Loss]) -> Option<Finding> {
+    let latest = losses.last()?;
+    let message = losses.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+
+    let dismiss = format!("to dismiss this, run {}", command(Acceptance::LostWrites, claim));
+    let fix = match latest.path {
+        Some(_) => format!("once {} is back, find the old copy with `mesh volume list`; {dismiss}", latest.node),
+        None => dismiss,
+    };
+    Some(Finding::new(Topic::LostWrites, message).with_fix(fix))
+}
+
 /// Describes the damage to a repository, if it has any.
-fn damaged(target: &Target) -> Option<String> {
+fn damaged(name: &str, claim: &str, target: &Target) -> Option<Finding> {
     let location = &target.location;
     if let Some(damage) = &target.damage {
         let outlook = if target.is_retired { "" } else { ", until the next backup repairs them" };
-        return Some(format!("the backups on {location} are damaged{outlook}: {damage}"));
+        return Some(Finding::new(
+            Topic::Protection,
+            format!("the backups on {location} are damaged{outlook}: {damage}"),
+        ));
     }
 
     let newest = target.backups.iter().rfind(|backup| target.incomplete.contains(&backup.id))?;
-    Some(format!(
-        "damage has left {} of the backups on {location} incomplete, up to {:.8}; restic can still read their other \
-         files, and `mesh volume accept CLAIM` deletes them",
-        target.incomplete.len(),
-        newest.id
-    ))
+    let count = target.incomplete.len();
+    let message = format!("damage has left {count} of the backups on {location} incomplete, up to {:.8}", newest.id);
+
+    let mut fix = "read their other files with restic".to_owned();
+    if name != STATE {
+        fix += &format!("; to delete them, run {}", command(Acceptance::IncompleteBackups, claim));
+    }
+    Some(Finding::new(Topic::Protection, message).with_fix(fix))
 }
 
-pub(crate) fn blocked(block: &Block) -> String {
+pub(crate) fn blocked(claim: &str, block: &Block) -> Finding {
+    let start = command(Acceptance::StartPods, claim);
+
     match block {
-        Block::Dump(directory) => format!(
-            "the volume holds only a dump, in {directory}, so its pods wait; run `mesh volume accept CLAIM` to start them, \
-             and then load the dump"
-        ),
-        Block::Interrupted => "a restore may have replaced only some of its pod's volumes, so the pod waits; restore \
-                               again, or run `mesh volume accept CLAIM`"
-            .to_owned(),
+        Block::Dump(directory) => {
+            Finding::new(Topic::Data, format!("the volume holds only a dump, in {directory}, so its pods wait"))
+                .with_fix(format!("run {start}, and then load the dump"))
+        }
+        Block::Interrupted => {
+            Finding::new(Topic::Data, "a restore may have replaced only some of its pod's volumes, so the pod waits")
+                .with_fix(format!(
+                    "run `mesh volume restore {claim} --force`; to keep the volumes as they are, run {start}"
+                ))
+        }
     }
 }
 
-pub(crate) fn nearly_empty(full: &Backup) -> String {
-    format!(
-        "the volume has become nearly empty, so backup {0:.8} is kept; \
-         restore it with --backup {0:.8}, or run `mesh volume accept CLAIM`",
-        full.id
-    )
+pub(crate) fn nearly_empty(claim: &str, full: &Backup) -> Finding {
+    let id = format!("{:.8}", full.id);
+    let confirm = command(Acceptance::NearlyEmpty, claim);
+
+    Finding::new(Topic::Data, format!("the volume has become nearly empty, so backup {id} is kept")).with_fix(format!(
+        "to get the data back, run `mesh volume restore {claim} --backup {id} --force`; if this is intended, run {confirm}"
+    ))
 }
 
-pub(crate) fn over_size(usage: &Usage) -> String {
+pub(crate) fn over_size(usage: &Usage) -> Finding {
     const MIB: u64 = 1 << 20;
 
     let used = usage.bytes.div_ceil(MIB);
     let capacity = usage.capacity.div_ceil(MIB);
-    format!(
-        "the volume uses {used} MiB, but its size is {capacity} MiB, which is not enforced; delete files or expand the claim"
-    )
+    let message = format!("the volume uses {used} MiB, but its size is {capacity} MiB, which is not enforced");
+    Finding::new(Topic::Data, message).with_fix("delete files or expand the claim")
 }

@@ -35,6 +35,7 @@ pub use acceptance::Acceptance;
 pub use backups::verification::SLICES;
 pub use changes::{Changes, Event};
 pub use cluster::{Cluster, Keys, Node, Pin, Placement, Pod, STATE, Volume, describe};
+pub use health::{Finding, Topic};
 pub use record::{
     Backup, Block, Cleanup, CleanupKind, Fence, FenceState, LastSeen, Location, Loss, Operation, Origin, Outage,
     Outcome, Parameters, Phase, Record, Replica, Repository, Search, Stage, StoredRecord, Target, Unschedulable, Usage,

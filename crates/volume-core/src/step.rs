@@ -217,7 +217,7 @@ impl Cluster {
             changes.edit(self, name).usage = Some(usage);
         }
         if usage.is_over() && !was_over {
-            changes.warn(name, "VolumeSizeExceeded", health::over_size(&usage));
+            changes.warn(name, "VolumeSizeExceeded", health::over_size(&usage).to_string());
         }
     }
 }

@@ -5,6 +5,7 @@ mod evacuation;
 mod expiry;
 mod failover;
 mod protection;
+mod recovery_steps;
 mod restore;
 mod schedule;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use diagnosis::applications;
-use node_base::handles::problems::{CLUSTER, Problem, Severity};
+use node_base::handles::problems::{BACKUPS, CLUSTER, LOST_WRITES, Problem, Severity, VOLUMES};
 use tokio::time::Instant;
 
 use super::CHECK;
@@ -192,7 +192,7 @@ impl Planner {
 
 fn is_about_tenant(id: &ProblemId) -> bool {
     let [_, check, _] = id.parts();
-    id.is_application() || matches!(check, "routes" | "backups")
+    id.is_application() || matches!(check, "routes" | BACKUPS | VOLUMES)
 }
 
 /// Returns the entry that stands for the verdicts while they are unknown.
@@ -237,9 +237,11 @@ impl<'a> BlindSpots<'a> {
 
         match check {
             // Overdue backups are not listed while the leader's clock is wrong, and any voter may be the leader.
-            "backups" if self.has_wrong_clock => true,
+            BACKUPS if self.has_wrong_clock => true,
             "quorum" | "relays" => false,
-            "routes" | "backups" => is_down || self.lacks_quorum || is_cut_short || self.cut_short.contains(CLUSTER),
+            "routes" | BACKUPS | LOST_WRITES | VOLUMES => {
+                is_down || self.lacks_quorum || is_cut_short || self.cut_short.contains(CLUSTER)
+            }
             "api" => is_down || self.lacks_quorum,
             "members" => is_down,
             _ => is_down || is_cut_short,

@@ -21,6 +21,18 @@ pub const CLUSTER: &str = "(cluster)";
 /// The name of the problem of a fenced volume. Its subject is the claim, as `NAMESPACE/NAME`.
 pub const VOLUME_FENCE: &str = "volume fence";
 
+/// The name of the warning that a volume is about to be fenced. Its subject is the claim too.
+pub const VOLUME_LEASE: &str = "volume lease";
+
+/// The name of the problem of a volume whose current data is unavailable or unexpected.
+pub const VOLUMES: &str = "volumes";
+
+/// The name of the problem of a volume that has lost writes in a failover.
+pub const LOST_WRITES: &str = "lost writes";
+
+/// The name of the problems of backups, and of a failover that would not work.
+pub const BACKUPS: &str = "backups";
+
 /// How serious a problem is. Failures sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -61,7 +73,7 @@ pub struct Problem {
     pub state: Severity,
     /// What is wrong.
     pub message: String,
-    /// A next step that works while the problem lasts.
+    /// A next step that works while the problem lasts. Semicolons separate alternatives, and the safest comes first.
     pub suggested_fix: String,
 }
 

@@ -163,7 +163,7 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
         changes.warn(name, "BackupVanished", vanished.to_string());
     }
     if let Some(full) = full {
-        changes.warn(name, "VolumeNearlyEmpty", health::nearly_empty(&full));
+        changes.warn(name, "VolumeNearlyEmpty", health::nearly_empty(&cluster.describe(name), &full).to_string());
     }
 }
 

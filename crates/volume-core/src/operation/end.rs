@@ -85,7 +85,7 @@ pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Ch
     };
 
     if let Some(block) = &record.block {
-        message += &format!("; {}", health::blocked(block));
+        message += &format!("; {}", health::blocked(&cluster.describe(name), block));
     } else if let Some(directory) = operation.origin.as_ref().and_then(Origin::dump_directory) {
         message += &format!("; the dump is in {directory}, and the other files are unchanged");
     }

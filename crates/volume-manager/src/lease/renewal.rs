@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use container_runtime::watchdog;
 use node_base::handles::LocalNode;
-use node_base::handles::problems::{Problem, Problems, VOLUME_FENCE};
+use node_base::handles::problems::{Problem, Problems, VOLUME_FENCE, VOLUME_LEASE};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
@@ -73,11 +73,12 @@ impl Renewer {
         let mut problems = Vec::new();
         for volume in self.table.fenced(watchdog::now()) {
             let message = format!("the pods of volume {volume} are stopped, because {node} could not renew its lease");
-            let fix = format!(
-                "reconnect {node} to the voters; or, only if no other node can be running these pods, run `mesh volume \
-                 unfence {volume}` on {node}"
-            );
-            problems.push(Problem::fail(CHECK, message, fix).about(volume));
+            problems.push(Problem::fail(CHECK, message, fence_fix(node, &volume)).about(volume));
+        }
+        for volume in self.table.running_out(watchdog::now()) {
+            let message =
+                format!("the pods of volume {volume} are about to be stopped, because {node} cannot renew its lease");
+            problems.push(Problem::fail(VOLUME_LEASE, message, fence_fix(node, &volume)).about(volume));
         }
         if let Some(error) = error {
             let fix = format!("check the data and state directories of {node}, and restart mesh there");
@@ -94,4 +95,11 @@ impl Renewer {
 
         self.problems.set(CHECK, problems);
     }
+}
+
+fn fence_fix(node: &str, volume: &str) -> String {
+    format!(
+        "reconnect {node} to the voters; only if no other node can be running these pods, run `mesh volume unfence \
+         {volume}` on {node}"
+    )
 }

@@ -231,6 +231,11 @@ impl LeaseTable {
         fenced.map(HeldLease::label).collect()
     }
 
+    /// Returns the labels of the volumes whose pods are stopped unless a renewal succeeds soon.
+    pub(super) fn running_out(&self, now: Duration) -> Vec<String> {
+        self.state.lock().leases.values().filter(|held| held.is_running_out(now)).map(HeldLease::label).collect()
+    }
+
     pub(super) fn is_renewal_due(&self, now: Duration) -> bool {
         let state = self.state.lock();
 

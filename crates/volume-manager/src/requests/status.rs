@@ -1,15 +1,14 @@
 //! Reports the state of volumes, of their backups, and of data that no record explains.
 
+pub(super) mod entries;
 pub(super) mod unmanaged;
 
-use node_base::handles::problems::{CLUSTER, Problem};
 use pki::recovery_key;
 use serde::{Deserialize, Serialize};
-use store::View;
 use supervisor::Error;
 use tracing::debug;
 use volume_core::survey::{Item, Survey};
-use volume_core::{Cluster, Location, Record, STATE, Target, Vanished, describe};
+use volume_core::{Cluster, Location, Record, STATE, Target, Topic, Vanished, describe};
 
 use super::{Selector, is_voter, load, select};
 use crate::inventory::{Inventory, InventoryReader};
@@ -76,6 +75,9 @@ pub struct Summary {
     pub unprotected_claims: usize,
     /// What is wrong.
     pub problems: Vec<String>,
+    /// Those of the problems that are about the volumes' data, and not about their backups.
+    #[serde(default)]
+    pub data_problems: Vec<String>,
 }
 
 /// Returns the summary, or `None` on a node that is not a voter.
@@ -92,9 +94,15 @@ pub async fn summary(reader: &InventoryReader) -> Result<Option<Summary>, Error>
     let cluster = &inventory.cluster;
 
     let mut problems = Vec::from_iter(general_problem(&inventory));
+    let mut data_problems = Vec::new();
     for (name, record) in &cluster.records {
-        let subject = describe(name, record);
-        problems.extend(cluster.problems(name).iter().map(|problem| format!("{subject}: {problem}")));
+        for finding in cluster.findings(name) {
+            let line = format!("{}: {finding}", describe(name, record));
+            if finding.topic != Topic::Protection {
+                data_problems.push(line.clone());
+            }
+            problems.push(line);
+        }
     }
 
     let unmanaged = unmanaged::all(&inventory);
@@ -116,47 +124,8 @@ pub async fn summary(reader: &InventoryReader) -> Result<Option<Summary>, Error>
             .count(),
         unprotected_claims: unprotected.count() + unmanaged.len(),
         problems,
+        data_problems,
     }))
-}
-
-/// Returns the problems of [`summary`] for the cluster's list, with one entry for each volume.
-/// Overdue backups are reported only with `trusts_clocks`.
-pub fn problems_by_volume(reader: &InventoryReader, view: View, trusts_clocks: bool) -> Result<Vec<Problem>, Error> {
-    const FIX: &str = "see `mesh volume list` and `mesh backup list`";
-
-    let mut inventory = Inventory::load(reader, view)?;
-    if !trusts_clocks {
-        // No backup is overdue at the epoch. The other problems do not depend on the time.
-        inventory.cluster.now = 0;
-    }
-
-    let cluster = &inventory.cluster;
-    let general = general_problem(&inventory).map(|message| Problem::warn("backups", message, FIX).on(CLUSTER));
-    let mut problems = Vec::from_iter(general);
-
-    for (name, record) in &cluster.records {
-        let messages = cluster.problems(name);
-        if messages.is_empty() {
-            continue;
-        }
-
-        // Each voter counts as the node of the cluster's state, and a volume can outlive its member.
-        let node = match cluster.volumes.get(name) {
-            Some(volume) if name != STATE && cluster.node(&volume.node).is_some() => &volume.node,
-            _ => CLUSTER,
-        };
-
-        let subject = describe(name, record);
-        let message = format!("{subject}: {}", messages.join("; "));
-        problems.push(Problem::warn("backups", message, FIX).about(subject).on(node));
-    }
-
-    for volume in unmanaged::all(&inventory).iter().filter(|volume| !volume.problems.is_empty()) {
-        let subject = describe(&volume.name, &volume.record);
-        let message = format!("{subject}: {}", volume.problems.join("; "));
-        problems.push(Problem::warn("backups", message, FIX).about(subject).on(CLUSTER));
-    }
-    Ok(problems)
 }
 
 /// Returns the problem that affects all backups, if there is one.

@@ -16,6 +16,9 @@ pub(super) struct HeldLease {
     pub(super) is_replaced: bool,
 }
 
+/// The number of renewals that a lease must miss before its end is announced.
+const MISSED_RENEWALS: u32 = 2;
+
 impl HeldLease {
     pub(super) fn new(volume: VolumeRef, lease: Lease) -> Self {
         Self { volume, lease, renew_at: Duration::ZERO, is_replaced: false }
@@ -25,6 +28,14 @@ impl HeldLease {
     pub(super) fn label(&self) -> String {
         let VolumeRef { namespace, claim, handle, .. } = &self.volume;
         if claim.is_empty() { handle.clone() } else { format!("{namespace}/{claim}") }
+    }
+
+    /// Returns whether the lease is still valid, but has missed several renewals.
+    pub(super) fn is_running_out(&self, now: Duration) -> bool {
+        let Some(deadline) = self.lease.deadline.filter(|deadline| now < *deadline) else { return false };
+        let period = Duration::from_secs(self.lease.terms.seconds.into());
+
+        period.saturating_sub(deadline - now) > self.lease.terms.renewal_interval() * MISSED_RENEWALS
     }
 
     pub(super) fn is_named(&self, namespace: &str, name: &str) -> bool {

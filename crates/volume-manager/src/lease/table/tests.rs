@@ -81,6 +81,20 @@ impl Machine {
 }
 
 #[test]
+fn lease_that_misses_renewals_is_announced_before_the_fence() {
+    let machine = Machine::with_lease();
+    let announced = |now| machine.table.running_out(at(now));
+
+    assert!(announced(7).is_empty());
+    assert_eq!(announced(8), ["shop/data"]);
+    assert_eq!(announced(29), ["shop/data"]);
+    assert!(announced(30).is_empty(), "it is reported as fenced instead");
+
+    machine.renew(29, Verdict::Granted);
+    assert!(announced(30).is_empty());
+}
+
+#[test]
 fn terms_cover_a_pod_that_an_earlier_process_started_until_it_is_gone() {
     let mut machine = Machine::new();
     machine.admit(0).unwrap();
