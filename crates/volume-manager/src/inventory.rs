@@ -31,6 +31,7 @@ use volume_core::policy::parameters;
 use volume_core::settings::{self, Settings};
 use volume_core::{Cluster, Keys, Node, Pod, Record, STATE, Volume};
 
+use super::leader::drain;
 use super::placement::Scheduling;
 use super::records::{self, Departures, Writer};
 use super::snapshots::{self, Content};
@@ -178,12 +179,19 @@ impl<'a> Inventory<'a> {
 
     /// Returns the pods that use a volume or are waiting to.
     pub(super) fn pods(&self, name: &str) -> Vec<api_views::Pod> {
+        let mut pods = self.all_pods(name);
+        pods.retain(|pod| !is_terminal(pod.as_value()) && !drain::is_only_kept(pod));
+        pods
+    }
+
+    /// Like [`Self::pods`], including the pods that have stopped.
+    pub(super) fn all_pods(&self, name: &str) -> Vec<api_views::Pod> {
         let Some(claim) = self.volumes.get(name).and_then(|volume| self.claim(volume)) else { return Vec::new() };
         let prefix = object::prefix(&POD, "");
         let index = format!("{}/{}", claim.metadata().namespace(), claim.metadata().name());
 
         let pods = self.view.by_index_under(CLAIM_INDEX, &index, &prefix, None).map(|record| object::decode(record));
-        pods.filter(|pod| !is_terminal(pod)).map(api_views::Pod::from).collect()
+        pods.map(api_views::Pod::from).collect()
     }
 
     fn volume(&self, name: &str, object: &PersistentVolume) -> Volume {

@@ -1,6 +1,7 @@
 //! The actor that carries out each volume's next step on the leader.
 
 mod dispatch;
+pub(crate) mod drain;
 mod monitor;
 mod objects;
 mod refreshes;

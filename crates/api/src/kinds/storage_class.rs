@@ -81,6 +81,9 @@ pub const LOCAL_LIMITED: &str = "local.mesh.dev/enforce-size";
 /// Annotation on a volume of [`LOCAL`] whose pod a drain is waiting for, with the name of the node.
 pub const LOCAL_DRAINING: &str = "local.mesh.dev/draining";
 
+/// Annotation on a volume of [`LOCAL`] that says why a drain could not move it.
+pub const LOCAL_DRAIN_OBSTACLE: &str = "local.mesh.dev/drain-obstacle";
+
 /// The parameter or annotation of a class whose volumes move when their node is drained.
 pub const LOCAL_MOVE_ON_DRAIN: &str = "local.mesh.dev/move-on-drain";
 

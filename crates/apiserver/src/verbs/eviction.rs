@@ -54,7 +54,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 
     // Preconditions only cover budgets that were read. Catch up first, so that a new budget is not missed.
     let view = shared.storage.read(Freshness::Linearizable).await?;
-    volumes::check(shared, view, (&target.namespace, &target.name), options.dry_run).await?;
+    let warnings = volumes::check(shared, view, &target.namespace, &target.name, options.dry_run).await?;
 
     let mut last_budget = None;
     let decided = {
@@ -63,7 +63,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     };
 
     match (decided, last_budget) {
-        (Ok(_), _) => Ok(success()),
+        (Ok(_), _) => Ok(success().warn(warnings)),
         // Contention on the budget, or on a pod that is becoming ready. The client can only retry.
         (Err(error), Some(budget)) if is_contended(&error, &options) => Err(budget::busy(&budget)),
         (Err(error), _) => Err(error),

@@ -1,6 +1,6 @@
 //! A user of one namespace cannot make Mesh change cluster-wide objects.
 
-use api::kinds::storage_class::{LOCAL, LOCAL_DRAINING, LOCAL_MOVE_ON_DRAIN};
+use api::kinds::storage_class::{LOCAL, LOCAL_DRAIN_OBSTACLE, LOCAL_DRAINING, LOCAL_MOVE_ON_DRAIN};
 use api_json::{Value, json};
 
 use crate::authorization::grant;
@@ -106,4 +106,17 @@ async fn eviction_moves_only_a_volume_that_is_bound_to_the_claim() {
         check(&mut admin, http_request(&format!("POST {PODS}/{name}/eviction")).json(&eviction), code, "").await;
         assert_eq!(has_annotation(&mut admin, VOLUME, LOCAL_DRAINING).await, code == 429);
     }
+
+    let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "owner" } });
+    let evict = || http_request(&format!("POST {PODS}/owner/eviction")).json(&eviction);
+
+    // A drain that cannot continue prints the reason.
+    let blocked = json!({ "metadata": { "annotations": { LOCAL_DRAIN_OBSTACLE: "no other node fits" } } });
+    check(&mut admin, patch(VOLUME, &blocked), 200, "").await;
+    check(&mut admin, evict(), 429, "which has failed: no other node fits").await;
+
+    // A volume that is not meant to move delays nothing.
+    let stays = json!({ "metadata": { "annotations": { LOCAL_MOVE_ON_DRAIN: "false" } } });
+    check(&mut admin, patch("/apis/storage.k8s.io/v1/storageclasses/local", &stays), 200, "").await;
+    assert!(check(&mut admin, evict(), 201, "").await.header("warning").contains("stays on n1"));
 }

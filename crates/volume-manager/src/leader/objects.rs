@@ -4,8 +4,9 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
 use api::kinds::storage_class::{
-    HOLD_MOVING, LOCAL_DRAINING, LOCAL_GENERATION, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LAST_BACKUP,
-    LOCAL_LAST_VERIFIED, LOCAL_NODE, LOCAL_PROBLEM, LOCAL_REPLICA, LOCAL_SOURCE, LOCAL_UNPROTECTED, LOCAL_USED_BYTES,
+    HOLD_MOVING, LOCAL_DRAIN_OBSTACLE, LOCAL_DRAINING, LOCAL_GENERATION, LOCAL_HOLD, LOCAL_INITIALIZED,
+    LOCAL_LAST_BACKUP, LOCAL_LAST_VERIFIED, LOCAL_NODE, LOCAL_PROBLEM, LOCAL_REPLICA, LOCAL_SOURCE, LOCAL_UNPROTECTED,
+    LOCAL_USED_BYTES,
 };
 use api::meta;
 use api_client::events::{self, Recorder};
@@ -22,6 +23,9 @@ use volume_core::{Cluster, Event, STATE};
 
 use super::COMPONENT;
 use crate::inventory::{HOSTNAME, Inventory, node_of, storage_bytes};
+
+/// For how long a failed move counts as part of the drain that starts the next one.
+const RECENT_FAILURE_SECONDS: u64 = 30;
 
 /// Writes objects and Events as the leader.
 pub(super) struct Objects {
@@ -205,14 +209,29 @@ impl Objects {
         }
 
         match inventory.cluster.drain(name, inventory) {
-            Ok(changes) => inventory.writer().save(&changes.records).await.map(|()| true),
+            Ok(changes) => {
+                inventory.writer().save(&changes.records).await?;
+
+                // A move that fails is started again, so the drain would otherwise never learn the reason.
+                let failure = record.outcome.as_ref().filter(|last| !last.is_success);
+                let recent = failure.filter(|last| last.at.abs_diff(inventory.cluster.now) <= RECENT_FAILURE_SECONDS);
+                self.set_drain_obstacle(inventory, name, recent.map(|last| last.message.as_str())).await?;
+                Ok(true)
+            }
             Err(why) => {
+                self.set_drain_obstacle(inventory, name, Some(&why.to_string())).await?;
+
                 let message = format!("The drain of node {node} is waiting: {why}");
                 let event = Event { volume: name.to_owned(), is_warning: true, reason: "VolumeMoveFailed", message };
                 self.record(&inventory.view, event);
                 Ok(false)
             }
         }
+    }
+
+    /// Sets or clears the reason that a rejected eviction shows.
+    async fn set_drain_obstacle(&self, inventory: &Inventory<'_>, name: &str, why: Option<&str>) -> Result<(), Error> {
+        self.patch(inventory, name, json!({ "metadata": { "annotations": { LOCAL_DRAIN_OBSTACLE: why } } })).await
     }
 }
 
@@ -240,7 +259,11 @@ fn involved(view: &View, name: &str) -> Value {
 fn annotations_patch(cluster: &Cluster, name: &str, volume: &PersistentVolume) -> Value {
     let record = &cluster.records[name];
     let time = |seconds: i64| Timestamp::from_second(seconds).ok().map(meta::time);
+    let is_cordoned = cluster.node(node_of(volume)).is_some_and(|node| node.is_cordoned);
+    let drain_obstacle = meta::annotation(volume.as_value(), LOCAL_DRAIN_OBSTACLE).filter(|_| is_cordoned);
+
     let desired = [
+        (LOCAL_DRAIN_OBSTACLE, drain_obstacle.map(str::to_owned)),
         (LOCAL_USED_BYTES, record.usage.filter(|usage| !usage.is_missing).map(|usage| usage.bytes.to_string())),
         (LOCAL_LAST_BACKUP, record.last_backup().and_then(time)),
         (LOCAL_LAST_VERIFIED, record.last_verified().and_then(time)),

@@ -13,6 +13,7 @@ use tracing::{Instrument, debug, warn};
 use volume_core::{Assignment, Changes, Lane, Record, STATE, Step, Task};
 
 use super::dispatch::Dispatcher;
+use super::drain::Drains;
 use super::monitor::{Measurements, Surveyor};
 use super::objects::Objects;
 use super::refreshes::Refreshes;
@@ -41,6 +42,7 @@ pub(super) struct Term {
     measurements: Measurements,
     refreshes: Refreshes,
     surveyor: Surveyor,
+    drains: Drains,
 }
 
 /// Whether a step has outdated the inventory for other volumes too.
@@ -68,6 +70,7 @@ impl Term {
             measurements: Measurements::default(),
             refreshes: Refreshes::default(),
             surveyor: Surveyor::new(surveys, task_ended),
+            drains: Drains::default(),
         }
     }
 
@@ -88,6 +91,11 @@ impl Term {
             return Ok(Progress::Reload);
         }
         self.running.retain(|task| cluster.still_wants(&task.assignment));
+
+        // A webhook that rejects the finalizer must not stop the work on every volume.
+        if let Err(error) = self.drains.sync(inventory, &objects.client).await {
+            warn!(%error, "failed to update the finalizer of a drained pod; the drain may not wait for its volume");
+        }
 
         // Backups take turns on a node, so the volume that has waited longest goes first.
         let mut names: Vec<&String> =
@@ -217,6 +225,7 @@ impl Term {
             Step::Forget => self.writer(inventory).delete(name).await?,
             Step::Hold(hold) => objects.hold(inventory, name, hold).await?,
             Step::Place(node, hold) => objects.place(inventory, name, &node, hold).await?,
+            Step::StopPods(_) if self.drains.awaits_client(&inventory.cluster, name) => return Ok(None),
             Step::StopPods(except) => {
                 let obstacle = objects.stop_pods(inventory, name, except.as_deref()).await;
                 let mut new = inventory.cluster.records[name].clone();

@@ -1,6 +1,7 @@
 //! Makes a drain wait while a pod's local volumes are copied, if they have a replica or their class requests that.
 //!
-//! The eviction is rejected with 429, which `kubectl drain` retries. The leader evicts the pod once the copy is ready.
+//! The eviction is rejected with 429, which `kubectl drain` retries. Once the copy is ready, the eviction passes,
+//! and the leader keeps the stopped pod until the last changes have moved too.
 
 use api::kinds::Kind;
 use api::kinds::node::NODE;
@@ -8,7 +9,9 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{POD, claim_name};
 use api::kinds::read::{is_true, items, text};
-use api::kinds::storage_class::{LOCAL, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, LOCAL_REPLICA, STORAGE_CLASS};
+use api::kinds::storage_class::{
+    LOCAL, LOCAL_DRAIN_OBSTACLE, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, LOCAL_REPLICA, STORAGE_CLASS,
+};
 use api::meta;
 use api::status::Status;
 use api_json::Value;
@@ -19,20 +22,27 @@ use crate::object;
 use crate::state::ServerState;
 use crate::status::ApiError;
 
-/// Requests a move of the pod's volumes if the eviction must wait for one.
+/// Requests a move of the pod's volumes if the eviction must wait for one. Otherwise returns a warning for each
+/// volume that stays on the drained node.
 ///
 /// # Errors
 /// 429 if it must wait.
 pub(super) async fn check(
     shared: &ServerState,
     view: View,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     dry_run: bool,
-) -> Result<(), ApiError> {
-    let Some(pod) = get(&view, &POD, namespace, name).filter(|pod| !super::is_exempt(pod)) else { return Ok(()) };
+) -> Result<Vec<String>, ApiError> {
+    let pod = get(&view, &POD, namespace, name).filter(|pod| !super::is_exempt(pod));
+    let Some(pod) = pod else { return Ok(Vec::new()) };
     let node = text(&pod, "/spec/nodeName");
-    let volumes = to_move(&view, &pod);
-    let Some(first) = volumes.first() else { return Ok(()) };
+
+    let (volumes, staying): (Vec<Value>, Vec<Value>) =
+        on_drained_node(&view, &pod).into_iter().partition(|volume| moves_on_drain(&view, volume));
+    let Some(first) = volumes.first() else {
+        return Ok(staying.iter().map(|volume| stays_warning(volume, node)).collect());
+    };
 
     let unmarked = volumes.iter().filter(|volume| !dry_run && meta::annotation(volume, LOCAL_DRAINING) != Some(node));
     let (guards, ops): (Vec<Guard>, Vec<Op>) = unmarked.filter_map(|volume| mark(&view, volume, node)).unzip();
@@ -42,10 +52,28 @@ pub(super) async fn check(
         shared.storage.propose(Command { request: RequestId(rand::random()), guards, ops }).await?;
     }
 
-    let claim = text(first, "/spec/claimRef/name");
-    let message =
-        format!("Cannot evict pod until the volume of claim {claim} is copied to another node; see the claim's events");
-    Err(Status::too_many_requests(&message, 0).into())
+    let blocked = volumes.iter().find(|volume| meta::annotation(volume, LOCAL_DRAIN_OBSTACLE).is_some());
+    Err(Status::too_many_requests(wait_message(blocked.unwrap_or(first), node), 0).into())
+}
+
+fn wait_message(volume: &Value, node: &str) -> String {
+    let claim = text(volume, "/spec/claimRef/name");
+    let waiting = format!("Cannot evict pod until the volume of claim {claim} is copied to another node");
+
+    match meta::annotation(volume, LOCAL_DRAIN_OBSTACLE) {
+        Some(obstacle) => format!(
+            "{waiting}, which has failed: {obstacle}. To leave the volume on {node}, delete the pod instead of evicting it"
+        ),
+        None => format!("{waiting}; see the claim's events"),
+    }
+}
+
+fn stays_warning(volume: &Value, node: &str) -> String {
+    let claim = format!("{}/{}", text(volume, "/spec/claimRef/namespace"), text(volume, "/spec/claimRef/name"));
+    format!(
+        "the volume of claim {claim} stays on {node}, so its pods wait for that node; to move it, run `mesh volume move \
+         {claim}`"
+    )
 }
 
 /// Returns the write that asks the leader to move a volume away from a node.
@@ -70,9 +98,9 @@ fn bound_volume(view: &View, claim: &Value) -> Option<Value> {
     (PersistentVolume::of(&volume).spec().claim_ref().uid() == meta::uid(claim)).then_some(volume)
 }
 
-/// Returns the pod's local volumes that must be copied before it is evicted from a cordoned node. Returns none if one
-/// of them is on hold, which means that the copy is done.
-fn to_move(view: &View, pod: &Value) -> Vec<Value> {
+/// Returns the pod's local volumes if its node is cordoned. Returns none if one of them is on hold, which means that the
+/// copy is done.
+fn on_drained_node(view: &View, pod: &Value) -> Vec<Value> {
     if !get(view, &NODE, "", text(pod, "/spec/nodeName")).is_some_and(|node| is_true(&node, "/spec/unschedulable")) {
         return Vec::new();
     }
@@ -87,15 +115,16 @@ fn to_move(view: &View, pod: &Value) -> Vec<Value> {
     if bound.iter().any(|volume| meta::annotation(volume, LOCAL_HOLD).is_some()) {
         return Vec::new();
     }
+    bound
+}
 
+fn moves_on_drain(view: &View, volume: &Value) -> bool {
     let moves = |class: Value| {
         let value =
             meta::annotation(&class, LOCAL_MOVE_ON_DRAIN).or_else(|| class["parameters"][LOCAL_MOVE_ON_DRAIN].as_str());
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     };
-    bound.retain(|volume| {
-        let has_replica = meta::annotation(volume, LOCAL_REPLICA).is_some();
-        has_replica || get(view, &STORAGE_CLASS, "", text(volume, "/spec/storageClassName")).is_some_and(moves)
-    });
-    bound
+
+    let has_replica = meta::annotation(volume, LOCAL_REPLICA).is_some();
+    has_replica || get(view, &STORAGE_CLASS, "", text(volume, "/spec/storageClassName")).is_some_and(moves)
 }
