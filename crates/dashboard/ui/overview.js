@@ -88,13 +88,16 @@ function followProblems(section, signal) {
   let shown = null;
 
   const load = async () => {
-    const { problems } = await json('/mesh/v1/problems', { signal });
+    const { problems, problemGroups } = await json('/mesh/v1/problems', { signal });
+    // During an upgrade, a voter of release 0.4.0 may respond, which does not group the problems.
+    const groups = problemGroups ?? problems.map((cause) => ({ state: cause.state, cause, consequences: [], nextSteps: [cause.suggestedFix] }));
+
     // Drawing again would clear the selection of a user who is copying a command.
-    if (shown === JSON.stringify(problems)) return;
-    shown = JSON.stringify(problems);
+    if (shown === JSON.stringify(groups)) return;
+    shown = JSON.stringify(groups);
 
     if (!problems.length) return put(section, h('p', state('ok', 'No problems.')));
-    put(section, h('h2', count(problems.length, 'problem')), h('ul', problems.map(problemItem)));
+    put(section, h('h2', count(groups.length, 'problem')), h('ul', groups.map(problemItem)));
   };
 
   const failed = (error) => {
@@ -104,11 +107,14 @@ function followProblems(section, signal) {
   poll(load, failed, POLL_INTERVAL, signal);
 }
 
-function problemItem({ node, name, state: severity, message, suggestedFix }) {
+function problemItem({ state: severity, cause: { node, name, message }, consequences, nextSteps }) {
+  const steps = nextSteps.map((step, index) => h('div.quiet', nextSteps.length > 1 ? `Step ${index + 1}: ` : 'Next step: ', withCode(step)));
+  const effects = consequences.map((problem) => h('div.small', '– ', withCode(problem.message)));
+
   return h(
     'li',
     h('div', state(severity === 'fail' ? 'bad' : 'wait', name, severity), h('div.quiet', node)),
-    h('div', withCode(message), h('div.quiet', 'Next step: ', withCode(suggestedFix))),
+    h('div', withCode(message), effects, steps),
   );
 }
 

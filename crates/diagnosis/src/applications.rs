@@ -30,7 +30,7 @@ use self::listeners::LocalListeners;
 use self::wire::{CLOSED_PORTS, FAILING_WORKLOADS, FIND_LISTENER, WireVerdict};
 
 /// The name of the problems that stand for failing workloads.
-pub const CHECK: &str = "applications";
+pub const CHECK: &str = node_base::handles::problems::APPLICATION;
 
 /// How long a node may take to report on its sockets.
 const SOCKETS_TIMEOUT: Duration = Duration::from_secs(2);

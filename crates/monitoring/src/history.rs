@@ -22,6 +22,7 @@ use net_cluster::rpc::{CallError, Handlers, Many, Sender};
 use net_cluster::{Endpoint, NodeId};
 use node_base::handles::pod_streams::LocalStreams;
 use node_base::handles::problems::Problems;
+use node_base::handles::problems::groups;
 use node_base::handles::{LocalNode, Members, MetricHistory, Store};
 use tokio::time::timeout;
 
@@ -114,7 +115,10 @@ impl MonitoringBackend for HistoryClient {
 
     fn problems(&self) -> Vec<u8> {
         let listed = self.handles.problems.listed.borrow().clone();
-        serde_json::json!({ "problems": *listed }).to_string().into_bytes()
+        let evaluation = self.handles.problems.verdicts.lock().clone();
+
+        let groups = groups::by_cause(&listed, &evaluation.verdicts);
+        serde_json::json!({ "problems": *listed, "problemGroups": groups }).to_string().into_bytes()
     }
 
     fn timeline(&self) -> Vec<u8> {

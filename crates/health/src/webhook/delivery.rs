@@ -7,6 +7,7 @@ use diagnosis::applications;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use http_client::{Client, Origin, Route, Trust};
+use node_base::handles::problems::groups::{self, ProblemGroup};
 use node_base::handles::{LocalNode, Members};
 use serde_json::{Value, json};
 
@@ -58,7 +59,7 @@ pub(super) async fn send(
         "cluster": cluster,
         "sender": node.name,
         "problemCount": listed,
-        "text": events.iter().map(describe).collect::<Vec<_>>().join("\n"),
+        "text": text(events),
         "events": events.iter().map(encode).collect::<Vec<_>>(),
     });
 
@@ -92,21 +93,58 @@ fn encode(event: &Event) -> Value {
     }
 }
 
-/// Returns one line for a chat. Tenants choose parts of it, and chats read `<...>` as a link or a mention.
-fn describe(event: &Event) -> String {
-    let line = match event {
-        Event::Began(problem) if problem.name == applications::CHECK => {
-            format!("Problem: {}. Next step: {}", problem.message, problem.suggested_fix)
+/// Returns the lines for a chat. Tenants choose parts of them, and chats read `<...>` as a link or a mention.
+fn text(events: &[Event]) -> String {
+    let mut began = Vec::new();
+    let mut resolved = Vec::new();
+    for event in events {
+        match event {
+            Event::Began(problem) => began.push(problem.clone()),
+            Event::Ended(id) => resolved.push(describe_end(id)),
         }
-        Event::Began(problem) => {
-            format!("Problem: {}: {}. Next step: {}", problem.node, problem.message, problem.suggested_fix)
-        }
-        Event::Ended(id) => match id.parts() {
-            [node, "members", _] => format!("Resolved: {node} is reachable, or was removed"),
-            [_, applications::CHECK, workload] => format!("Resolved: {workload} is no longer down"),
-            [_, _, workload] if id.is_application() => format!("Resolved: {workload} is no longer degraded"),
-            [node, name, subject] => format!("Resolved: {node}: {name} {subject}"),
-        },
-    };
-    line.trim_end().replace('<', "&lt;")
+    }
+
+    let groups = groups::by_cause(&began, &[]);
+    let lines: Vec<String> = groups.iter().map(describe_group).chain(resolved).collect();
+    lines.join("\n").replace('<', "&lt;")
+}
+
+fn describe_group(group: &ProblemGroup<'_>) -> String {
+    let cause = group.cause;
+    let node = if cause.name == applications::CHECK { String::new() } else { format!("{}: ", cause.node) };
+
+    let mut text = format!("Problem: {node}{}. Next step: {}", cause.message, group.next_steps.join("; "));
+    for consequence in &group.consequences {
+        text += &format!("\n- {}", consequence.message);
+    }
+    text
+}
+
+fn describe_end(id: &ProblemId) -> String {
+    match id.parts() {
+        [node, "members", _] => format!("Resolved: {node} is reachable, or was removed"),
+        [_, applications::CHECK, workload] => format!("Resolved: {workload} is no longer down"),
+        [_, _, workload] if id.is_application() => format!("Resolved: {workload} is no longer degraded"),
+        [node, name, subject] => format!("Resolved: {node}: {name} {subject}").trim_end().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node_base::handles::problems::{CLUSTER, Problem};
+
+    use super::*;
+
+    #[test]
+    fn text_lists_consequences_under_their_cause() {
+        let events = [
+            Event::Began(Problem::fail(applications::CHECK, "<db> is down: it is on n2", "wait").on(CLUSTER)),
+            Event::Ended(ProblemId::of(&Problem::fail("dns", "", "").on("n1"))),
+            Event::Began(Problem::warn("voters", "n2 is unreachable", "start n2").on("n2")),
+        ];
+
+        let expected = "Problem: n2: n2 is unreachable. Next step: start n2\n- &lt;db> is down: it is on n2\n\
+                        Resolved: n1: dns";
+        assert_eq!(text(&events), expected);
+    }
 }

@@ -1,24 +1,40 @@
-//! The check of local volumes and scheduled backups.
+//! The check of scheduled backups.
 
 use cli_common::admin::status::Status;
 use cli_common::text::printable;
+use node_base::handles::problems::{BACKUPS, groups};
 
 use super::diagnostics::Diagnostics;
 use super::{CheckResult, ok, problems, warn};
 
-/// Warns about the problems of volumes and backups. Without problems, returns `None` unless this node knows of a backup
+/// Warns about the problems of backups. Without problems, returns `None` unless this node knows of a backup
 /// of the cluster's state.
 pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let status = &diagnostics.status;
-    let lines = match &status.backups {
+    let mut lines: Vec<String> = match &status.backups {
         // A voter knows more problems than fit into the cluster's list.
-        Some(summary) => summary.problems.clone(),
-        None => problems::messages(diagnostics, "backups"),
+        Some(summary) => {
+            summary.problems.iter().filter(|line| !summary.data_problems.contains(line)).cloned().collect()
+        }
+        None => problems::messages(diagnostics, BACKUPS),
     };
 
     if lines.is_empty() {
         return status.backups.as_ref()?.last_state_backup.and_then(|_| ok(describe(status)?));
     }
+
+    // The list of problems shows these under their cause.
+    let overview = problems::Overview::of(diagnostics);
+    for group in overview.groups() {
+        let count = lines.len();
+        if group.consequences.iter().any(|problem| problem.name == BACKUPS) {
+            lines.retain(|line| !groups::blames(line, &group.cause.node));
+        }
+        if lines.len() < count {
+            lines.push(format!("some backups are affected by the problem of {}, see below", group.cause.node));
+        }
+    }
+
     warn(printable(&lines.join("\n")), "see `mesh volume list` and `mesh backup list`")
 }
 

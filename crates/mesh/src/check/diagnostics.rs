@@ -2,6 +2,7 @@
 
 use cli_common::admin::ping::PingResult;
 use cli_common::admin::status::Status;
+use diagnosis::applications::Verdict;
 use node_base::handles::problems::Problem;
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,9 @@ pub(crate) struct Diagnostics {
     /// The cluster's problems; absent if the node runs an older release.
     #[serde(default)]
     pub(crate) problems: Option<Vec<Problem>>,
+    /// The workloads that are down or degraded. The command requests them separately.
+    #[serde(skip)]
+    pub(crate) applications: Vec<Verdict>,
 }
 
 /// The result of comparing the voters' state hashes.

@@ -63,6 +63,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     let stored = Some(node.store.raft.usage());
 
     Ok(Diagnostics {
+        applications: Vec::new(),
         status,
         quorum_read,
         api: Some(api),

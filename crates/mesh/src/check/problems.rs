@@ -1,7 +1,9 @@
 //! Presents the cluster's list of problems in `mesh status` and `mesh check`.
 
 use cli_common::text::{printable, table};
-use node_base::handles::problems::{CLUSTER, Problem, Severity};
+use diagnosis::applications::{self, Verdict};
+use node_base::handles::problems::groups::{self, ProblemGroup};
+use node_base::handles::problems::{APPLICATION, CLUSTER, Problem, Severity};
 use serde::Serialize;
 
 use super::diagnostics::Diagnostics;
@@ -9,6 +11,9 @@ use super::{Check, CheckResult, fail, ok, warn};
 
 /// The name of the check that stands for the whole list.
 pub(crate) const NAME: &str = "problems";
+
+/// Maximum number of consequences that are printed for one cause.
+const CONSEQUENCES_MAX: usize = 30;
 
 pub(super) const CHECKS: &[Check<Diagnostics>] = &[Check { name: NAME, evaluate }];
 
@@ -34,23 +39,72 @@ pub(crate) fn unknown(node: &str) -> Problem {
     Problem::warn(NAME, "the running node did not list the cluster's problems", fix).on(node)
 }
 
-/// Counts the problems, as in `2 problems`.
-pub(crate) fn count(problems: &[Problem]) -> String {
-    match problems.len() {
+/// The cluster's problems together with the failing workloads, which may be their consequences.
+pub(crate) struct Overview<'a> {
+    problems: Vec<Problem>,
+    verdicts: &'a [Verdict],
+}
+
+impl<'a> Overview<'a> {
+    pub(crate) fn new(listed: &[Problem], verdicts: &'a [Verdict]) -> Self {
+        Self { problems: [listed, &applications::as_problems(verdicts)].concat(), verdicts }
+    }
+
+    pub(crate) fn of(diagnostics: &'a Diagnostics) -> Self {
+        Self::new(diagnostics.problems.as_deref().unwrap_or_default(), &diagnostics.applications)
+    }
+
+    /// Returns the cluster's problems by cause. A workload that fails by itself is not one of them.
+    pub(crate) fn groups(&self) -> Vec<ProblemGroup<'_>> {
+        let mut groups = groups::by_cause(&self.problems, self.verdicts);
+        groups.retain(|group| group.cause.name != APPLICATION);
+        groups
+    }
+
+    /// Returns the workloads that are in no group.
+    pub(crate) fn other_workloads(&self) -> Vec<Verdict> {
+        let groups = self.groups();
+        let is_explained = |verdict: &Verdict| {
+            let id = verdict.id.to_string();
+            let mut consequences = groups.iter().flat_map(|group| &group.consequences);
+            consequences.any(|problem| problem.name == APPLICATION && problem.subject == id)
+        };
+        self.verdicts.iter().filter(|verdict| !is_explained(verdict)).cloned().collect()
+    }
+}
+
+/// Counts the causes, as in `2 problems`.
+pub(crate) fn count(groups: &[ProblemGroup<'_>]) -> String {
+    match groups.len() {
         1 => "1 problem".to_owned(),
         many => format!("{many} problems"),
     }
 }
 
-/// Renders a table with one row per problem, followed by its next step.
-pub(crate) fn render(problems: &[Problem]) -> String {
+/// Renders a table with one entry per cause, followed by its consequences and its next steps.
+pub(crate) fn render(groups: &[ProblemGroup<'_>]) -> String {
     let mut rows = Vec::new();
-    for problem in problems {
-        let state = if problem.state == Severity::Fail { "FAIL" } else { "warn" };
-        rows.push([state, &problem.name, &problem.node, &problem.message].map(printable).to_vec());
-        rows.push(["", "", "", &format!("-> {}", problem.suggested_fix)].map(printable).to_vec());
+    for group in groups {
+        let state = if group.state == Severity::Fail { "FAIL" } else { "warn" };
+        rows.push([state, &group.cause.name, &group.cause.node, &group.cause.message].map(printable).to_vec());
+        rows.extend(details(group).iter().map(|line| ["", "", "", line].map(printable).to_vec()));
     }
     table(&["STATE", "CHECK", "NODE", "PROBLEM"], rows.into_iter())
+}
+
+/// Returns the lines below a cause. The steps come last, where a full screen still shows them.
+fn details(group: &ProblemGroup<'_>) -> Vec<String> {
+    let shown = group.consequences.iter().take(CONSEQUENCES_MAX);
+    let mut lines: Vec<String> = shown.map(|problem| format!("- {}", problem.message)).collect();
+    if group.consequences.len() > CONSEQUENCES_MAX {
+        lines.push(format!("- and {} more; see `-o json`", group.consequences.len() - CONSEQUENCES_MAX));
+    }
+
+    match group.next_steps.as_slice() {
+        [only] => lines.push(format!("-> {only}")),
+        steps => lines.extend((1..).zip(steps).map(|(number, step)| format!("-> {number}. {step}"))),
+    }
+    lines
 }
 
 /// Returns the messages of one check's problems.
@@ -72,5 +126,6 @@ fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
 
     let mut failures = problems.iter().filter(|problem| problem.state == Severity::Fail);
     let grade = if failures.any(|problem| [own, CLUSTER].contains(&problem.node.as_str())) { fail } else { warn };
-    grade(format!("{} in the cluster", count(problems)), "follow the next step of each; `mesh status` also lists them")
+    let count = count(&Overview::of(diagnostics).groups());
+    grade(format!("{count} in the cluster"), "follow the next step of each; `mesh status` also lists them")
 }

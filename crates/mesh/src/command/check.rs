@@ -8,12 +8,12 @@ use cli_common::admin::{Request, client};
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::{Output, colours, painted, printable, table};
 use node_base::data_dir::state::MachineState;
-use node_base::handles::problems::Problem;
+use node_base::handles::problems::groups::ProblemGroup;
 use serde::Serialize;
 
 use crate::admin::target::Target;
 use crate::check::diagnostics::Diagnostics;
-use crate::check::problems::{self, ProblemOutput};
+use crate::check::problems::{self, Overview, ProblemOutput};
 use crate::check::{Finding, State, pre, running};
 use crate::cli::NodeArgs;
 use crate::cli::target::{KubeconfigArgs, TargetArgs};
@@ -28,12 +28,15 @@ const COLOURS: [(&str, u8); 3] = [("ok", 32), ("warn", 33), ("FAIL", 31)];
 
 /// One entry of `-o json`.
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct FindingOutput<'a> {
     #[serde(flatten)]
     finding: &'a Finding,
     /// The list is nested, because scripts expect one entry per check.
     #[serde(skip_serializing_if = "Option::is_none")]
     problems: Option<Vec<ProblemOutput<'a>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem_groups: Option<&'a [ProblemGroup<'a>]>,
 }
 
 /// Checks the local node or a kubeconfig's cluster. Runs the preflight checks if there is neither.
@@ -43,14 +46,19 @@ pub(crate) async fn run(preflight: bool, api: KubeconfigArgs, output: Output, no
 
     let target = if preflight { None } else { find_target(api, node, &config.data_dir).await? };
     let mut listed = Vec::new();
+    let mut applications = Vec::new();
     let findings = match target {
         Some(target) => {
-            let diagnostics: Diagnostics = target.call_with_timeout(&Request::Check, RESPONSE_TIMEOUT).await?;
+            let mut diagnostics: Diagnostics = target.call_with_timeout(&Request::Check, RESPONSE_TIMEOUT).await?;
             if matches!(target, Target::Remote(_)) {
                 eprintln!("These checks ran on node {}.", printable(&diagnostics.status.name));
             }
 
             listed = diagnostics.problems.clone().unwrap_or_default();
+            if !listed.is_empty() {
+                applications = super::status::failing_applications(&target).await.unwrap_or_default();
+                diagnostics.applications.clone_from(&applications);
+            }
             running(&diagnostics)
         }
         None => {
@@ -61,12 +69,16 @@ pub(crate) async fn run(preflight: bool, api: KubeconfigArgs, output: Output, no
         }
     };
 
+    let overview = Overview::new(&listed, &applications);
+    let groups = overview.groups();
+
     let with_list = |finding| FindingOutput {
         finding,
         problems: (finding.name == problems::NAME).then(|| ProblemOutput::of_all(&listed)),
+        problem_groups: (finding.name == problems::NAME).then_some(&groups),
     };
     let json = with_both_names(&findings.iter().map(with_list).collect::<Vec<_>>(), fields::CHECK)?;
-    output.print(&json, render(&findings) + &render_problems(&listed))?;
+    output.print(&json, render(&findings) + &render_problems(&groups))?;
 
     let failed = findings.iter().filter(|finding| finding.result.state == State::Fail);
     let failed: Vec<_> = failed.map(|finding| finding.name).collect();
@@ -120,8 +132,8 @@ fn render(findings: &[Finding]) -> String {
 }
 
 /// Renders the cluster's problems for the end of a command's output. Empty if there are none.
-pub(super) fn render_problems(listed: &[Problem]) -> String {
-    if listed.is_empty() { String::new() } else { format!("\n\n{}", paint_states(problems::render(listed))) }
+pub(super) fn render_problems(groups: &[ProblemGroup<'_>]) -> String {
+    if groups.is_empty() { String::new() } else { format!("\n\n{}", paint_states(problems::render(groups))) }
 }
 
 /// Colors the first word of each row.

@@ -13,6 +13,7 @@ use diagnosis::applications::Verdict;
 use membership_core::Role;
 use monitoring::network_map::PathSummary;
 use node_base::handles::problems::Problem;
+use node_base::handles::problems::groups::ProblemGroup;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -20,7 +21,7 @@ use super::ping::{millis, path_name};
 use super::verdicts;
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::target::Target;
-use crate::check::problems::{self, ProblemOutput};
+use crate::check::problems::{self, Overview, ProblemOutput};
 use crate::cli::ClusterArgs;
 
 /// Maximum number of indirect paths that are explained below the table.
@@ -31,11 +32,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The output of `-o json`.
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct StatusOutput<'a> {
     #[serde(flatten)]
     status: &'a Status,
     api: Option<&'a ApiProbes>,
     problems: Vec<ProblemOutput<'a>>,
+    problem_groups: Vec<ProblemGroup<'a>>,
     /// The workloads that are down or degraded. `None` if they are unknown or were not requested.
     applications: Option<&'a [Verdict]>,
 }
@@ -73,8 +76,14 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
     let listed = listed.unwrap_or_else(|_| vec![problems::unknown(&status.name)]);
 
     let applications = applications.as_deref();
-    let output =
-        StatusOutput { status: &status, api: api.as_ref(), problems: ProblemOutput::of_all(&listed), applications };
+    let overview = Overview::new(&listed, applications.unwrap_or_default());
+    let output = StatusOutput {
+        status: &status,
+        api: api.as_ref(),
+        problems: ProblemOutput::of_all(&listed),
+        problem_groups: overview.groups(),
+        applications,
+    };
     let text = render(&status, api.as_ref(), &listed, applications, only_here);
     client_args.output.print(&with_both_names(&output, fields::STATUS)?, text)?;
 
@@ -85,7 +94,7 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
 }
 
 /// Returns the workloads that are down or degraded, or `None` if that is unknown.
-async fn failing_applications(target: &Target) -> Option<Vec<Verdict>> {
+pub(super) async fn failing_applications(target: &Target) -> Option<Vec<Verdict>> {
     target.call(&Request::Applications).await.unwrap_or_default()
 }
 
@@ -146,11 +155,14 @@ fn render(
     only_here: bool,
 ) -> String {
     let ready = status.why_not_ready.as_ref().map_or("ready".into(), |why| format!("not ready: {why}"));
-    let health = match problems.len() {
+    let overview = Overview::new(problems, applications.unwrap_or_default());
+    let groups = overview.groups();
+
+    let health = match groups.len() {
         0 if !is_settled(status, api) => "starting or changing, no problem has lasted yet".to_owned(),
         0 if only_here => "this node is healthy, other members' API addresses were not probed".to_owned(),
         0 => "healthy".to_owned(),
-        _ => format!("{}, see below", problems::count(problems)),
+        _ => format!("{}, see below", problems::count(&groups)),
     };
 
     let mut summary = vec![
@@ -175,7 +187,7 @@ fn render(
         summary.push(format!("Apps     {}", verdicts::summarize(applications)));
     }
 
-    let below = super::check::render_problems(problems) + &verdicts::render(applications.unwrap_or_default());
+    let below = super::check::render_problems(&groups) + &verdicts::render(&overview.other_workloads());
     format!("{}\n\n{}{}{below}", summary.join("\n"), render_members(status), render_reasons(&status.members))
 }
 

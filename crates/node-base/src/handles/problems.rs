@@ -1,6 +1,7 @@
 //! The problems that this node has found. Any actor can set and clear its own, and the `health` module shares them
 //! with the cluster (ADR 140).
 
+pub mod groups;
 mod redact;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,9 @@ pub const LOST_WRITES: &str = "lost writes";
 
 /// The name of the problems of backups, and of a failover that would not work.
 pub const BACKUPS: &str = "backups";
+
+/// The name of the problem of a workload that is down or degraded. Its subject is the workload's ID.
+pub const APPLICATION: &str = "applications";
 
 /// How serious a problem is. Failures sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
