@@ -30,8 +30,6 @@ pub struct Cluster {
     pub has_secret: bool,
     /// Whether volumes get automatic backups by default, as in clusters that release 0.4.0 or later created.
     pub has_default_backups: bool,
-    /// Whether a member runs release 0.3.0, which knows no generations, leases or replicas.
-    pub has_older_member: bool,
     /// The repositories that this cluster may change.
     pub ownership: Ownership,
     /// The state of the recovery keys.

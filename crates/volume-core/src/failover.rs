@@ -57,8 +57,7 @@ impl Cluster {
             source: if has_replicas { Source::Replica } else { Source::Backup },
             delay: policies.iter().filter_map(delay).max()?,
             max_loss: policies.iter().map(max_loss).min()?,
-            // `restore-after` keeps working during an upgrade from release 0.3.0, which knows no leases.
-            is_fenced: policies.iter().any(|policy| policy.is_fenced) && (has_replicas || !self.has_older_member),
+            is_fenced: policies.iter().any(|policy| policy.is_fenced),
         })
     }
 

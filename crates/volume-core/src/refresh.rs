@@ -36,11 +36,6 @@ impl Cluster {
             for target in record.targets.iter_mut().filter(|target| target.path != record.repository) {
                 target.is_retired = true;
             }
-
-            // A member of release 0.3.0 installs directories without a generation.
-            if self.has_older_member {
-                record.generation = None;
-            }
         }
 
         self.note_maintenance();

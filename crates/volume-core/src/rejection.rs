@@ -80,8 +80,6 @@ pub enum Rejection {
     ReplicaUnreachable(String),
     #[error("that takes three nodes that can vote")]
     TooFewVoters,
-    #[error("a member still runs release 0.3.0")]
-    OlderMember,
     #[error("its pod uses {0}, whose class lacks local.mesh.dev/failover-after")]
     OtherClass(String),
     #[error("node {0} has not accepted a lease, so it would not stop the pods")]

@@ -198,7 +198,7 @@ impl Cluster {
             // The operator has accepted another directory since the task was planned.
             let was_reset = record.generation.is_none() && part.subject.volume.generation.is_some();
 
-            if is_on_node && !is_being_replaced && !was_reset && !self.has_older_member {
+            if is_on_node && !is_being_replaced && !was_reset {
                 record.generation = record.generation.max(Some(*generation));
             }
         }

@@ -320,7 +320,7 @@ impl Cluster {
             is_initialized: current.is_none_or(|volume| volume.is_initialized),
             revision: self.revision,
             generation: record.generation,
-            needs_generation: record.generation.is_none() && !self.has_older_member,
+            needs_generation: record.generation.is_none(),
             has_failover: self.failover(name).is_some(),
             witnessed_lease: witnessed.map(|terms| terms.number),
             capture: replica.map_or(0, |replica| replica.capture),

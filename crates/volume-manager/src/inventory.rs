@@ -19,7 +19,7 @@ use apiserver::object;
 use auth::backup_hook;
 use cluster_backup::scheduled::STATE_REPOSITORY;
 use controllers::persistent_volume::{EPHEMERAL, is_ephemeral};
-use membership_core::{Role, features};
+use membership_core::Role;
 use net_cluster::NodeId;
 use node_base::handles::local_volumes::DEFAULT_BACKUPS;
 use node_base::handles::{LocalNode, Members, PodPaths, Store, unix_now};
@@ -103,7 +103,6 @@ impl<'a> Inventory<'a> {
             revision: view.revision().0,
             has_secret: secret.is_some(),
             has_default_backups: records::read(&view, DEFAULT_BACKUPS)?,
-            has_older_member: has_older_member(&reader.members, &view),
             settings: secret.map(|secret| Settings::of_secret(&object::decode(secret)).0).unwrap_or_default(),
             ownership: records::read(&view, records::OWNERSHIP)?,
             keys: keys(&view),
@@ -308,14 +307,6 @@ fn keys(view: &View) -> Keys {
     let lost = (0..generation).filter(|earlier| recovery_key::is_lost(view, *earlier)).collect();
 
     Keys { generation, is_redundant: recovery_key::survives_machine_loss(view), lost }
-}
-
-/// Returns whether a member runs a release without volume failover.
-///
-/// A member that has just joined has not reported its level yet, and must not end everyone's leases.
-fn has_older_member(members: &Members, view: &View) -> bool {
-    let peers = members.peers.load();
-    features::known(view).iter().any(|(id, level)| *level < features::VOLUME_FAILOVER && peers.get(*id).is_some())
 }
 
 fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {

@@ -50,7 +50,7 @@ impl std::fmt::Debug for Leases {
 impl Leases {
     /// Returns once the terms are on disk, and the watchdog enforces them for all pods of the volume. Blocking.
     pub(crate) fn accept(&self, volume: &VolumeRef, terms: Terms) -> io::Result<()> {
-        // The gate has registered every pod, except for those that release 0.3.0 started.
+        // The gate has registered every pod, except for those that have kept running since release 0.3.0.
         let pods = self.pods.as_ref().map(|pods| pods.cgroups(volume)).unwrap_or_default();
         self.table.accept(volume, terms, pods, watchdog::now()).map_err(io::Error::other)
     }

@@ -41,7 +41,7 @@ declare_calls! {
 struct RemoveRequest {
     /// The volume's directory name.
     handle: String,
-    /// How long the data stays adoptable. A leader of release 0.3.0 sends none, which means the default.
+    /// How long the data stays adoptable, or `None` for the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     keep_seconds: Option<u64>,
 }

@@ -82,7 +82,7 @@ fn wanted_fence(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Fence>
     };
 
     // A fence costs availability, so there is none unless a failover could follow.
-    let failover = cluster.failover(name).filter(|failover| failover.is_fenced && !cluster.has_older_member)?;
+    let failover = cluster.failover(name).filter(|failover| failover.is_fenced)?;
     let witness = match failover.source {
         Source::Replica if cluster.has_enough_voters() => Some(record.replica.as_ref()?.node.clone()),
         Source::Backup if cluster.nodes.len() > 1 => None,

@@ -90,9 +90,6 @@ pub(crate) fn check(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
 /// Checks that the cluster and the replica's node allow a promotion.
 fn check_replica(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
     let record = &cluster.records[name];
-    if cluster.has_older_member {
-        return Err(Rejection::OlderMember);
-    }
 
     // Removing the dead node does not stop its failover, and the start of one runs the scheduler's filters again.
     if record.outage.is_none() {
@@ -164,8 +161,7 @@ impl Cluster {
     #[must_use]
     pub fn standby_node(&self, name: &str) -> Option<&str> {
         let record = &self.records[name];
-        let is_usable =
-            record.replica.as_ref()?.failure.is_none() && record.unschedulable.is_none() && !self.has_older_member;
+        let is_usable = record.replica.as_ref()?.failure.is_none() && record.unschedulable.is_none();
         replica::node(self, name).filter(|node| is_usable && self.is_up(node))
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> 
     let has_state = record.replica.is_some() || record.unschedulable.is_some();
 
     // While the volume is lost, the replica may be its only copy.
-    if !(is_wanted || has_state) || cluster.is_lost(name) || cluster.has_older_member {
+    if !(is_wanted || has_state) || cluster.is_lost(name) {
         return None;
     }
 

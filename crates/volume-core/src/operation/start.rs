@@ -37,7 +37,7 @@ pub(crate) fn relocate(
         }
     }
 
-    let can_refresh = !cluster.has_older_member && group.iter().all(|member| replica::may_refresh(cluster, member));
+    let can_refresh = group.iter().all(|member| replica::may_refresh(cluster, member));
     if can_refresh && replica::node(cluster, name) == Some(&to) {
         // Copying ahead shortens the downtime of running pods, and keeps a first copy within the rate limit.
         let copies_ahead = cluster.has_bound_pods(name) || replica::ready_node(cluster, name).is_none();
@@ -59,7 +59,7 @@ pub(crate) fn promote(cluster: &Cluster, name: &str, to: &str) -> Result<Changes
         let time =
             cluster.records[member].replica.as_ref().and_then(|replica| replica.time).ok_or(Rejection::NoReplica)?;
 
-        // It continues as a restore whose copy is ready. A leader of release 0.3.0 finds no such copy, and gives up.
+        // It continues as a restore whose copy is ready.
         let operation = Operation {
             to: to.to_owned(),
             origin: Some(Origin { location: Location::Peer(to.to_owned()), time, ..Origin::default() }),

@@ -153,7 +153,7 @@ pub struct Cleanup {
     /// Whether the operation was a move, whose unfinished copy may be all that is left of the volume.
     #[serde(default)]
     pub is_after_move: bool,
-    /// Whether it is about a replica. Its operation is then 0, which makes it harmless under a leader of release 0.3.0.
+    /// Whether it is about a replica. Its operation is then 0.
     #[serde(default)]
     pub is_replica: bool,
     /// The earliest time for the next attempt.

@@ -140,11 +140,8 @@ fn claim_without_failover_says_why_and_is_not_fenced() {
         fixture.add("w", "");
         fixture.start_pod(false);
     };
-    let cases: [(Change, &str); 3] = [
-        (|fixture| fixture.cluster.nodes[2].is_voter = false, "three nodes"),
-        (|fixture| fixture.cluster.has_older_member = true, "0.3.0"),
-        (add_plain_volume, "its pod uses w"),
-    ];
+    let cases: [(Change, &str); 2] =
+        [(|fixture| fixture.cluster.nodes[2].is_voter = false, "three nodes"), (add_plain_volume, "its pod uses w")];
 
     for (change, reason) in cases {
         let mut fixture = running("failover-after=30s");

@@ -82,7 +82,7 @@ impl Evacuator {
     /// # Errors
     /// Fails if the node cannot read its disk, or if it stores any data and no voter responds.
     pub async fn pass(&self, request: Request) -> Result<Evacuation, Error> {
-        let mut survey = self.survey().await?;
+        let mut survey = node::survey(&self.inventory.node).await?;
 
         loop {
             let evacuation = match self.call_voter(&Call { request, survey: survey.clone() }).await {
@@ -93,20 +93,13 @@ impl Evacuator {
             };
 
             // If a task changed the disk in the meantime, the voter compared the survey with later records.
-            let latest = self.survey().await?;
+            let latest = node::survey(&self.inventory.node).await?;
             if latest == survey {
                 self.deletable.lock().keys.clone_from(&evacuation.stored_keys);
                 return Ok(evacuation);
             }
             survey = latest;
         }
-    }
-
-    /// Leaves out the deleted volumes, which a voter of release 0.3.0 would take for copies that were set aside.
-    async fn survey(&self) -> Result<Survey, Error> {
-        let mut survey = node::survey(&self.inventory.node).await?;
-        survey.items.retain(|item| !item.is_deleted);
-        Ok(survey)
     }
 
     /// Sets what [`Self::clear_data_dir`] may delete.
