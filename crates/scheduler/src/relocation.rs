@@ -76,6 +76,24 @@ impl Relocation {
         result
     }
 
+    /// Like [`Self::check`], but the pods also fit if the scheduler would preempt other pods on `node` for them.
+    ///
+    /// # Errors
+    /// Returns the reason for one pod that does not fit even then.
+    pub fn check_with_preemption(&self, node: &str, snapshot: &mut ClusterSnapshot) -> Result<(), RelocationError> {
+        let Err(error) = self.check(node, snapshot) else { return Ok(()) };
+
+        // Only a pod that all of them may preempt is certain to make room, in whichever order they are scheduled.
+        let is_victim = |other: &Pod| self.replacements.iter().all(|pod| pod.preempts && other.priority < pod.priority);
+        let bound = snapshot.state(node).into_iter().flat_map(|state| state.pods.values());
+        let victims: Vec<Pod> = bound.filter(|other| is_victim(other)).map(|other| Pod::clone(other)).collect();
+        if victims.is_empty() {
+            return Err(error);
+        }
+
+        snapshot.without_pods(&victims, |snapshot| self.check(node, snapshot))
+    }
+
     /// Assumes all the replacement pods on `node`, or fails with the reason why one of them does not fit.
     fn assume_if_feasible(&self, node: &str, snapshot: &mut ClusterSnapshot) -> Result<(), RelocationError> {
         let mut pending = self.replacements.clone();

@@ -114,6 +114,23 @@ fn pods_must_fit_together() {
 }
 
 #[test]
+fn preemption_makes_room_only_among_lower_priorities() {
+    let large = requests("2", "1Gi");
+
+    for (priority, preempts, fits) in [(1, true, true), (0, true, false), (1, false, false)] {
+        let moving = [Pod { priority, preempts, ..at("a", "db", &large) }];
+        let mut snapshot = snapshot(&[moving[0].clone(), at("b", "web", &large)]);
+
+        assert_eq!(
+            relocation(&moving).check_with_preemption("b", &mut snapshot).is_ok(),
+            fits,
+            "{priority} {preempts}"
+        );
+        assert!(relocation(&moving).check("b", &mut snapshot).is_err(), "the victim is back in the snapshot");
+    }
+}
+
+#[test]
 fn pods_in_transit_count_on_their_destination() {
     let pods = ["first", "second"].map(|name| at("a", name, &requests("2", "1Gi")));
     let mut snapshot = snapshot(&pods);
