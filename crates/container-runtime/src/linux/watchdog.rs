@@ -19,7 +19,7 @@ use std::time::Duration;
 use host_fs::atomic;
 use serde::{Deserialize, Serialize};
 
-pub use self::cgroups::has_processes;
+pub use self::cgroups::{has_processes, is_killed};
 
 /// The watchdog's directory within the state directory.
 pub const DIRECTORY: &str = "watchdog";

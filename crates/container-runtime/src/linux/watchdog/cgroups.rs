@@ -9,10 +9,44 @@ use crate::linux::freezer;
 /// The cgroup v1 hierarchies that are searched. Each lists every process, but a host may lack some.
 const HIERARCHIES: [&str; 3] = ["freezer", "pids", "memory"];
 
+/// The indexes of `flags`, `num_threads` and `signal` among the fields after the command name. See `proc_pid_stat(5)`.
+const FLAGS: usize = 6;
+const THREADS: usize = 17;
+const PENDING_SIGNALS: usize = 28;
+
+/// The kernel's flags of a thread that is exiting, and of one that a signal has killed.
+const PF_EXITING: u64 = 0x4;
+const PF_SIGNALED: u64 = 0x400;
+
+const SIGKILL_BIT: u64 = 1 << 8;
+
 /// Returns whether a pod's cgroup or any of its descendants has a process.
 #[must_use]
 pub fn has_processes(cgroup: &Path) -> bool {
     directories(cgroup).iter().any(|dir| fs::read(dir.join("cgroup.procs")).is_ok_and(|pids| !pids.is_empty()))
+}
+
+/// Returns whether no process of a pod can run its own code again. A killed process that waits for a hung disk stays in
+/// its cgroup until the disk recovers.
+#[must_use]
+pub fn is_killed(cgroup: &Path) -> bool {
+    // A cgroup or a process that cannot be read has just been removed.
+    let lists = directories(cgroup).into_iter().filter_map(|dir| fs::read_to_string(dir.join("cgroup.procs")).ok());
+    let pids: Vec<String> = lists.flat_map(|list| list.lines().map(str::to_owned).collect::<Vec<_>>()).collect();
+
+    pids.iter().filter_map(|pid| fs::read(format!("/proc/{pid}/stat")).ok()).all(|stat| is_dying(&stat) == Some(true))
+}
+
+/// Reads from `/proc/PID/stat` whether a process is past its last instruction. Returns `None` if the text is invalid.
+fn is_dying(stat: &[u8]) -> Option<bool> {
+    // A process chooses its command name, which may be any bytes.
+    let stat = String::from_utf8_lossy(stat);
+    let (_, fields) = stat.rsplit_once(") ")?;
+    let field = |index| fields.split(' ').nth(index)?.parse::<u64>().ok();
+
+    let is_signaled = field(FLAGS)? & PF_SIGNALED != 0 || field(PENDING_SIGNALS)? & SIGKILL_BIT != 0;
+    let is_exiting = field(FLAGS)? & PF_EXITING != 0 && field(THREADS)? == 1;
+    Some(is_signaled || is_exiting)
 }
 
 /// Sends SIGKILL to all processes of a pod.
@@ -54,4 +88,33 @@ fn directories(cgroup: &Path) -> Vec<PathBuf> {
     }
 
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn process_is_dying_only_if_no_thread_can_run() {
+        for (flags, threads, pending, expected) in [
+            (0, 1, 0, false),
+            (0, 1, 1 << 14, false),
+            (0, 3, 256, true),
+            (0x404, 3, 0, true),
+            (4, 1, 0, true),
+            (4, 3, 0, false),
+        ] {
+            let stat = format!(
+                "7 (a) b) D 1 7 7 0 -1 {flags} 0 0 0 0 0 0 0 0 20 0 {threads} 0 9 0 0 0 0 0 0 0 0 {pending} 0 0"
+            );
+            assert_eq!(is_dying(stat.as_bytes()), Some(expected), "{stat}");
+
+            // No part of the text may make a running process count as killed.
+            for length in 0..stat.len() {
+                assert!(expected || is_dying(&stat.as_bytes()[..length]) != Some(true), "{}", &stat[..length]);
+            }
+        }
+
+        assert_eq!(is_dying(&fs::read("/proc/self/stat").unwrap()), Some(false));
+    }
 }
