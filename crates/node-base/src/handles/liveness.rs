@@ -14,6 +14,8 @@ pub struct Liveness {
     /// When each member became unreachable. For one that was never reached, this is when this node learned of it.
     lost: Mutex<BTreeMap<NodeId, Instant>>,
     live: watch::Sender<BTreeSet<NodeId>>,
+    /// The members that this process has reached at some time.
+    reached: Mutex<BTreeSet<NodeId>>,
     /// Which members are reachable but cannot use the API.
     pub api_access: ApiAccess,
     /// The members that report a hung disk, and since when this node knows that.
@@ -31,6 +33,11 @@ impl Liveness {
         // The store can show a new member before the failure detector tracks it.
         let since = lost.entry(id).or_insert_with(Instant::now);
         Some(since.elapsed())
+    }
+
+    /// Returns whether a member has been reachable at any time since this process started.
+    pub fn has_reached(&self, id: NodeId) -> bool {
+        self.reached.lock().contains(&id)
     }
 
     /// Returns whether a member reports a hung disk.
@@ -59,6 +66,8 @@ impl Liveness {
 
     /// Sets the reachable members. Those that drop out count as unreachable from `since`.
     pub fn set_live(&self, live: BTreeSet<NodeId>, since: Instant) {
+        self.reached.lock().extend(&live);
+
         let mut lost = self.lost.lock();
         self.live.send_if_modified(|before| {
             lost.extend(before.difference(&live).map(|id| (*id, since)));
