@@ -437,8 +437,19 @@ fn start_volumes(
         kubelet.map(|kubelet| LocalPods { pods: kubelet.pods.manager.clone(), node_info: kubelet.node.info.clone() });
     let volume_leases = Leases { table: wiring.lease_table.clone(), client: wiring.lease_client(), pods };
     let pods = kubelet.map(|kubelet| volume_manager::node::KubeletHandles::of(kubelet));
-    let task_runner =
-        wire!(wiring, TaskRunner { node, store, endpoint, cluster_key, volumes, kubelet: pods, leases: volume_leases });
+    let task_runner = wire!(
+        wiring,
+        TaskRunner {
+            node,
+            store,
+            endpoint,
+            cluster_key,
+            volumes,
+            kubelet: pods,
+            leases: volume_leases,
+            disks: volume_manager::node::Disks::default()
+        }
+    );
     task_runner.register(wiring.endpoint.handlers());
 
     let task_dispatcher = wire!(

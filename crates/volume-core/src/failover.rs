@@ -61,10 +61,10 @@ impl Cluster {
         })
     }
 
-    /// Returns whether a volume's node is unreachable, or lacks any of the volumes that its pods need.
+    /// Returns whether a volume's node is unreachable, or cannot use one of the volumes that its pods need.
     pub(crate) fn is_lost(&self, name: &str) -> bool {
         let Some(volume) = self.volumes.get(name) else { return false };
-        !self.is_up(&volume.node) || self.group(name).iter().any(|name| self.records[name].is_missing())
+        !self.is_up(&volume.node) || self.group(name).iter().any(|name| self.records[name].is_unusable())
     }
 
     /// Returns whether a node has any pod of a volume, or of those that belong with it.

@@ -164,6 +164,11 @@ impl Cluster {
             return Some(recovery::finding(self, name, format!("node {node} is unreachable"), repair));
         }
 
+        if let Some(fault) = &record.disk_fault {
+            let repair = format!("look for I/O errors in `dmesg` on {node}, and repair the disk");
+            return Some(recovery::finding(self, name, format!("its disk on node {node} {fault}"), Some(repair)));
+        }
+
         if record.usage.is_some_and(|usage| usage.is_mismatched) {
             let message = format!("its directory on node {node} is an outdated copy or another volume's");
             let accept = command(Acceptance::Directory, &self.describe(name));

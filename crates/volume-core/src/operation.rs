@@ -241,7 +241,7 @@ fn obstacle(cluster: &Cluster, member: Member<'_>) -> Option<String> {
 
     let needs_source = operation.origin.is_none() && *phase < Phase::Installing;
     if needs_source && cluster.is_up(from) && cluster.records[name].outage.is_some() && cluster.is_lost(name) {
-        return Some(format!("node {from} no longer has the volume"));
+        return Some(format!("node {from} can no longer use the volume"));
     }
     if needs_source && (cluster.is_down_for(from, timeout) || promotion::is_due(cluster, name)) {
         return Some(format!("node {from} is unreachable"));

@@ -40,6 +40,8 @@ pub struct Record {
     pub cleanups: Vec<Cleanup>,
     /// The latest measurement.
     pub usage: Option<Usage>,
+    /// How the disk of its directory has failed, until a measurement succeeds again.
+    pub disk_fault: Option<String>,
     /// The time of the last restore of the whole cluster after which the volume's data was found or restored.
     pub recovered: i64,
     /// Whether the PersistentVolume is gone.
@@ -237,6 +239,11 @@ impl Record {
     /// Returns whether the last measurement found no directory where there must be one.
     pub(crate) fn is_missing(&self) -> bool {
         self.usage.is_some_and(|usage| usage.is_missing && !usage.was_unused)
+    }
+
+    /// Returns whether its node cannot provide the volume, because the directory is missing or its disk does not work.
+    pub(crate) fn is_unusable(&self) -> bool {
+        self.is_missing() || self.disk_fault.is_some()
     }
 
     /// Returns when data was last read back from any location.

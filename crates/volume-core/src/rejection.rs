@@ -44,6 +44,10 @@ pub enum Rejection {
         "node {0} is unreachable; use `mesh volume restore` instead, or `mesh volume failover` if it has a replica"
     )]
     NoSource(String),
+    #[error(
+        "its disk on node {0} has failed; use `mesh volume failover` if it has a replica, or else `mesh volume restore`"
+    )]
+    FailedDisk(String),
     #[error("pod {0} has no controller to recreate it; pass --force to delete it")]
     BarePod(String),
     #[error("{0}")]

@@ -4,7 +4,7 @@ use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
 use crate::failover::{fence, replica};
 use crate::record::{Phase, Usage};
-use crate::task::{Assignment, Lane, Report, Task};
+use crate::task::{Assignment, Lane, Part, Report, Task};
 use crate::{backups, health, operation};
 
 /// A change of usage below this fraction is not worth a write.
@@ -49,8 +49,9 @@ impl Cluster {
     fn next_main(&self, name: &str, placement: &dyn Placement) -> Step {
         let record = &self.records[name];
 
-        // A long first backup must not leave the volume recorded as missing.
-        let is_unmeasured = record.usage.is_none_or(|usage| usage.is_missing || usage.after_loss != self.total_loss_at);
+        // A long first backup must not leave the volume recorded as missing, or its disk as failed.
+        let is_unmeasured = record.disk_fault.is_some()
+            || record.usage.is_none_or(|usage| usage.is_missing || usage.after_loss != self.total_loss_at);
 
         let step = operation::cleanup::next(self, name)
             .or_else(|| backups::targets::next(self, name))
@@ -180,9 +181,32 @@ impl Cluster {
             backups::verification::record_damage(self, assignment, report, &mut changes);
         }
         self.record_generations(assignment, report, &mut changes);
+        self.record_disk_fault(assignment, report, &mut changes);
 
         changes.records.retain(|name, record| *record != self.records[name]);
         changes
+    }
+
+    /// Notes that the disk of a volume's own node has failed, or has recovered. Any task can find a fault, but only a
+    /// measurement is certain to have checked the disk, so only that ends one.
+    fn record_disk_fault(&self, assignment: &Assignment, report: &Report, changes: &mut Changes) {
+        if report.disk_fault.is_none() && report.usage.is_none() {
+            return;
+        }
+
+        for name in assignment.parts.iter().map(Part::name) {
+            let Some(volume) = self.volumes.get(name) else { continue };
+            if assignment.node.as_ref() != Some(&volume.node) {
+                continue;
+            }
+
+            if let Some(fault) = &report.disk_fault
+                && self.records[name].disk_fault.is_none()
+            {
+                changes.warn(name, "VolumeDiskFailed", format!("The volume's disk on node {} {fault}", volume.node));
+            }
+            changes.edit(self, name).disk_fault.clone_from(&report.disk_fault);
+        }
     }
 
     /// Raises the generations of current directories. That of a new copy counts only from its commit.

@@ -251,6 +251,8 @@ pub struct Report {
     pub is_volume_empty: bool,
     /// Whether a deletion was refused because the other copy does not exist.
     pub is_copy_missing: bool,
+    /// How the disk that the task needed on its node has failed, as a phrase such as "does not respond".
+    pub disk_fault: Option<String>,
     /// How long the pods were paused.
     pub pause_millis: u64,
     /// The measurement.

@@ -9,6 +9,7 @@ mod instant;
 pub mod job;
 pub mod key;
 mod manifest;
+pub mod probe;
 pub mod remove;
 pub mod replica;
 pub mod repository;

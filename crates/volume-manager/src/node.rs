@@ -1,5 +1,6 @@
 //! Runs the leader's tasks on this node. A task lasts only as long as the leader keeps its stream open.
 
+mod disks;
 mod freeze;
 mod hooks;
 mod host;
@@ -10,18 +11,20 @@ pub(super) mod transfer;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use cluster_backup::s3::Bridge;
+use futures::future::BoxFuture;
 use net_cluster::Endpoint;
 use net_cluster::rpc::Handlers;
-use node_base::handles::local_volumes::LocalVolumes;
+use node_base::handles::local_volumes::{Access, LocalVolumes};
 use node_base::handles::{ClusterKey, LocalNode, Store};
 use supervisor::Error;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 use volume::Request;
 use volume::disk::Disk;
@@ -29,6 +32,8 @@ use volume_core::survey::Survey;
 use volume_core::{Lane, Report, Task, VolumeRef};
 use volume_data::job::{self, Job};
 
+use self::disks::DiskFault;
+pub use self::disks::Disks;
 pub use self::freeze::thaw_leftovers;
 pub use self::kubelet_handles::KubeletHandles;
 use super::lease::Leases;
@@ -55,6 +60,7 @@ pub struct TaskRunner {
     pub endpoint: Endpoint,
     pub volumes: Arc<LocalVolumes>,
     pub leases: Leases,
+    pub disks: Disks,
     /// `None` if this node runs no pods.
     pub kubelet: Option<KubeletHandles>,
 
@@ -80,7 +86,10 @@ impl TaskRunner {
             let granted = runner.grant(grant).await;
             let _open = sender.send(&granted.as_ref().err().map(ToString::to_string)).await?;
 
-            hold.closed().await;
+            tokio::select! {
+                () = hold.closed() => {}
+                () = granted.unwrap_or_else(|_| Box::pin(std::future::pending())) => {}
+            }
             Ok(())
         });
 
@@ -88,23 +97,95 @@ impl TaskRunner {
         handlers.stream(transfer::RECEIVE_VOLUME, self.clone(), transfer::serve);
     }
 
-    /// Gives a member access to this node's disk until the guard is dropped.
-    pub(super) async fn grant(&self, grant: Grant) -> Result<DropGuard, Error> {
+    /// Gives a member access to this node's disk until the returned future is dropped. The future ends if the disk fails.
+    pub(super) async fn grant(&self, grant: Grant) -> Result<BoxFuture<'static, ()>, Error> {
+        let disk = disk(&self.node);
+        let directories = match &grant.access {
+            Access::Repository { is_writable: false, .. } => Vec::new(),
+            Access::Repository { path, .. } => vec![disk.repository(path)?.0],
+            Access::Volume { handle, .. } => vec![disk.volume(handle)?.work()],
+            Access::Replicas(volumes) => {
+                volumes.iter().map(|volume| Ok(disk.volume(&volume.handle)?.work())).collect::<io::Result<_>>()?
+            }
+        };
+        self.disks.check(&directories).await.map_err(|fault| format!("the disk of node {} {fault}", self.node.name))?;
+
         self.apply_eviction_thresholds().await?;
         let share = peer_store::prepare(&self.node, &grant).await?;
-        Ok(self.volumes.grant(grant.member, grant.access, share))
+        let access = self.volumes.grant(grant.member, grant.access, share);
+
+        let disks = self.disks.clone();
+        Ok(Box::pin(async move {
+            disks.wait_for_fault(&directories).await;
+            drop(access);
+        }))
     }
 
     /// Must precede every task and grant, which are the two ways in which a copy reaches this node's disk.
     async fn apply_eviction_thresholds(&self) -> Result<(), Error> {
-        let Some(kubelet) = self.kubelet.clone() else { return Ok(()) };
-        Ok(spawn_blocking(move || kubelet.apply_eviction_thresholds()).await??)
+        let Some(kubelet) = &self.kubelet else { return Ok(()) };
+        Ok(kubelet.apply_eviction_thresholds().await?)
     }
 
     /// Runs a task. Dropping the future stops it.
     pub(super) async fn run(&self, request: TaskRequest) -> Report {
         let span = span::of_task(&request.task, &request.first.subject.volume);
-        self.try_run(request).instrument(span).await.unwrap_or_else(Report::failed)
+        self.run_while_disk_works(request).instrument(span).await.unwrap_or_else(|fault| Report {
+            disk_fault: Some(fault.to_string()),
+            ..Report::failed(format_args!("the disk of node {} {fault}", self.node.name))
+        })
+    }
+
+    async fn run_while_disk_works(&self, request: TaskRequest) -> Result<Report, DiskFault> {
+        let directories = self.directories_of(&request);
+        let is_backup = matches!(request.task, Task::Backup { .. });
+
+        match self.disks.check(&directories).await {
+            // A disk that has turned read-only may allow one last backup.
+            Err(DiskFault::Failed(_)) if is_backup => {}
+            checked => checked?,
+        }
+
+        let fault = async {
+            loop {
+                let fault = self.disks.wait_for_fault(&directories).await;
+                if fault == DiskFault::Hung || !is_backup {
+                    return fault;
+                }
+            }
+        };
+        let report = tokio::select! {
+            report = self.try_run(request) => report.unwrap_or_else(Report::failed),
+            fault = fault => return Err(fault),
+        };
+
+        if report.error.is_some() {
+            self.disks.check(&directories).await?;
+        }
+        Ok(report)
+    }
+
+    /// Returns the directories of the volumes that a task uses on this node.
+    fn directories_of(&self, request: &TaskRequest) -> Vec<PathBuf> {
+        // A fence must work without the volume's disk, and the other tasks use only repositories.
+        let needs_no_volume = matches!(
+            request.task,
+            Task::AcceptLease(_)
+                | Task::Survey
+                | Task::Verify { .. }
+                | Task::List
+                | Task::Forget(_)
+                | Task::HandOver
+                | Task::Destroy(_)
+        );
+        if needs_no_volume {
+            return Vec::new();
+        }
+
+        // The cluster's state has no handle, and so no directory.
+        let disk = disk(&self.node);
+        let parts = std::iter::once(&request.first).chain(&request.others);
+        parts.filter_map(|part| disk.volume(&part.subject.volume.handle).ok()).map(|dir| dir.live()).collect()
     }
 
     async fn try_run(&self, request: TaskRequest) -> Result<Report, Error> {

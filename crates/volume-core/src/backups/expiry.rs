@@ -65,7 +65,7 @@ pub(crate) fn grounds(cluster: &Cluster, name: &str, target: &Target) -> Option<
 
     let policy = cluster.policy(name);
     if !policy.has_backups() {
-        let has_data = cluster.is_up(&volume.node) && !record.is_missing();
+        let has_data = cluster.is_up(&volume.node) && !record.is_unusable();
         return has_data.then(|| Grounds::Redundant(Witness::Volume(volume.node.clone())));
     }
 

@@ -86,7 +86,7 @@ fn manual_step(cluster: &Cluster, name: &str) -> Result<String, Obstacle> {
     let selection = if cluster.volumes[name].lost_for.is_some() {
         // All volumes of a dead node get the same step, so that a list shows it once.
         format!("--node {node}")
-    } else if record.is_missing() {
+    } else if record.is_unusable() {
         claim
     } else {
         format!("{claim} --force")

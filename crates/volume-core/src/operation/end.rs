@@ -27,6 +27,7 @@ pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
         record.retire_replica();
         record.fence = None;
         record.outage = None;
+        record.disk_fault = None;
         record.is_in_maintenance = false;
 
         let Some(origin) = &operation.origin else { continue };
@@ -105,6 +106,7 @@ pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Ch
 
     record.operation = None;
     record.usage = None;
+    record.disk_fault = None;
     record.recovered = cluster.total_loss_at;
     record.outcome = Some(Outcome { number: *number, at: cluster.now, is_success: true, message: message.clone() });
     if from != to {

@@ -113,7 +113,8 @@ pub(crate) fn restore(
 
     // The pods also need their other volumes on the new node.
     for member in cluster.group(name).iter().filter(|member| !sources.contains_key(*member)) {
-        if to != volume.node && cluster.volumes[member].node == volume.node && cluster.is_up(&volume.node) {
+        let is_readable = cluster.is_up(&volume.node) && cluster.records[member].disk_fault.is_none();
+        if to != volume.node && cluster.volumes[member].node == volume.node && is_readable {
             add_move(cluster, member, &to, &mut changes).map_err(|why| blame(cluster, name, member, why))?;
         }
     }
@@ -235,7 +236,7 @@ fn destination(
 ) -> Result<String, Rejection> {
     let current = &existing(cluster, name)?.node;
     match requested.filter(|node| node != current) {
-        None if cluster.is_up(current) => Ok(current.clone()),
+        None if cluster.is_up(current) && cluster.records[name].disk_fault.is_none() => Ok(current.clone()),
         requested => placement.choose_node(name, requested).map_err(Rejection::Placement),
     }
 }
@@ -243,7 +244,7 @@ fn destination(
 /// Checks that replacing a volume's content loses no working data, unless `force` is set.
 fn check_replaceable(cluster: &Cluster, name: &str, force: bool) -> Result<(), Rejection> {
     let volume = existing(cluster, name)?;
-    let has_data = volume.is_initialized && volume.lost_for.is_none() && !cluster.records[name].is_missing();
+    let has_data = volume.is_initialized && volume.lost_for.is_none() && !cluster.records[name].is_unusable();
 
     if has_data && !force { Err(Rejection::InUse(volume.node.clone())) } else { Ok(()) }
 }
@@ -270,6 +271,9 @@ fn add_move(cluster: &Cluster, name: &str, to: &str, changes: &mut Changes) -> R
     }
     if !cluster.is_up(from) {
         return Err(Rejection::NoSource(from.clone()));
+    }
+    if cluster.records[name].disk_fault.is_some() {
+        return Err(Rejection::FailedDisk(from.clone()));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ pub enum FenceState {
     Suspended,
 }
 
-/// A period in which a volume's node is unreachable or lacks the data. No voter renews the lease during it.
+/// A period in which a volume's node is unreachable or cannot use the data. No voter renews the lease during it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Outage {

@@ -28,6 +28,17 @@ impl Fixture {
         self.after(0);
     }
 
+    /// Ends a task of the volume's node with this report.
+    fn report(&mut self, task: Task, report: &Report) {
+        self.save(self.cluster.apply(&self.cluster.assign(Some("a"), task, "v", None), report));
+    }
+
+    fn fail_disk(&mut self) {
+        let report = Report { disk_fault: Some("does not respond".into()), ..Report::failed("hung") };
+        self.report(Task::Replicate { to: "b".into(), last_of: None }, &report);
+        self.after(0);
+    }
+
     fn verdict(&self) -> Verdict {
         lease::verdict(self.record(), Some(&self.cluster.volumes["v"].node), "a")
     }
@@ -72,6 +83,50 @@ fn node_that_returns_in_time_keeps_its_volume() {
     fixture.lose_node();
     fixture.after(20);
     assert_eq!(fixture.verdict(), Verdict::Denied, "the wait starts again");
+}
+
+#[test]
+fn failed_disk_is_fenced_and_fails_over() {
+    for class in ["failover-after=30s", "backup=peer restore-after=30s"] {
+        let mut fixture = running(class);
+        fixture.fail_disk();
+        assert_contains(&fixture.problems(), "its disk on node a does not respond");
+
+        fixture.after(20);
+        assert_eq!(fixture.verdict(), Verdict::Denied, "{class}");
+
+        fixture.after(10);
+        assert_eq!(fixture.volume().node, "b", "{class}");
+        assert_eq!(fixture.record().disk_fault, None);
+    }
+}
+
+#[test]
+fn failed_disk_allows_a_forced_failover_but_no_move() {
+    let mut fixture = running("failover-after=1h");
+    fixture.fail_disk();
+
+    let request = |action| fixture.cluster.request("v", &action, &OnNodeB);
+    assert_eq!(request(Action::Move { to: None, force: false }), Err(Rejection::FailedDisk("a".into())));
+    assert_eq!(request(Action::Failover { force: false }), Err(Rejection::MayBeRunning("a".into())));
+
+    fixture.request(&Action::Failover { force: true });
+    fixture.after(0);
+    assert_eq!(fixture.volume().node, "b");
+}
+
+#[test]
+fn only_a_measurement_ends_a_disk_fault() {
+    let mut fixture = running("failover-after=30s");
+    fixture.fail_disk();
+
+    fixture.report(Task::Measure, &Report::failed("the connection was lost"));
+    fixture.after(1);
+    assert_eq!(fixture.verdict(), Verdict::Denied);
+
+    fixture.report(Task::Measure, &Report { usage: Some(Usage::default()), ..Report::default() });
+    fixture.after(60);
+    assert_eq!(fixture.verdict(), Verdict::Granted);
 }
 
 #[test]

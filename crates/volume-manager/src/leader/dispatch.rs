@@ -1,15 +1,13 @@
 //! Sends a task to its node, with the keys, the access to other members and the permit that it needs.
 
 use apiserver::AuditAction;
-use futures::future::select_all;
-use net_cluster::rpc::{End, Hold};
+use futures::future::{BoxFuture, select_all};
 use net_cluster::{Endpoint, NodeId};
 use node_base::audit::Auditor;
 use node_base::handles::Members;
 use node_base::handles::local_volumes::Access;
 use pki::recovery_key::{self, RecoveryKeys};
 use supervisor::{Error, Mailbox};
-use tokio_util::sync::DropGuard;
 use volume_core::deletion::{Grounds, Permit};
 use volume_core::ownership::Series;
 use volume_core::settings::Settings;
@@ -31,25 +29,18 @@ pub struct Dispatcher {
     pub task_runner: TaskRunner,
 }
 
-/// The access that a task has to members' disks. A grant lasts as long as its guard or stream.
+/// The access that a task has to members' disks. Dropping a future ends its grant, and a future ends with its grant.
 #[derive(Default)]
-struct Grants {
-    local: Vec<DropGuard>,
-    remote: Vec<End<Hold, Hold>>,
-}
+struct Grants(Vec<BoxFuture<'static, ()>>);
 
 impl Grants {
-    /// Waits until another member's grant ends. The task cannot succeed after that.
+    /// Waits until a grant ends. The task cannot succeed after that.
     async fn lost(&mut self) {
-        if self.remote.is_empty() {
+        if self.0.is_empty() {
             return std::future::pending().await;
         }
 
-        let mut closures = Vec::new();
-        for (_, receiver) in &mut self.remote {
-            closures.push(Box::pin(receiver.closed()));
-        }
-        let _ = select_all(closures).await;
+        select_all(&mut self.0).await;
     }
 }
 
@@ -142,16 +133,19 @@ impl Dispatcher {
             let Some(access) = access(task, part, parts) else { continue };
             let grant = Grant { member: node, access, automatic_bytes: part.subject.backup.automatic_bytes };
             if peer == self.members.local_id {
-                grants.local.push(self.task_runner.grant(grant).await?);
+                grants.0.push(self.task_runner.grant(grant).await?);
             } else {
                 let (sender, receiver) = GRANT.open(&self.endpoint, peer).await?;
                 let sender = sender.send(&grant).await?;
 
-                let (rejection, receiver) = receiver.receive().await?;
+                let (rejection, mut receiver) = receiver.receive().await?;
                 if let Some(rejection) = rejection {
                     return Err(rejection.into());
                 }
-                grants.remote.push((sender, receiver));
+                grants.0.push(Box::pin(async move {
+                    receiver.closed().await;
+                    drop(sender);
+                }));
             }
         }
         Ok(grants)

@@ -7,7 +7,7 @@ use net_cluster::NodeId;
 use node_base::handles::Members;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use volume_core::{Cluster, Record, STATE, Volume};
+use volume_core::{Cluster, Record, Report, STATE, Volume};
 
 use super::tasks::Background;
 use crate::inventory::member_id;
@@ -16,7 +16,7 @@ use crate::survey::{SurveyClient, Surveys};
 /// The least time between measurements of a volume, and between surveys of the nodes that store backups.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// The same during an outage, so that a disk that is mounted late prevents the failover.
+/// The same during an outage, so that a disk that recovers or is mounted late prevents the failover.
 const OUTAGE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Measuring a volume takes at most this fraction of the time.
@@ -32,6 +32,7 @@ struct Conditions {
     last_operation: Option<u64>,
     has_generation: bool,
     has_outage: bool,
+    has_disk_fault: bool,
     /// A copy that fails is often the first sign of a lost directory.
     failures: Vec<String>,
 }
@@ -48,6 +49,7 @@ impl Conditions {
             last_operation: record.outcome.as_ref().map(|outcome| outcome.number),
             has_generation: record.generation.is_some(),
             has_outage: record.outage.is_some(),
+            has_disk_fault: record.disk_fault.is_some(),
             failures: of_backups.chain(of_replica).flatten().cloned().collect(),
         }
     }
@@ -79,10 +81,12 @@ impl Measurements {
         self.0.insert(name.to_owned(), Measurement { conditions, next_due: Instant::now() });
     }
 
-    pub(super) fn on_end(&mut self, name: &str, duration: Duration) {
+    pub(super) fn on_end(&mut self, name: &str, duration: Duration, report: &Report) {
         if let Some(measurement) = self.0.get_mut(name) {
             let period = if measurement.conditions.has_outage { OUTAGE_PERIOD } else { PERIOD };
-            measurement.next_due = Instant::now() + period.max(duration * MEASURE_DIVISOR);
+            // Waiting for a hung disk is no work.
+            let work = if report.disk_fault.is_some() { Duration::ZERO } else { duration };
+            measurement.next_due = Instant::now() + period.max(work * MEASURE_DIVISOR);
         }
     }
 }

@@ -105,7 +105,8 @@ impl Objects {
         name: &str,
         except: Option<&str>,
     ) -> Option<String> {
-        let operation = inventory.cluster.records[name].operation.as_ref();
+        let record = &inventory.cluster.records[name];
+        let operation = record.operation.as_ref();
         let is_move = operation.is_some_and(|operation| operation.origin.is_none());
 
         // The fence has killed the pods, also on a node that has only lost the data.
@@ -119,7 +120,8 @@ impl Objects {
             }
 
             // A move waits for the kubelet, which alone knows that the pod has stopped writing.
-            let is_forced = except.is_some() || is_promotion || (!is_move && !inventory.cluster.is_up(node));
+            let is_abandoned = !is_move && (!inventory.cluster.is_up(node) || record.disk_fault.is_some());
+            let is_forced = except.is_some() || is_promotion || is_abandoned;
             let result = if is_forced { self.force_delete(&pod).await } else { self.evict(&pod).await };
             let Err(error) = result else { continue };
 

@@ -150,7 +150,7 @@ impl Term {
 
             let ended = self.running.swap_remove(index);
             if ended.assignment.task == Task::Measure {
-                self.measurements.on_end(ended.assignment.parts[0].name(), ended.started.elapsed());
+                self.measurements.on_end(ended.assignment.parts[0].name(), ended.started.elapsed(), &report);
             }
             if ended.assignment.task.lane() == Lane::Replica {
                 self.refreshes.on_end(&ended.assignment, ended.started, &report);

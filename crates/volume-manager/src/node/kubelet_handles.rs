@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api_client::Api;
 use container_runtime::ContainerRuntime;
@@ -11,7 +12,12 @@ use kubelet::pods::pauses::Pauses;
 use kubelet::pods::pod_manager::PodManager;
 use kubelet::{KubeletContext, host_info};
 use kubelet_core::eviction_thresholds::Signal;
-use tokio::sync::OnceCell;
+use tokio::sync::{Mutex, OnceCell};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+/// How long a task waits for the sizes of the disks. The previous thresholds apply after that.
+const THRESHOLDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The kubelet's parts that volume tasks use.
 #[derive(Clone)]
@@ -25,6 +31,8 @@ pub struct KubeletHandles {
     /// Has a directory for each pod, named by its UID.
     pub(super) pods_dir: PathBuf,
     images_dir: Arc<OnceCell<Option<PathBuf>>>,
+    /// Held while the disks are measured, so that a hung one blocks only one thread.
+    measuring: Arc<Mutex<()>>,
 }
 
 impl KubeletHandles {
@@ -38,11 +46,27 @@ impl KubeletHandles {
             node_info: kubelet.node.info.clone(),
             pods_dir: kubelet.paths.pods.clone(),
             images_dir: kubelet.images.dir.clone(),
+            measuring: Arc::default(),
         }
     }
 
-    /// Makes copies stop before they cause an eviction under the current settings. It blocks on the disks.
-    pub(super) fn apply_eviction_thresholds(&self) -> io::Result<()> {
+    /// Makes copies stop before they cause an eviction under the current settings.
+    pub(super) async fn apply_eviction_thresholds(&self) -> io::Result<()> {
+        let applying = async {
+            let exclusive = self.measuring.clone().lock_owned().await;
+            let kubelet = self.clone();
+            spawn_blocking(move || {
+                let _exclusive = exclusive;
+                kubelet.set_eviction_thresholds()
+            })
+            .await?
+        };
+
+        // A hung image disk must not keep a volume on another disk from being copied.
+        timeout(THRESHOLDS_TIMEOUT, applying).await.unwrap_or(Ok(()))
+    }
+
+    fn set_eviction_thresholds(&self) -> io::Result<()> {
         let node_info = self.node_info.get();
         let images_dir = self.images_dir.get().and_then(Option::as_ref);
 

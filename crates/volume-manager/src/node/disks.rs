@@ -1,0 +1,153 @@
+//! Notices that the disk of a task has failed or hangs, so that the task ends and reports it.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
+use volume_data::probe::Probe;
+
+/// The time between the probes of a running task, and between the checks of a probe that has not returned.
+const ROUND: Duration = Duration::from_secs(5);
+
+/// A disk hangs after this many rounds without progress. Unlike time, rounds do not pass while a machine is paused.
+const ROUNDS_TO_HANG: u32 = 3;
+
+/// How a disk has failed. The message follows the words "the disk".
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum DiskFault {
+    #[error("does not respond")]
+    Hung,
+    #[error("has failed: {0}")]
+    Failed(String),
+}
+
+/// The result of a probe, or `None` while it may still return in time.
+type Verdict = Option<Result<(), DiskFault>>;
+
+/// Probes this node's directories. Each has at most one probe running, so a hung disk collects no further threads.
+#[derive(Clone, Debug, Default)]
+pub struct Disks {
+    running: Arc<Mutex<HashMap<PathBuf, watch::Receiver<Verdict>>>>,
+}
+
+impl Disks {
+    /// Probes the disks of these directories, which need not exist. A disk that is known to hang fails at once.
+    pub(super) async fn check(&self, directories: &[PathBuf]) -> Result<(), DiskFault> {
+        try_join_all(directories.iter().map(|directory| self.check_one(directory))).await.map(drop)
+    }
+
+    /// Waits until a disk of these directories has a fault.
+    pub(super) async fn wait_for_fault(&self, directories: &[PathBuf]) -> DiskFault {
+        loop {
+            sleep(ROUND).await;
+            if let Err(fault) = self.check(directories).await {
+                return fault;
+            }
+        }
+    }
+
+    async fn check_one(&self, directory: &Path) -> Result<(), DiskFault> {
+        let mut verdict =
+            self.running.lock().entry(directory.to_owned()).or_insert_with(|| self.start(directory)).clone();
+
+        // A probe ends without a verdict only if this process is stopping.
+        let verdict = verdict.wait_for(Option::is_some).await.ok().and_then(|verdict| verdict.clone());
+        verdict.unwrap_or(Ok(()))
+    }
+
+    fn start(&self, directory: &Path) -> watch::Receiver<Verdict> {
+        let (verdict, receiver) = watch::channel(None);
+        let running = self.running.clone();
+        let directory = directory.to_owned();
+
+        tokio::spawn(async move {
+            let found = Arc::new(OnceLock::new());
+            let result = spawn_probe(directory.clone(), found.clone());
+            let result = supervise(result, || found.get()?.completed_writes(), &verdict).await;
+
+            running.lock().remove(&directory);
+            verdict.send_replace(Some(result));
+        });
+
+        receiver
+    }
+}
+
+/// Runs a probe on a thread of its own, because the runtime would wait for a blocking task before the process exits.
+fn spawn_probe(directory: PathBuf, found: Arc<OnceLock<Probe>>) -> oneshot::Receiver<io::Result<()>> {
+    let (done, result) = oneshot::channel();
+
+    // Without a thread the channel closes, which says nothing against the disk.
+    let _ = std::thread::Builder::new().name("disk-probe".into()).spawn(move || {
+        let _ = done.send(Probe::of(&directory).and_then(|probe| found.get_or_init(|| probe).run()));
+    });
+
+    result
+}
+
+/// Waits for a probe's result. Until then, it publishes whether the disk hangs. A device that still completes writes is
+/// only slow.
+async fn supervise(
+    mut result: oneshot::Receiver<io::Result<()>>,
+    completed_writes: impl Fn() -> Option<u64>,
+    verdict: &watch::Sender<Verdict>,
+) -> Result<(), DiskFault> {
+    let mut previous = None;
+    let mut stalled_rounds = 0;
+
+    loop {
+        if let Ok(result) = timeout(ROUND, &mut result).await {
+            return result.unwrap_or(Ok(())).map_err(|error| DiskFault::Failed(error.to_string()));
+        }
+
+        let writes = completed_writes();
+        let has_progressed = previous.is_some() && writes != previous;
+        stalled_rounds = if has_progressed { 0 } else { stalled_rounds + 1 };
+        previous = writes;
+
+        verdict.send_replace((stalled_rounds >= ROUNDS_TO_HANG).then_some(Err(DiskFault::Hung)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn disk_hangs_only_if_its_device_completes_no_writes() {
+        // The writes that the device completes in each round, if there is a device.
+        for (writes_per_round, hangs) in [(None, true), (Some(0), true), (Some(1), false)] {
+            let (done, result) = oneshot::channel();
+            let (verdict, published) = watch::channel(None);
+            let writes = AtomicU64::new(0);
+            let completed_writes = || writes_per_round.map(|count| writes.fetch_add(count, Ordering::Relaxed));
+            let mut supervising = Box::pin(supervise(result, completed_writes, &verdict));
+
+            timeout(Duration::from_secs(14), &mut supervising).await.unwrap_err();
+            assert_eq!(*published.borrow(), None);
+
+            timeout(Duration::from_secs(2), &mut supervising).await.unwrap_err();
+            assert_eq!(*published.borrow(), hangs.then_some(Err(DiskFault::Hung)), "{writes_per_round:?}");
+
+            done.send(Ok(())).unwrap();
+            assert_eq!(supervising.await, Ok(()));
+        }
+    }
+
+    #[tokio::test]
+    async fn working_disk_passes_and_leaves_no_probe() {
+        let dir = tempfile::tempdir().unwrap();
+        let disks = Disks::default();
+
+        assert_eq!(disks.check(&[dir.path().to_owned(), dir.path().join("not/yet")]).await, Ok(()));
+        assert!(disks.running.lock().is_empty());
+    }
+}
