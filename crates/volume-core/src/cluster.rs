@@ -78,6 +78,8 @@ pub struct Volume {
     pub is_measurement_due: bool,
     /// Whether it is time to refresh its replica.
     pub is_refresh_due: bool,
+    /// Whether its node is reachable, but has been unable to run pods for too long to wait for it.
+    pub is_stranded: bool,
     /// Why new pods cannot use it.
     pub hold: Option<String>,
     /// The snapshot that a new volume must be filled from, or why that is unavailable.
@@ -101,6 +103,8 @@ pub struct Pod {
     pub volumes: Vec<String>,
     /// Whether it is recreated after an eviction.
     pub has_controller: bool,
+    /// Whether it is being deleted.
+    pub is_terminating: bool,
     /// Whether it has a pre-backup hook.
     pub has_hook: bool,
 }
@@ -126,6 +130,18 @@ pub struct Node {
     pub is_cordoned: bool,
     /// Whether its machine is shutting down gracefully.
     pub is_shutting_down: bool,
+    /// Whether its Node is not ready.
+    pub is_not_ready: bool,
+    /// Whether the cluster has found it unfit for pods.
+    pub is_ejected: bool,
+}
+
+impl Node {
+    /// Returns whether it responds, but cannot run pods. A shutdown stops the pods by itself.
+    #[must_use]
+    pub fn is_unfit(&self) -> bool {
+        self.down_for.is_none() && !self.is_shutting_down && (self.is_not_ready || self.is_ejected)
+    }
 }
 
 /// A backup that a VolumeSnapshot needs.

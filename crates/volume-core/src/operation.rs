@@ -13,7 +13,7 @@ pub(crate) mod start;
 use api::kinds::storage_class::{HOLD_MOVING, HOLD_RESTORING};
 
 use crate::changes::Changes;
-use crate::cluster::{Cluster, Placement, Volume};
+use crate::cluster::{Cluster, Placement, Pod, Volume};
 use crate::failover::promotion;
 use crate::record::{Operation, Origin, Phase};
 use crate::rejection::Rejection;
@@ -176,8 +176,11 @@ fn stopping(cluster: &Cluster, name: &str, volume: &Volume, operation: &Operatio
         return Some(Step::Hold(Some(hold)));
     }
 
+    // A kubelet that does not work never confirms that a pod has stopped, so the last pass ensures that itself.
+    let is_awaited = |pod: &Pod| pod.node.is_some() && (is_restore || !volume.is_stranded || !pod.is_terminating);
+
     // The pods of a new volume are waiting for its data, and have not started.
-    if volume.source.is_none() && volume.pods.iter().any(|pod| pod.node.is_some()) {
+    if volume.source.is_none() && volume.pods.iter().any(is_awaited) {
         return Some(Step::StopPods(None));
     }
 
@@ -223,9 +226,9 @@ fn obstacle(cluster: &Cluster, member: Member<'_>) -> Option<String> {
     }
 
     // A move that waits for a PodDisruptionBudget would otherwise hold up the backups indefinitely.
-    let is_uncordoned = cluster.node(from).is_some_and(|node| !node.is_cordoned);
-    if operation.is_drain && is_uncordoned && *phase < Phase::Installing && cluster.has_bound_pods(name) {
-        return Some(format!("node {from} is no longer being drained"));
+    let takes_pods = cluster.node(from).is_some_and(|node| !node.is_cordoned && !node.is_not_ready && !node.is_ejected);
+    if operation.is_drain && takes_pods && *phase < Phase::Installing && cluster.has_bound_pods(name) {
+        return Some(format!("node {from} takes pods again"));
     }
 
     let timeout = match phase {

@@ -56,6 +56,8 @@ pub struct Policy {
     pub max_loss: Option<i64>,
     /// Whether a node that may have been replaced stops the volume's pods.
     pub is_fenced: bool,
+    /// Whether it leaves a node that is drained or cannot run pods, even without a replica.
+    pub moves_on_drain: bool,
     /// The invalid settings. They are ignored.
     pub errors: Vec<String>,
 }
@@ -76,6 +78,7 @@ impl Default for Policy {
             failover_after: None,
             max_loss: None,
             is_fenced: true,
+            moves_on_drain: false,
             errors: Vec::new(),
         }
     }
@@ -143,8 +146,8 @@ impl Policy {
             "failover-after" => self.failover_after = delay(value)?,
             "max-loss" => self.max_loss = Some(seconds(value, MAX_LOSS_MIN)?),
             "fence" => self.is_fenced = boolean(value)?,
-            // The API server reads it, when a pod is evicted.
-            _ if full_key == LOCAL_MOVE_ON_DRAIN => drop(boolean(value)?),
+            // The API server reads it too, when a pod is evicted.
+            _ if full_key == LOCAL_MOVE_ON_DRAIN => self.moves_on_drain = boolean(value)?,
             _ => self.retention.set(key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
         }
         Ok(())

@@ -170,6 +170,9 @@ pub struct Subject {
     pub volume: VolumeRef,
     /// How to back it up.
     pub backup: BackupOptions,
+    /// Whether the last pass of a move kills its pods, because their kubelet may be unable to stop them.
+    #[serde(default, rename = "killsPods")]
+    pub kills_pods: bool,
 }
 
 /// Identifies a volume to a node.
@@ -347,6 +350,7 @@ impl Cluster {
             automatic_bytes: None,
         };
 
-        Part { subject: Subject { volume, backup }, repository, backup_requests: record.backup_requests }
+        let subject = Subject { volume, backup, kills_pods: current.is_some_and(|volume| volume.is_stranded) };
+        Part { subject, repository, backup_requests: record.backup_requests }
     }
 }

@@ -45,6 +45,9 @@ pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Part of the Ready condition's message during a graceful shutdown, as upstream.
 const SHUTTING_DOWN: &str = "node is shutting down";
 
+/// The taint of a member that the cluster has found unfit for pods.
+const UNFIT_TAINT: &str = "mesh.dev/unfit";
+
 /// Maximum bytes of a claim's name within a repository's name, which must fit a file name.
 const CLAIM_BYTES_MAX: usize = 63;
 
@@ -116,7 +119,7 @@ impl<'a> Inventory<'a> {
         let mut inventory =
             Self { reader, view, cluster, stored, volumes, contents, scheduling: Scheduling::default() };
         inventory.add_volumes();
-        inventory.add_maintenance();
+        inventory.add_node_conditions();
         inventory.cluster.refresh();
         Ok(inventory)
     }
@@ -130,7 +133,7 @@ impl<'a> Inventory<'a> {
     }
 
     /// Decodes only the Nodes that have volumes or replicas, which are few in a large cluster.
-    fn add_maintenance(&mut self) {
+    fn add_node_conditions(&mut self) {
         let replicas = self.cluster.records.values().filter_map(|record| record.replica.as_ref());
         let mut names: BTreeSet<&str> = self.volumes.values().map(node_of).collect();
         names.extend(replicas.map(|replica| replica.node.as_str()));
@@ -142,6 +145,8 @@ impl<'a> Inventory<'a> {
 
             node.is_cordoned = object.spec().unschedulable();
             node.is_shutting_down = message.is_some_and(|message| message.contains(SHUTTING_DOWN));
+            node.is_not_ready = !condition::holds(object.as_value(), "Ready");
+            node.is_ejected = object.spec().taints().iter().any(|taint| taint.key() == UNFIT_TAINT);
         }
     }
 
@@ -214,6 +219,7 @@ impl<'a> Inventory<'a> {
             is_discarded: is_released && is_deleted_with_claim,
             is_measurement_due: false,
             is_refresh_due: false,
+            is_stranded: false,
             hold: annotation(LOCAL_HOLD).map(str::to_owned),
             source: source.map(|origin| origin.map_err(|error| error.to_string())),
             class: self.class(object).map(|class| parameters(class.as_value())),
@@ -232,6 +238,7 @@ impl<'a> Inventory<'a> {
             node: pod.spec().node_name_opt().filter(|node| !node.is_empty()).map(str::to_owned),
             volumes: volumes.map(str::to_owned).collect(),
             has_controller: controller_of(pod.metadata()).is_some(),
+            is_terminating: !pod.metadata().deletion_timestamp().is_empty(),
             has_hook: backup_hook::text(pod.as_value(), backup_hook::PRE).is_some(),
         }
     }
@@ -246,7 +253,7 @@ impl<'a> Inventory<'a> {
 
         // If the data plane responds, only the control process is down, and the pods are still writing.
         let has_data_plane = self.reader.paths.borrow().as_ref().is_some_and(|paths| paths.get(&id) == Some(&true));
-        if has_data_plane && !self.reader.members.liveness.has_hung_disk(id) {
+        if has_data_plane {
             return None;
         }
         self.cluster.node(node)?.down_for
@@ -317,13 +324,7 @@ fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
 
     let mut nodes = Vec::new();
     for member in current {
-        // A node whose disk hangs can neither serve a volume nor store a copy.
-        let hung_for = members.liveness.hung_disks.borrow().get(&member.id).map(|since| since.elapsed());
-        let down_for = if member.id == members.local_id {
-            None
-        } else {
-            members.liveness.unreachable_for(member.id).max(hung_for)
-        };
+        let down_for = if member.id == members.local_id { None } else { members.liveness.unreachable_for(member.id) };
         nodes.push(Node {
             name: member.name.clone(),
             id: member.id.0,

@@ -5,6 +5,7 @@ pub(crate) mod drain;
 mod monitor;
 mod objects;
 mod refreshes;
+mod stranded;
 mod tasks;
 mod term;
 

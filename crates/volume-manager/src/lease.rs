@@ -50,9 +50,20 @@ impl std::fmt::Debug for Leases {
 impl Leases {
     /// Returns once the terms are on disk, and the watchdog enforces them for all pods of the volume. Blocking.
     pub(crate) fn accept(&self, volume: &VolumeRef, terms: Terms) -> io::Result<()> {
+        self.table.accept(volume, terms, self.cgroups(volume), watchdog::now()).map_err(io::Error::other)
+    }
+
+    /// Returns the cgroups of a volume's pods, by UID.
+    pub(crate) fn cgroups(&self, volume: &VolumeRef) -> BTreeMap<String, PathBuf> {
         // The gate has registered every pod, except for those that have kept running since release 0.3.0.
-        let pods = self.pods.as_ref().map(|pods| pods.cgroups(volume)).unwrap_or_default();
-        self.table.accept(volume, terms, pods, watchdog::now()).map_err(io::Error::other)
+        let mut cgroups = self.pods.as_ref().map(|pods| pods.cgroups(volume)).unwrap_or_default();
+        cgroups.extend(self.table.users(&volume.handle));
+        cgroups
+    }
+
+    /// Has the watchdog kill these pods, and keeps them from starting again. Blocking.
+    pub(crate) fn evict(&self, pods: BTreeMap<String, PathBuf>) -> io::Result<()> {
+        self.table.evict(pods).map_err(io::Error::other)
     }
 
     /// Lets a volume's pods run without a lease, until a voter next renews or ends it. `name` is a claim in

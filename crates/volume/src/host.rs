@@ -60,6 +60,10 @@ pub trait Host {
     /// Waits until no container can write to the volume.
     fn wait_until_unused(&self) -> io::Result<()>;
 
+    /// Kills the pods of the volumes without the container runtime, unless they stop by themselves first. They do not
+    /// start again on this node.
+    fn kill_pods(&self) -> io::Result<()>;
+
     /// Sends one pass of a move, and returns the bytes of content that it sent.
     fn send(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64>;
 

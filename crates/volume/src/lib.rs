@@ -4,6 +4,7 @@
 //! `tests/model` runs this code and the planner together.
 
 mod backup;
+mod detach;
 pub mod disk;
 pub mod erase;
 mod host;

@@ -8,6 +8,7 @@ use volume_core::{Report, Subject, VolumeRef};
 use volume_data::replica::{self, Original, Replica};
 use volume_data::volume_dir::VolumeDir;
 
+use crate::detach::detach;
 use crate::disk::Disk;
 use crate::erase::{Data, erase};
 use crate::host::Host;
@@ -24,10 +25,7 @@ pub(crate) fn refresh(
         subjects.iter().map(|subject| identity::movable(host, &subject.volume)).collect::<io::Result<_>>()?;
 
     if let Some(operation) = last_of {
-        host.wait_until_unused()?;
-        dirs.iter().try_for_each(|dir| dir.detach(operation))?;
-        // A container may have started just before the rename.
-        host.wait_until_unused()?;
+        detach(host, &subjects[0], &dirs, operation)?;
     }
 
     let roots: Vec<PathBuf> =

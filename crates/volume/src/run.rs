@@ -1,7 +1,7 @@
 //! Runs one task.
 
-use std::io;
 use std::path::PathBuf;
+use std::{io, slice};
 
 use tracing::{debug, warn_span};
 use volume_core::deletion::Permit;
@@ -13,6 +13,7 @@ use volume_data::transfer::Pass;
 use volume_data::volume_dir::VolumeDir;
 use volume_data::{Mismatch, store};
 
+use crate::detach::detach;
 use crate::erase::{Data, erase};
 use crate::host::Host;
 use crate::{backup, disk, identity, replica, tags};
@@ -174,10 +175,7 @@ impl Runner<'_> {
         dir.to_send(operation, !self.volume.is_initialized)?;
 
         if is_last {
-            self.host.wait_until_unused()?;
-            dir.detach(operation)?;
-            // A container may have started just before the rename.
-            self.host.wait_until_unused()?;
+            detach(self.host, &self.request.subjects[0], slice::from_ref(&dir), operation)?;
         }
 
         let (root, manifest) = dir.to_send(operation, false)?;

@@ -60,7 +60,7 @@ pub(crate) fn may_refresh(cluster: &Cluster, name: &str) -> bool {
     let is_in_place = record.operation.as_ref().is_none_or(|operation| match operation.phase {
         Phase::Copying => true,
         // A PodDisruptionBudget can keep the pods running for a long time.
-        Phase::Stopping => cluster.has_bound_pods(name),
+        Phase::Stopping => cluster.has_bound_pods(name) && !volume.is_stranded,
         Phase::Installing | Phase::Finishing => false,
     });
     let has_content = volume.is_initialized && volume.source.is_none() && record.block.is_none();

@@ -1,5 +1,5 @@
 //! Starts the operations that no user requests: a restore into a new volume or after a total loss, a failover, and
-//! the move of a volume whose node is going down.
+//! the move of a volume whose node is going down or cannot run pods.
 
 use super::start;
 use crate::backups;
@@ -44,7 +44,7 @@ pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &d
 
     let needs_failover = promotion::is_due(cluster, name);
     if recovery != Recovery::Necessary && !needs_failover && volume.source.is_none() {
-        return leave_for_maintenance(cluster, name, placement);
+        return leave_for_maintenance(cluster, name, placement).or_else(|| leave_unfit_node(cluster, name, placement));
     }
 
     // The listings show which volumes belong together.
@@ -86,6 +86,23 @@ fn leave_for_maintenance(cluster: &Cluster, name: &str, placement: &dyn Placemen
 
     let to = cluster.standby_node(name)?;
     start::relocate(cluster, name, Some(to), true, placement).ok().map(Step::Save)
+}
+
+/// Moves a readable volume off a node that cannot run its pods, if a drain would move it or it may fail over.
+fn leave_unfit_node(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Option<Step> {
+    let volume = &cluster.volumes[name];
+    if !volume.is_stranded || cluster.is_lost(name) {
+        return None;
+    }
+
+    let may_move = cluster.failover(name).is_some() || cluster.requested_policy(name).moves_on_drain;
+    if !may_move || !volume.pods.iter().any(|pod| pod.has_controller) {
+        return None;
+    }
+
+    let mut changes = cluster.drain(name, placement).ok()?;
+    changes.warn(name, "MovingVolume", format!("Moving the volume, because node {} cannot run its pods", volume.node));
+    Some(Step::Save(changes))
 }
 
 fn record_failure(cluster: &Cluster, name: &str, why: &Rejection) -> Changes {

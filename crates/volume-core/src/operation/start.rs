@@ -40,7 +40,9 @@ pub(crate) fn relocate(
     let can_refresh = group.iter().all(|member| replica::may_refresh(cluster, member));
     if can_refresh && replica::node(cluster, name) == Some(&to) {
         // Copying ahead shortens the downtime of running pods, and keeps a first copy within the rate limit.
-        let copies_ahead = cluster.has_bound_pods(name) || replica::ready_node(cluster, name).is_none();
+        // Pods on a node that is not ready serve nobody, and may be stuck where they cannot be paused for a copy.
+        let is_ready = cluster.node(&cluster.volumes[name].node).is_some_and(|node| !node.is_not_ready);
+        let copies_ahead = (is_ready && cluster.has_bound_pods(name)) || replica::ready_node(cluster, name).is_none();
         let phase = if copies_ahead { Phase::Copying } else { Phase::Stopping };
         for operation in changes.records.values_mut().filter_map(|record| record.operation.as_mut()) {
             operation.uses_replica = true;

@@ -18,7 +18,7 @@ pub struct Operation {
     pub origin: Option<Origin>,
     /// Whether it replaces a lost volume, and ends if that volume returns.
     pub is_failover: bool,
-    /// Whether it is a move that ends if the volume's node is uncordoned before the pods have stopped.
+    /// Whether it is a move that ends if the volume's node takes pods again before the pods have stopped.
     pub is_drain: bool,
     /// How far it is.
     pub phase: Phase,

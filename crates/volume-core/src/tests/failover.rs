@@ -222,6 +222,41 @@ fn drained_volume_follows_its_replica_without_a_loss() {
 }
 
 #[test]
+fn volume_leaves_an_unfit_node_if_a_drain_or_a_failover_could_move_it() {
+    for (class, node) in
+        [("failover-after=1h", "b"), ("backup=peer restore-after=1h", "b"), ("move-on-drain=true", "b"), ("", "a")]
+    {
+        let mut fixture = running(class);
+        fixture.cluster.nodes[0].is_not_ready = true;
+        fixture.after(1);
+        assert_eq!(fixture.volume().node, "a", "{class}");
+        assert_eq!(fixture.record().outage, None, "the replica is still refreshed");
+
+        fixture.volume().is_stranded = true;
+        fixture.after(1);
+        assert_eq!(fixture.volume().node, node, "{class}");
+        assert_eq!(fixture.record().losses, []);
+    }
+}
+
+#[test]
+fn last_pass_waits_for_a_terminating_pod_unless_it_kills_the_pod() {
+    for is_stranded in [false, true] {
+        let mut fixture = running("failover-after=30s");
+        fixture.cluster.nodes[0].is_not_ready = true;
+        fixture.request(&Action::Move { to: None, force: false });
+        fixture.volume().hold = Some("Moving".into());
+        fixture.volume().is_stranded = is_stranded;
+        assert_eq!(fixture.cluster.next("v", Lane::Main, &OnNodeB), Step::StopPods(None));
+
+        fixture.volume().pods[0].is_terminating = true;
+        let step = fixture.cluster.next("v", Lane::Main, &OnNodeB);
+        assert_eq!(matches!(step, Step::Run(pass) if pass.parts[0].subject.kills_pods), is_stranded);
+        assert_eq!(replica::may_refresh(&fixture.cluster, "v"), !is_stranded);
+    }
+}
+
+#[test]
 fn uncordon_ends_a_move_that_is_waiting_for_its_pods() {
     let mut fixture = running("failover-after=30s");
     fixture.cluster.nodes[0].is_cordoned = true;

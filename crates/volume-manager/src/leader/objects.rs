@@ -112,6 +112,8 @@ impl Objects {
         // The fence has killed the pods, also on a node that has only lost the data.
         let is_promotion = operation.is_some_and(|operation| operation.uses_replica && operation.is_failover);
 
+        let is_stranded = inventory.cluster.volumes.get(name).is_some_and(|volume| volume.is_stranded);
+
         let mut obstacle = None;
         for pod in inventory.pods(name) {
             let node = pod.spec().node_name();
@@ -119,10 +121,17 @@ impl Objects {
                 continue;
             }
 
-            // A move waits for the kubelet, which alone knows that the pod has stopped writing.
-            let is_abandoned = !is_move && (!inventory.cluster.is_up(node) || record.disk_fault.is_some());
-            let is_forced = except.is_some() || is_promotion || is_abandoned;
-            let result = if is_forced { self.force_delete(&pod).await } else { self.evict(&pod).await };
+            // A move must not lose a write, so it leaves the pod to its node, which alone knows that it has stopped.
+            let is_abandoned =
+                !is_move && (!inventory.cluster.is_up(node) || record.disk_fault.is_some() || is_stranded);
+            let result = if except.is_some() || is_promotion || is_abandoned {
+                self.delete(&pod, Some(0)).await
+            } else if is_stranded {
+                // A PodDisruptionBudget would keep a pod that cannot serve from being replaced.
+                self.delete(&pod, None).await
+            } else {
+                self.evict(&pod).await
+            };
             let Err(error) = result else { continue };
 
             let is_gone = error.code() == StatusCode::NOT_FOUND || error.code() == StatusCode::CONFLICT;
@@ -133,9 +142,10 @@ impl Objects {
         obstacle
     }
 
-    async fn force_delete(&self, pod: &Pod) -> Result<(), ApiError> {
+    /// Deletes a pod with this grace period in seconds, or with its own.
+    async fn delete(&self, pod: &Pod, grace_period: Option<u32>) -> Result<(), ApiError> {
         let pod = pod.metadata();
-        let options = json!({ "preconditions": { "uid": pod.uid() }, "gracePeriodSeconds": 0 });
+        let options = json!({ "preconditions": { "uid": pod.uid() }, "gracePeriodSeconds": grace_period });
         self.client.delete(&POD, pod.namespace(), pod.name(), &options).await.map(drop)
     }
 

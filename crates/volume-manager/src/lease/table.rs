@@ -26,6 +26,9 @@ use self::held::HeldLease;
 use super::files::TermsFiles;
 use super::messages::{LeaseRef, LeaseRefs, Rulings, WitnessGrants};
 
+/// The watchdog's group of the pods that a move has killed. No volume's handle starts with a dot.
+const EVICTED: &str = ".evicted";
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LeaseError {
     #[error(
@@ -35,6 +38,8 @@ pub(super) enum LeaseError {
     Fenced(String),
     #[error("volume {0} is now on another node")]
     Replaced(String),
+    #[error("the pod was stopped to move its volume to another node")]
+    Evicted,
     #[error("volume {0} has no lease on this node; run this command on the node that has the volume")]
     NoLease(String),
     #[error("a failover of volume {0} has already begun")]
@@ -84,6 +89,9 @@ impl State {
         }
         for (handle, held) in &self.leases {
             groups.entry(handle.clone()).or_default().deadline = held.lease.deadline;
+        }
+        if let Some(evicted) = groups.get_mut(EVICTED) {
+            evicted.deadline = Some(Duration::ZERO);
         }
 
         groups
@@ -212,8 +220,29 @@ impl LeaseTable {
         Ok(())
     }
 
-    /// Fails if a pod is registered for a volume whose lease has expired.
+    /// Returns the cgroups of the pods that are registered for a volume, by UID.
+    pub(super) fn users(&self, handle: &str) -> BTreeMap<String, PathBuf> {
+        self.state.lock().users.get(handle).cloned().unwrap_or_default()
+    }
+
+    /// Has the watchdog kill these pods, whatever their leases allow, until the kubelet has removed them.
+    pub(super) fn evict(&self, pods: BTreeMap<String, PathBuf>) -> Result<(), LeaseError> {
+        self.update(|state| {
+            state.users.entry(EVICTED.to_owned()).or_default().extend(pods);
+            Ok(())
+        })
+    }
+
+    pub(crate) fn is_evicted(&self, uid: &str) -> bool {
+        self.state.lock().users.get(EVICTED).is_some_and(|pods| pods.contains_key(uid))
+    }
+
+    /// Fails if a pod was evicted, or is registered for a volume whose lease has expired.
     pub(super) fn check_pod(&self, uid: &str, now: Duration) -> Result<(), LeaseError> {
+        if self.is_evicted(uid) {
+            return Err(LeaseError::Evicted);
+        }
+
         let state = self.state.lock();
         let used = state.users.iter().filter(|(_, pods)| pods.contains_key(uid));
         used.filter_map(|(handle, _)| state.leases.get(handle)).try_for_each(|held| check(held, now))

@@ -47,6 +47,11 @@ impl Freezer<'_> {
     fn cgroups(&self, kubelet: &KubeletHandles) -> io::Result<BTreeMap<String, PathBuf>> {
         let mut cgroups = BTreeMap::new();
         for pod in self.worker.pods(kubelet).into_iter().map(Pod::from) {
+            // A killed process that waits for a hung disk can neither write nor be frozen.
+            if self.worker.runner.leases.table.is_evicted(pod.metadata().uid()) {
+                continue;
+            }
+
             let directory = freezer::directory(&cgroup_parent(&kubelet.node_info.get().cgroup_root, &pod))?;
             cgroups.extend(directory.map(|directory| (pod.metadata().uid().to_owned(), directory)));
         }

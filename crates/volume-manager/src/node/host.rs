@@ -145,6 +145,10 @@ impl Host for Worker {
         self.wait_for_containers()
     }
 
+    fn kill_pods(&self) -> io::Result<()> {
+        self.kill_and_wait()
+    }
+
     fn send(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64> {
         self.send_pass(operation, pass)
     }

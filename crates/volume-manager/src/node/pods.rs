@@ -1,19 +1,24 @@
 //! Finds the pods and containers on this node that use a volume.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::pod::claim_name;
 use api_json::Value;
 use api_views::{Pod, Volume};
-use container_runtime::{Container, ContainerState};
+use container_runtime::{Container, ContainerState, watchdog};
 use tokio::time::{sleep, timeout};
 
 use super::{KubeletHandles, Worker};
 
 /// How long to wait for the kubelet to start, or for deleted pods' containers to exit.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a kubelet that may not work gets to stop the pods gracefully. The application is down meanwhile.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The interval between checks during that wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,6 +53,25 @@ impl Worker {
     pub(super) fn wait_for_containers(&self) -> io::Result<()> {
         let Some(kubelet) = self.kubelet()? else { return Ok(()) };
         self.wait_until(async || self.is_unused(kubelet).await, "a container that may use the volume is still running")
+    }
+
+    /// Has the watchdog kill the pods of the task's volumes, and waits until none of their processes can run again.
+    pub(super) fn kill_and_wait(&self) -> io::Result<()> {
+        let leases = &self.runner.leases;
+        let pods = || self.parts.iter().flat_map(|part| leases.cgroups(&part.subject.volume));
+
+        let stopping = async {
+            while pods().any(|(_, cgroup)| watchdog::has_processes(&cgroup)) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.bridge.block_on(async { Ok(timeout(GRACE_PERIOD, stopping).await.is_ok()) })?;
+
+        let evicted: BTreeMap<String, PathBuf> = pods().collect();
+        leases.evict(evicted.clone())?;
+
+        let are_killed = async || Ok(evicted.values().all(|cgroup| watchdog::is_killed(cgroup)));
+        self.wait_until(are_killed, "a process of the volume's pods was not killed")
     }
 
     async fn is_unused(&self, kubelet: &KubeletHandles) -> io::Result<bool> {

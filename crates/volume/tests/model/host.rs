@@ -201,6 +201,10 @@ impl Host for Machine<'_> {
         self.container().map_or(Ok(()), |_| Err(io::Error::other("in use")))
     }
 
+    fn kill_pods(&self) -> io::Result<()> {
+        self.wait_until_unused()
+    }
+
     fn send(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64> {
         let Task::Send { to, .. } = &self.assignment.task else { unreachable!("only a move sends") };
         self.reach(to)?;

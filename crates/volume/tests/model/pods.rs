@@ -103,6 +103,7 @@ impl World {
                 volumes: app.volumes.clone(),
                 has_controller: true,
                 has_hook: app.has_hook,
+                ..Pod::default()
             };
             for name in &app.volumes {
                 let lost_for =

@@ -225,3 +225,20 @@ fn volume_that_a_suspension_finds_replaced_stays_fenced() {
     assert!(matches!(machine.table.unfence("shop", "data"), Err(LeaseError::Replaced(_))));
     assert_eq!(machine.watchdog().load()[HANDLE].deadline, Some(at(0)));
 }
+
+#[test]
+fn evicted_pod_is_killed_without_a_lease_until_it_is_gone() {
+    let mut machine = Machine::new();
+    machine.admit(0).unwrap();
+    machine.table.evict(machine.table.users(HANDLE)).unwrap();
+
+    machine.restart();
+    machine.table.maintain().unwrap();
+    assert_eq!(machine.watchdog().load()[EVICTED].deadline, Some(at(0)));
+    assert!(matches!(machine.table.check_pod("uid", at(0)), Err(LeaseError::Evicted)));
+    machine.table.check_pod("other", at(0)).unwrap();
+
+    fs::remove_dir(machine.path("pods/uid")).unwrap();
+    machine.table.maintain().unwrap();
+    assert!(machine.watchdog().load().is_empty());
+}
