@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use self::accept::Acceptor;
 use self::driver::Driver;
-use self::pool::{Pool, Traffic, VerifyError};
+use self::pool::{Durable, Pool, Traffic, VerifyError};
 pub use crate::crypto::tls::TlsError;
 use crate::crypto::tls::{self, Credentials};
 use crate::duplicate::{Detector, Duplicate, Search};
@@ -309,6 +309,11 @@ impl Endpoint {
     pub async fn close(&self) {
         self.shared.stop();
         let _ = timeout(CLOSE_TIMEOUT, self.shared.endpoint.wait_idle()).await;
+    }
+
+    /// Returns a transport for calls that must survive a short network drop, because they cannot be repeated.
+    pub fn durable(&self) -> Durable {
+        Durable { pool: self.shared.pool.clone(), redial_for: Duration::ZERO }
     }
 
     /// Makes a rare call on a connection of its own. A pooled connection would stay open and cost heartbeats.

@@ -20,6 +20,7 @@ use quinn::{AsyncUdpSocket, Connection, FrameStats};
 use tokio::sync::watch;
 
 use self::heartbeat::{OpenerGuard, Openers, Purpose, ReceivedHeartbeat, Sealer, connection_id};
+use crate::crypto::tls;
 use crate::endpoint::accept::code;
 use crate::endpoint::transport;
 use crate::outdated::OutdatedMembers;
@@ -101,7 +102,7 @@ impl Monitor {
         let monitored = MonitoredConnection {
             connection: connection.clone(),
             id: connection_id(connection),
-            progress: Progress::default(),
+            progress: Progress::of(tls::negotiated_protocol(connection.handshake_data())),
             sealer: Sealer::of(connection, Purpose::Liveness),
             _opener: self.openers.add(connection, Purpose::Liveness, key),
         };

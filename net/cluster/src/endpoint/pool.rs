@@ -1,6 +1,8 @@
 //! The pool of connections to members, one per member and protocol. Concurrent callers share one dial, and a broken
 //! connection is redialed.
 
+mod durable;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,10 +11,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use quinn::{AsyncUdpSocket, Connection, VarInt};
+use quinn::{AsyncUdpSocket, Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+pub use self::durable::Durable;
 pub use super::connect::{ConnectError, Unreachable, connect_any, race};
 use super::connect::{client_config, connect, connect_member};
 use crate::crypto::tls::{self, Credentials, Expect};
@@ -69,6 +72,7 @@ pub(crate) struct Pool {
     verified: Mutex<HashMap<NodeId, Instant>>,
     /// At most one entry per member and protocol; entries of former members are swept.
     slots: Mutex<HashMap<(NodeId, Protocol), Dialing>>,
+    durable: durable::Slots,
     /// The member that reported this node's removal.
     removed_by: Arc<watch::Sender<Option<NodeId>>>,
     /// The member that took over this node's vote.
@@ -101,6 +105,7 @@ impl Pool {
             monitor,
             verified: Mutex::default(),
             slots: Mutex::default(),
+            durable: durable::Slots::default(),
             removed_by: Arc::default(),
             successor: Arc::default(),
             closed_traffic: Arc::default(),
@@ -132,14 +137,23 @@ impl Pool {
     }
 
     async fn open_on(connection: Connection, to: NodeId, method: Method) -> Result<Channel, DialError> {
+        let (writer, reader) = Self::open_stream(&connection, to, method).await?;
+        Ok(Channel::new(reader, writer))
+    }
+
+    async fn open_stream(
+        connection: &Connection,
+        to: NodeId,
+        method: Method,
+    ) -> Result<(SendStream, RecvStream), DialError> {
         let opened = timeout(OPEN_TIMEOUT, async {
             let (mut writer, reader) = connection.open_bi().await.map_err(|error| unreachable(to, error))?;
             writer.write_all(&method.0.to_le_bytes()).await.map_err(|error| unreachable(to, error))?;
-            Ok(Channel::new(reader, writer))
+            Ok((writer, reader))
         });
 
         match opened.await {
-            Ok(channel) => channel,
+            Ok(stream) => stream,
             Err(_) => Err(unreachable(to, format_args!("timed out opening a stream after {OPEN_TIMEOUT:?}"))),
         }
     }
@@ -176,20 +190,29 @@ impl Pool {
             }
             is_member
         });
+
+        for (node, connection) in self.durable.connections() {
+            if peers.get(node).is_none() {
+                connection.close(VarInt::from_u32(0), b"no longer a member");
+            }
+        }
     }
 
     /// Closes the connections to a member, except those to these addresses and those that the router keeps working.
     pub(crate) fn disconnect_except(&self, member: NodeId, addresses: &[SocketAddr]) {
-        let slots = self.slots.lock();
-        for ((node, _), slot) in slots.iter() {
-            if *node != member {
-                continue;
+        let mut connections = Vec::from_iter(self.durable.connections().remove(&member));
+        for ((node, _), slot) in self.slots.lock().iter() {
+            if *node == member
+                && let Some(Ok(dialed)) = slot.peek()
+            {
+                connections.push(dialed.connection.clone());
             }
-            let Some(Ok(dialed)) = slot.peek() else { continue };
+        }
 
-            let address = canonical(dialed.connection.remote_address());
+        for connection in connections {
+            let address = canonical(connection.remote_address());
             if !addresses.contains(&address) && !is_virtual(address) {
-                dialed.connection.close(VarInt::from_u32(0), b"address changed");
+                connection.close(VarInt::from_u32(0), b"address changed");
             }
         }
     }

@@ -15,7 +15,11 @@ use crate::crypto::key::sha256;
 /// A connection for a single exchange, such as a join, is closed after this long without a packet.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Keeps such a connection open while it waits for its response.
+/// The same for a durable connection. Retransmissions back off, so after a drop of 8 s the next may follow 16 s after
+/// the first lost packet.
+const DURABLE_IDLE_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Keeps either kind of connection open while it waits for data.
 const KEEP_ALIVE: Duration = Duration::from_millis(2200);
 
 /// The initial estimate, which determines when a lost handshake is retransmitted. The default is meant for the
@@ -46,9 +50,18 @@ const ID_LENGTH: usize = 8;
 
 /// Settings for dialing a connection for a single exchange.
 pub(crate) fn dialing() -> Arc<TransportConfig> {
+    dialing_unmonitored(IDLE_TIMEOUT)
+}
+
+/// Settings for dialing a [`super::pool::Durable`] connection.
+pub(crate) fn dialing_durable() -> Arc<TransportConfig> {
+    dialing_unmonitored(DURABLE_IDLE_TIMEOUT)
+}
+
+fn dialing_unmonitored(idle_timeout: Duration) -> Arc<TransportConfig> {
     let mut config = config(0, CONNECTION_WINDOW);
     config
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("6 s fits in QUIC's 62-bit millisecond field")))
+        .max_idle_timeout(Some(idle_timeout.try_into().expect("seconds fit in QUIC's 62-bit millisecond field")))
         .keep_alive_interval(Some(KEEP_ALIVE));
     Arc::new(config)
 }

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::Pace;
+use crate::Protocol;
 
 /// Interval between polls, and between heartbeats on a LAN.
 pub(super) const TICK: Duration = Duration::from_millis(500);
@@ -28,6 +29,9 @@ const ACK_OVERDUE: Duration = Duration::from_secs(1);
 
 /// A connection is closed once it has waited this long, plus three round trips.
 const ACK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The same for a connection that carries API clients' connections, which must survive a network drop of 8 s.
+const PIPE_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One direction of a pair.
 #[derive(Clone, Copy, Debug)]
@@ -186,9 +190,14 @@ pub(super) struct Progress {
     pub(super) idle: Duration,
     /// How long a response has been outstanding.
     waiting: Option<Duration>,
+    is_pipe: bool,
 }
 
 impl Progress {
+    pub(super) fn of(protocol: Option<Protocol>) -> Self {
+        Self { is_pipe: protocol == Some(Protocol::Pipe), ..Self::default() }
+    }
+
     /// Takes the counters once per [`TICK`], and credits their changes to the pair. `since` is the previous tick.
     pub(super) fn observe(&mut self, frames: Frames, pair: &mut Pair, since: Instant) {
         let before = std::mem::replace(&mut self.frames, frames);
@@ -220,7 +229,8 @@ impl Progress {
     /// Decides by how long a response has been outstanding. A probe starts that wait if there is none yet.
     pub(super) fn decide(&mut self, wants_probe: bool, round_trip: Duration) -> Verdict {
         let waiting = self.waiting.unwrap_or_default();
-        if waiting >= ACK_TIMEOUT + round_trip * 3 {
+        let timeout = if self.is_pipe { PIPE_ACK_TIMEOUT } else { ACK_TIMEOUT };
+        if waiting >= timeout + round_trip * 3 {
             return Verdict::Close;
         }
 
