@@ -3,7 +3,8 @@
 //! Active faults are stored in a file next to the cluster, so that a later command can revert them. Whenever a fault is
 //! added or removed, the network rules of every node are rebuilt from the active faults.
 //!
-//! Network faults only affect traffic between nodes. The host, and kubectl on it, can still reach a partitioned node.
+//! Except for a blocked port, network faults only affect traffic between nodes. The host, and kubectl on it, can still
+//! reach a partitioned node.
 
 mod compose;
 pub(crate) mod flags;
@@ -115,6 +116,11 @@ pub(crate) enum Kind {
     HangDisk,
     /// The node's firewall drops forwarded packets, and with them its pods' traffic.
     BlockForwarding,
+    /// The node's firewall drops the TCP and UDP packets that arrive from or for a port, also those of the host.
+    BlockPort {
+        /// The port.
+        port: u16,
+    },
 }
 
 /// Selects traffic between a node and its peers.
@@ -203,6 +209,12 @@ const HANDLERS: &[FaultHandler] = &[
         begin: host::block_forwarding,
         end: host::allow_forwarding,
     },
+    FaultHandler {
+        name: "block-port",
+        is: |kind| matches!(kind, Kind::BlockPort { .. }),
+        begin: host::block_port,
+        end: host::allow_port,
+    },
 ];
 
 fn no_op(_: &Target, _: &Fault) -> Result<()> {
@@ -280,6 +292,7 @@ impl fmt::Display for Kind {
             Self::Delay { cut, delay_millis } => write!(f, " of {delay_millis} ms{cut}"),
             Self::Bandwidth { cut, bits_per_second } => write!(f, " of {} kbit/s{cut}", bits_per_second / 1000),
             Self::PowerCut | Self::Readdress | Self::ResetNat | Self::HangDisk | Self::BlockForwarding => Ok(()),
+            Self::BlockPort { port } => write!(f, " {port}"),
             Self::Mtu { bytes } => write!(f, " of {bytes} bytes"),
             Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms per sync"),
             Self::Clock { ahead_millis } => {

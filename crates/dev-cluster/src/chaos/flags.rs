@@ -168,6 +168,14 @@ pub enum FaultCommand {
         #[command(flatten)]
         at: FaultTarget,
     },
+    /// Drop the packets that reach a node from or for one port, as a wrong firewall rule does
+    BlockPort {
+        /// The TCP and UDP port: 6443 for the API, 7443 for the control process, or 7444 for pod traffic
+        #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+        port: u16,
+        #[command(flatten)]
+        at: FaultTarget,
+    },
     /// Block every write to a node's disk. Needs `mesh dev up --disks`
     HangDisk {
         #[command(flatten)]
@@ -268,6 +276,7 @@ impl FaultCommand {
             Self::Readdress { at } => (Kind::Readdress, at),
             Self::Mtu { bytes, at } => (Kind::Mtu { bytes }, at),
             Self::BlockForwarding { at } => (Kind::BlockForwarding, at),
+            Self::BlockPort { port, at } => (Kind::BlockPort { port }, at),
             Self::HangDisk { at } => (Kind::HangDisk, at),
             Self::SlowDisk { delay, at } => {
                 let delay_millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);

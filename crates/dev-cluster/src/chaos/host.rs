@@ -1,4 +1,4 @@
-//! Faults in a node's own network configuration: a smaller MTU, and a firewall that drops forwarded packets.
+//! Faults in a node's own network configuration: a smaller MTU, and a firewall that drops forwarded packets or a port's.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,13 +16,36 @@ const BLOCK_FORWARDING: &str =
 /// Removes the table, whether it exists or not.
 const ALLOW_FORWARDING: &str = "table inet mesh-chaos-host {}\ndelete table inet mesh-chaos-host\n";
 
+const ALLOW_PORT: &str = "table inet mesh-chaos-port {}\ndelete table inet mesh-chaos-port\n";
+
 pub(super) fn block_forwarding(target: &Target, fault: &Fault) -> Result<()> {
     rules::nft(&target.machine(&fault.node)?.namespace, BLOCK_FORWARDING)
 }
 
 pub(super) fn allow_forwarding(target: &Target, fault: &Fault) -> Result<()> {
+    remove_table(target, fault, ALLOW_FORWARDING)
+}
+
+/// Drops packets before they are routed, so that the port is also blocked at the addresses that the node holds.
+pub(super) fn block_port(target: &Target, fault: &Fault) -> Result<()> {
+    let Kind::BlockPort { port } = fault.kind else { return Ok(()) };
+
+    let rule = |end| format!("iifname {UPLINK} meta l4proto {{ tcp, udp }} th {end} {port} drop\n");
+    let drops = ["sport", "dport"].map(rule).concat();
+    let hook = format!("type filter hook prerouting priority {};", rules::PRIORITY);
+
+    let table = format!("{ALLOW_PORT}table inet mesh-chaos-port {{\nchain in {{\n{hook}\n{drops}}}\n}}\n");
+    rules::nft(&target.machine(&fault.node)?.namespace, &table)
+}
+
+pub(super) fn allow_port(target: &Target, fault: &Fault) -> Result<()> {
+    remove_table(target, fault, ALLOW_PORT)
+}
+
+/// A container that is powered off has no namespace, and so no table.
+fn remove_table(target: &Target, fault: &Fault, commands: &str) -> Result<()> {
     let namespace = target.machine(&fault.node)?.namespace;
-    if namespace.exists() { rules::nft(&namespace, ALLOW_FORWARDING) } else { Ok(()) }
+    if namespace.exists() { rules::nft(&namespace, commands) } else { Ok(()) }
 }
 
 pub(super) fn set_mtu(target: &Target, fault: &Fault) -> Result<()> {

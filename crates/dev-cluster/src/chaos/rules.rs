@@ -23,7 +23,7 @@ use super::{Direction, Fault, Kind, TrafficSelector};
 const ALL: u16 = 1000;
 
 /// The hook priority. Runs before connection tracking and all other hooks, which start at -400.
-const PRIORITY: i32 = -450;
+pub(super) const PRIORITY: i32 = -450;
 
 /// Drops packets from one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
