@@ -1,6 +1,7 @@
 //! The checker's life cycle: start the clients, assess each fault, and clean up. Every method blocks.
 
 use std::fmt::Display;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ impl Checker {
             node_addresses: Mutex::default(),
         });
 
-        let tasks = runtime.block_on(async { clients.start() });
+        let tasks = runtime.block_on(async { clients.start(api.server()) });
         let mut checker = Self { clients, api, not_checked: Vec::new(), layout, tasks, runtime };
         if let Err(error) = checker.wait_for_clients() {
             warn(checker.finish());
@@ -78,7 +79,9 @@ impl Checker {
     /// any other one fails the start.
     fn wait_for_clients(&mut self) -> Result<(), Error> {
         // The user may have replaced these parts, or left no node for the volume.
-        let is_optional = |client: &Client| matches!(client.target, Target::Ingress(_) | Target::Pool | Target::Volume);
+        let is_optional = |client: &Client| {
+            client.target.is_outside() || matches!(client.target, Target::Ingress(_) | Target::Volume)
+        };
 
         let failing = self.wait_for_none(RECOVERY_LIMIT, || self.failing_clients(|client| !is_optional(client)))?;
         if !failing.is_empty() {
@@ -96,6 +99,9 @@ impl Checker {
         self.not_checked.extend(self.clients.deployed.why_no_failover.map(|why| format!("volume failover: {why}")));
         if self.clients.deployed.pool_address.is_none() {
             self.not_checked.push("pool address: it needs Mesh's load balancer, and a free address on a LAN".into());
+        }
+        if self.clients.deployed.api_address.is_none() {
+            self.not_checked.push("API address: it needs a virtual IP address on a LAN".into());
         }
 
         // Stop ignoring the old problems that have gone by now, so that they count if a fault brings them back.
@@ -140,9 +146,17 @@ impl Checker {
 
     /// Returns the node to which the outside client sends its requests for the pool address.
     pub fn pool_holder(&self) -> Option<String> {
+        self.holder(self.clients.deployed.pool_address?)
+    }
+
+    /// Returns the node to which the outside client sends its requests for the stable API address.
+    pub fn api_holder(&self) -> Option<String> {
+        self.holder(*self.clients.deployed.api_address?.ip())
+    }
+
+    fn holder(&self, address: Ipv4Addr) -> Option<String> {
         let settings = &self.clients.settings;
         let lan = settings.lan.as_ref()?;
-        let address = self.clients.deployed.pool_address?;
 
         let is_holder = |node: &str| leads_to(&lan.namespace, address, &settings.cluster.machine(node)?.namespace);
         lan.nodes.iter().find(|node| is_holder(node).unwrap_or(false)).cloned()
@@ -163,6 +177,7 @@ impl Checker {
         let mut layout = self.layout.lock();
         layout.hits_pool_holder = self.pool_holder().as_deref() == Some(node);
         layout.hits_movable_pod = has_movable_pod();
+        layout.volume_node = self.clients.any_pod(LEDGER).map(|pod| pod.node);
         layout.hits_replicated_volume = has_replica;
         Ok(())
     }
@@ -186,8 +201,13 @@ impl Checker {
             [observations.failing_clients(since, |_| true), observations.unhealthy_nodes(since)].concat()
         })?;
 
-        let mut assessment = judge::assess(incident, &self.layout.lock(), &self.observations());
-        assessment.recovery = remaining.is_empty().then(|| self.now().saturating_sub(healed + STEADY_PERIOD));
+        let recovery = remaining.is_empty().then(|| self.now().saturating_sub(healed + STEADY_PERIOD));
+
+        let knows_ejections = || self.clients.recorder.observations.lock().ejections.known_until >= healed;
+        self.wait_until(OPTIONAL_LIMIT, knows_ejections)?;
+
+        let mut assessment = judge::assess(incident, &self.layout.lock(), &self.take_observations());
+        assessment.recovery = recovery;
         assessment.promises.push(Promise::RECOVERY.with(Outcome::from_violations(&remaining)));
         self.forget_history();
 
@@ -197,9 +217,20 @@ impl Checker {
         Ok(assessment)
     }
 
+    /// Returns a copy of the observations. Each ejection is returned once, so that it counts against one fault only.
+    fn take_observations(&self) -> Observations {
+        let mut observations = self.clients.recorder.observations.lock();
+        let copy = observations.clone();
+        observations.ejections.new.clear();
+        copy
+    }
+
     /// Dismisses the problem that a failover of the test volume leaves, as its owner would.
     fn accept_volume_loss(&self) {
-        let is_loss = |problem: &Problem| problem.check == "backups" && problem.message.contains("dismisses this");
+        // Release 0.4.0 lists the loss under `backups`.
+        let is_loss = |problem: &Problem| {
+            problem.check == "lost writes" || (problem.check == "backups" && problem.message.contains("dismisses this"))
+        };
         let since = self.now().saturating_sub(POLL_INTERVAL);
         let settings = &self.clients.settings;
 

@@ -5,6 +5,7 @@
 
 mod connections;
 mod dns;
+mod ejections;
 mod requests;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kubeconfig_client::Server;
 use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -50,11 +52,12 @@ pub(crate) struct Clients {
 
 impl Clients {
     /// Starts all tasks on the current runtime. They stop when the set is dropped.
-    pub(crate) fn start(self: &Arc<Self>) -> JoinSet<()> {
+    pub(crate) fn start(self: &Arc<Self>, server: Server) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         let clients = self.clone();
         tasks.spawn(async move { clients.recorder.send_heartbeats().await });
         tasks.spawn(self.clone().watch_pods());
+        tasks.spawn(self.clone().watch_ejections(server));
 
         // An empty series shows that results are missing.
         let mut observations = self.recorder.observations.lock();
@@ -69,7 +72,7 @@ impl Clients {
         tasks
     }
 
-    /// Returns the clients to run: on each node, one for each target, and one outside the cluster for the pool address.
+    /// Returns the clients to run: on each node, one for each target, and one outside the cluster for each address.
     fn plan(&self) -> Vec<Client> {
         let nodes = &self.settings.nodes;
         let mut clients = Vec::new();
@@ -93,16 +96,18 @@ impl Clients {
             clients.extend(targets.into_iter().map(|target| Client { node: node.clone(), target }));
         }
 
-        clients.extend(self.deployed.pool_address.map(|_| Client { node: OUTSIDE.into(), target: Target::Pool }));
+        let outside = |target| Client { node: OUTSIDE.into(), target };
+        clients.extend(self.deployed.pool_address.map(|_| outside(Target::Pool)));
+        clients.extend(self.deployed.api_address.map(|_| outside(Target::ApiAddress)));
         clients
     }
 
     /// Repeats a client's attempts until the checker removes the client.
     async fn run(self: Arc<Self>, client: Client) {
         let interval = Duration::from_secs(match client.target {
-            // These time the shortest promises.
-            Target::Pool | Target::Service(Backend::Everywhere) => 1,
-            Target::Api | Target::Download(_) | Target::Volume => 4,
+            // These time the shortest promises, or are the only client of their kind.
+            Target::Pool | Target::ApiAddress | Target::Service(Backend::Everywhere) => 1,
+            Target::Download(_) | Target::Volume => 4,
             _ => 2,
         });
 
@@ -126,7 +131,11 @@ impl Clients {
         if client.target == Target::Pool {
             return self.recorder.record_attempt(client, sent, limited(self.call_pool()).await);
         }
-        let Some(pod) = self.pod(EVERYWHERE, &client.node) else {
+
+        // The outside client of the API borrows the token of any pod.
+        let pod =
+            if client.target.is_outside() { self.any_pod(EVERYWHERE) } else { self.pod(EVERYWHERE, &client.node) };
+        let Some(pod) = pod else {
             return self.recorder.record_attempt(client, sent, Attempt::NotRunning);
         };
 
@@ -194,7 +203,8 @@ impl Clients {
 
     fn is_relevant(&self, problem: &Problem) -> bool {
         // The user's volumes and routes may need the user's action after a fault.
-        let is_about_user_object = matches!(&*problem.check, "backups" | "routes") && !problem.names(NAME);
+        let is_about_user_object =
+            matches!(&*problem.check, "backups" | "volumes" | "lost writes" | "routes") && !problem.names(NAME);
         !is_about_user_object && !self.old_problems.lock().iter().any(|old| old.is_same(problem))
     }
 }

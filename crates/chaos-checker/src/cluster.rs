@@ -30,7 +30,7 @@ pub struct Machine {
     pub data_dir: PathBuf,
 }
 
-/// A subnet in which a client outside the cluster can use a pool address.
+/// A subnet in which a client outside the cluster can use a pool address and the API address.
 #[derive(Clone, Debug)]
 pub struct Lan {
     /// The client's network namespace.
@@ -51,13 +51,13 @@ pub struct Settings {
     pub binary: PathBuf,
     /// Whether the nodes are at several sites, where failures take longer to detect.
     pub has_sites: bool,
-    /// Where to check a pool address.
+    /// Where to check a pool address and the API address.
     pub lan: Option<Lan>,
     /// An uncached name outside the cluster, and its address.
     pub upstream_name: Option<(String, Ipv4Addr)>,
     /// The PriorityClass of the test pods.
     pub priority_class: Option<&'static str>,
-    /// A file that gets a line whenever a client's result or a node's problems change.
+    /// A file that gets a line whenever a client's result, or a node's problems or fitness change.
     pub timeline: Option<PathBuf>,
     /// Ends every wait except those of the cleanup.
     pub interrupted: Arc<AtomicBool>,

@@ -3,6 +3,7 @@
 mod assessment;
 mod evidence;
 mod outages;
+mod served;
 #[cfg(test)]
 mod tests;
 pub(crate) mod volume;
@@ -13,6 +14,9 @@ use std::time::Duration;
 pub use self::assessment::{Assessment, Loss};
 use self::evidence::Evidence;
 use crate::{Client, Finding, Observations, Outcome, Promise, Target};
+
+/// How long after a single fault a request may fail, if Mesh has the means to serve it.
+pub const SERVE_LIMIT: Duration = Duration::from_secs(15);
 
 /// How long a client may fail without a report.
 pub const REPORT_LIMIT: Duration = Duration::from_secs(30);
@@ -28,9 +32,6 @@ const WITHDRAWAL_LIMIT: Duration = Duration::from_secs(2);
 const WITHDRAWAL_LIMIT_BETWEEN_SITES: Duration = Duration::from_secs(9);
 const RESET_LIMIT: Duration = Duration::from_secs(30);
 const REPLACEMENT_LIMIT: Duration = Duration::from_secs(90);
-
-/// How long clients may fail while the cluster finds another path, MTU, leader or holder of an address.
-const ADAPT_LIMIT: Duration = Duration::from_secs(15);
 
 /// The time until an eviction, and the time that a pod may then take to start.
 const EVICTION_DELAY: Duration = Duration::from_secs(10);
@@ -66,6 +67,17 @@ pub enum Impact {
     Other,
 }
 
+/// The part of its nodes that a fault breaks. This decides which failures nothing could have prevented.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The machine, its data plane or its network. Its pods may be unable to call or to respond.
+    Node,
+    /// The control process, or something that only the control process needs. The pods' traffic must continue.
+    Control,
+    /// A path that Mesh can replace or adapt to. Every client must be served.
+    Path,
+}
+
 /// A fault that has been healed. Its times come from [`crate::Checker::now`].
 #[derive(Clone, Debug)]
 pub struct Incident {
@@ -73,7 +85,13 @@ pub struct Incident {
     pub impact: Impact,
     /// The node that the impact refers to.
     pub node: String,
-    /// Whether most voters are on other nodes.
+    /// The part of the victims that was broken.
+    pub scope: Scope,
+    /// The nodes that had the fault. A single fault has one.
+    pub victims: Vec<String>,
+    /// The nodes that Mesh may eject: usually the victims, both ends of a bad link, and none if all suffer alike.
+    pub suspects: Vec<String>,
+    /// Whether most voters are on other nodes than the victims.
     pub keeps_quorum: bool,
     /// Whether the other nodes can reach each other without this one. They cannot if it is their only relay.
     pub keeps_paths: bool,
@@ -89,8 +107,9 @@ pub struct Incident {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
     pub(crate) has_sites: bool,
-    /// The nodes that can serve the pool address to its client.
+    /// The nodes that can hold an address for the outside clients.
     pub(crate) pool_nodes: Vec<String>,
+    pub(crate) volume_node: Option<String>,
     pub(crate) hits_pool_holder: bool,
     pub(crate) hits_movable_pod: bool,
     pub(crate) hits_replicated_volume: bool,
@@ -101,10 +120,14 @@ pub(crate) fn assess(incident: &Incident, layout: &Layout, observations: &Observ
     let evidence = Evidence { incident, observations };
 
     let mut promises = promises_of_impact(&evidence, layout);
+    if incident.victims.len() == 1 {
+        promises.extend(evidence.clients_served(layout).map(|outcome| Promise::SERVED.with(outcome)));
+    }
+    promises.push(Promise::NO_EJECTION.with(evidence.only_suspects_were_ejected()));
     promises.push(Promise::RIGHT_POD.with(evidence.only_right_pods_responded()));
     promises.extend(outages::all_listed(observations).map(|outcome| Promise::OUTAGE_LISTED.with(outcome)));
 
-    Assessment::new(observations, incident.began, promises)
+    Assessment::new(&evidence, layout, promises)
 }
 
 fn promises_of_impact(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
@@ -117,14 +140,14 @@ fn promises_of_impact(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> 
         Impact::ShortDrop => short_drop(evidence, layout),
         Impact::NodeDead | Impact::NodeCutOff => lost_node(evidence, layout),
         Impact::ControlDown => control_down(evidence),
-        Impact::BrokenPair => vec![Promise::RELAY.with(requests_work(ADAPT_LIMIT))],
-        Impact::SmallerMtu => vec![Promise::MTU.with(requests_work(ADAPT_LIMIT))],
+        Impact::BrokenPair => vec![Promise::RELAY.with(requests_work(SERVE_LIMIT))],
+        Impact::SmallerMtu => vec![Promise::MTU.with(requests_work(SERVE_LIMIT))],
         Impact::SoleSurvivor => {
             let is_served = |client: &Client| match client.target {
                 Target::Pool => layout.pool_nodes.contains(node),
                 _ => client.node == *node && client.is_local(),
             };
-            vec![Promise::SURVIVOR.with(evidence.clients_work(ADAPT_LIMIT, is_served))]
+            vec![Promise::SURVIVOR.with(evidence.clients_work(SERVE_LIMIT, is_served))]
         }
         Impact::HungProcess { was_replaced } => {
             let replaced = was_replaced.then_some(evidence.incident.active.end);
@@ -188,7 +211,7 @@ fn lost_node(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
         return findings;
     }
 
-    findings.push(Promise::API_AVAILABLE.with(evidence.works_elsewhere(ADAPT_LIMIT, &Target::Api)));
+    findings.push(Promise::API_AVAILABLE.with(evidence.works_elsewhere(SERVE_LIMIT, &Target::Api)));
     if layout.hits_movable_pod {
         let started = evidence.movable_starts().iter().find(|start| start.value != *node).map(|start| start.sent);
         let replaced = evidence.happened(EVICTION_DELAY + POD_START_LIMIT, started, "no new pod");
@@ -208,7 +231,7 @@ fn control_down(evidence: &Evidence<'_>) -> Vec<Finding> {
         vec![Promise::TRAFFIC_CONTINUES.with(evidence::all([requests, evidence.connections_survived()]))];
 
     if evidence.incident.keeps_quorum && evidence.incident.keeps_paths {
-        findings.push(Promise::API_AVAILABLE.with(evidence.works_elsewhere(ADAPT_LIMIT, &Target::Api)));
+        findings.push(Promise::API_AVAILABLE.with(evidence.works_elsewhere(SERVE_LIMIT, &Target::Api)));
     }
     findings
 }

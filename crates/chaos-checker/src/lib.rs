@@ -20,6 +20,6 @@ pub use agent::agent_main;
 pub use checker::{Checker, RECOVERY_LIMIT, STEADY_PERIOD};
 pub use cluster::{Cluster, Lan, Machine, Settings};
 pub use error::Error;
-pub use judge::{Assessment, Impact, Incident, Loss, REPORT_LIMIT, SHORT_DROP};
+pub use judge::{Assessment, Impact, Incident, Loss, REPORT_LIMIT, SERVE_LIMIT, SHORT_DROP, Scope};
 pub use observations::{Backend, Client, Observations, Problem, Target};
 pub use promises::{Finding, Outcome, Promise};

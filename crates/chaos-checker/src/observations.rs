@@ -1,6 +1,6 @@
 //! What the clients saw and what `mesh status` listed. All times are durations since the checker started.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -21,6 +21,8 @@ pub enum Backend {
 pub enum Target {
     /// A write through the `kubernetes` Service, with the pod's token.
     Api,
+    /// A write through the stable API address, from outside the cluster.
+    ApiAddress,
     /// A name in the cluster's zone.
     ClusterDns,
     /// A name that is forwarded, and is not cached.
@@ -46,6 +48,7 @@ impl Target {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Api => "API",
+            Self::ApiAddress => "API address",
             Self::ClusterDns => "cluster DNS",
             Self::UpstreamDns => "upstream DNS",
             Self::Service(_) => "Service",
@@ -61,6 +64,11 @@ impl Target {
     /// Returns whether the client keeps one connection open.
     pub fn is_connection(&self) -> bool {
         matches!(self, Self::Talking(_) | Self::Listening(_))
+    }
+
+    /// Returns whether the client is outside the cluster, and uses an address that any node of its LAN can hold.
+    pub(crate) fn is_outside(&self) -> bool {
+        matches!(self, Self::Pool | Self::ApiAddress)
     }
 
     /// Returns the only node that can respond, if there is one.
@@ -93,7 +101,9 @@ impl Client {
 
     /// Returns whether the client is in a pod, and makes short requests that need only data planes.
     pub(crate) fn is_pod_request(&self) -> bool {
-        !self.target.is_connection() && !matches!(self.target, Target::Api | Target::Pool | Target::Volume)
+        !self.target.is_connection()
+            && !self.target.is_outside()
+            && !matches!(self.target, Target::Api | Target::Volume)
     }
 
     /// Returns whether the client or its only server is on this node.
@@ -198,6 +208,17 @@ pub(crate) struct VolumeWrite {
     pub(crate) instance: String,
 }
 
+/// What the taints of the Nodes showed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Ejections {
+    /// The nodes that are ejected now.
+    pub(crate) current: BTreeSet<String>,
+    /// The nodes that were ejected since the previous fault was assessed.
+    pub(crate) new: BTreeSet<String>,
+    /// Every ejection before this time has been recorded.
+    pub(crate) known_until: Duration,
+}
+
 /// Everything that was observed since the previous fault was assessed, oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct Observations {
@@ -205,6 +226,7 @@ pub struct Observations {
     pub(crate) statuses: BTreeMap<String, Vec<Sample<Status>>>,
     /// The node of each new process of the Deployment that can run anywhere.
     pub(crate) movable_starts: Vec<Sample<String>>,
+    pub(crate) ejections: Ejections,
     /// The periods in which the checker did not run.
     pub(crate) stalls: Vec<Range<Duration>>,
 }
@@ -225,9 +247,9 @@ impl Observations {
         failing
     }
 
-    /// Describes the nodes that have listed a problem, or have not responded, since `since`.
+    /// Describes the nodes that are ejected, or have listed a problem or not responded since `since`.
     pub fn unhealthy_nodes(&self, since: Duration) -> Vec<String> {
-        let mut unhealthy = Vec::new();
+        let mut unhealthy: Vec<_> = self.ejections.current.iter().map(|node| format!("{node} is ejected")).collect();
         for (node, statuses) in &self.statuses {
             let recent = after(statuses, since);
             if let Some(problem) = recent.iter().rev().find_map(|status| status.value.as_ref()?.first()) {
@@ -249,6 +271,11 @@ impl Observations {
     pub(crate) fn starved(&self, period: Range<Duration>) -> Duration {
         let overlap = |stall: &Range<Duration>| stall.end.min(period.end).saturating_sub(stall.start.max(period.start));
         self.stalls.iter().map(overlap).sum()
+    }
+
+    /// Returns for how long the checker ran from `start` to `end`, or zero if `end` is earlier.
+    pub(crate) fn elapsed(&self, start: Duration, end: Duration) -> Duration {
+        end.saturating_sub(start).saturating_sub(self.starved(start..end))
     }
 
     /// Returns when the checker had run for `limit` after `start`. The nodes share its host, so they get the same time.

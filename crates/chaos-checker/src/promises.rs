@@ -33,8 +33,12 @@ macro_rules! promises {
 }
 
 promises! {
+    SERVED, "clients-served", "operate/node-failures.md",
+        "While a quorum and a healthy replica exist, clients are served again within 15 s of any single fault";
+    NO_EJECTION, "healthy-nodes-stay", "operate/node-failures.md",
+        "Only a node with a fault of its own is ejected";
     RECOVERY, "recovery", "concepts.md",
-        "After a repair, every client works again and no problem stays listed";
+        "After a repair, every client works again, no node stays ejected and no problem stays listed";
     OUTAGE_LISTED, "outage-listed", "monitoring/problems.md",
         "If a client fails for 30 s, every node lists a problem that explains it";
     RIGHT_POD, "right-pod", "internals/reboot.md",
@@ -85,6 +89,8 @@ pub enum Outcome {
     NotChecked(String),
     /// The evidence shows that it held.
     Kept,
+    /// This evidence exceeds its limit, but by so little that a busy host can be the cause.
+    Marginal(String),
     /// This evidence contradicts it.
     Broken(String),
 }
@@ -147,6 +153,7 @@ impl fmt::Display for Finding {
         match &self.outcome {
             Outcome::Kept => write!(f, "kept         {text}"),
             Outcome::NotChecked(reason) => write!(f, "not checked  {text}: {reason}"),
+            Outcome::Marginal(evidence) => write!(f, "marginal     {text}: {evidence}"),
             Outcome::Broken(evidence) => write!(f, "BROKEN       {text} ({page}): {evidence}"),
         }
     }
@@ -169,14 +176,16 @@ mod tests {
     fn summary_passes_only_what_was_checked_and_never_broken() {
         let unknown = || Outcome::not_checked("no fault of this run tested it");
         let broken = || Outcome::Broken("evidence".into());
+        let marginal = || Outcome::Marginal("evidence".into());
         let cases = [
             (vec![], unknown()),
             (vec![unknown(), Outcome::Kept], Outcome::Kept),
-            (vec![Outcome::Kept, broken(), Outcome::Kept], broken()),
+            (vec![Outcome::Kept, marginal(), Outcome::Kept], marginal()),
+            (vec![Outcome::Kept, broken(), marginal()], broken()),
         ];
 
         for (outcomes, expected) in cases {
-            let findings: Vec<_> = outcomes.into_iter().map(|outcome| Promise::RECOVERY.with(outcome)).collect();
+            let findings: Vec<_> = outcomes.into_iter().map(|outcome| Promise::ALL[0].with(outcome)).collect();
             assert_eq!(Finding::summarize(findings.iter())[0].outcome, expected);
         }
     }

@@ -88,6 +88,18 @@ impl Recorder {
         samples.push(Sample { sent, finished, value });
     }
 
+    /// Records whether a Node has the taint of an ejected member, and logs a change.
+    pub(crate) fn record_fitness(&self, node: &str, is_ejected: bool) {
+        let ejections = &mut self.observations.lock().ejections;
+        if is_ejected && ejections.current.insert(node.to_owned()) {
+            ejections.new.insert(node.to_owned());
+            self.log(format_args!("{node} is ejected"));
+        }
+        if !is_ejected && ejections.current.remove(node) {
+            self.log(format_args!("{node} is no longer ejected"));
+        }
+    }
+
     pub(crate) fn record_status(&self, node: &str, sent: Duration, value: Status) {
         let finished = self.now();
         let mut observations = self.observations.lock();

@@ -1,6 +1,7 @@
 //! Deploys the test applications, and removes them again.
 
 mod api;
+mod api_address;
 mod cleanup;
 mod image;
 mod objects;
@@ -8,7 +9,7 @@ mod pool;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use api_json::{Value, json};
 
@@ -29,9 +30,15 @@ pub(crate) const MOVABLE: &str = "movable";
 /// The application with the volume, and its claim.
 pub(crate) const LEDGER: &str = "ledger";
 
+/// A volume fails over only if a quorum outlives its node.
+const FAILOVER_NODES_MIN: usize = 3;
+
 /// The label that marks the checker's objects outside its namespace.
 const OWNER_LABEL: &str = "mesh.dev/chaos";
 
+const API_PORT: u16 = 6443;
+
+const SYSTEM_CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const NAMESPACES: &str = "/api/v1/namespaces";
 const STORAGE_CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
 const INGRESS_CLASSES: &str = "/apis/networking.k8s.io/v1/ingressclasses";
@@ -48,6 +55,7 @@ pub(crate) struct Deployed {
     pub(crate) api_ip: Ipv4Addr,
     pub(crate) cluster_ips: BTreeMap<String, Ipv4Addr>,
     pub(crate) pool_address: Option<Ipv4Addr>,
+    pub(crate) api_address: Option<SocketAddrV4>,
     /// Why the volume is an ordinary local volume, if it is.
     pub(crate) why_no_failover: Option<&'static str>,
 }
@@ -77,7 +85,7 @@ pub(crate) fn writes_path(node: &str) -> String {
 
 /// Creates all objects, without waiting for the pods.
 pub(crate) fn deploy(api: &Api, settings: &Settings) -> Result<Deployed, Error> {
-    let why_no_failover = why_no_failover(api, settings)?;
+    let why_no_failover = (settings.nodes.len() < FAILOVER_NODES_MIN).then_some("it needs three nodes");
     create_shared(api, NAMESPACES, json!({}))?;
     create_shared(api, STORAGE_CLASSES, objects::storage_class(why_no_failover.is_none()))?;
     create_shared(api, INGRESS_CLASSES, json!({ "spec": { "controller": "mesh.dev/ingress" } }))?;
@@ -112,22 +120,13 @@ pub(crate) fn deploy(api: &Api, settings: &Settings) -> Result<Deployed, Error> 
 
     let api_ip = cluster_ip(&api.get("/api/v1/namespaces/default/services/kubernetes")?.unwrap_or_default())?;
     let pool_address = pool::add(api, settings)?;
-    Ok(Deployed { run, api_ip, cluster_ips, pool_address, why_no_failover })
+    let api_address = api_address::add(api, settings)?;
+    Ok(Deployed { run, api_ip, cluster_ips, pool_address, api_address, why_no_failover })
 }
 
 /// Recreates the movable pod, if possible on this node.
 pub(crate) fn prefer_node(api: &Api, node: &str) -> Result<(), Error> {
     api.patch(&format!("{APPS}/deployments/{MOVABLE}"), &objects::node_preference(node)).map(drop)
-}
-
-/// Returns why the test volume cannot fail over in this cluster, or `None` if it can.
-fn why_no_failover(api: &Api, settings: &Settings) -> Result<Option<&'static str>, Error> {
-    if settings.nodes.len() < 3 {
-        return Ok(Some("it needs three nodes"));
-    }
-
-    let class = api.get(&format!("{STORAGE_CLASSES}/local-failover"))?;
-    Ok(class.is_none().then_some("the cluster has no class local-failover, which needs release 0.4.0"))
 }
 
 /// Creates an object that has no namespace.

@@ -15,6 +15,7 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -163,7 +164,7 @@ impl Workload {
     /// # Errors
     /// Fails with all violations, or if the cluster is unavailable.
     pub fn finish(self) -> Result<Report> {
-        let report = self.report()?;
+        let report = self.report(&[])?;
         ensure!(
             report.violations.is_empty(),
             "{} violations:\n- {}",
@@ -173,11 +174,12 @@ impl Workload {
         Ok(report)
     }
 
-    /// Like [`Workload::finish`], but returns violations in the report.
+    /// Like [`Workload::finish`], but returns violations in the report. Its gaps and its availability leave out the
+    /// periods in which a fault removed the quorum on purpose.
     ///
     /// # Errors
     /// Fails if the cluster is unavailable.
-    pub fn report(mut self) -> Result<Report> {
+    pub fn report(mut self, without_quorum: &[Range<Instant>]) -> Result<Report> {
         self.stop.store(true, Ordering::Relaxed);
         for client in self.clients.drain(..) {
             client.join().map_err(|_| anyhow::anyhow!("a client panicked"))?;
@@ -192,7 +194,7 @@ impl Workload {
         let finals = self.finals()?;
         let watchers = self.watchers.drain(..).map(|watcher| watcher.join().unwrap_or_default()).collect();
         let operations = self.history.lock().clone();
-        Ok(Report::new(Record { operations, watchers, finals }))
+        Ok(Report::new(Record { operations, watchers, finals }, &self.offsets(without_quorum)))
     }
 
     /// Lists the final state on each node that accepts connections.

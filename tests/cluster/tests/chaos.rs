@@ -27,12 +27,18 @@ fn run_reports_what_it_checked_and_cleans_up() {
     }
 
     let promises = report["promises"].as_array().unwrap();
-    for (name, result) in [("drop-keeps-connections", "kept"), ("api-writes", "kept"), ("pair-relayed", "notChecked")] {
+    for (name, result) in [
+        ("drop-keeps-connections", "kept"),
+        ("api-writes", "kept"),
+        ("healthy-nodes-stay", "kept"),
+        ("pair-relayed", "notChecked"),
+    ] {
         assert!(promises.iter().any(|one| one["name"] == name && one["result"] == result), "{name}: {output}");
     }
 
     kubectl.prints("get namespaces,storageclasses,ingressclasses,persistentvolumes", "", &["!mesh-chaos"]).unwrap();
     kubectl.prints("describe -n kube-system configmap mesh-load-balancer", "", &["192.0.2.1", "!mesh-chaos"]).unwrap();
+    kubectl.prints("get -n kube-system configmaps -o yaml", "", &["!mesh.dev/chaos", "!address:"]).unwrap();
     for command in ["image list", "volume list"] {
         sandbox.on("node-1", command).run().unwrap().prints(&["!chaos-agent", "!pvc-"]).unwrap();
     }

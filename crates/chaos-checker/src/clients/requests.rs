@@ -31,7 +31,12 @@ const SERVICE_ACCOUNT: &str = "var/run/secrets/kubernetes.io/serviceaccount";
 impl Clients {
     pub(super) async fn request(&self, target: &Target, pod: &Pod) -> io::Result<Attempt> {
         match target {
-            Target::Api => self.write_to_api(pod).await,
+            Target::Api => self.write_to_api(pod, &pod.namespace(), (self.deployed.api_ip, 443).into()).await,
+            Target::ApiAddress => {
+                let lan = self.settings.lan.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+                let address = self.deployed.api_address.ok_or(io::ErrorKind::Unsupported)?;
+                self.write_to_api(pod, &lan.namespace, address.into()).await
+            }
             Target::Volume => self.write_to_volume(pod).await,
             Target::Service(backend) => self.call_service(pod, &app_of(backend), 0).await,
             Target::Download(backend) => self.download(pod, &app_of(backend)).await,
@@ -74,13 +79,13 @@ impl Clients {
         Ok(Attempt::Succeeded)
     }
 
-    /// Adds a key to the node's ConfigMap, so that a later write cannot hide the loss of an earlier one.
-    async fn write_to_api(&self, pod: &Pod) -> io::Result<Attempt> {
+    /// Adds a key to the ConfigMap of the pod's node, with the pod's token. A later write cannot hide the loss of a key.
+    async fn write_to_api(&self, pod: &Pod, namespace: &Path, address: SocketAddr) -> io::Result<Attempt> {
         let token = pod.read(&format!("{SERVICE_ACCOUNT}/token"))?;
         let trust = Trust::only(pod.read(&format!("{SERVICE_ACCOUNT}/ca.crt"))?.as_bytes());
         let tls = Tls::from(trust.map_err(io::Error::other)?);
 
-        let stream = connect(&pod.namespace(), (self.deployed.api_ip, 443).into()).await?;
+        let stream = connect(namespace, address).await?;
         let stream = tls.handshake("kubernetes", Box::new(stream)).await.map_err(io::Error::other)?;
 
         let id: u64 = rand::random();

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::Layout;
+use super::evidence::Evidence;
 use super::outages::{explains, failure_runs, long_outages};
+use super::served::{Trigger, Unavoidable, unavoidable};
 use crate::observations::after;
 use crate::{Client, Finding, Observations, Outcome, Problem};
 
@@ -16,6 +19,8 @@ use crate::{Client, Finding, Observations, Outcome, Problem};
 pub struct Assessment {
     /// The failures of each kind of client that had any.
     pub losses: Vec<Loss>,
+    /// The nodes that Mesh ejected.
+    ejected: Vec<String>,
     /// The promises that applied.
     pub promises: Vec<Finding>,
     /// The time from the repair until all clients worked and no problem was listed, if that happened.
@@ -28,12 +33,14 @@ pub struct Assessment {
     starved_seconds: f32,
 }
 
-/// The failures of one kind of client.
+/// The failures of those clients of one kind that Mesh could have served, or of those that had one reason to fail.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Loss {
     /// See [`crate::Target::kind`].
     pub kind: &'static str,
+    /// Why nothing could have prevented the failures, or `None` if Mesh could have.
+    unavoidable: Option<Unavoidable>,
     /// How many outages were long enough to need a report.
     pub long_outages: usize,
     /// How many clients failed.
@@ -42,8 +49,19 @@ pub struct Loss {
     lost_connections: usize,
     /// The longest sequence of failures of one client.
     longest_seconds: f32,
+    /// When the last failed request was sent, counted from the fault.
+    after_fault_seconds: Option<f32>,
+    /// The same for failures that the repair caused, counted from the repair.
+    after_repair_seconds: Option<f32>,
     /// The first listed problem that explains a failure.
     status: Option<Listing>,
+}
+
+/// The clients that share a [`Loss`]. Those that Mesh could have served sort first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    unavoidable: Option<Unavoidable>,
+    kind: &'static str,
 }
 
 #[derive(Debug, Serialize)]
@@ -56,28 +74,39 @@ struct Listing {
 }
 
 impl Assessment {
-    pub(super) fn new(observations: &Observations, began: Duration, promises: Vec<Finding>) -> Self {
-        let mut affected: BTreeMap<&'static str, Vec<&Client>> = BTreeMap::new();
+    pub(super) fn new(evidence: &Evidence<'_>, layout: &Layout, promises: Vec<Finding>) -> Self {
+        let Evidence { incident, observations } = evidence;
+
+        let mut affected: BTreeMap<Group, Vec<&Client>> = BTreeMap::new();
         for (client, attempts) in &observations.attempts {
-            if after(attempts, began).iter().any(|sample| sample.value.is_failure()) {
-                affected.entry(client.target.kind()).or_default().push(client);
+            if after(attempts, incident.began).iter().any(|sample| sample.value.is_failure()) {
+                let group = Group { unavoidable: unavoidable(incident, layout, client), kind: client.target.kind() };
+                affected.entry(group).or_default().push(client);
             }
         }
 
         Self {
-            losses: affected
-                .into_iter()
-                .map(|(kind, clients)| Loss::new(observations, began, kind, &clients))
-                .collect(),
+            losses: affected.into_iter().map(|(group, clients)| Loss::new(evidence, group, &clients)).collect(),
+            ejected: observations.ejections.new.iter().cloned().collect(),
             promises,
-            starved_seconds: observations.starved(began..Duration::MAX).as_secs_f32(),
+            starved_seconds: observations.starved(incident.began..Duration::MAX).as_secs_f32(),
             ..Self::default()
         }
     }
 
     /// Returns the lines of the text report. Kept promises are left to the summary.
     pub fn lines(&self) -> Vec<String> {
-        let mut lines: Vec<String> = self.losses.iter().map(Loss::to_string).collect();
+        let mut lines = Vec::new();
+        for losses in self.losses.chunk_by(|one, other| one.unavoidable == other.unavoidable) {
+            let Some(reason) = losses[0].unavoidable else {
+                lines.extend(losses.iter().map(|loss| format!("lost by Mesh: {loss}")));
+                continue;
+            };
+
+            let counts: Vec<String> = losses.iter().map(Loss::count).collect();
+            lines.push(format!("unavoidable, because {reason}: {}", counts.join(", ")));
+        }
+
         if self.lost_volume_writes > 0 {
             let Self { lost_volume_writes: writes, lost_volume_seconds: seconds, .. } = self;
             lines.push(format!("volume: lost {writes} acknowledged writes from a period of {seconds:.0} s"));
@@ -86,6 +115,9 @@ impl Assessment {
             lines.push("no client failed".into());
         }
 
+        if !self.ejected.is_empty() {
+            lines.push(format!("ejected: {}", self.ejected.join(", ")));
+        }
         if self.starved_seconds > 0.0 {
             lines.push(format!("the checker got no CPU time for {:.1} s, which is not counted", self.starved_seconds));
         }
@@ -95,9 +127,24 @@ impl Assessment {
 }
 
 impl Loss {
-    fn new(observations: &Observations, began: Duration, kind: &'static str, clients: &[&Client]) -> Self {
-        let status = first_listing(observations, began, clients);
-        let mut loss = Self { kind, clients: clients.len(), status, ..Self::default() };
+    fn new(evidence: &Evidence<'_>, group: Group, clients: &[&Client]) -> Self {
+        let observations = evidence.observations;
+        let began = evidence.incident.began;
+
+        let last_failure = |trigger| {
+            let failures = clients.iter().flat_map(|client| evidence.failures(client));
+            let delays = failures.filter(|failure| failure.trigger == trigger).map(|failure| failure.delay);
+            delays.max().map(|delay| delay.as_secs_f32())
+        };
+        let mut loss = Self {
+            kind: group.kind,
+            unavoidable: group.unavoidable,
+            clients: clients.len(),
+            after_fault_seconds: last_failure(Trigger::Fault),
+            after_repair_seconds: last_failure(Trigger::Repair),
+            status: first_listing(observations, began, clients),
+            ..Self::default()
+        };
 
         for client in clients {
             loss.long_outages += long_outages(observations, client).len();
@@ -115,6 +162,14 @@ impl Loss {
         }
         loss
     }
+
+    fn count(&self) -> String {
+        let Self { kind, clients, failed_requests, lost_connections, .. } = self;
+        if *failed_requests > 0 {
+            return format!("{kind} {failed_requests} failed");
+        }
+        format!("{kind} {clients} interrupted and {lost_connections} lost")
+    }
 }
 
 /// Returns the first problem that any node listed after `began` and that explains a failure of these clients.
@@ -129,11 +184,14 @@ fn first_listing(observations: &Observations, began: Duration, clients: &[&Clien
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, clients, failed_requests, lost_connections, longest_seconds, .. } = self;
-        if *failed_requests > 0 {
-            write!(f, "{kind}: {failed_requests} failed, for up to {longest_seconds:.1} s")?;
-        } else {
-            write!(f, "{kind}: {lost_connections} lost, {clients} without data for up to {longest_seconds:.1} s")?;
+        f.write_str(&self.count())?;
+
+        // These are the times that the promises limit. A failed request ends later, after its timeout.
+        if let Some(seconds) = self.after_fault_seconds {
+            write!(f, ", until {seconds:.1} s after the fault")?;
+        }
+        if let Some(seconds) = self.after_repair_seconds {
+            write!(f, ", until {seconds:.1} s after the repair")?;
         }
 
         match &self.status {

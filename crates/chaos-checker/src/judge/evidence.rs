@@ -6,10 +6,10 @@ use super::{Incident, REPORT_LIMIT};
 use crate::observations::{Attempt, Sample, Status, after};
 use crate::{Client, Observations, Outcome, Problem, Target};
 
-/// Added to every limit, because the checker polls, and all nodes share one machine.
+/// A limit that is missed by less than this is marginal, because the checker polls, and all nodes share one machine.
 const TOLERANCE: Duration = Duration::from_secs(3);
 
-const TOO_SHORT: &str = "the fault ended before there was a result";
+pub(super) const TOO_SHORT: &str = "the fault ended before there was a result";
 
 pub(super) struct Evidence<'a> {
     pub(super) incident: &'a Incident,
@@ -30,18 +30,27 @@ pub(super) fn all(parts: impl IntoIterator<Item = Outcome>) -> Outcome {
         return Outcome::from_violations(&violations);
     }
 
+    if let Some(marginal) = parts.iter().find(|part| matches!(part, Outcome::Marginal(_))) {
+        return marginal.clone();
+    }
+
     // `NotChecked` sorts before `Kept`, so one unchecked part leaves the whole promise unchecked.
     parts.into_iter().min().unwrap_or_else(|| Outcome::not_checked("no client could observe it"))
 }
 
 impl Evidence<'_> {
     fn deadline(&self, limit: Duration) -> Duration {
-        self.observations.deadline(self.incident.active.start, limit + TOLERANCE)
+        self.observations.deadline(self.incident.active.start, limit)
     }
 
     /// Returns the seconds since the fault took effect.
-    fn offset(&self, time: Duration) -> u64 {
-        time.saturating_sub(self.incident.active.start).as_secs()
+    fn offset(&self, time: Duration) -> f32 {
+        self.observations.elapsed(self.incident.active.start, time).as_secs_f32()
+    }
+
+    /// Returns the outcome of a limit that was still unmet at the later `time`.
+    fn missed(&self, limit: Duration, time: Duration, detail: String) -> Outcome {
+        if time < self.deadline(limit + TOLERANCE) { Outcome::Marginal(detail) } else { Outcome::Broken(detail) }
     }
 
     pub(super) fn movable_starts(&self) -> &[Sample<String>] {
@@ -56,7 +65,7 @@ impl Evidence<'_> {
         let waited_until = time.unwrap_or(repair).min(repair);
 
         if waited_until > deadline {
-            return Outcome::Broken(format!("{complaint} for {} s", self.offset(waited_until)));
+            return self.missed(limit, waited_until, format!("{complaint} for {:.1} s", self.offset(waited_until)));
         }
         if time == Some(waited_until) { Outcome::Kept } else { Outcome::not_checked(TOO_SHORT) }
     }
@@ -65,13 +74,17 @@ impl Evidence<'_> {
     pub(super) fn clients_work(&self, limit: Duration, selected: impl Fn(&Client) -> bool) -> Outcome {
         let deadline = self.deadline(limit);
         let counts = |sample: &&Sample<Attempt>| {
-            sample.sent >= deadline && sample.finished <= self.incident.active.end && sample.value != Attempt::Starved
+            sample.sent > deadline && sample.finished <= self.incident.active.end && sample.value != Attempt::Starved
         };
 
         let clients = self.observations.attempts.iter().filter(|(client, _)| selected(client));
         all(clients.map(|(client, attempts)| {
             match attempts.iter().filter(counts).rfind(|sample| sample.value != Attempt::Succeeded) {
-                Some(last) => Outcome::Broken(format!("{client} at {} s: {}", self.offset(last.sent), last.value)),
+                Some(last) => self.missed(
+                    limit,
+                    last.sent,
+                    format!("{client} at {:.1} s: {}", self.offset(last.sent), last.value),
+                ),
                 None if attempts.iter().any(|sample| counts(&sample)) => Outcome::Kept,
                 None => Outcome::not_checked(TOO_SHORT),
             }
@@ -122,7 +135,7 @@ impl Evidence<'_> {
 
     /// Requires every node that responds to list a problem of this check for the node with the fault.
     pub(super) fn listed(&self, check: &str) -> Outcome {
-        let deadline = self.deadline(REPORT_LIMIT);
+        let deadline = self.deadline(REPORT_LIMIT + TOLERANCE);
         let is_due = |status: &&Sample<Status>| status.sent >= deadline && status.finished <= self.incident.active.end;
         let is_expected = |problem: &Problem| problem.check == check && problem.names(&self.incident.node);
 
@@ -133,6 +146,17 @@ impl Evidence<'_> {
             }
             Some(Outcome::Broken(format!("{node} does not list `{check}` for {}", self.incident.node)))
         }))
+    }
+
+    pub(super) fn only_suspects_were_ejected(&self) -> Outcome {
+        let ejections = &self.observations.ejections;
+        let healthy = ejections.new.iter().filter(|node| !self.incident.suspects.contains(node));
+        let violations: Vec<_> = healthy.map(|node| format!("{node} was ejected")).collect();
+
+        if violations.is_empty() && ejections.known_until < self.incident.ended {
+            return Outcome::not_checked("the watch of the Nodes failed");
+        }
+        Outcome::from_violations(&violations)
     }
 
     pub(super) fn only_right_pods_responded(&self) -> Outcome {

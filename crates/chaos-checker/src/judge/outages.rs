@@ -14,18 +14,25 @@ pub(super) const FORWARDING_CHECK: &str = "forwarding";
 pub(super) fn explains(problem: &Problem, client: &Client) -> bool {
     let is_on_path = match client.target {
         // Any node may hold the address or the volume.
-        Target::Pool | Target::Volume => true,
+        Target::Pool | Target::ApiAddress | Target::Volume => true,
         _ => problem.names(&client.node) || client.target.server().is_some_and(|node| problem.names(node)),
     };
 
     match (problem.check.as_str(), &client.target) {
         // Any voter may serve the request.
-        ("quorum" | "clock" | "certificates" | HUNG_DISK_CHECK, Target::Api)
+        ("quorum" | "clock" | "certificates" | HUNG_DISK_CHECK, Target::Api | Target::ApiAddress)
         | ("routes", Target::Ingress(_))
-        | ("quorum" | "backups" | "volume fence" | "disk space" | HUNG_DISK_CHECK, Target::Volume) => true,
+        | (
+            "quorum" | "backups" | "volumes" | "volume fence" | "volume lease" | "disk space" | HUNG_DISK_CHECK,
+            Target::Volume,
+        ) => true,
         ("paths" | "containerd", Target::Api | Target::ClusterDns | Target::UpstreamDns) => false,
-        ("members" | "voters" | "ready" | "node" | "dataplane" | "paths" | "containerd" | FORWARDING_CHECK, _)
-        | ("api" | "disk space", Target::Api)
+        (
+            "members" | "fitness" | "voters" | "ready" | "node" | "dataplane" | "paths" | "containerd"
+            | FORWARDING_CHECK,
+            _,
+        )
+        | ("api" | "disk space", Target::Api | Target::ApiAddress)
         | ("dns", Target::ClusterDns | Target::UpstreamDns)
         | ("dns upstreams", Target::UpstreamDns) => is_on_path,
         _ => false,

@@ -1,10 +1,13 @@
 //! Tests the judgement on timelines with one character for every 10 s. A fault on node-2 begins after the first.
 
+mod served;
+
 use super::*;
 use crate::observations::{Attempt, Sample, VolumeWrite};
 use crate::{Backend, Problem};
 
 const KEPT: &str = "kept";
+const MARGINAL: &str = "marginal";
 const BROKEN: &str = "broken";
 const UNKNOWN: &str = "not checked";
 const ABSENT: &str = "does not apply";
@@ -66,6 +69,9 @@ fn incident(impact: Impact, lasted: u64) -> Incident {
     Incident {
         impact,
         node: "node-2".into(),
+        scope: Scope::Node,
+        victims: vec!["node-2".into()],
+        suspects: vec!["node-2".into()],
         keeps_quorum: true,
         keeps_paths: true,
         began,
@@ -77,22 +83,25 @@ fn incident(impact: Impact, lasted: u64) -> Incident {
 fn label(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Kept => KEPT,
+        Outcome::Marginal(_) => MARGINAL,
         Outcome::Broken(_) => BROKEN,
         Outcome::NotChecked(_) => UNKNOWN,
     }
 }
 
-fn outcome(promise: Promise, incident: &Incident, observations: &Observations) -> &'static str {
-    let pool_nodes = vec!["node-1".into(), "node-2".into()];
-    let layout = Layout {
+fn layout() -> Layout {
+    Layout {
         has_sites: false,
-        pool_nodes,
+        pool_nodes: vec!["node-1".into(), "node-2".into()],
+        volume_node: Some("node-2".into()),
         hits_pool_holder: true,
         hits_movable_pod: true,
         hits_replicated_volume: true,
-    };
+    }
+}
 
-    let findings = assess(incident, &layout, observations).promises;
+fn outcome(promise: Promise, incident: &Incident, observations: &Observations) -> &'static str {
+    let findings = assess(incident, &layout(), observations).promises;
     findings.iter().find(|finding| finding.promise == promise).map_or(ABSENT, |finding| label(&finding.outcome))
 }
 
@@ -154,6 +163,7 @@ fn pods_and_processes_are_replaced_only_when_due() {
         (Promise::POD_REPLACED, Impact::NodeDead, 45, "21", KEPT),
         (Promise::POD_REPLACED, Impact::NodeDead, 45, "22", BROKEN),
         (Promise::PROCESS_REPLACED, hung(true), 60, "", KEPT),
+        (Promise::PROCESS_REPLACED, hung(true), 92, "", MARGINAL),
         (Promise::PROCESS_REPLACED, hung(true), 95, "", BROKEN),
         (Promise::PROCESS_REPLACED, hung(false), 95, "", BROKEN),
         (Promise::PROCESS_REPLACED, hung(false), 60, "", UNKNOWN),
@@ -177,7 +187,7 @@ fn starvation_and_a_lost_quorum_or_relay_are_not_held_against_the_cluster() {
         assert_eq!(outcome(Promise::API_AVAILABLE, &excused, &observations), ABSENT);
     }
 
-    for (stall, expected) in [(0..9, BROKEN), (12..18, KEPT), (32..38, BROKEN), (12..62, UNKNOWN)] {
+    for (stall, expected) in [(0..9, BROKEN), (12..16, MARGINAL), (12..18, KEPT), (32..38, BROKEN), (12..62, UNKNOWN)] {
         observations.stalls.clear();
         observations.stalls.push(seconds(stall.start)..seconds(stall.end));
         assert_eq!(outcome(Promise::API_AVAILABLE, &death, &observations), expected, "{stall:?}");
@@ -228,21 +238,60 @@ fn volume_has_one_writer_and_loses_only_its_last_writes() {
 }
 
 #[test]
-fn report_says_what_was_lost_for_how_long_and_what_status_listed() {
+fn report_separates_what_mesh_lost_from_what_was_unavoidable() {
+    let only_pod = "unavoidable, because the only pod ran on a faulty node";
     let cases = [
-        (Target::Pool, "....", "no client failed"),
-        (Target::Api, ".xx.", "API: 2 failed, for up to 10.0 s; status listed no cause"),
+        (Target::Pool, "....", "no client failed".to_owned()),
         (
-            Target::Talking(victim()),
-            ".xr.",
-            "talking connection: 1 lost, 1 without data for up to 10.0 s; status listed `paths` of node-2 after 11 s",
+            Target::Api,
+            ".xx.",
+            "lost by Mesh: API 2 failed, until 11.0 s after the fault; status listed no cause".into(),
         ),
+        (
+            Target::Pool,
+            ".x.x.",
+            "lost by Mesh: pool address 2 failed, until 1.0 s after the fault, until 6.0 s after the repair; status \
+             listed `paths` of node-2 after 11 s"
+                .into(),
+        ),
+        (Target::Service(victim()), ".xxx.", format!("{only_pod}: Service 3 failed")),
+        (Target::Talking(victim()), ".xr.", format!("{only_pod}: talking connection 1 interrupted and 1 lost")),
     ];
 
     for (target, attempts, expected) in cases {
-        let observations = observe(target, attempts, ["..p.", "...."]);
-        assert_eq!(assess(&incident(Impact::Other, 15), &Layout::default(), &observations).lines(), [expected]);
+        let mut observations = observe(target, attempts, ["..p.", "...."]);
+        observations.ejections.known_until = Duration::MAX;
+        assert_eq!(assess(&incident(Impact::Other, 15), &layout(), &observations).lines(), [expected]);
     }
+}
+
+#[test]
+fn only_a_suspect_may_be_ejected() {
+    let cases = [
+        (&[][..], &[][..], 60, KEPT),
+        (&["node-2"], &["node-2"], 60, KEPT),
+        (&["node-2"], &["node-1", "node-2"], 60, BROKEN),
+        (&[], &["node-2"], 60, BROKEN),
+        (&[], &["node-2"], 20, BROKEN),
+        (&[], &[], 20, UNKNOWN),
+    ];
+
+    for (suspects, ejected, known_until, expected) in cases {
+        let suspects = suspects.iter().copied().map(String::from).collect();
+        let incident = Incident { suspects, ..incident(Impact::Other, 45) };
+
+        let mut observations = Observations::default();
+        observations.ejections.new = ejected.iter().copied().map(String::from).collect();
+        observations.ejections.known_until = seconds(known_until);
+        assert_eq!(outcome(Promise::NO_EJECTION, &incident, &observations), expected, "{incident:?} {ejected:?}");
+    }
+}
+
+#[test]
+fn cluster_has_not_recovered_while_a_node_is_ejected() {
+    let mut observations = Observations::default();
+    observations.ejections.current.insert("node-2".into());
+    assert_eq!(observations.unhealthy_nodes(Duration::ZERO), ["node-2 is ejected"]);
 }
 
 #[test]

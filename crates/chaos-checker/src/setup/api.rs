@@ -10,6 +10,7 @@ use http::{Method, Request, StatusCode, header};
 use kubeconfig_client::Server;
 use tokio::runtime::Handle;
 
+use super::API_PORT;
 use crate::{Error, Settings};
 
 pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -30,13 +31,18 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn open(settings: &Settings, runtime: Handle) -> Result<Self, Error> {
-        let url = format!("https://{}", SocketAddr::new(settings.api_address, 6443));
+        let url = format!("https://{}", SocketAddr::new(settings.api_address, API_PORT));
         let mut config = kubeconfig_client::parse(&settings.mesh(&["kubeconfig", "--server", &url])?)?;
 
         // The serving certificate does not list the address at which the host reaches a node behind a router.
         config["clusters"][0]["cluster"]["tls-server-name"] = "kubernetes".into();
         let server = Server::of(&config, None)?.without_proxy().with_timeout(REQUEST_TIMEOUT);
         Ok(Self { server, runtime })
+    }
+
+    /// Returns a client that neither blocks nor retries.
+    pub(crate) fn server(&self) -> Server {
+        self.server.clone()
     }
 
     /// Returns `None` if the object does not exist.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::image::IMAGE;
-use super::{Api, CORE, INGRESS_CLASSES, LEDGER, NAME, NAMESPACES, STORAGE_CLASSES, is_owned, pool};
+use super::{Api, CORE, INGRESS_CLASSES, LEDGER, NAME, NAMESPACES, STORAGE_CLASSES, api_address, is_owned, pool};
 use crate::{Error, Settings};
 
 /// How long a deletion may take. It needs every node, and some may have just been restarted.
@@ -27,6 +27,7 @@ pub(crate) fn clean_up(api: &Api, settings: &Settings) -> Result<(), Error> {
     // Without its pool, the Service would move to the nodes' addresses.
     api.delete(&format!("{CORE}/services/pool"))?;
     pool::remove(api)?;
+    api_address::remove(api)?;
 
     for collection in [NAMESPACES, INGRESS_CLASSES, STORAGE_CLASSES] {
         let path = format!("{collection}/{NAME}");

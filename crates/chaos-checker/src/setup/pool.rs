@@ -6,11 +6,10 @@ use std::net::Ipv4Addr;
 use api_json::{Value, json};
 use ipnet::Ipv4Net;
 
-use super::{Api, CORE, is_owned, objects, owned_metadata};
+use super::{Api, CORE, SYSTEM_CONFIG_MAPS, is_owned, objects, owned_metadata};
 use crate::pods::node_address;
 use crate::{Error, Settings};
 
-const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const CONFIG_MAP: &str = "mesh-load-balancer";
 const KEY: &str = "pools.mesh-chaos";
 
@@ -22,17 +21,16 @@ const CANDIDATES_MAX: usize = 200;
 
 /// Creates the pool and its Service. Returns `None` if there is no LAN, no free address or no load balancer.
 pub(super) fn add(api: &Api, settings: &Settings) -> Result<Option<Ipv4Addr>, Error> {
-    let Some(node) = settings.lan.as_ref().and_then(|lan| lan.nodes.first()) else { return Ok(None) };
-    let subnet = node_address(&settings.cluster.machine(node)?.namespace)?;
+    let Some(subnet) = lan_subnet(settings)? else { return Ok(None) };
 
-    let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
+    let path = format!("{SYSTEM_CONFIG_MAPS}/{CONFIG_MAP}");
     let config = api.get(&path)?.unwrap_or_default();
     if config["data"]["enabled"] == "false" {
         return Ok(None);
     }
 
-    let Some(address) = free_address(subnet, &addresses_in_use(api, settings, &config)?) else { return Ok(None) };
-    api.create(CONFIG_MAPS, &json!({ "metadata": owned_metadata(CONFIG_MAP) }))?;
+    let Some(address) = unused_address(api, settings, subnet)? else { return Ok(None) };
+    api.create(SYSTEM_CONFIG_MAPS, &json!({ "metadata": owned_metadata(CONFIG_MAP) }))?;
     api.patch(&path, &json!({ "data": BTreeMap::from([(KEY, address.to_string())]) }))?;
     api.create(&format!("{CORE}/services"), &objects::load_balancer(&address.to_string()))?;
     Ok(Some(address))
@@ -40,7 +38,7 @@ pub(super) fn add(api: &Api, settings: &Settings) -> Result<Option<Ipv4Addr>, Er
 
 /// Removes the pool, and the ConfigMap if it existed only for the pool.
 pub(super) fn remove(api: &Api) -> Result<(), Error> {
-    let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
+    let path = format!("{SYSTEM_CONFIG_MAPS}/{CONFIG_MAP}");
     let Some(mut config) = api.get(&path)? else { return Ok(()) };
 
     if !config["data"][KEY].is_null() {
@@ -52,8 +50,20 @@ pub(super) fn remove(api: &Api) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the user's pools and the addresses of nodes and Services, in the syntax of a pool.
-fn addresses_in_use(api: &Api, settings: &Settings, config: &Value) -> Result<String, Error> {
+/// Returns the subnet of the outside clients, if they have one.
+pub(super) fn lan_subnet(settings: &Settings) -> Result<Option<Ipv4Net>, Error> {
+    let Some(node) = settings.lan.as_ref().and_then(|lan| lan.nodes.first()) else { return Ok(None) };
+    Ok(Some(node_address(&settings.cluster.machine(node)?.namespace)?))
+}
+
+/// Returns an address of the subnet that belongs to no pool, node or Service.
+pub(super) fn unused_address(api: &Api, settings: &Settings, subnet: Ipv4Net) -> Result<Option<Ipv4Addr>, Error> {
+    Ok(free_address(subnet, &addresses_in_use(api, settings)?))
+}
+
+/// Returns the pools and the addresses of nodes and Services, in the syntax of a pool.
+fn addresses_in_use(api: &Api, settings: &Settings) -> Result<String, Error> {
+    let config = api.get(&format!("{SYSTEM_CONFIG_MAPS}/{CONFIG_MAP}"))?.unwrap_or_default();
     let services = api.list("/api/v1/services")?;
     let mut values: Vec<&Value> = config["data"].as_object().into_iter().flat_map(|data| data.values()).collect();
     for service in &services {

@@ -38,8 +38,9 @@ pub(crate) fn start(sandbox: &Arc<Sandbox>, api: &mut Api, has_sites: bool, time
         interrupted: Arc::default(),
     })?;
 
-    // With sites, this process is on no node's LAN, so it cannot check a pool address.
-    ensure!(checker.not_checked().len() == usize::from(has_sites), "not checked: {:?}", checker.not_checked());
+    // With sites, this process is on no node's LAN, so it can check neither a pool address nor the API address.
+    let expected = if has_sites { 2 } else { 0 };
+    ensure!(checker.not_checked().len() == expected, "not checked: {:?}", checker.not_checked());
     ensure!(checker.old_problems().is_empty(), "problems before any fault: {:?}", checker.old_problems());
     Ok(checker)
 }

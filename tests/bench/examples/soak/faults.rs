@@ -4,10 +4,12 @@ mod host;
 mod network;
 
 use anyhow::{Context, Result, ensure};
+use chaos_checker::Scope::{self, Control, Node, Path};
 use cluster::SeededRng;
 use serde_json::Value;
 
-use self::Victim::{Any, BehindNat, Leader};
+use self::Victim::{Any, ApiHolder, BehindNat, Leader, PoolHolder};
+pub(crate) use self::network::lose_packets;
 use crate::trial::{Trial, leader};
 
 /// A kind of fault.
@@ -15,6 +17,7 @@ use crate::trial::{Trial, leader};
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
     pub(crate) victim: Victim,
+    pub(crate) scope: Scope,
     /// Breaks something and waits. The caller then removes packet filters and `mesh chaos` faults; the function repairs
     /// anything else.
     pub(crate) inject: Inject,
@@ -27,6 +30,10 @@ type Inject = fn(&mut Trial<'_>, &str) -> Result<()>;
 pub(crate) enum Victim {
     Any,
     Leader,
+    /// The node that answers for the pool address, or any node if there is no such address.
+    PoolHolder,
+    /// The same for the stable API address.
+    ApiHolder,
     /// A node that shares its router's public address.
     BehindNat,
 }
@@ -35,48 +42,55 @@ pub(crate) enum Victim {
 const TWO_READDRESSED: &str = "two-readdressed";
 
 const FAULTS: &[Fault] = &[
-    fault("leader-killed", Leader, |trial, node| host::kill(trial, node, "--only mesh")),
-    fault("leader-powered-off", Leader, host::power_off),
-    fault("node-powered-off", Any, host::power_off),
-    fault("containerd-killed", Any, |trial, node| host::kill(trial, node, "--only containerd")),
-    fault("dataplane-killed", Any, |trial, node| host::kill(trial, node, "--only dataplane")),
-    fault("leader-paused", Leader, host::pause),
-    fault("node-paused", Any, host::pause),
-    fault("dataplane-paused", Any, host::pause_dataplane),
-    fault("all-rebooted", Any, |trial, _| host::reboot_all(trial, None)),
-    fault("rebooted-alone", Any, |trial, node| host::reboot_all(trial, Some(node))),
-    fault("rebooted-while-partitioned", Any, host::reboot_while_partitioned),
-    fault("clock-skew", Any, |trial, node| host::shift_clock(trial, node, &["10m", "-10m"])),
-    fault("clock-jump", Any, |trial, node| host::shift_clock(trial, node, &["720h", "-720h", "17000h"])),
-    fault("leader-clock-ahead", Leader, |trial, node| host::shift_clock(trial, node, &["720h", "17000h"])),
-    fault("leader-clock-behind", Leader, |trial, node| host::shift_clock(trial, node, &["-720h", "-17000h"])),
-    fault("disk-hung", Any, host::hang_disk),
-    fault("disk-full", Any, host::fill_disk),
-    fault("leader-partitioned", Leader, network::cut_off),
-    fault("leader-cannot-receive", Leader, |trial, node| chaos(trial, &format!("partition {node} --one-way in"))),
-    fault("leader-cannot-send", Leader, |trial, node| chaos(trial, &format!("partition {node} --one-way out"))),
-    fault("node-partitioned", Any, network::cut_off),
-    fault("short-drop", Any, network::drop_briefly),
-    fault("forwarding-blocked", Any, network::block_forwarding),
-    fault("link-cut", Leader, network::cut_link),
-    fault("packet-loss", Any, |trial, _| network::lose_packets(trial)),
-    fault("leader-delayed", Leader, |trial, node| chaos(trial, &format!("delay {node} --by 150ms"))),
-    fault("all-delayed", Any, |trial, _| network::delay_all(trial)),
-    fault("leader-throttled", Leader, |trial, node| chaos(trial, &format!("bandwidth {node} --rate 1mbit"))),
-    fault("leader-readdressed", Leader, |trial, node| chaos(trial, &format!("readdress {node}"))),
-    fault(TWO_READDRESSED, Any, network::readdress_two),
-    fault("path-mtu-shrinks", Any, |trial, _| network::shrink_path_mtu(trial)),
-    fault("link-mtu-shrinks", Any, network::shrink_link_mtu),
-    fault("pod-port-blocked", Any, network::block_pod_port),
-    fault("cluster-port-blocked", Any, network::block_cluster_port),
-    fault("upstream-dns-blocked", Any, network::block_upstream_dns),
-    fault("upstream-dns-slow", Any, |trial, _| network::delay_upstream_dns(trial)),
-    fault("nat-reset", BehindNat, |trial, node| chaos(trial, &format!("reset-nat {node}"))),
-    fault("relay-powered-off", BehindNat, |trial, node| chaos(trial, &format!("kill-relay {node}"))),
+    fault("leader-killed", Leader, Control, |trial, node| host::kill(trial, node, "--only mesh")),
+    fault("leader-powered-off", Leader, Node, host::power_off),
+    fault("node-powered-off", Any, Node, host::power_off),
+    fault("containerd-killed", Any, Control, |trial, node| host::kill(trial, node, "--only containerd")),
+    fault("dataplane-killed", Any, Node, |trial, node| host::kill(trial, node, "--only dataplane")),
+    fault("leader-paused", Leader, Control, host::pause),
+    fault("node-paused", Any, Control, host::pause),
+    fault("dataplane-paused", Any, Node, host::pause_dataplane),
+    fault("all-rebooted", Any, Node, |trial, _| host::reboot_all(trial, None)),
+    fault("rebooted-alone", Any, Node, |trial, node| host::reboot_all(trial, Some(node))),
+    fault("rebooted-while-partitioned", Any, Node, host::reboot_while_partitioned),
+    fault("clock-skew", Any, Control, |trial, node| host::shift_clock(trial, node, &["10m", "-10m"])),
+    fault("clock-jump", Any, Control, |trial, node| host::shift_clock(trial, node, &["720h", "-720h", "17000h"])),
+    fault("leader-clock-ahead", Leader, Control, |trial, node| host::shift_clock(trial, node, &["720h", "17000h"])),
+    fault("leader-clock-behind", Leader, Control, |trial, node| host::shift_clock(trial, node, &["-720h", "-17000h"])),
+    fault("disk-hung", Any, Node, host::hang_disk),
+    fault("disk-full", Any, Node, host::fill_disk),
+    fault("leader-partitioned", Leader, Node, network::cut_off),
+    fault("leader-cannot-receive", Leader, Node, |trial, node| chaos(trial, &format!("partition {node} --one-way in"))),
+    fault("leader-cannot-send", Leader, Node, |trial, node| chaos(trial, &format!("partition {node} --one-way out"))),
+    fault("node-partitioned", Any, Node, network::cut_off),
+    fault("short-drop", Any, Node, network::drop_briefly),
+    fault("forwarding-blocked", PoolHolder, Node, network::block_forwarding),
+    fault("link-cut", Leader, Path, network::cut_link),
+    fault("packet-loss", Any, Path, |trial, _| network::lose_some_packets(trial)),
+    fault("leader-delayed", Leader, Node, |trial, node| chaos(trial, &format!("delay {node} --by 150ms"))),
+    fault("all-delayed", Any, Path, |trial, _| network::delay_all(trial)),
+    fault("leader-throttled", Leader, Node, |trial, node| chaos(trial, &format!("bandwidth {node} --rate 1mbit"))),
+    fault("leader-readdressed", Leader, Node, |trial, node| chaos(trial, &format!("readdress {node}"))),
+    fault(TWO_READDRESSED, Any, Node, network::readdress_two),
+    fault("path-mtu-shrinks", Any, Path, |trial, _| network::shrink_path_mtu(trial)),
+    fault("link-mtu-shrinks", Any, Path, network::shrink_link_mtu),
+    fault("pod-port-blocked", PoolHolder, Node, network::block_pod_port),
+    fault("cluster-port-blocked", ApiHolder, Control, network::block_cluster_port),
+    fault("api-port-blocked", ApiHolder, Control, |trial, node| long(trial, &format!("block-port {node} --port 6443"))),
+    fault("endpoints-stale", Any, Node, network::make_endpoints_stale),
+    fault("control-hung", ApiHolder, Control, |trial, node| long(trial, &format!("hang {node}"))),
+    fault("heavy-loss", PoolHolder, Node, |trial, node| long(trial, &format!("loss {node} --percent 60"))),
+    fault("long-delay", ApiHolder, Node, |trial, node| long(trial, &format!("delay {node} --by 1s"))),
+    fault("thin-link", ApiHolder, Node, |trial, node| long(trial, &format!("bandwidth {node} --rate 128kbit"))),
+    fault("lossy-leader", Leader, Node, |trial, node| long(trial, &format!("loss {node} --percent 40"))),
+    fault("upstream-dns-blocked", Any, Node, network::block_upstream_dns),
+    fault("upstream-dns-slow", Any, Path, |trial, _| network::delay_upstream_dns(trial)),
+    fault("nat-reset", BehindNat, Path, |trial, node| chaos(trial, &format!("reset-nat {node}"))),
+    fault("relay-powered-off", BehindNat, Node, network::kill_relay),
 ];
 
-const fn fault(name: &'static str, victim: Victim, inject: Inject) -> Fault {
-    Fault { name, victim, inject }
+const fn fault(name: &'static str, victim: Victim, scope: Scope, inject: Inject) -> Fault {
+    Fault { name, victim, scope, inject }
 }
 
 /// Returns the faults that suit a cluster. With sites, those of NATs and relays are listed three times.
@@ -107,6 +121,8 @@ impl Victim {
         match self {
             Any => Ok(trial.rng.pick(&trial.sandbox.names()).clone()),
             Leader => leader(trial.sandbox),
+            PoolHolder => trial.checker.pool_holder().map_or_else(|| Any.choose(trial), Ok),
+            ApiHolder => trial.checker.api_holder().map_or_else(|| Any.choose(trial), Ok),
             BehindNat => behind_nat(trial),
         }
     }
@@ -127,5 +143,12 @@ fn behind_nat(trial: &mut Trial<'_>) -> Result<String> {
 fn chaos(trial: &mut Trial<'_>, command: &str) -> Result<()> {
     trial.chaos(command)?;
     trial.hold();
+    Ok(())
+}
+
+/// Like [`chaos`], but always for long enough to show whether a share of the requests keeps failing.
+fn long(trial: &mut Trial<'_>, command: &str) -> Result<()> {
+    trial.chaos(command)?;
+    trial.hold_long(Trial::expect_write);
     Ok(())
 }

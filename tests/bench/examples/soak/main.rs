@@ -47,7 +47,7 @@ fn main() -> Result<()> {
 fn soak(sandbox: &Arc<Sandbox>, options: &Options, logs: &Path) -> Result<()> {
     let workload = sandbox.start_workload(Load { pause: CLIENT_PAUSE, seed: options.seed, ..Load::default() })?;
     machines::wait_until_ready(sandbox, &workload)?;
-    if options.faults.is_none() {
+    if options.faults.is_none() && !options.no_faults {
         measure(sandbox, &workload, options)?;
     }
 
@@ -60,7 +60,7 @@ fn soak(sandbox: &Arc<Sandbox>, options: &Options, logs: &Path) -> Result<()> {
         upstream: &upstream,
         rng: SeededRng::new(options.seed),
         without_quorum: Vec::new(),
-        incident: None,
+        incident: trial::no_fault(checker.now()),
         long_outages: BTreeMap::new(),
         violations: Vec::new(),
     };
@@ -72,7 +72,7 @@ fn soak(sandbox: &Arc<Sandbox>, options: &Options, logs: &Path) -> Result<()> {
         violations.push(format!("no write was acknowledged during {stall:.0?} of the run"));
     }
 
-    let report = workload.report()?;
+    let report = workload.report(&without_quorum)?;
     println!("{report}");
     violations.extend(report.violations);
 

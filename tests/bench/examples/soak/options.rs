@@ -30,6 +30,12 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = faults::named)]
     #[arg(conflicts_with_all = ["hours", "kills", "machines"])]
     pub(crate) faults: Option<Vec<Fault>>,
+    /// Inject no faults for --hours, and skip the measurements. The run fails if a node is ejected
+    #[arg(long, conflicts_with_all = ["faults", "kills", "machines"])]
+    pub(crate) no_faults: bool,
+    /// With --no-faults, drop this percentage of the packets on every link between nodes
+    #[arg(long, value_name = "PERCENT", requires = "no_faults", value_parser = clap::value_parser!(u8).range(1..100))]
+    pub(crate) loss: Option<u8>,
 }
 
 impl Options {

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use chaos_checker::{Backend, RECOVERY_LIMIT, Target};
+use chaos_checker::{Backend, Impact, RECOVERY_LIMIT, Target};
 use cluster::SeededRng;
 
 use crate::faults::{self, Fault};
 use crate::machines::wait_until_ready;
 use crate::options::Options;
-use crate::trial::Trial;
+use crate::trial::{Trial, no_fault};
 
 /// A run of this length must inject every fault and exercise every check.
 const FULL_RUN: Duration = Duration::from_secs(3600);
@@ -29,6 +29,10 @@ pub(crate) fn run(trial: &mut Trial<'_>, options: &Options) {
     }
 
     let duration = Duration::from_secs_f64(options.hours * 3600.0);
+    if options.no_faults {
+        return run_trial(trial, |trial| wait_without_faults(trial, duration, options.loss));
+    }
+
     let is_full_run = duration >= FULL_RUN;
     let started = Instant::now();
 
@@ -46,16 +50,26 @@ pub(crate) fn run(trial: &mut Trial<'_>, options: &Options) {
 fn run_fault(trial: &mut Trial<'_>, fault: &Fault, rng: &mut SeededRng) {
     // A generator of its own keeps a fault that ends early from changing the later ones.
     trial.rng = SeededRng::new(rng.below(u64::MAX));
-    let began = trial.checker.now();
+    run_trial(trial, |trial| inject(trial, fault));
+}
 
-    let injected = inject(trial, fault);
+/// Runs `inject`, repairs the cluster, and checks what the clients saw.
+fn run_trial(trial: &mut Trial<'_>, inject: impl FnOnce(&mut Trial<'_>) -> Result<()>) {
+    trial.incident = no_fault(trial.checker.now());
+
+    let injected = inject(trial);
     trial.record(injected);
     trial.record(trial.sandbox.heal());
     trial.record(trial.chaos("heal"));
 
+    // A function that has timed its own repair has set the end.
+    if trial.incident.ended <= trial.incident.began {
+        trial.incident.ended = trial.checker.now();
+    }
+
     let healed = Instant::now();
     trial.expect_write();
-    let assessed = trial.assess(began);
+    let assessed = trial.assess();
     trial.record(assessed);
     trial.record(wait_until_ready(trial.sandbox, trial.workload));
 
@@ -67,7 +81,24 @@ fn inject(trial: &mut Trial<'_>, fault: &Fault) -> Result<()> {
     println!("{:.0?} {} ({node})", trial.checker.now(), fault.name);
     trial.checker.log(format_args!("== {} ({node})", fault.name));
 
+    trial.checker.prepare(&Impact::Other, &node)?;
+    trial.incident.node.clone_from(&node);
+    trial.incident.scope = fault.scope;
+    trial.set_victims(vec![node.clone()]);
+
     (fault.inject)(trial, &node)
+}
+
+/// Lets the clients work, with or without the same packet loss on every link.
+fn wait_without_faults(trial: &mut Trial<'_>, duration: Duration, loss_percent: Option<u8>) -> Result<()> {
+    println!("{:.0?} no faults for {duration:.0?}, {} % loss", trial.checker.now(), loss_percent.unwrap_or(0));
+    if let Some(percent) = loss_percent {
+        faults::lose_packets(trial, percent)?;
+    }
+
+    // awaited: the duration of the run
+    trial.while_active(|_| std::thread::sleep(duration));
+    Ok(())
 }
 
 /// Prints how many outages of each kind were compared with `mesh status`. With none, that check proved nothing.

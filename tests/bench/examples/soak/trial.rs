@@ -7,13 +7,16 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use chaos_checker::{Checker, Client, Impact, Incident, Observations, Problem, REPORT_LIMIT, STEADY_PERIOD};
+use chaos_checker::{
+    Checker, Client, Finding, Impact, Incident, Observations, Outcome, Problem, Promise, REPORT_LIMIT, SERVE_LIMIT,
+    STEADY_PERIOD, Scope,
+};
 use cluster::{Sandbox, SeededRng, Workload, eventually};
 
 use crate::outside::UpstreamDns;
 
 /// The longest time without an acknowledged write while a quorum is connected.
-pub(crate) const WRITE_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const WRITE_LIMIT: Duration = SERVE_LIMIT;
 
 /// How long the nodes may take to elect a leader.
 const LEADER_LIMIT: Duration = Duration::from_secs(60);
@@ -35,8 +38,8 @@ pub(crate) struct Trial<'a> {
     pub(crate) rng: SeededRng,
     /// The periods in which a fault removed the quorum on purpose.
     pub(crate) without_quorum: Vec<Range<Instant>>,
-    /// The current fault, if the manual makes specific promises about it.
-    pub(crate) incident: Option<Incident>,
+    /// The current fault. The function that injects it adds what only that function knows.
+    pub(crate) incident: Incident,
     /// For each kind of client, how many outages were long enough to need a report.
     pub(crate) long_outages: BTreeMap<&'static str, usize>,
     pub(crate) violations: Vec<String>,
@@ -48,7 +51,42 @@ pub(crate) fn leader(sandbox: &Sandbox) -> Result<String> {
     })
 }
 
+/// Describes a period without a fault. The soak test's cluster has enough voters and relays to lose any one node.
+pub(crate) fn no_fault(began: Duration) -> Incident {
+    Incident {
+        impact: Impact::Other,
+        node: String::new(),
+        scope: Scope::Path,
+        victims: Vec::new(),
+        suspects: Vec::new(),
+        keeps_quorum: true,
+        keeps_paths: true,
+        began,
+        active: began..began,
+        ended: began,
+    }
+}
+
 impl Trial<'_> {
+    /// Makes these nodes the only ones with the fault, and the only ones that Mesh may eject.
+    pub(crate) fn set_victims(&mut self, nodes: Vec<String>) {
+        self.incident.suspects.clone_from(&nodes);
+        self.incident.victims = nodes;
+    }
+
+    /// Declares that the fault affects all nodes alike, so that none may be ejected.
+    pub(crate) fn affect_all_alike(&mut self) {
+        self.incident.victims = self.sandbox.names();
+        self.incident.suspects.clear();
+    }
+
+    /// Runs `wait` between the injection and the repair of a fault. The promises count from its start.
+    pub(crate) fn while_active(&mut self, wait: impl FnOnce(&mut Self)) {
+        let injected = self.checker.now();
+        wait(self);
+        self.incident.active = injected..self.checker.now();
+    }
+
     pub(crate) fn other_node(&mut self, node: &str) -> String {
         let others: Vec<_> = self.sandbox.names().into_iter().filter(|name| name != node).collect();
         self.rng.pick(&others).clone()
@@ -67,30 +105,15 @@ impl Trial<'_> {
     /// Injects a fault with `mesh chaos`, runs `hold`, and heals it. The checker then applies the promises of `impact`.
     pub(crate) fn chaos_with(&mut self, impact: Impact, node: &str, command: &str, hold: fn(&mut Self)) -> Result<()> {
         self.checker.prepare(&impact, node)?;
-        let began = self.checker.now();
-        self.chaos(command)?;
+        self.incident.impact = impact;
+        self.incident.began = self.checker.now();
 
-        let injected = self.checker.now();
-        hold(self);
-        let active = injected..self.checker.now();
+        self.chaos(command)?;
+        self.while_active(hold);
 
         self.chaos("heal")?;
-        self.incident = Some(Incident { impact, node: node.into(), active, ..self.general_incident(began) });
+        self.incident.ended = self.checker.now();
         Ok(())
-    }
-
-    /// The soak test's cluster has enough voters and relays to lose any one node.
-    fn general_incident(&self, began: Duration) -> Incident {
-        let ended = self.checker.now();
-        Incident {
-            impact: Impact::Other,
-            node: String::new(),
-            keeps_quorum: true,
-            keeps_paths: true,
-            began,
-            active: began..ended,
-            ended,
-        }
     }
 
     /// Keeps a fault active, and requires writes meanwhile. One in three lasts long enough to need a report.
@@ -98,18 +121,22 @@ impl Trial<'_> {
         let short = Duration::from_secs(5 + self.rng.below(16));
         let duration = *self.rng.pick(&[short, short, LONG_FAULT]);
 
-        self.expect_write();
-        // awaited: the duration of the fault
-        std::thread::sleep(duration);
-        self.expect_write();
+        self.while_active(|trial| {
+            trial.expect_write();
+            // awaited: the duration of the fault
+            std::thread::sleep(duration);
+            trial.expect_write();
+        });
     }
 
     /// Runs `checks`, and keeps a fault active for long enough that failing clients need a report.
     pub(crate) fn hold_long(&mut self, checks: impl FnOnce(&mut Self)) {
-        let started = Instant::now();
-        checks(self);
-        // awaited: the duration of the fault
-        std::thread::sleep(LONG_FAULT.saturating_sub(started.elapsed()));
+        self.while_active(|trial| {
+            let started = Instant::now();
+            checks(trial);
+            // awaited: the duration of the fault
+            std::thread::sleep(LONG_FAULT.saturating_sub(started.elapsed()));
+        });
     }
 
     pub(crate) fn expect_write(&mut self) {
@@ -165,16 +192,18 @@ impl Trial<'_> {
     }
 
     /// Waits for the recovery from a healed fault, prints its effects, and records the broken promises.
-    pub(crate) fn assess(&mut self, began: Duration) -> Result<()> {
-        let incident = self.incident.take().unwrap_or_else(|| self.general_incident(began));
-        let assessment = self.checker.assess(&incident)?;
+    pub(crate) fn assess(&mut self) -> Result<()> {
+        let began = self.incident.began;
+        let assessment = self.checker.assess(&self.incident)?;
         assessment.lines().iter().for_each(|line| println!("     {line}"));
 
         for loss in &assessment.losses {
             *self.long_outages.entry(loss.kind).or_default() += loss.long_outages;
         }
 
-        let broken = assessment.promises.iter().filter(|finding| finding.is_broken());
+        // A run must not pass because it could not see the Nodes.
+        let is_blind = |finding: &Finding| finding.promise == Promise::NO_EJECTION && finding.outcome != Outcome::Kept;
+        let broken = assessment.promises.iter().filter(|finding| finding.is_broken() || is_blind(finding));
         self.violations.extend(broken.map(|finding| format!("at {began:.0?}: {finding}")));
         Ok(())
     }

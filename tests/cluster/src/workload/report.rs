@@ -1,10 +1,12 @@
 //! The statistics and violations of a run.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::checker::{Record, find_violations};
 use super::history::{Operation, Outcome};
+use super::stalls;
 
 /// The results of a checked run.
 #[derive(Clone, Debug)]
@@ -25,20 +27,30 @@ pub struct Report {
     pub streams: usize,
     /// The number of nodes compared at the end.
     pub nodes: usize,
-    /// The longest periods without an acknowledged write, longest first.
-    pub gaps: Vec<Duration>,
+    /// The longest time with a quorum and without an acknowledged write.
+    pub longest_gap: Duration,
+    /// The fraction of the time with a quorum in which writes were acknowledged at most one second apart.
+    pub availability: f64,
+    /// For how long faults removed the quorum on purpose.
+    pub without_quorum: Duration,
     /// The time from the start to the last request.
     pub lasted: Duration,
 }
 
-/// The number of gaps retained.
-const GAPS: usize = 64;
+/// The API counts as available for this long after a write.
+const GAP_ALLOWED: Duration = Duration::from_secs(1);
 
 impl Report {
-    pub(super) fn new(record: Record) -> Self {
+    pub(super) fn new(record: Record, without_quorum: &[Range<Duration>]) -> Self {
         let operations = &record.operations;
         let count = |which: &dyn Fn(&Operation) -> bool| operations.iter().filter(|one| which(one)).count();
         let denied = |one: &Operation| matches!(one.outcome, Outcome::Denied(code) if code != 409);
+
+        let lasted = Duration::from_nanos(operations.last().map_or(0, |last| last.called));
+        let writes = operations.iter().filter(|one| one.writes()).filter_map(Operation::acknowledged_at);
+        let gaps = gaps(writes.map(Duration::from_nanos).collect(), lasted, without_quorum);
+        let without_quorum = without_quorum.iter().map(|period| period.end - period.start).sum();
+
         Self {
             violations: find_violations(&record),
             written: count(&|one| one.writes() && one.acknowledged_at().is_some()),
@@ -48,16 +60,11 @@ impl Report {
             events: record.watchers.iter().map(|log| log.events.len()).max().unwrap_or(0),
             streams: record.watchers.iter().map(|log| log.streams).sum(),
             nodes: record.finals.len(),
-            gaps: gaps(operations),
-            lasted: Duration::from_nanos(operations.last().map_or(0, |last| last.called)),
+            longest_gap: gaps.iter().copied().max().unwrap_or_default(),
+            availability: availability(&gaps, lasted.saturating_sub(without_quorum)),
+            without_quorum,
+            lasted,
         }
-    }
-
-    /// Returns the fraction of time in which writes were acknowledged at most one second apart.
-    pub fn availability(&self) -> f64 {
-        let second = Duration::from_secs(1);
-        let without: Duration = self.gaps.iter().map(|gap| gap.saturating_sub(second)).sum();
-        1.0 - without.as_secs_f64() / self.lasted.as_secs_f64().max(1.0)
     }
 }
 
@@ -67,24 +74,25 @@ impl fmt::Display for Report {
         write!(
             f,
             "{written} writes and {read} reads in {:.0?}, {rejected} rejected, {unknown} unknown; {events} events \
-             over {streams} streams; {nodes} nodes compared; longest gap {:.2?}; available {:.2} %; {} \
-             violations",
+             over {streams} streams; {nodes} nodes compared; longest gap {:.2?} and available {:.2} %, \
+             not counting {:.0?} of planned quorum losses; {} violations",
             self.lasted,
-            self.gaps.first().copied().unwrap_or_default(),
-            100.0 * self.availability(),
+            self.longest_gap,
+            100.0 * self.availability,
+            self.without_quorum,
             self.violations.len()
         )
     }
 }
 
-fn gaps(operations: &[Operation]) -> Vec<Duration> {
-    let mut moments: Vec<u64> =
-        operations.iter().filter(|one| one.writes()).filter_map(Operation::acknowledged_at).collect();
-    moments.sort_unstable();
-    let mut gaps: Vec<_> = moments.windows(2).map(|pair| Duration::from_nanos(pair[1] - pair[0])).collect();
-    gaps.sort_unstable_by(|one, other| other.cmp(one));
-    gaps.truncate(GAPS);
-    gaps
+/// Returns the lengths of the periods with a quorum and without a write.
+fn gaps(writes: Vec<Duration>, end: Duration, without_quorum: &[Range<Duration>]) -> Vec<Duration> {
+    stalls::find(writes, end, without_quorum, Duration::ZERO).iter().map(|gap| gap.end - gap.start).collect()
+}
+
+fn availability(gaps: &[Duration], with_quorum: Duration) -> f64 {
+    let unavailable: Duration = gaps.iter().map(|gap| gap.saturating_sub(GAP_ALLOWED)).sum();
+    1.0 - unavailable.as_secs_f64() / with_quorum.as_secs_f64().max(1.0)
 }
 
 /// Returns a percentile, as in `percentile(&times, 99)`, or zero if there are no samples.
@@ -93,4 +101,25 @@ pub fn percentile(times: &[Duration], percent: usize) -> Duration {
     sorted.sort_unstable();
     let index = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(index).copied().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn availability_counts_every_gap_except_planned_quorum_losses() {
+        let seconds = Duration::from_secs;
+        let percent = |writes: Vec<u64>, planned: Range<u64>| {
+            let without_quorum = seconds(planned.start)..seconds(planned.end);
+            let gaps = gaps(writes.into_iter().map(seconds).collect(), seconds(200), &[without_quorum]);
+            (100.0 * availability(&gaps, seconds(200 - planned.end + planned.start))).round()
+        };
+        let writes_except = |gap: Range<u64>| (0..=200).filter(|second| !gap.contains(second)).collect();
+
+        assert_eq!(percent(writes_except(50..150), 0..0), 50.0);
+        assert_eq!(percent(writes_except(50..150), 50..150), 100.0);
+        assert_eq!(percent(writes_except(50..161), 50..150), 90.0);
+        assert_eq!(percent((0..=200).step_by(2).collect(), 0..0), 50.0);
+    }
 }

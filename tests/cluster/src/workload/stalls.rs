@@ -9,15 +9,23 @@ impl Workload {
     /// Returns the periods longer than `limit` without an acknowledged write, relative to the workload's start. Time
     /// within `without_quorum` does not count.
     pub fn stalls(&self, limit: Duration, without_quorum: &[Range<Instant>]) -> Vec<Range<Duration>> {
-        let offset = |at: Instant| Duration::from_nanos(self.history.moment(at));
-        let excused: Vec<_> = without_quorum.iter().map(|period| offset(period.start)..offset(period.end)).collect();
+        let excused = self.offsets(without_quorum);
         let operations = self.history.lock();
         let writes = operations.iter().filter(|one| one.writes()).filter_map(Operation::acknowledged_at);
-        find(writes.map(Duration::from_nanos).collect(), offset(Instant::now()), &excused, limit)
+        find(writes.map(Duration::from_nanos).collect(), self.offset(Instant::now()), &excused, limit)
+    }
+
+    /// Converts periods to times since the workload's start.
+    pub(super) fn offsets(&self, periods: &[Range<Instant>]) -> Vec<Range<Duration>> {
+        periods.iter().map(|period| self.offset(period.start)..self.offset(period.end)).collect()
+    }
+
+    fn offset(&self, at: Instant) -> Duration {
+        Duration::from_nanos(self.history.moment(at))
     }
 }
 
-fn find(
+pub(super) fn find(
     mut writes: Vec<Duration>,
     end: Duration,
     excused: &[Range<Duration>],

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result};
 use chaos_checker::{Checker, Cluster, Lan, Machine, Problem, Settings};
 use cli_common::admin::Request;
-use cli_common::admin::status::MemberStatus;
+use cli_common::admin::status::{MemberStatus, Status};
 use membership_core::Role;
 use tokio::runtime::Handle;
 
@@ -62,8 +62,8 @@ impl Access {
         matches!(self.chaos.target(), Target::Dev(sandbox) if !sandbox.topology.is_empty())
     }
 
-    /// Returns the LAN from which the checker calls the pool address. Without sites, the client is the host. With
-    /// sites, the host is on no node's LAN, so the client is the router of the largest LAN.
+    /// Returns the LAN from which the checker calls the pool and API addresses. Without sites, the client is the host.
+    /// With sites, the host is on no node's LAN, so the client is the router of the largest LAN.
     fn lan(&self) -> Option<Lan> {
         let sandbox = match self.chaos.target() {
             Target::Dev(sandbox) if self.has_sites() => sandbox,
@@ -87,7 +87,7 @@ impl Access {
     pub(super) fn topology(&self, checker: &Checker) -> Result<Topology> {
         let target = self.chaos.target();
         let status = self.nodes.iter().find_map(|node| self.runtime.block_on(target.status(node)).ok());
-        let members = status.context("no node responds to `mesh status`")?.members;
+        let Status { members, leader, .. } = status.context("no node responds to `mesh status`")?;
 
         let names = |selected: fn(&MemberStatus) -> bool| -> Vec<String> {
             members.iter().filter(|member| selected(member)).map(|member| member.name.clone()).collect()
@@ -100,7 +100,9 @@ impl Access {
             relays: if behind_nat.is_empty() { self.nodes.clone() } else { names(|member| member.relay) },
             busy_relay: behind_nat.last().and_then(|node| self.runtime.block_on(target.relay_of(node, None)).ok()),
             behind_nat,
+            leader,
             pool_holder: checker.pool_holder(),
+            api_holder: checker.api_holder(),
             volume_node: checker.failover_node(),
             has_disks: target.can_cut_power(),
             can_readdress: target.can_readdress(),

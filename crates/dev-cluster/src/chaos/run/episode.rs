@@ -65,8 +65,18 @@ fn inject_and_heal(access: &Access, checker: &Checker, plan: &Plan) -> Result<In
     access.chaos.heal(|active| faults.iter().any(|fault| same(active, fault)))?;
     checker.log("== healed");
 
-    let Plan { keeps_quorum, keeps_paths, .. } = *plan;
-    Ok(Incident { impact, node: plan.node.clone(), keeps_quorum, keeps_paths, began, active, ended: checker.now() })
+    Ok(Incident {
+        impact,
+        node: plan.node.clone(),
+        scope: plan.scope,
+        victims: plan.victims.clone(),
+        suspects: plan.suspects.clone(),
+        keeps_quorum: plan.keeps_quorum,
+        keeps_paths: plan.keeps_paths,
+        began,
+        active,
+        ended: checker.now(),
+    })
 }
 
 /// Waits until it is time to heal the fault, and returns what it did.

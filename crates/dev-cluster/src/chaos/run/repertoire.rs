@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use chaos_checker::{Impact, SHORT_DROP};
+use chaos_checker::{Impact, SHORT_DROP, Scope};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -26,6 +26,15 @@ const CLOCK_SHIFT_MILLIS: i64 = 600_000;
 /// Every path must carry 1,280 bytes.
 const MTU_BYTES: RangeInclusive<u16> = 1280..=1400;
 
+/// How long a fault lasts that leaves a node half broken. Clients then make enough requests after their 15 s to show
+/// that a share of them keeps failing.
+const HALF_BROKEN_DURATION: Duration = Duration::from_secs(50);
+
+/// The default ports, which test clusters use.
+const API_PORT: u16 = 6443;
+const CLUSTER_PORT: u16 = 7443;
+const POD_PORT: u16 = 7444;
+
 /// A named kind of fault.
 pub(super) struct Scenario {
     pub(super) name: &'static str,
@@ -38,13 +47,35 @@ const SCENARIOS: &[Scenario] = &[
     Scenario { name: "broken-pair", plan: |planner| planner.break_pair() },
     Scenario { name: "majority-loss", plan: |planner| planner.kill_all_others() },
     Scenario { name: "smaller-mtu", plan: |planner| planner.shrink_mtu() },
-    Scenario { name: "hung-control", plan: |planner| planner.hang(Component::Mesh) },
-    Scenario { name: "hung-dataplane", plan: |planner| planner.hang(Component::Dataplane) },
+    Scenario { name: "hung-control", plan: |planner| planner.prefer_api_holder().hang(Component::Mesh) },
+    Scenario { name: "hung-dataplane", plan: |planner| planner.prefer_pool_holder().hang(Component::Dataplane) },
     Scenario { name: "hung-disk", plan: |planner| planner.hang_disk() },
     Scenario {
         name: "blocked-forwarding",
-        plan: |planner| planner.plan(Kind::BlockForwarding, Impact::BlockedForwarding),
+        plan: |planner| planner.prefer_pool_holder().plan(Kind::BlockForwarding, Impact::BlockedForwarding),
     },
+    Scenario { name: "blocked-api-port", plan: |planner| planner.prefer_api_holder().block_port(API_PORT) },
+    Scenario { name: "blocked-cluster-port", plan: |planner| planner.prefer_api_holder().block_port(CLUSTER_PORT) },
+    Scenario { name: "blocked-pod-port", plan: |planner| planner.prefer_pool_holder().block_port(POD_PORT) },
+    Scenario {
+        name: "heavy-loss",
+        plan: |planner| planner.prefer_pool_holder().half_break(Kind::Loss { cut: all_links(), per_mille: 600 }),
+    },
+    Scenario {
+        name: "long-delay",
+        plan: |planner| planner.prefer_api_holder().half_break(Kind::Delay { cut: all_links(), delay_millis: 1000 }),
+    },
+    Scenario {
+        name: "thin-link",
+        plan: |planner| {
+            planner.prefer_api_holder().half_break(Kind::Bandwidth { cut: all_links(), bits_per_second: 128_000 })
+        },
+    },
+    Scenario {
+        name: "lossy-leader",
+        plan: |planner| planner.at_leader()?.half_break(Kind::Loss { cut: all_links(), per_mille: 400 }),
+    },
+    Scenario { name: "loss-everywhere", plan: |planner| planner.lose_everywhere() },
     Scenario { name: "address-holder-death", plan: |planner| planner.at_pool_holder()?.kill_node() },
     Scenario { name: "volume-node-death", plan: |planner| planner.at_volume()?.kill_node() },
     Scenario { name: "volume-node-cut-off", plan: |planner| planner.at_volume()?.isolate(Impact::NodeCutOff) },
@@ -76,8 +107,11 @@ pub(super) struct Topology {
     /// A relay that a node behind a NAT uses.
     pub(super) busy_relay: Option<String>,
     pub(super) behind_nat: Vec<String>,
+    pub(super) leader: Option<String>,
     /// The node that answers for the pool address.
     pub(super) pool_holder: Option<String>,
+    /// The node that answers for the stable API address.
+    pub(super) api_holder: Option<String>,
     /// The node of the test volume, if it can fail over.
     pub(super) volume_node: Option<String>,
     pub(super) has_disks: bool,
@@ -93,6 +127,8 @@ pub(super) struct Plan {
     pub(super) duration: Duration,
     pub(super) impact: Impact,
     pub(super) node: String,
+    pub(super) scope: Scope,
+    pub(super) suspects: Vec<String>,
     pub(super) keeps_quorum: bool,
     pub(super) keeps_paths: bool,
 }
@@ -130,6 +166,23 @@ impl Scenario {
     }
 }
 
+fn all_links() -> TrafficSelector {
+    TrafficSelector { from: Vec::new(), direction: Direction::Both }
+}
+
+/// Returns the part of its node that a fault breaks.
+fn scope(kind: &Kind) -> Scope {
+    match kind {
+        Kind::Kill { only: Some(Component::Mesh | Component::Containerd) }
+        | Kind::Hang { only: Component::Mesh }
+        | Kind::BlockPort { port: API_PORT | CLUSTER_PORT }
+        | Kind::SlowDisk { .. }
+        | Kind::Clock { .. } => Scope::Control,
+        Kind::Mtu { .. } | Kind::ResetNat => Scope::Path,
+        _ => Scope::Node,
+    }
+}
+
 struct Planner<'a> {
     topology: &'a Topology,
     /// A random node, unless the scenario needs a certain one.
@@ -141,6 +194,9 @@ impl Planner<'_> {
     fn plan(&mut self, kind: Kind, impact: Impact) -> Planned {
         Ok(Plan {
             duration: Duration::from_secs(self.seconds(&kind, &impact)),
+            scope: scope(&kind),
+            // Nothing shows which end of a single bad link is at fault.
+            suspects: [self.node].into_iter().chain(kind.others()).cloned().collect(),
             kind,
             victims: vec![self.node.clone()],
             impact,
@@ -182,6 +238,22 @@ impl Planner<'_> {
         Ok(self)
     }
 
+    /// Aims at the node whose fault costs the most. Without such an address, the node stays a random one.
+    fn prefer_pool_holder(&mut self) -> &mut Self {
+        self.node = self.topology.pool_holder.as_ref().unwrap_or(self.node);
+        self
+    }
+
+    fn prefer_api_holder(&mut self) -> &mut Self {
+        self.node = self.topology.api_holder.as_ref().unwrap_or(self.node);
+        self
+    }
+
+    fn at_leader(&mut self) -> Result<&mut Self, Needs> {
+        self.node = self.topology.leader.as_ref().ok_or(Needs("a leader"))?;
+        Ok(self)
+    }
+
     fn at_relay(&mut self) -> Result<&mut Self, Needs> {
         self.node = self.topology.busy_relay.as_ref().ok_or(Needs("a site behind a NAT"))?;
         Ok(self)
@@ -189,7 +261,23 @@ impl Planner<'_> {
 
     fn isolate(&mut self, impact: Impact) -> Planned {
         self.others()?;
-        self.plan(Kind::Partition(TrafficSelector { from: Vec::new(), direction: Direction::Both }), impact)
+        self.plan(Kind::Partition(all_links()), impact)
+    }
+
+    fn half_break(&mut self, kind: Kind) -> Planned {
+        self.others()?;
+        Ok(Plan { duration: HALF_BROKEN_DURATION, ..self.plan(kind, Impact::Other)? })
+    }
+
+    fn block_port(&mut self, port: u16) -> Planned {
+        self.half_break(Kind::BlockPort { port })
+    }
+
+    /// Drops 5% of the packets on every link. No node is worse than another, so none may be ejected.
+    fn lose_everywhere(&mut self) -> Planned {
+        let cut = TrafficSelector { from: Vec::new(), direction: Direction::In };
+        let plan = self.half_break(Kind::Loss { cut, per_mille: 50 })?;
+        Ok(Plan { victims: self.topology.nodes.clone(), suspects: Vec::new(), scope: Scope::Path, ..plan })
     }
 
     fn kill_node(&mut self) -> Planned {
@@ -206,7 +294,7 @@ impl Planner<'_> {
 
         self.node = &pair[0];
         let cut = TrafficSelector { from: vec![pair[1].clone()], direction: Direction::Both };
-        self.plan(Kind::Partition(cut), Impact::BrokenPair)
+        Ok(Plan { scope: Scope::Path, ..self.plan(Kind::Partition(cut), Impact::BrokenPair)? })
     }
 
     fn kill_all_others(&mut self) -> Planned {
@@ -221,7 +309,11 @@ impl Planner<'_> {
         }
 
         self.node = survivors.choose(&mut self.rng).ok_or(Needs("two nodes"))?;
-        Ok(Plan { victims: self.others()?, ..self.plan(Kind::Kill { only: None }, Impact::SoleSurvivor)? })
+        let victims = self.others()?;
+
+        let plan = self.plan(Kind::Kill { only: None }, Impact::SoleSurvivor)?;
+        // The survivor's own clients need no path to another node.
+        Ok(Plan { suspects: victims.clone(), victims, keeps_quorum: false, keeps_paths: true, ..plan })
     }
 
     fn shrink_mtu(&mut self) -> Planned {
@@ -320,6 +412,43 @@ mod tests {
             let plan = plan("node-death", ["ab", "a", "b"], seed).unwrap();
             assert_eq!([plan.keeps_quorum, plan.keeps_paths], [plan.node != "a", plan.node != "b"]);
         }
+    }
+
+    #[test]
+    fn partial_faults_hit_the_node_that_matters() {
+        let nodes = ["other", "leader", "pool", "api"].map(String::from).to_vec();
+        let topology = Topology {
+            nodes,
+            leader: Some("leader".into()),
+            pool_holder: Some("pool".into()),
+            api_holder: Some("api".into()),
+            ..Topology::default()
+        };
+        let cases = [
+            ("blocked-api-port", "api", Scope::Control),
+            ("blocked-cluster-port", "api", Scope::Control),
+            ("hung-control", "api", Scope::Control),
+            ("long-delay", "api", Scope::Node),
+            ("thin-link", "api", Scope::Node),
+            ("blocked-pod-port", "pool", Scope::Node),
+            ("blocked-forwarding", "pool", Scope::Node),
+            ("heavy-loss", "pool", Scope::Node),
+            ("lossy-leader", "leader", Scope::Node),
+        ];
+
+        for (name, victim, scope) in cases {
+            for seed in 0..20 {
+                let plan = select(&[name.to_owned()])[0].plan(&topology, StdRng::seed_from_u64(seed)).unwrap();
+                assert_eq!([plan.victims, plan.suspects], [[victim], [victim]], "{name}");
+                assert_eq!(plan.scope, scope, "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn either_end_of_a_bad_link_may_be_ejected_but_no_node_of_a_bad_network() {
+        let suspects = |name| plan(name, ["abc", "abc", "a"], 1).unwrap().suspects.concat();
+        assert_eq!([suspects("broken-pair"), suspects("loss-everywhere")], ["bc", ""]);
     }
 
     #[test]

@@ -113,6 +113,7 @@ impl Report {
         self.promises = Finding::summarize(self.faults.iter().flat_map(|episode| &episode.assessment.promises));
         let broken = self.promises.iter().filter(|finding| finding.is_broken()).count();
         let kept = self.promises.iter().filter(|finding| finding.outcome == Outcome::Kept).count();
+        let marginal = self.promises.iter().filter(|finding| matches!(finding.outcome, Outcome::Marginal(_))).count();
         self.passed = is_complete && broken == 0 && kept > 0;
 
         if self.output == Output::Json {
@@ -129,9 +130,9 @@ impl Report {
 
         if self.passed {
             let faults = self.faults.len();
-            let unchecked = total - kept;
+            let unchecked = total - kept - marginal;
             self.print_line(format_args!(
-                "survived {faults} faults with seed {seed}: {kept} promises kept, {unchecked} not checked"
+                "survived {faults} faults with seed {seed}: {kept} promises kept, {marginal} marginal, {unchecked} not checked"
             ));
         }
         Ok(())

@@ -51,6 +51,9 @@ pub(super) fn reboot_all(trial: &mut Trial<'_>, first: Option<&str>) -> Result<(
     let sandbox = trial.sandbox;
     let nodes = shuffled(sandbox.names(), &mut trial.rng);
 
+    trial.set_victims(nodes.clone());
+    trial.incident.keeps_quorum = false;
+
     let quorum_lost = Instant::now();
     for node in &nodes {
         trial.dev(&format!("kill {node}"))?;
