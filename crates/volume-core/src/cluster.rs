@@ -103,6 +103,8 @@ pub struct Pod {
     pub volumes: Vec<String>,
     /// Whether it is recreated after an eviction.
     pub has_controller: bool,
+    /// Whether it only passes through, as a Job's pod or a bare pod does.
+    pub is_passing: bool,
     /// Whether it is being deleted.
     pub is_terminating: bool,
     /// Whether it has a pre-backup hook.

@@ -68,6 +68,8 @@ pub struct Record {
     pub is_in_maintenance: bool,
     /// Its copy on another node.
     pub replica: Option<Replica>,
+    /// The nodes that could not store its replica, with the cluster's uptime at that time.
+    pub avoided: BTreeMap<String, i64>,
     /// Why its pods could not follow a failover.
     pub unschedulable: Option<Unschedulable>,
     /// What failovers have lost since an operator last accepted that, oldest first.

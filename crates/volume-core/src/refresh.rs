@@ -77,7 +77,19 @@ impl Cluster {
     /// Returns the other volumes that this volume's pods use.
     fn companions(&self, name: &str) -> BTreeSet<String> {
         let Some(volume) = self.volumes.get(name).filter(|volume| !volume.is_ephemeral) else { return BTreeSet::new() };
-        let mut companions: BTreeSet<String> = volume.pods.iter().flat_map(|pod| pod.volumes.clone()).collect();
+
+        // Volumes fail over only together, so a Job that dumps a database into another claim would end its failover.
+        let binds = |pod: &Pod, other: &String| {
+            let Some(theirs) = self.records.get(other) else { return true };
+            let own = &self.records[name];
+            let is_bound = own.companions.contains(other) || theirs.companions.contains(name);
+            !pod.is_passing || is_bound || (own.replica.is_none() && theirs.replica.is_none())
+        };
+
+        let mut companions = BTreeSet::new();
+        for pod in &volume.pods {
+            companions.extend(pod.volumes.iter().filter(|other| binds(pod, other)).cloned());
+        }
 
         // Two volumes stay together while their application is scaled to zero, or is being inspected with a bare pod.
         let is_idle = |volume: &Volume| volume.pods.iter().all(|pod| !pod.has_controller);

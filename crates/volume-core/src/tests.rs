@@ -6,6 +6,7 @@ mod expiry;
 mod failover;
 mod protection;
 mod recovery_steps;
+mod replica;
 mod restore;
 mod schedule;
 

@@ -41,6 +41,24 @@ pub struct Sent {
     pub has_changed: bool,
 }
 
+/// A failure of the receiving node, or of the connection to it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ReceiverError(String);
+
+impl ReceiverError {
+    /// Returns an I/O error with this cause.
+    pub fn wrap(message: impl std::fmt::Display) -> io::Error {
+        io::Error::other(Self(message.to_string()))
+    }
+
+    /// Returns whether this is the cause of an error.
+    #[must_use]
+    pub fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>() || cause.downcast_ref().is_some_and(Self::is_cause_of))
+    }
+}
+
 /// The directory that holds the replica of one volume.
 #[derive(Clone, Debug)]
 pub struct Replica(pub PathBuf);

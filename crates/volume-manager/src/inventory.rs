@@ -228,7 +228,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    fn pod(&self, pod: &api_views::Pod) -> Pod {
+    pub(super) fn pod(&self, pod: &api_views::Pod) -> Pod {
         let persistent = pod.spec().volumes().iter().filter(|volume| volume.ephemeral().is_null());
         let claims = persistent.filter_map(|volume| claim_name(pod.as_value(), volume.as_value()));
         let volumes = claims.filter_map(|claim| self.volume_of(pod.metadata().namespace(), &claim));
@@ -238,6 +238,7 @@ impl<'a> Inventory<'a> {
             node: pod.spec().node_name_opt().filter(|node| !node.is_empty()).map(str::to_owned),
             volumes: volumes.map(str::to_owned).collect(),
             has_controller: controller_of(pod.metadata()).is_some(),
+            is_passing: is_passing(pod),
             is_terminating: !pod.metadata().deletion_timestamp().is_empty(),
             has_hook: backup_hook::text(pod.as_value(), backup_hook::PRE).is_some(),
         }
@@ -268,6 +269,11 @@ pub(crate) fn member_id(members: &Members, name: &str) -> Result<NodeId, NotAMem
 /// Returns the owner that controls an object.
 pub fn controller_of(metadata: &api_views::ObjectMeta) -> Option<&api_views::OwnerReference> {
     metadata.owner_references().iter().find(|owner| owner.controller())
+}
+
+/// Returns whether a pod is a Job's or has no controller, so that it is not the application of its volumes.
+pub(crate) fn is_passing(pod: &api_views::Pod) -> bool {
+    controller_of(pod.metadata()).is_none_or(|owner| owner.kind() == "Job")
 }
 
 pub(crate) fn list<'a>(view: &'a View, prefix: &'a str) -> impl Iterator<Item = Value> + 'a {

@@ -10,8 +10,9 @@ use api_views::{Job, Node, Pod, ReplicaSet, StatefulSet, StorageClass, TopologyS
 use scheduler::{Relocation, RelocationError};
 use volume_core::Placement;
 
+use self::scheduling::Preemption;
 pub(crate) use self::scheduling::Scheduling;
-use super::inventory::{Inventory, controller_of, node_of};
+use super::inventory::{Inventory, controller_of, is_passing, node_of};
 
 /// Why a volume cannot go to another node.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +49,7 @@ enum Unfit {
 /// Orders the candidates for a volume. The least is the best, and earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank<'a> {
+    is_avoided: bool,
     /// Whether the node has none of the other volumes of the volume's pods.
     is_apart_from_group: bool,
     lacks_replica: bool,
@@ -72,21 +74,37 @@ impl Inventory<'_> {
         pods.sort_by(|left, right| left.metadata().uid().cmp(right.metadata().uid()));
         pods.dedup_by(|left, right| left.metadata().uid() == right.metadata().uid());
 
+        // A passing pod must not decide where an application fails over to.
+        let wants_replica = self.cluster.wants_replica(name);
+        let ignores_passing = wants_replica && !pods.iter().all(is_passing);
+        let needs_other_volume = |pod: &Pod| self.pod(pod).volumes.iter().any(|volume| !group.contains(volume));
+        pods.retain(|pod| !is_passing(pod) || !(ignores_passing || needs_other_volume(pod)));
+
         if let Some(pod) = pods.iter().find(|pod| self.is_pinned(pod)) {
             return Err(PlacementError::Pinned(pod.metadata().name().to_owned()));
         }
 
+        // Nothing reserves room for a failover, so the pods get it as they would from the scheduler.
+        let last_resort = if wants_replica { Preemption::Allowed } else { Preemption::Forbidden };
         let relocation = self.relocation(&group, &pods);
         if let Some(node) = requested {
-            return match self.check_node(node, name, &relocation) {
+            return match self.check_node(node, name, &relocation, last_resort) {
                 Ok(()) => Ok(node.to_owned()),
                 Err(reason) => Err(PlacementError::RequestedNode { node: node.to_owned(), reason }),
             };
         }
 
+        let candidates = self.candidates(name);
+        for candidate in candidates.iter().filter(|candidate| !candidate.is_avoided) {
+            let preemption = if candidate.lacks_replica { Preemption::Forbidden } else { last_resort };
+            if self.check_node(candidate.node, name, &relocation, preemption).is_ok() {
+                return Ok(candidate.node.to_owned());
+            }
+        }
+
         let mut first_error = None;
-        for Rank { node, .. } in self.candidates(name) {
-            let Err(reason) = self.check_node(node, name, &relocation) else { return Ok(node.to_owned()) };
+        for Rank { node, .. } in candidates {
+            let Err(reason) = self.check_node(node, name, &relocation, last_resort) else { return Ok(node.to_owned()) };
             first_error.get_or_insert_with(|| PlacementError::AllNodes { node: node.to_owned(), reason });
         }
         Err(first_error.unwrap_or(PlacementError::NoOtherNode))
@@ -104,6 +122,7 @@ impl Inventory<'_> {
             let has_copy = |volume: &&String| self.destination(volume) == node.name || has_replica(volume);
 
             candidates.push(Rank {
+                is_avoided: self.cluster.avoids(name, &node.name),
                 is_apart_from_group: !group.iter().any(|volume| self.destination(volume) == node.name),
                 lacks_replica: !has_replica(name),
                 is_at_other_site: Some(&node.site) != site,
@@ -149,7 +168,13 @@ impl Inventory<'_> {
     }
 
     /// Checks that a node can take the volume, even if no pod uses it, and then that the scheduler accepts its pods.
-    fn check_node(&self, name: &str, volume: &str, relocation: &Relocation) -> Result<(), Unfit> {
+    fn check_node(
+        &self,
+        name: &str,
+        volume: &str,
+        relocation: &Relocation,
+        preemption: Preemption,
+    ) -> Result<(), Unfit> {
         let member = self.cluster.node(name).ok_or(Unfit::NotAMember)?;
         let node = self.node(name).ok_or(Unfit::RunsNoPods)?;
         if member.down_for.is_some() || !condition::holds(node.as_value(), "Ready") {
@@ -168,7 +193,7 @@ impl Inventory<'_> {
             return Err(Unfit::OutsideTopologies);
         }
 
-        Ok(self.run_filters(relocation, name)?)
+        Ok(self.run_filters(relocation, name, preemption)?)
     }
 }
 

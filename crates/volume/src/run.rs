@@ -8,6 +8,7 @@ use volume_core::deletion::Permit;
 use volume_core::survey::Kind;
 use volume_core::{CleanupKind, Report, Subject, Task, Usage, VolumeRef};
 use volume_data::remove::{find_mount, remove};
+use volume_data::replica::ReceiverError;
 use volume_data::repository::{self, Coverage};
 use volume_data::transfer::Pass;
 use volume_data::volume_dir::VolumeDir;
@@ -50,6 +51,7 @@ pub fn run(host: &dyn Host, request: &Request) -> Report {
     let mut report = Report::default();
     if let Err(error) = runner.execute(&mut report) {
         report.is_damaged = repository::is_damage(&error);
+        report.is_receiver_at_fault = ReceiverError::is_cause_of(&error);
         report.error = Some(error.to_string().chars().take(ERROR_CHARS_MAX).collect());
     }
 

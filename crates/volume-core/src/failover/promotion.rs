@@ -123,7 +123,7 @@ fn check_member(cluster: &Cluster, name: &str, failover: Failover) -> Result<(),
     }
 
     // A restore checks the age of the backup that it selects.
-    let Some(replica) = record.replica.as_ref().filter(|_| failover.source == Source::Replica) else { return Ok(()) };
+    let Some(replica) = record.ready_replica().filter(|_| failover.source == Source::Replica) else { return Ok(()) };
     let time = replica.time.unwrap_or_default();
 
     match &record.outage {
@@ -152,7 +152,7 @@ impl Cluster {
     #[must_use]
     pub fn has_failover(&self, name: &str) -> bool {
         let record = &self.records[name];
-        let is_refreshed = record.replica.as_ref().is_some_and(|replica| replica.failure.is_none());
+        let is_refreshed = record.replica.as_ref().is_some_and(|replica| !replica.is_failing());
 
         is_refreshed && record.operation.is_none() && !self.is_lost(name) && check(self, name).is_ok()
     }
@@ -161,7 +161,7 @@ impl Cluster {
     #[must_use]
     pub fn standby_node(&self, name: &str) -> Option<&str> {
         let record = &self.records[name];
-        let is_usable = record.replica.as_ref()?.failure.is_none() && record.unschedulable.is_none();
+        let is_usable = !record.replica.as_ref()?.is_failing() && record.unschedulable.is_none();
         replica::node(self, name).filter(|node| is_usable && self.is_up(node))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Source;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
-use crate::record::{Phase, Replica, Unschedulable};
+use crate::record::{Phase, Record, Replica, Unschedulable};
 use crate::step::Step;
 use crate::task::{Assignment, Report, Task};
 use crate::values::MINUTE;
@@ -13,13 +13,19 @@ use crate::values::MINUTE;
 /// Seconds for which a replica's node may be unable to run the pods, as in a reboot, before another gets a full copy.
 const UNSCHEDULABLE_TIMEOUT: i64 = MINUTE;
 
+/// After this many consecutive failures, a refresh is no longer expected to succeed soon.
+const FAILURES_MAX: u32 = 3;
+
+/// Seconds for which a node that could not store a replica is the last choice for it.
+const AVOIDANCE_PERIOD: i64 = 30 * MINUTE;
+
 /// The time of an unchanged replica is stored once in this many seconds, to keep an idle cluster's disks quiet.
 const IDLE_WRITE_PERIOD: i64 = MINUTE;
 
 /// Returns the step that drops, places or refreshes a volume's replica, or `None` if none of these is due.
 pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Option<Step> {
     let record = &cluster.records[name];
-    let is_wanted = cluster.failover(name).is_some_and(|failover| failover.source == Source::Replica);
+    let is_wanted = cluster.wants_replica(name);
     let has_state = record.replica.is_some() || record.unschedulable.is_some();
 
     // While the volume is lost, the replica may be its only copy.
@@ -71,21 +77,51 @@ pub(crate) fn may_refresh(cluster: &Cluster, name: &str) -> bool {
 
 /// Returns the node that has, or is getting, the replicas of a volume and of all that belong with it.
 pub(crate) fn node<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
-    common_node(cluster, name, |_| true)
+    common_node(cluster, name, |record| record.replica.as_ref())
 }
 
-/// Like [`node`], if all of those replicas are complete.
+/// Returns the node of the replicas that a failover would use, if each of the volumes has one there.
 pub(crate) fn ready_node<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
-    common_node(cluster, name, |replica| replica.time.is_some())
+    common_node(cluster, name, Record::ready_replica)
 }
 
-fn common_node<'a>(cluster: &'a Cluster, name: &str, is_suitable: fn(&Replica) -> bool) -> Option<&'a str> {
-    let node = &cluster.records[name].replica.as_ref()?.node;
-    let is_there = |name: &String| {
-        cluster.records[name].replica.as_ref().is_some_and(|replica| replica.node == *node && is_suitable(replica))
-    };
+fn common_node<'a>(cluster: &'a Cluster, name: &str, replica: fn(&Record) -> Option<&Replica>) -> Option<&'a str> {
+    let node = &replica(&cluster.records[name])?.node;
+    let is_there = |name: &String| replica(&cluster.records[name]).is_some_and(|replica| replica.node == *node);
 
     cluster.group(name).iter().all(is_there).then_some(node)
+}
+
+impl Record {
+    /// Returns the replica if it is complete. During an outage no other will become complete, so the fallback counts too.
+    pub(crate) fn ready_replica(&self) -> Option<&Replica> {
+        let complete = self.replica.as_ref().filter(|replica| replica.time.is_some());
+        complete.or(self.outage.as_ref().and(self.fallback()))
+    }
+}
+
+impl Replica {
+    /// Returns whether its refreshes keep failing. A single error says little about the next attempt.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failures >= FAILURES_MAX
+    }
+}
+
+impl Cluster {
+    /// Returns whether a volume should have a replica.
+    #[must_use]
+    pub fn wants_replica(&self, name: &str) -> bool {
+        self.failover(name).is_some_and(|failover| failover.source == Source::Replica)
+    }
+
+    /// Returns whether a node is the last choice for a copy of a volume, because its disk has lately been full or failing.
+    #[must_use]
+    pub fn avoids(&self, name: &str, node: &str) -> bool {
+        let record = &self.records[name];
+        let has_failed_refresh = record.avoided.get(node).is_some_and(|since| self.uptime - since < AVOIDANCE_PERIOD);
+
+        has_failed_refresh || record.cleanups.iter().any(|cleanup| cleanup.node == node && cleanup.retry_at != 0)
+    }
 }
 
 /// Gives all volumes of a group the same node for their replicas. Returns `None` if that has to wait.
@@ -97,15 +133,18 @@ fn place(cluster: &Cluster, group: &BTreeSet<String>, placement: &dyn Placement)
     let mut changes = Changes::default();
     for name in group {
         let record = changes.edit(cluster, name);
-        if record.replica.as_ref().map(|replica| &replica.node) != node.as_ref() {
-            // A pending cleanup would remove the new replica.
-            if record.cleanups.iter().any(|cleanup| Some(&cleanup.node) == node.as_ref()) {
-                return None;
+        match &node {
+            None => record.retire_replica(),
+            Some(node) if record.replica.as_ref().is_some_and(|replica| replica.node == *node) => {}
+            Some(node) if record.fallback().is_some_and(|fallback| fallback.node == *node) => {
+                record.return_to_fallback()
             }
-
-            record.retire_replica();
-            record.replica = node.clone().map(|node| Replica { node, ..Replica::default() });
+            // A pending cleanup would remove the new replica.
+            Some(node) if record.cleanups.iter().any(|cleanup| cleanup.node == *node) => return None,
+            Some(node) => record.replace_replica(Replica { node: node.clone(), ..Replica::default() }),
         }
+
+        record.avoided.retain(|node, _| cluster.avoids(name, node));
         record.unschedulable.clone_from(&unschedulable);
     }
 
@@ -119,13 +158,20 @@ struct Choice {
 }
 
 /// Chooses the replica's node. If the current one cannot run the pods, it is kept until a timeout has passed and
-/// another node can.
+/// another node can. If it cannot store the replica, it is kept until another node may.
 fn choose(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Choice {
     let record = &cluster.records[name];
     let current = record.replica.as_ref().and_then(|replica| cluster.node(&replica.node));
     // Nodes are often drained one after the other, and the volume's own may be the next.
     let timeout = if current.is_some_and(|node| node.is_cordoned) { 0 } else { UNSCHEDULABLE_TIMEOUT };
     let current = current.filter(|node| !node.is_leaving).map(|node| node.name.clone());
+
+    if current.as_ref().is_some_and(|node| cluster.avoids(name, node))
+        && let Ok(node) = placement.choose_node(name, None)
+        && !cluster.avoids(name, &node)
+    {
+        return Choice { node: Some(node), unschedulable: None };
+    }
 
     let reason = match placement.choose_node(name, current.as_deref()) {
         Ok(node) => return Choice { node: Some(node), unschedulable: None },
@@ -152,8 +198,16 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, to: &str, report
 
         replica.failure.clone_from(&report.error);
         if report.error.is_some() {
+            replica.failures = FAILURES_MAX.min(replica.failures + 1);
+            // No other node would do better if the fault is at the source.
+            if replica.is_failing() && report.is_receiver_at_fault && !cluster.avoids(part.name(), to) {
+                record.avoided.insert(to.to_owned(), cluster.uptime);
+            }
             continue;
         }
+
+        replica.failures = 0;
+        record.avoided.remove(to);
 
         // The node's clock may run fast, and a stored uptime must never be ahead of the leader's.
         let planned = &part.subject.backup;
@@ -172,6 +226,7 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, to: &str, report
         replica.bytes = report.sent_bytes;
 
         if is_first {
+            record.release_fallback();
             changes.note(part.name(), "ReplicaReady", format!("Node {to} has a replica of the volume"));
         }
     }

@@ -66,7 +66,7 @@ fn manual_step(cluster: &Cluster, name: &str) -> Result<String, Obstacle> {
     let condition =
         if cluster.is_up(node) { "if the data is lost".to_owned() } else { format!("if {node} is permanently lost") };
 
-    if record.replica.as_ref().is_some_and(|replica| replica.time.is_some() && cluster.is_up(&replica.node)) {
+    if record.ready_replica().is_some_and(|replica| cluster.is_up(&replica.node)) {
         let is_fenced = cluster.group(name).iter().all(|member| fence::has_expired(cluster, member));
         let command = if is_fenced {
             format!("run `mesh volume failover {claim}`")

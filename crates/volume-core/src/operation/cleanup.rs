@@ -3,7 +3,7 @@
 use crate::changes::Changes;
 use crate::cluster::Cluster;
 use crate::deletion::{Grounds, Order, Witness};
-use crate::record::{Cleanup, CleanupKind, Operation, Record};
+use crate::record::{Cleanup, CleanupKind, Operation, Record, Replica};
 use crate::step::Step;
 use crate::task::{Assignment, Report, Task};
 
@@ -54,10 +54,14 @@ fn holder<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
 
 /// Returns each node's oldest cleanup, if the nodes that it needs are reachable.
 fn ready<'a>(cluster: &'a Cluster, name: &'a str) -> impl Iterator<Item = &'a Cleanup> {
-    let cleanups = &cluster.records[name].cleanups;
+    // A node that is leaving cannot keep a replica until its successor is complete.
+    let is_due = |cleanup: &&Cleanup| {
+        cleanup.fallback.is_none() || cluster.node(&cleanup.node).is_some_and(|node| node.is_leaving)
+    };
+    let cleanups = cluster.records[name].cleanups.iter().filter(is_due);
 
-    cleanups.iter().filter(move |cleanup| {
-        let is_first = cleanups.iter().find(|other| other.node == cleanup.node) == Some(cleanup);
+    cleanups.clone().filter(move |cleanup| {
+        let is_first = cleanups.clone().find(|other| other.node == cleanup.node) == Some(cleanup);
         let waits_for_holder =
             cleanup.needs_witness() && holder(cluster, name).is_some_and(|node| !cluster.is_up(node));
         is_first && !waits_for_holder && cluster.is_up(&cleanup.node)
@@ -133,6 +137,7 @@ impl Record {
             kind,
             is_after_move,
             is_replica: false,
+            fallback: None,
             retry_at: 0,
         });
     }
@@ -140,15 +145,51 @@ impl Record {
     /// Has the replica removed. It is only set aside if the volume is lost, because no other copy may be as recent.
     pub(crate) fn retire_replica(&mut self) {
         self.unschedulable = None;
-        let Some(replica) = self.replica.take() else { return };
+        self.release_fallback();
+        if let Some(replica) = self.replica.take() {
+            self.add_replica_cleanup(replica.node, None);
+        }
+    }
 
+    /// Makes `successor` the replica. The last complete one stays as the fallback until the successor is complete too.
+    pub(crate) fn replace_replica(&mut self, successor: Replica) {
+        let Some(previous) = self.replica.replace(successor) else { return };
+
+        let is_complete = previous.time.is_some();
+        self.add_replica_cleanup(previous.node.clone(), is_complete.then_some(previous));
+    }
+
+    /// Returns the complete replica that an incomplete one is replacing.
+    pub(crate) fn fallback(&self) -> Option<&Replica> {
+        self.cleanups.iter().find_map(|cleanup| cleanup.fallback.as_ref())
+    }
+
+    /// Makes the fallback the replica again, if there is one.
+    pub(crate) fn return_to_fallback(&mut self) {
+        let Some(fallback) = self.fallback().cloned() else { return };
+
+        self.cleanups.retain(|cleanup| cleanup.fallback.is_none());
+        self.replace_replica(fallback);
+    }
+
+    /// Lets the fallback be removed.
+    pub(crate) fn release_fallback(&mut self) {
+        for cleanup in &mut self.cleanups {
+            if cleanup.fallback.take().is_some() && self.outage.is_some() {
+                cleanup.kind = CleanupKind::SetAside;
+            }
+        }
+    }
+
+    fn add_replica_cleanup(&mut self, node: String, fallback: Option<Replica>) {
         let kind = if self.outage.is_some() { CleanupKind::SetAside } else { CleanupKind::Discard };
         self.push_cleanup(Cleanup {
-            node: replica.node,
+            node,
             operation: 0,
             kind,
             is_after_move: false,
             is_replica: true,
+            fallback,
             retry_at: 0,
         });
     }

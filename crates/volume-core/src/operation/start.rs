@@ -1,6 +1,6 @@
 //! Starts an operation for a volume and for those that belong with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{end, members};
 use crate::backups::targets::search_new_bucket;
@@ -22,7 +22,8 @@ pub(crate) fn relocate(
 ) -> Result<Changes, Rejection> {
     existing(cluster, name)?;
     let to = placement.choose_node(name, to).map_err(Rejection::Placement)?;
-    let group = cluster.group(name);
+    let guests = guests(cluster, name, &to, placement);
+    let group = &cluster.group(name) | &guests;
 
     let mut pods = group.iter().flat_map(|name| &cluster.volumes[name].pods);
     if !force && let Some(pod) = pods.find(|pod| !pod.has_controller) {
@@ -37,7 +38,7 @@ pub(crate) fn relocate(
         }
     }
 
-    let can_refresh = group.iter().all(|member| replica::may_refresh(cluster, member));
+    let can_refresh = guests.is_empty() && group.iter().all(|member| replica::may_refresh(cluster, member));
     if can_refresh && replica::node(cluster, name) == Some(&to) {
         // Copying ahead shortens the downtime of running pods, and keeps a first copy within the rate limit.
         // Pods on a node that is not ready serve nobody, and may be stuck where they cannot be paused for a copy.
@@ -53,13 +54,32 @@ pub(crate) fn relocate(
     Ok(changes)
 }
 
+/// Returns the volumes outside a volume's group that its passing pods use, and that can move along so that those pods can
+/// follow. A node that is going down or cannot run pods leaves no time to copy them.
+fn guests(cluster: &Cluster, name: &str, to: &str, placement: &dyn Placement) -> BTreeSet<String> {
+    let volume = &cluster.volumes[name];
+    if volume.is_stranded || cluster.records[name].is_in_maintenance {
+        return BTreeSet::new();
+    }
+
+    let group = cluster.group(name);
+    let used = group.iter().flat_map(|name| &cluster.volumes[name].pods).flat_map(|pod| &pod.volumes);
+    let outside = used.filter(|other| !group.contains(*other) && cluster.volumes[*other].node == volume.node);
+
+    outside
+        .filter(|other| placement.choose_node(other, Some(to)).is_ok())
+        .flat_map(|other| cluster.group(other))
+        .collect()
+}
+
 /// Replaces a lost volume, and those that belong with it, with their replicas on the node `to`.
 pub(crate) fn promote(cluster: &Cluster, name: &str, to: &str) -> Result<Changes, Rejection> {
     let mut changes = Changes::default();
 
     for member in &cluster.group(name) {
         let time =
-            cluster.records[member].replica.as_ref().and_then(|replica| replica.time).ok_or(Rejection::NoReplica)?;
+            cluster.records[member].ready_replica().and_then(|replica| replica.time).ok_or(Rejection::NoReplica)?;
+        changes.edit(cluster, member).return_to_fallback();
 
         // It continues as a restore whose copy is ready.
         let operation = Operation {
@@ -256,7 +276,7 @@ fn check_replica(cluster: &Cluster, name: &str, options: &RestoreOptions) -> Res
     let record = &cluster.records[name];
     let wants_newest = !options.force && options.backup.is_empty() && options.from.is_none();
 
-    match &record.replica {
+    match record.ready_replica() {
         Some(replica) if wants_newest && cluster.is_up(&replica.node) && replica.time > record.last_backup() => {
             Err(Rejection::NewerReplica(replica.node.clone()))
         }

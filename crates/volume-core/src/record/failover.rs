@@ -87,6 +87,8 @@ pub struct Replica {
     pub bytes: u64,
     /// Why the last refresh failed.
     pub failure: Option<String>,
+    /// The number of consecutive failures. It stops growing once they count as persistent.
+    pub failures: u32,
 }
 
 /// Why the pods cannot run on the replica's node, or on any other if there is no replica.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::failover::Replica;
 use super::target::{Backup, Location, Repository, Target};
 
 /// A move, a restore or an adoption. Operations with the same number and destination succeed or fail together.
@@ -156,6 +157,9 @@ pub struct Cleanup {
     /// Whether it is about a replica. Its operation is then 0.
     #[serde(default)]
     pub is_replica: bool,
+    /// The complete replica that it removes, while that is kept because its successor is incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<Replica>,
     /// The earliest time for the next attempt.
     pub retry_at: i64,
 }

@@ -8,7 +8,7 @@ use crate::values::MINUTE;
 type Change = fn(&mut Fixture);
 
 /// Returns a running application whose replica, if it has one, is on node `b`.
-fn running(class: &str) -> Fixture {
+pub(super) fn running(class: &str) -> Fixture {
     let mut fixture = Fixture::new("");
     fixture.volume().class = Some(parameters(class));
     fixture.start_pod(false);
@@ -17,19 +17,19 @@ fn running(class: &str) -> Fixture {
 }
 
 impl Fixture {
-    fn refresh(&mut self) {
+    pub(super) fn refresh(&mut self) {
         self.cluster.volumes.values_mut().for_each(|volume| volume.is_refresh_due = true);
         self.after(0);
     }
 
-    fn lose_node(&mut self) {
+    pub(super) fn lose_node(&mut self) {
         self.cluster.nodes[0].down_for = Some(0);
         self.volume().lost_for = Some(0);
         self.after(0);
     }
 
     /// Ends a task of the volume's node with this report.
-    fn report(&mut self, task: Task, report: &Report) {
+    pub(super) fn report(&mut self, task: Task, report: &Report) {
         self.save(self.cluster.apply(&self.cluster.assign(Some("a"), task, "v", None), report));
     }
 

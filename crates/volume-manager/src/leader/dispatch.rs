@@ -105,7 +105,11 @@ impl Dispatcher {
         for part in &assignment.parts {
             parts.push(self.resolve(task, part, settings).await?);
         }
-        let mut grants = self.grant(node, task, &parts).await?;
+        let failed_receiver = |error: Error| Report { is_receiver_at_fault: true, ..Report::failed(error) };
+        let mut grants = match self.grant(node, task, &parts).await {
+            Ok(grants) => grants,
+            Err(error) => return Ok(failed_receiver(error)),
+        };
 
         // The pods are down during these tasks.
         let is_unthrottled = matches!(
@@ -118,7 +122,7 @@ impl Dispatcher {
 
         tokio::select! {
             report = self.call(node, request) => report,
-            () = grants.lost() => Err("the other node stopped responding".into()),
+            () = grants.lost() => Ok(failed_receiver("the other node or its disk stopped responding".into())),
         }
     }
 

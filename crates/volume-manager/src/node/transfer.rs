@@ -13,7 +13,7 @@ use tracing::Instrument;
 use volume_core::{Lane, Subject, VolumeRef};
 use volume_data::Pause;
 use volume_data::job::Job;
-use volume_data::replica::{self, Original, Sent};
+use volume_data::replica::{self, Original, ReceiverError, Sent};
 use volume_data::transfer::{self, Pass};
 
 use super::{TaskRunner, Worker};
@@ -49,7 +49,7 @@ impl Worker {
             let (sender, receiver) = RECEIVE_VOLUME.open(&self.runner.endpoint, peer).await?;
             Ok::<_, CallError>((sender.send(access).await?, receiver))
         };
-        self.bridge.block_on(async { opening.await.map_err(io::Error::other) })
+        self.bridge.block_on(async { opening.await.map_err(ReceiverError::wrap) })
     }
 }
 

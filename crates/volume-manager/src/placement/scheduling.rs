@@ -16,6 +16,13 @@ use crate::inventory::{Inventory, list};
 #[derive(Default)]
 pub(crate) struct Scheduling(Mutex<Option<Box<PartialSnapshot>>>);
 
+/// Whether pods may take the room of pods with a lower priority.
+#[derive(Clone, Copy)]
+pub(super) enum Preemption {
+    Forbidden,
+    Allowed,
+}
+
 impl Inventory<'_> {
     /// Describes the move of these volumes and their pods for the scheduler.
     pub(super) fn relocation(&self, volumes: &BTreeSet<String>, pods: &[api_views::Pod]) -> Relocation {
@@ -27,7 +34,12 @@ impl Inventory<'_> {
     }
 
     /// Runs the scheduler's filters for one node.
-    pub(super) fn run_filters(&self, relocation: &Relocation, node: &str) -> Result<(), RelocationError> {
+    pub(super) fn run_filters(
+        &self,
+        relocation: &Relocation,
+        node: &str,
+        preemption: Preemption,
+    ) -> Result<(), RelocationError> {
         let mut cached = self.scheduling.0.lock();
         let partial = cached.get_or_insert_with(|| Box::new(PartialSnapshot::load(self)));
 
@@ -38,7 +50,10 @@ impl Inventory<'_> {
             partial.add_pods(self.view.by_index_under(NODE_INDEX, node, &prefix, None));
         }
 
-        relocation.check(node, &mut partial.snapshot)
+        match preemption {
+            Preemption::Forbidden => relocation.check(node, &mut partial.snapshot),
+            Preemption::Allowed => relocation.check_with_preemption(node, &mut partial.snapshot),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::entry::{read_frame, write_frame};
 use crate::job::Job;
+use crate::replica::ReceiverError;
 use crate::replica::protocol::{BUFFER_BYTES, Reply, Request, unexpected};
 
 pub(super) struct Link<'a>(BufWriter<Streams<'a>>);
@@ -48,7 +49,7 @@ impl<'a> Link<'a> {
         match read_frame(&mut self.0.get_mut().from) {
             Ok(Reply::Failed(reason)) => Err(receiver_failed(&reason)),
             Ok(reply) => Ok(reply),
-            Err(error) => Err(io::Error::other(format!("the receiving node did not reply: {error}"))),
+            Err(error) => Err(ReceiverError::wrap(format!("the receiving node did not reply: {error}"))),
         }
     }
 
@@ -68,7 +69,7 @@ impl Streams<'_> {
             return receiver_failed(&reason);
         }
 
-        io::Error::other(format!("sending to the receiving node: {error}"))
+        ReceiverError::wrap(format!("sending to the receiving node: {error}"))
     }
 }
 
@@ -91,5 +92,5 @@ impl Write for Streams<'_> {
 }
 
 fn receiver_failed(reason: &str) -> io::Error {
-    io::Error::other(format!("the receiving node failed: {reason}"))
+    ReceiverError::wrap(format!("the receiving node failed: {reason}"))
 }
