@@ -122,6 +122,8 @@ pub struct Node {
     pub site: String,
     /// For how many seconds it has been unreachable.
     pub down_for: Option<i64>,
+    /// Whether it has been unreachable ever since the planner's own node started, as after a power cut of all machines.
+    pub is_late: bool,
     /// Whether the administrator's labels allow it to store backups.
     pub stores_backups: bool,
     /// Whether it is giving up its data in order to leave.

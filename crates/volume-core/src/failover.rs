@@ -15,6 +15,10 @@ use crate::values::MINUTE;
 /// The default `max-loss` of a replica, in seconds.
 const REPLICA_MAX_LOSS: i64 = 10 * MINUTE;
 
+/// Seconds for which a cluster that was off waits for a late node. Machines boot at different speeds, and one that checks
+/// its disks still has all of its writes.
+pub(crate) const LATE_NODE_DELAY: i64 = 10 * MINUTE;
+
 /// With fewer voters, the loss of one leaves no quorum to decide a failover.
 const VOTERS_MIN: usize = 3;
 
@@ -65,6 +69,12 @@ impl Cluster {
     pub(crate) fn is_lost(&self, name: &str) -> bool {
         let Some(volume) = self.volumes.get(name) else { return false };
         !self.is_up(&volume.node) || self.group(name).iter().any(|name| self.records[name].is_unusable())
+    }
+
+    /// Returns whether a volume's node may still be booting after the whole cluster was off.
+    pub(crate) fn awaits_late_node(&self, name: &str) -> bool {
+        let node = self.volumes.get(name).and_then(|volume| self.node(&volume.node));
+        node.is_some_and(|node| node.is_late && node.down_for.is_some_and(|down| down < LATE_NODE_DELAY))
     }
 
     /// Returns whether a node has any pod of a volume, or of those that belong with it.

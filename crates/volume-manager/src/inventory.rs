@@ -337,6 +337,7 @@ fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
             site: member.site().to_owned(),
             is_voter: member.role == Role::Voter,
             down_for: down_for.map(|time| time.as_secs().cast_signed()),
+            is_late: down_for.is_some() && !members.liveness.has_reached(member.id),
             stores_backups: !member.leaving && backup_target_label(view, &member.name).unwrap_or(!is_exclusive),
             is_leaving: departures.get(&member.id.0).is_some_and(|at| at.abs_diff(now) < LEAVING_TIMEOUT),
             ..Node::default()

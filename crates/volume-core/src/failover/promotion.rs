@@ -11,7 +11,7 @@ use crate::values::{age, timestamp};
 
 /// Returns whether it is time to replace a lost volume, and safe to do so.
 pub(crate) fn is_due(cluster: &Cluster, name: &str) -> bool {
-    if cluster.records[name].outage.is_none() || !cluster.is_lost(name) {
+    if cluster.records[name].outage.is_none() || !cluster.is_lost(name) || cluster.awaits_late_node(name) {
         return false;
     }
     let Some(failover) = cluster.failover(name) else { return false };

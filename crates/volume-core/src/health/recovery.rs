@@ -2,7 +2,7 @@
 
 use super::{Finding, Topic};
 use crate::cluster::Cluster;
-use crate::failover::{fence, promotion};
+use crate::failover::{LATE_NODE_DELAY, fence, promotion};
 use crate::values::age;
 
 /// Completes the `message` about an unavailable volume. `repair` is the step that gets the current data back.
@@ -41,6 +41,15 @@ fn outlook(cluster: &Cluster, name: &str) -> Outlook {
 
     if let Err(why) = promotion::check(cluster, name) {
         return Outlook::Waits { reason: Some(format!("it does not fail over, because {why}")) };
+    }
+
+    // An operator who knows that the node is dead need not wait, so this comes with the command.
+    if cluster.awaits_late_node(name) {
+        let reason = format!(
+            "it fails over only {} after the cluster's start, because the node may be booting",
+            age(LATE_NODE_DELAY)
+        );
+        return Outlook::Waits { reason: Some(reason) };
     }
 
     match record.outcome.as_ref().filter(|last| !last.is_success && last.number >= outage.number) {

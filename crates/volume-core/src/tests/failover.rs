@@ -86,6 +86,23 @@ fn node_that_returns_in_time_keeps_its_volume() {
 }
 
 #[test]
+fn late_node_is_awaited_for_longer_after_the_cluster_was_off() {
+    let mut fixture = running("failover-after=30s");
+    fixture.cluster.nodes[0].is_late = true;
+    fixture.lose_node();
+
+    fixture.cluster.nodes[0].down_for = Some(10 * MINUTE - 1);
+    fixture.after(10 * MINUTE - 1);
+    assert_eq!(fixture.volume().node, "a");
+    assert_contains(&fixture.problems(), "it fails over only 10m after the cluster's start");
+    fixture.cluster.request("v", &Action::Failover { force: false }, &OnNodeB).expect("an operator need not wait");
+
+    fixture.cluster.nodes[0].down_for = Some(10 * MINUTE);
+    fixture.after(1);
+    assert_eq!(fixture.volume().node, "b");
+}
+
+#[test]
 fn failed_disk_is_fenced_and_fails_over() {
     for class in ["failover-after=30s", "backup=peer restore-after=30s"] {
         let mut fixture = running(class);
