@@ -431,11 +431,12 @@ fn start_volumes(
     let renewer =
         wire!(wiring, Renewer { node, problems, table: wiring.lease_table.clone(), client: wiring.lease_client() });
     branch.service("volume-leases", renewer, Renewer::run);
-    volume_manager::lease::server::register(wiring.node.clone(), wiring.store.clone(), wiring.endpoint.handlers());
 
     let pods =
         kubelet.map(|kubelet| LocalPods { pods: kubelet.pods.manager.clone(), node_info: kubelet.node.info.clone() });
     let volume_leases = Leases { table: wiring.lease_table.clone(), client: wiring.lease_client(), pods };
+    volume_manager::lease::server::register(&volume_leases, wiring.endpoint.handlers());
+
     let pods = kubelet.map(|kubelet| volume_manager::node::KubeletHandles::of(kubelet));
     let task_runner = wire!(
         wiring,

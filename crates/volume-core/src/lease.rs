@@ -3,6 +3,10 @@
 //! Any voter renews it after a linearizable read, and so does the witness, which is the node with the replica. Before
 //! a failover the leader makes both stop, and then waits for longer than a lease lasts. Only durations cross the
 //! network, so no two clocks are ever compared. The serializable types are a **stable format**.
+//!
+//! If either of the two nodes stops on purpose, the witness can *pledge* to allow no failover under the current terms.
+//! The pods then need no renewals, and so outlast a stop of every control process. The witness is free again once
+//! [`record_pledge`] has made those terms obsolete.
 
 use std::time::Duration;
 
@@ -80,6 +84,22 @@ pub fn suspend(record: &Record, owner: Option<&str>, node: &str, revision: u64) 
         return None;
     }
 
+    suspended(record, revision)
+}
+
+/// Takes over a witness's pledge for the terms `number`, by ruling out a failover until the node accepts new terms.
+/// Returns `None` if the record has other terms already. A witness whose file is damaged passes 0.
+#[must_use]
+pub fn record_pledge(record: &Record, witness: &str, number: u64, revision: u64) -> Option<Record> {
+    let terms = &record.fence.as_ref()?.terms;
+    if terms.witness.as_deref() != Some(witness) || (number != terms.number && number != 0) {
+        return None;
+    }
+
+    suspended(record, revision)
+}
+
+fn suspended(record: &Record, revision: u64) -> Option<Record> {
     let mut record = record.clone();
     let fence = record.fence.as_mut()?;
     fence.state = FenceState::Suspended;
@@ -96,13 +116,21 @@ pub struct Lease {
     pub terms: Terms,
     /// When the pods must have stopped, or `None` if the fence is lifted. It must not survive a reboot.
     pub deadline: Option<Duration>,
+    /// Whether the fence stays lifted, because the witness has pledged for these terms and has not been back since.
+    pub is_pledged: bool,
 }
 
 impl Lease {
+    /// Returns a lease without a pledge.
+    #[must_use]
+    pub fn new(terms: Terms, deadline: Option<Duration>) -> Self {
+        Self { terms, deadline, is_pledged: false }
+    }
+
     /// Returns a lease as it is after a reboot.
     #[must_use]
     pub fn expired(terms: Terms) -> Self {
-        Self { terms, deadline: Some(Duration::ZERO) }
+        Self::new(terms, Some(Duration::ZERO))
     }
 
     /// Applies terms from the leader to the node's current lease, if it has one.
@@ -113,8 +141,8 @@ impl Lease {
         match current {
             Some(current) if current.terms.number >= terms.number => current,
             // The message may be arbitrarily old, so it never extends a lease.
-            Some(Self { deadline: Some(deadline), .. }) => Self { terms, deadline: Some(deadline.min(latest)) },
-            _ => Self { terms, deadline: Some(latest) },
+            Some(Self { deadline: Some(deadline), .. }) => Self::new(terms, Some(deadline.min(latest))),
+            _ => Self::new(terms, Some(latest)),
         }
     }
 
@@ -129,6 +157,14 @@ impl Lease {
         self.deadline = None;
     }
 
+    /// Applies the witness's pledge for the terms `number`.
+    pub fn apply_pledge(&mut self, number: u64) {
+        if number == self.terms.number {
+            self.deadline = None;
+            self.is_pledged = true;
+        }
+    }
+
     /// Applies a voter's response to a request that was sent at `sent` under the terms `number`. Returns `None` if the
     /// volume needs no lease any more.
     #[must_use]
@@ -138,9 +174,11 @@ impl Lease {
         }
 
         match verdict {
+            // The quorum may be the next to stop, and the witness can no longer renew the lease.
+            Verdict::Granted if self.is_pledged => {}
             Verdict::Granted => self.deadline = self.deadline.max(Some(sent + self.terms.period())),
             Verdict::Denied => {}
-            Verdict::Replaced => self.deadline = Some(Duration::ZERO),
+            Verdict::Replaced => return Some(Self::expired(self.terms)),
             Verdict::Unneeded => return None,
         }
 
@@ -150,6 +188,8 @@ impl Lease {
     /// Applies the witness's grant of a request that was sent at `sent` under the terms `number`.
     pub fn renew_by_witness(&mut self, number: u64, sent: Duration) {
         if number == self.terms.number {
+            // The witness is back, perhaps with a release that knows no pledges.
+            self.is_pledged = false;
             self.deadline = self.deadline.map(|deadline| deadline.max(sent + self.terms.period()));
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! `table` holds the leases, stores their terms in `files`, and passes their deadlines to the watchdog process.
 //! `renewal` extends them through `client`, whose calls `server` handles. `gate` keeps the kubelet from starting a pod
-//! without one.
+//! without one. `witness` is this node's part in the leases of other nodes.
 
 mod client;
 mod files;
@@ -11,6 +11,7 @@ mod messages;
 pub mod renewal;
 pub mod server;
 mod table;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,6 +22,7 @@ use container_runtime::watchdog;
 use kubelet::node::node_info::SharedNodeInfo;
 use kubelet::pods::pod_manager::PodManager;
 use kubelet_core::resources::cgroup_parent;
+use net_cluster::NodeId;
 use supervisor::Error;
 use tracing::{info, warn};
 use volume_core::VolumeRef;
@@ -28,8 +30,9 @@ use volume_core::lease::Terms;
 
 pub use self::client::LeaseClient;
 pub use self::gate::Gate;
-use self::messages::Purpose;
+use self::messages::{LeaseRefs, Purpose};
 pub use self::table::LeaseTable;
+use crate::inventory::member_id;
 
 /// The handle to the leases of this node's volumes.
 #[derive(Clone)]
@@ -80,7 +83,10 @@ impl Leases {
     /// Lets the pods outlive this process, by ruling out a failover until it is back. It takes a few seconds at most,
     /// and must precede `actors::Node::stop`. A process that stops because of a fault must not call it.
     pub async fn suspend(&self) {
-        if let Err(error) = self.try_suspend().await {
+        let owners = self.table.witness.close();
+        let (suspended, ()) = tokio::join!(self.try_suspend(), self.client.announce_stop(owners));
+
+        if let Err(error) = suspended {
             warn!(%error, "cannot suspend volume failover; the pods stop unless mesh is back before their leases expire");
         }
     }
@@ -91,11 +97,32 @@ impl Leases {
             return Ok(());
         }
 
-        let rulings = self.client.call_voters(Purpose::Suspend, &leases).await?;
-        self.table.blocking(move |table| table.apply_suspension(&rulings)).await?;
+        match self.client.call_voters(Purpose::Suspend, &leases).await {
+            Ok(rulings) => self.table.blocking(move |table| table.apply_suspension(&rulings)).await?,
+            Err(error) => {
+                self.obtain_pledges(self.table.expiring(watchdog::now())).await?;
+                if !self.table.expiring(watchdog::now()).is_empty() {
+                    return Err(error);
+                }
+            }
+        }
 
         info!(volumes = leases.len(), "suspended volume failover until mesh is back");
         Ok(())
+    }
+
+    /// Makes the leases that a member witnesses independent of renewals, because the voters may stop after it.
+    async fn on_witness_stopping(&self, witness: NodeId) -> Result<(), Error> {
+        let is_witness = |name: &String| member_id(&self.client.members, name).is_ok_and(|id| id == witness);
+
+        let mut leases = self.table.leases();
+        leases.retain(|_, held| held.terms.witness.as_ref().is_some_and(is_witness));
+        self.obtain_pledges(leases).await
+    }
+
+    async fn obtain_pledges(&self, leases: LeaseRefs) -> Result<(), Error> {
+        let pledges = self.client.request_pledges(&leases).await;
+        Ok(self.table.blocking(move |table| table.apply_pledges(&leases, &pledges)).await?)
     }
 
     /// Lets the watchdog exit after all pods were removed from this node.

@@ -72,6 +72,9 @@ pub trait Host {
 
     /// Stores the terms of the volume's lease, and enforces them from now on.
     fn accept_lease(&self, terms: &Terms) -> io::Result<()>;
+
+    /// Returns whether this node has pledged, as the volume's witness, to allow no failover.
+    fn has_pledged(&self) -> io::Result<bool>;
 }
 
 /// One volume of a backup.

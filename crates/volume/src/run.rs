@@ -99,7 +99,7 @@ impl Runner<'_> {
             Task::Adopt(operation, path) => set_aside = self.adopt(*operation, path)?,
             Task::Clean(operation, kind) => set_aside = self.clean(*operation, *kind)?,
             Task::AcceptLease(terms) => host.accept_lease(terms)?,
-            Task::StopWitnessing { .. } => self.dir()?.close_replica(volume.revision)?,
+            Task::StopWitnessing { .. } => self.stop_witnessing()?,
             Task::Replicate { last_of, .. } => replica::refresh(host, &request.subjects, *last_of, report)?,
             Task::Promote(operation) => set_aside = replica::promote(host, &request.subjects, *operation, report)?,
             Task::RemoveReplica => {
@@ -121,6 +121,16 @@ impl Runner<'_> {
 
     fn dir(&self) -> io::Result<VolumeDir> {
         self.host.disk().volume(&self.volume.handle)
+    }
+
+    fn stop_witnessing(&self) -> io::Result<()> {
+        // No pledge is made once the replica is closed, so the check comes second.
+        self.dir()?.close_replica(self.volume.revision)?;
+
+        if self.host.has_pledged()? {
+            return Err(io::Error::other("the pods may be running without a lease, because mesh was stopped"));
+        }
+        Ok(())
     }
 
     /// Waits for the volume's containers to exit, unless they started after this operation had finished.

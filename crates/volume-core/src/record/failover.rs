@@ -34,7 +34,7 @@ pub enum FenceState {
     Offered,
     /// It stops the pods unless the lease is renewed.
     Held,
-    /// Its control process was stopped on purpose, and left the pods running.
+    /// Its control process or its witness's was stopped on purpose, and the pods may be running without a deadline.
     Suspended,
 }
 

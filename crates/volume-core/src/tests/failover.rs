@@ -195,6 +195,25 @@ fn unsafe_failover_waits_for_an_operator() {
 }
 
 #[test]
+fn recorded_pledge_rules_out_a_failover_until_there_are_new_terms() {
+    let mut fixture = running("failover-after=30s");
+    let number = fixture.record().fence.as_ref().unwrap().terms.number;
+    let record_pledge = |fixture: &Fixture, witness, number| {
+        lease::record_pledge(fixture.record(), witness, number, fixture.cluster.revision)
+    };
+    assert_eq!(record_pledge(&fixture, "c", number), None, "it is not the witness");
+    assert_eq!(record_pledge(&fixture, "b", number - 1), None, "its pledge is obsolete");
+
+    let record = record_pledge(&fixture, "b", number).unwrap();
+    fixture.cluster.records.insert("v".into(), record);
+    assert!(!fixture.cluster.has_failover("v"));
+
+    fixture.after(0);
+    assert!(fixture.cluster.has_failover("v"));
+    assert!(fixture.record().fence.as_ref().unwrap().terms.number > number);
+}
+
+#[test]
 fn time_in_a_minority_with_the_witness_counts_toward_the_loss() {
     let mut fixture = running("failover-after=30s");
     fixture.cluster.nodes[1].down_for = Some(0);

@@ -1,4 +1,4 @@
-//! Stores the terms of each lease in `<dataDir>/leases/<handle>.json`. **Stable format**: fields are only added.
+//! Stores the terms of each lease or pledge in `<handle>.json`. **Stable format**: fields are only added.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,7 +11,6 @@ use tracing::warn;
 use volume_core::VolumeRef;
 use volume_core::lease::Terms;
 
-const DIRECTORY: &str = "leases";
 const SUFFIX: &str = ".json";
 const VERSION: u32 = 1;
 
@@ -25,11 +24,21 @@ pub(super) struct StoredTerms {
 
 pub(super) struct TermsFiles {
     pub(super) data_dir: PathBuf,
+    /// The name of their directory within the data directory.
+    pub(super) directory: &'static str,
 }
 
 impl TermsFiles {
     fn dir(&self) -> PathBuf {
-        self.data_dir.join(DIRECTORY)
+        self.data_dir.join(self.directory)
+    }
+
+    fn path(&self, handle: &str) -> PathBuf {
+        self.dir().join(format!("{handle}{SUFFIX}"))
+    }
+
+    pub(super) fn contains(&self, handle: &str) -> io::Result<bool> {
+        self.path(handle).try_exists()
     }
 
     /// Returns the terms by volume handle.
@@ -64,9 +73,9 @@ impl TermsFiles {
         File::open(&self.data_dir)?.sync_all()
     }
 
-    /// Removes a volume's terms. If a power cut brings them back, the next renewal removes them again.
+    /// Removes a volume's terms. If a power cut brings them back, the next call to a voter removes them again.
     pub(super) fn remove(&self, handle: &str) -> io::Result<()> {
-        match fs::remove_file(self.dir().join(format!("{handle}{SUFFIX}"))) {
+        match fs::remove_file(self.path(handle)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use net_cluster::declare_calls;
-use net_cluster::rpc::Bincode;
+use net_cluster::rpc::{Bincode, Empty};
 use serde::{Deserialize, Serialize};
 use volume_core::lease::{Terms, Verdict};
 
@@ -13,6 +13,15 @@ declare_calls! {
 
     /// Renews leases at the node that has the volumes' replicas.
     pub(super) WITNESS_LEASE = Rpc 0x03c for Members: Bincode<LeaseRefs> => Bincode<WitnessGrants>;
+
+    /// Requests a witness's pledge to allow no failover under these terms.
+    pub(super) WITNESS_PLEDGE = Rpc 0x048 for Members: Bincode<LeaseRefs> => Bincode<WitnessGrants>;
+
+    /// Tells a node that its witness is stopping. It responds once it has requested the pledges.
+    pub(super) WITNESS_STOPPING = Rpc 0x049 for Members: Empty => Empty;
+
+    /// Has a voter record the caller's pledges, which frees the caller of them.
+    pub(super) RECORD_PLEDGES = Rpc 0x04a for Members: Bincode<LeaseRefs> => Bincode<Result<(), String>>;
 }
 
 /// A lease as its node had it when it sent a request.
@@ -26,7 +35,7 @@ pub(super) struct LeaseRef {
 /// Leases by volume handle. This is the request to a witness.
 pub(super) type LeaseRefs = BTreeMap<String, LeaseRef>;
 
-/// The handles of the volumes whose leases a witness renews.
+/// The handles of the volumes whose leases a witness renews, or pledges for.
 pub(super) type WitnessGrants = BTreeSet<String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

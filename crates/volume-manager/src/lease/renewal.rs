@@ -6,10 +6,11 @@ use std::time::Duration;
 use container_runtime::watchdog;
 use node_base::handles::LocalNode;
 use node_base::handles::problems::{Problem, Problems, VOLUME_FENCE, VOLUME_LEASE};
-use tokio::time::timeout;
+use supervisor::Error;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::messages::Purpose;
+use super::messages::{LeaseRefs, Purpose};
 use super::table::LeaseError;
 use super::{LeaseClient, LeaseTable};
 
@@ -30,8 +31,38 @@ pub struct Renewer {
 }
 
 impl Renewer {
-    /// Renews the leases in rounds, and idles while there are none. Never returns.
+    /// Never returns.
     pub async fn run(self) {
+        tokio::join!(self.keep_renewing(), self.keep_recording_pledges());
+    }
+
+    /// Hands this node's pledges to the voters as soon as they have a quorum, so that the volumes can fail over again.
+    async fn keep_recording_pledges(&self) {
+        let witness = &self.table.witness;
+
+        while !witness.is_closed() {
+            match self.record_pledges().await {
+                Ok(()) => witness.pledged.notified().await,
+                Err(error) => {
+                    debug!(%error, "failed to record this node's pledges as a witness");
+                    sleep(ROUND_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    async fn record_pledges(&self) -> Result<(), Error> {
+        let pledges = self.table.blocking(|table| Ok(table.witness.pledges()?)).await?;
+        if pledges.is_empty() {
+            return Ok(());
+        }
+
+        self.client.record_pledges(&pledges).await?;
+        Ok(self.table.blocking(move |table| Ok(table.witness.release(&pledges)?)).await?)
+    }
+
+    /// Renews the leases in rounds, and idles while there are none.
+    async fn keep_renewing(&self) {
         loop {
             // The watchdog comes first, because a renewal can take seconds.
             let maintained = self.table.blocking(LeaseTable::maintain).await;
@@ -56,15 +87,26 @@ impl Renewer {
 
         let leases = self.table.leases();
         match self.client.call_voters(Purpose::Renew, &leases).await {
-            Ok(rulings) => self.table.blocking(move |table| table.apply_rulings(&leases, sent, &rulings)).await,
+            Ok(rulings) => {
+                self.table.blocking(move |table| table.apply_rulings(&leases, sent, &rulings)).await?;
+                // A grant shows that the witness is back, and ends its pledge.
+                self.renew_by_witnesses(self.table.pledged()).await
+            }
             Err(error) => {
                 debug!(%error, "no voter renewed the volume leases; calling their witnesses");
-
-                let sent = watchdog::now();
-                let grants = self.client.call_witnesses(&leases).await;
-                self.table.blocking(move |table| table.apply_grants(&leases, sent, &grants)).await
+                self.renew_by_witnesses(leases).await
             }
         }
+    }
+
+    async fn renew_by_witnesses(&self, leases: LeaseRefs) -> Result<(), LeaseError> {
+        let sent = watchdog::now();
+        let grants = self.client.request_renewals(&leases).await;
+        if grants.is_empty() {
+            return Ok(());
+        }
+
+        self.table.blocking(move |table| table.apply_grants(&leases, sent, &grants)).await
     }
 
     fn report(&self, error: Option<&LeaseError>) {

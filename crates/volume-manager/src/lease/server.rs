@@ -1,4 +1,4 @@
-//! Handles other nodes' renewals, as a voter or as a witness.
+//! Handles other nodes' calls about leases, as a voter, as a witness or as a volume's node.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,62 @@ use apiserver::object;
 use membership_core::member;
 use net_cluster::NodeId;
 use net_cluster::rpc::Handlers;
-use node_base::handles::{LocalNode, Store, WriteRejected};
+use node_base::handles::{Store, WriteRejected};
 use store::{Freshness, Storage, View};
 use supervisor::Error;
-use tokio::task::spawn_blocking;
 use volume_core::{Record, StoredRecord, lease};
 
-use super::messages::{LeaseRefs, Purpose, Ruling, Rulings, VOLUME_LEASE, VoterRequest, WITNESS_LEASE, WitnessGrants};
+use super::Leases;
+use super::messages::{
+    LeaseRefs, Purpose, RECORD_PLEDGES, Ruling, Rulings, VOLUME_LEASE, VoterRequest, WITNESS_LEASE, WITNESS_PLEDGE,
+    WITNESS_STOPPING,
+};
 use crate::inventory::node_of;
-use crate::node;
 use crate::records::{self, Writer};
 
 /// How often a suspension is tried. The leader writes a record only every few seconds, so conflicts rarely repeat.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Serves other nodes' renewals, as a voter and as a witness.
-pub fn register(node: LocalNode, store: Store, handlers: &Handlers) {
-    handlers.unary(VOLUME_LEASE, store, |store, caller, request| async move {
+/// Starts serving the calls about leases.
+pub fn register(leases: &Leases, handlers: &Handlers) {
+    let store = &leases.client.store;
+    handlers.unary(VOLUME_LEASE, store.clone(), |store, caller, request| async move {
         Ok(decide(&store, caller, &request).await.map_err(|error| error.to_string()))
     });
-    handlers.unary(WITNESS_LEASE, node, |node, _, leases| witness(node, leases));
+    handlers.unary(RECORD_PLEDGES, store.clone(), |store, caller, pledges| async move {
+        Ok(record_pledges(&store, caller, &pledges).await.map_err(|error| error.to_string()))
+    });
+
+    handlers.unary(WITNESS_LEASE, leases.table.clone(), |table, caller, leases| async move {
+        table.witness.note_owner(caller);
+        Ok(table.blocking(move |table| Ok(table.witness.grant(leases))).await?)
+    });
+    handlers.unary(WITNESS_PLEDGE, leases.table.clone(), |table, _, leases| async move {
+        Ok(table.blocking(move |table| Ok(table.witness.pledge(leases)?)).await?)
+    });
+
+    handlers.unary(WITNESS_STOPPING, leases.clone(), |leases, caller, ()| async move {
+        leases.on_witness_stopping(caller).await
+    });
+}
+
+/// Records the pledges of any member, including this node. The member repeats a request that fails.
+pub(super) async fn record_pledges(store: &Store, caller: NodeId, pledges: &LeaseRefs) -> Result<(), Error> {
+    let view = store.raft.read(Freshness::Linearizable).await?;
+    let caller = member::member(&view, caller).ok_or("the caller is not a member")?;
+    let lost_names = lost_names(&view, pledges)?;
+
+    let mut suspended = BTreeMap::new();
+    for (handle, pledge) in pledges {
+        let name = lost_names.get(handle).unwrap_or(&pledge.name);
+        let record: Record = records::read::<StoredRecord>(&view, name)?.into();
+
+        if let Some(record) = lease::record_pledge(&record, &caller.name, pledge.terms.number, view.revision().0) {
+            suspended.insert(name.clone(), record);
+        }
+    }
+
+    Writer { store, view: &view, term: None }.save(&suspended).await
 }
 
 /// Decides the request of any member, including this node.
@@ -92,19 +128,4 @@ fn lost_names(view: &View, leases: &LeaseRefs) -> Result<BTreeMap<String, String
     }
 
     Ok(names)
-}
-
-/// Grants the leases that this node still witnesses.
-async fn witness(node: LocalNode, mut leases: LeaseRefs) -> Result<WitnessGrants, Error> {
-    let disk = node::disk(&node);
-    let grants: WitnessGrants = spawn_blocking(move || {
-        leases.retain(|handle, held| {
-            let witnessed = disk.volume(handle).and_then(|dir| dir.witnessed_lease());
-            witnessed.is_ok_and(|number| number == Some(held.terms.number))
-        });
-        leases.into_keys().collect()
-    })
-    .await?;
-
-    Ok(grants)
 }

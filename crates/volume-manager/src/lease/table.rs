@@ -25,6 +25,7 @@ use volume_core::lease::{Lease, Terms, Verdict};
 use self::held::HeldLease;
 use super::files::TermsFiles;
 use super::messages::{LeaseRef, LeaseRefs, Rulings, WitnessGrants};
+use super::witness::Witness;
 
 /// The watchdog's group of the pods that a move has killed. No volume's handle starts with a dot.
 const EVICTED: &str = ".evicted";
@@ -66,6 +67,8 @@ pub struct LeaseTable {
     state: Mutex<State>,
     /// Notified when there are new terms.
     pub(super) accepted: Notify,
+    /// This node's part in the leases of other nodes.
+    pub(crate) witness: Witness,
 }
 
 /// The maps are keyed by volume handle.
@@ -113,7 +116,7 @@ impl LeaseTable {
     }
 
     fn open(data_dir: &Path, watchdog: Watchdog) -> Self {
-        let files = TermsFiles { data_dir: data_dir.to_owned() };
+        let files = TermsFiles { data_dir: data_dir.to_owned(), directory: "leases" };
         let loaded = files.load();
         let load_error = loaded.as_ref().err().map(io::Error::kind);
         let groups = watchdog.load();
@@ -121,7 +124,7 @@ impl LeaseTable {
         let mut leases = BTreeMap::new();
         for (handle, stored) in loaded.unwrap_or_default() {
             let lease = match groups.get(&handle) {
-                Some(group) => Lease { terms: stored.terms, deadline: group.deadline },
+                Some(group) => Lease::new(stored.terms, group.deadline),
                 None => Lease::expired(stored.terms),
             };
             leases.insert(handle.clone(), HeldLease::new(VolumeRef { handle, ..stored.volume }, lease));
@@ -134,6 +137,7 @@ impl LeaseTable {
             files: Mutex::new(files),
             state: Mutex::new(State { leases, users, watchdog, is_closed: false }),
             accepted: Notify::new(),
+            witness: Witness::new(data_dir),
         }
     }
 
@@ -249,8 +253,24 @@ impl LeaseTable {
     }
 
     pub(super) fn leases(&self) -> LeaseRefs {
+        self.select(|_| true)
+    }
+
+    /// Returns the leases that rely on a pledge.
+    pub(super) fn pledged(&self) -> LeaseRefs {
+        self.select(|held| held.lease.is_pledged)
+    }
+
+    /// Returns the leases whose pods are running, and stop unless the lease is renewed.
+    pub(super) fn expiring(&self, now: Duration) -> LeaseRefs {
+        self.select(|held| held.lease.deadline.is_some_and(|deadline| now < deadline))
+    }
+
+    fn select(&self, is_wanted: impl Fn(&HeldLease) -> bool) -> LeaseRefs {
         let reference = |held: &HeldLease| LeaseRef { name: held.volume.name.clone(), terms: held.lease.terms.clone() };
-        self.state.lock().leases.iter().map(|(handle, held)| (handle.clone(), reference(held))).collect()
+        let state = self.state.lock();
+        let wanted = state.leases.iter().filter(|(_, held)| is_wanted(held));
+        wanted.map(|(handle, held)| (handle.clone(), reference(held))).collect()
     }
 
     /// Returns the labels of the volumes that may still be this node's, but whose leases have expired.
@@ -327,6 +347,18 @@ impl LeaseTable {
             for (handle, request) in requested.iter().filter(|(handle, _)| grants.contains(*handle)) {
                 if let Some(held) = state.leases.get_mut(handle) {
                     held.apply_grant(request.terms.number, sent);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Applies the witnesses' responses to the request for pledges for `requested`.
+    pub(super) fn apply_pledges(&self, requested: &LeaseRefs, pledges: &WitnessGrants) -> Result<(), LeaseError> {
+        self.update(|state| {
+            for (handle, request) in requested.iter().filter(|(handle, _)| pledges.contains(*handle)) {
+                if let Some(held) = state.leases.get_mut(handle).filter(|held| !held.is_replaced) {
+                    held.lease.apply_pledge(request.terms.number);
                 }
             }
             Ok(())

@@ -160,4 +160,8 @@ impl Host for Worker {
     fn accept_lease(&self, terms: &Terms) -> io::Result<()> {
         self.runner.leases.accept(self.volume(), terms.clone())
     }
+
+    fn has_pledged(&self) -> io::Result<bool> {
+        self.runner.leases.table.witness.has_pledged(&self.volume().handle)
+    }
 }

@@ -65,6 +65,7 @@ pub(super) async fn serve(
 
     let revoked = runner.volumes.granted(caller, &access).ok_or("the leader has not granted this transfer")?.revoked;
     if let Access::Replicas(volumes) = access {
+        runner.leases.table.witness.note_owner(caller);
         return receive_refresh(&runner, volumes, revoked, tunnel).await;
     }
 

@@ -232,6 +232,10 @@ impl Host for Machine<'_> {
         })
     }
 
+    fn has_pledged(&self) -> io::Result<bool> {
+        Ok(false)
+    }
+
     fn accept_lease(&self, terms: &Terms) -> io::Result<()> {
         let key = LeaseKey { machine: self.name().to_owned(), volume: self.assignment.parts[0].name().to_owned() };
         let mut leases = self.world.leases.borrow_mut();

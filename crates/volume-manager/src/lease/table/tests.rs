@@ -242,3 +242,19 @@ fn evicted_pod_is_killed_without_a_lease_until_it_is_gone() {
     machine.table.maintain().unwrap();
     assert!(machine.watchdog().load().is_empty());
 }
+
+#[test]
+fn pledge_lifts_the_fence_until_the_witness_is_back_or_the_terms_change() {
+    let ends: [fn(&Machine); 2] = [|machine| machine.renew_by_witness(2), |machine| machine.accept(6).unwrap()];
+
+    for end in ends {
+        let machine = Machine::with_lease();
+        machine.table.apply_pledges(&machine.table.leases(), &[HANDLE.into()].into()).unwrap();
+        machine.renew(1, Verdict::Granted);
+        machine.admit(1000).unwrap();
+
+        end(&machine);
+        machine.renew(3, Verdict::Granted);
+        assert!(matches!(machine.admit(1000), Err(LeaseError::Fenced(_))));
+    }
+}
