@@ -148,12 +148,12 @@ fn create(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> A
     let object = volume(claim, class, node);
     let message = format!("Successfully provisioned volume {}", meta::name(&object));
     let create = Action::Create { kind: &PERSISTENT_VOLUME, namespace: String::new(), object };
-    let create = create.then(normal(claim, "ProvisioningSucceeded", message));
 
-    match one_node_warning(claim, node) {
-        Some(warning) => create.then(warning),
-        None => create,
-    }
+    let succeeded = normal(claim, "ProvisioningSucceeded", message);
+    create.then(match one_node_warning(claim, node) {
+        Some(warning) => succeeded.then(warning),
+        None => succeeded,
+    })
 }
 
 /// Warns a claim's owner who expects to mount the volume on several nodes.

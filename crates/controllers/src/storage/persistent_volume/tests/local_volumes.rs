@@ -55,6 +55,18 @@ fn reports_unsupported_claims() {
 }
 
 #[test]
+fn warns_that_a_shared_volume_is_on_one_node() {
+    for (mode, is_warned) in [("ReadWriteMany", true), ("ReadOnlyMany", true), ("ReadWriteOnce", false)] {
+        let claim = annotated_claim(None, json!({ "spec": { "accessModes": [mode] } }));
+        let world = World::default().class("x", class(LOCAL, "Immediate")).ready("n1").claimed(claim);
+
+        let actions = format!("{:?}", world.plan(&CONTROLLER, &of_claim()).actions);
+        assert!(actions.contains("ProvisioningSucceeded"), "{actions}");
+        assert_eq!(actions.contains("all of its pods run on node n1"), is_warned, "{actions}");
+    }
+}
+
+#[test]
 fn respects_allowed_topologies() {
     let allowed = json!([{ "matchLabelExpressions": [{ "key": "kubernetes.io/hostname", "values": ["n2"] }] }]);
     let world = |mode: &str, node: Option<&str>| {
