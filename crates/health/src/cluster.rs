@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use membership_core::{NodeId, Role};
 use node_base::handles::counters::Counts;
-use node_base::handles::problems::{BACKUPS, CLUSTER, LOST_WRITES, Problem, VOLUMES};
+use node_base::handles::problems::{CLUSTER, Problem};
 use node_base::handles::{Members, Reader, RouteProblem, RouteProblems, Store};
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
@@ -103,10 +103,7 @@ impl Scanner {
 
         // A voter that has just started would take the members that hold backups for lost.
         let previous: Vec<Problem> = summary::published(&self.health, CLUSTER_SECTION).unwrap_or_default();
-        Ok(previous
-            .into_iter()
-            .filter(|problem| [BACKUPS, LOST_WRITES, VOLUMES].contains(&problem.name.as_str()))
-            .collect())
+        Ok(previous.into_iter().filter(Problem::is_about_volume).collect())
     }
 }
 

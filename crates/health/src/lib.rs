@@ -68,7 +68,12 @@ pub fn has_dead_path(health: &HealthList, paths: &PodPaths) -> bool {
 
 /// Computes the list, and stores it for the dashboard and the metric.
 fn update_list(health: &HealthList) -> Arc<Vec<Problem>> {
-    let problems = Arc::new(list::combine(&MemberHealth::of_all(health)));
+    let mut members = MemberHealth::of_all(health);
+    if let Some(scanned) = &*health.problems.in_state.lock() {
+        list::show_every_volume(&mut members, health.members.local_id, scanned);
+    }
+
+    let problems = Arc::new(list::combine(&members));
     health.problems.listed.send_replace(problems.clone());
     problems
 }

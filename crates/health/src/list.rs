@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use membership::removal::NO_QUORUM_FIX;
-use membership_core::{Member, Role};
+use membership_core::{Member, NodeId, Role};
 use net_cluster::gossip;
 use net_cluster::outdated::{self, PREVIOUS_RELEASE};
 use node_base::handles::problems::{CLUSTER, Problem, Severity};
@@ -82,6 +82,25 @@ impl MemberHealth {
 
     pub(super) fn is_voter(&self) -> bool {
         self.member.role == Role::Voter
+    }
+}
+
+/// Adds the problems of volumes that this voter has `scanned`, but could not fit into gossip. A dead node easily has
+/// more, and each may need its own command.
+pub(crate) fn show_every_volume(members: &mut [MemberHealth], local_id: NodeId, scanned: &[Problem]) {
+    let is_local_voter = |health: &MemberHealth| health.member.id == local_id && health.is_voter();
+    let (mut shown, rest): (Vec<_>, Vec<_>) = scanned.iter().cloned().partition(Problem::is_about_volume);
+    if shown.is_empty() || !members.iter().any(is_local_voter) {
+        return;
+    }
+    shown.extend(summary::fit(rest, CLUSTER));
+
+    // All voters find the same problems, so their counts of omitted ones no longer apply.
+    for health in members {
+        health.cluster_problems.retain(|problem| problem.subject != summary::OMITTED);
+        if is_local_voter(health) {
+            health.cluster_problems = std::mem::take(&mut shown);
+        }
     }
 }
 

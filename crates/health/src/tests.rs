@@ -127,6 +127,22 @@ fn lists_what_a_member_may_report() {
 }
 
 #[test]
+fn voter_lists_the_volumes_that_do_not_fit_into_gossip() {
+    let volume = |index: usize| Problem::warn("volumes", "m".repeat(300), "").about(index.to_string()).on("n2");
+    let scanned: Vec<_> = (0..40).map(volume).collect();
+
+    for (local, is_complete) in [(0, true), (3, false)] {
+        let mut members = cluster("vvVw");
+        members[..2].iter_mut().for_each(|voter| voter.cluster_problems = summary::fit(scanned.clone(), CLUSTER));
+        list::show_every_volume(&mut members, NodeId(local), &scanned);
+
+        let listed = names(&combine(&members));
+        assert_eq!(listed.matches("n2 volumes").count() == 40, is_complete, "{listed}");
+        assert_eq!(listed.contains("(cluster) problems"), !is_complete, "{listed}");
+    }
+}
+
+#[test]
 fn bounds_keep_each_check_and_count_the_rest() {
     let route = |index: usize| Problem::warn("routes", "é\"".repeat(index * 9), "").about(index.to_string());
     let problems = (0..100).map(route).chain([Problem::warn("backups", "", ""), broken("dns")]).collect();

@@ -111,6 +111,11 @@ impl Problem {
         Self { node: node.to_owned(), ..self }
     }
 
+    /// Returns whether the problem is about a volume or about backups.
+    pub fn is_about_volume(&self) -> bool {
+        [BACKUPS, LOST_WRITES, VOLUMES].contains(&self.name.as_str())
+    }
+
     /// Returns the fields that stay the same while a problem lasts.
     pub fn identity(&self) -> [&str; 3] {
         [&self.node, &self.name, &self.subject]
