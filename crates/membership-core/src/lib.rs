@@ -8,6 +8,7 @@ mod admit;
 pub mod consistency_check;
 pub mod decisions;
 pub mod features;
+pub mod fitness;
 #[cfg(test)]
 mod fixture;
 pub mod former;
