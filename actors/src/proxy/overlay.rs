@@ -165,6 +165,7 @@ impl Tunnels {
                 mode,
                 cipher: Cipher::fastest(),
                 fences,
+                fitness: Default::default(),
             };
             let overlay = Overlay::start(config, peers)?;
 

@@ -54,6 +54,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         },
         cipher: Cipher::fastest(),
         fences: Default::default(),
+        fitness: Default::default(),
     };
     let (_peers, following) = watch::channel(vec![peer]);
     let mut overlay = Overlay::start(config, following)?;

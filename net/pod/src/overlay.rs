@@ -28,6 +28,7 @@ mod port;
 mod probe;
 #[cfg(test)]
 mod properties;
+mod quality;
 mod quic;
 mod receive;
 mod routes;
@@ -57,6 +58,7 @@ use net_cluster::tls::TlsError;
 use net_cluster::{BindError, Identity, KeyFingerprint, NodeId, Router};
 pub(crate) use outbox::packets_per_batch;
 use packet_thread::PacketThread;
+pub use quality::{FitnessExchange, PathQuality};
 use tokio::sync::{oneshot, watch};
 use tracing::error;
 
@@ -82,6 +84,8 @@ pub struct OverlayConfig {
     pub cipher: Cipher,
     /// The local addresses that each peer must not exchange packets with.
     pub fences: SharedFences,
+    /// The fitness that heartbeats carry, and what those of the peers show.
+    pub fitness: FitnessExchange,
 }
 
 /// How pod packets are sent. A tunnel uses QUIC if either end chooses it.

@@ -75,7 +75,7 @@ pub enum Kind {
     Probe = 6,
     /// Acknowledges a probe with its size in 2 bytes.
     ProbeAck = 7,
-    /// A member's heartbeat: 8 bytes on the control port, empty on the overlay port.
+    /// A member's heartbeat: 8 bytes on the control port, and measurements on the overlay port.
     Heartbeat = 8,
     /// A message between two routers. 9 is a subnet announcement, and the router also uses 10 to 12, 14 and 15.
     Signal = 13,

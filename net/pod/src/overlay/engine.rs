@@ -22,6 +22,7 @@ use super::fences::SharedFences;
 use super::path_mtu::PathMtus;
 use super::peers::Directory;
 use super::port::Port;
+use super::quality::FitnessExchange;
 use super::quic::Endpoint;
 use super::sealed::Openers;
 use super::tunnel::code;
@@ -46,6 +47,7 @@ pub(super) struct Engine {
     pub(super) table: Arc<PeerTable>,
     pub(super) directory: Directory,
     pub(super) fences: SharedFences,
+    pub(super) fitness: FitnessExchange,
     pub(super) port: Arc<Port>,
     pub(super) router: Arc<Router>,
     pub(super) openers: Openers,
@@ -93,6 +95,7 @@ impl Engine {
             directory: Directory::new(config.ranges.clone()),
             port,
             fences: config.fences.clone(),
+            fitness: config.fitness.clone(),
             openers: Openers::default(),
             device,
             route_monitor: RouteMonitor::open().map_err(OverlayError::Device)?,
@@ -109,6 +112,7 @@ impl Engine {
         tokio::select! {
             () = self.clone().accept() => io::Error::other("the endpoint closed"),
             () = self.clone().sync_peers(peers) => io::Error::other("the membership watch stopped"),
+            never = self.evaluate_paths() => match never {},
         }
     }
 

@@ -13,6 +13,7 @@ use super::{MTU_MIN, datagrams};
 pub(crate) fn pass_packets(bytes: &[u8]) {
     let _ = (Header::read(bytes), Greeting::read(bytes), Offload::split(bytes));
     datagrams::decode(bytes, &mut Vec::new());
+    super::quality::measure_heartbeats(bytes);
 
     let Some((length, packets)) = bytes.split_first_chunk() else { return };
     let length = usize::from(u16::from_be_bytes(*length)).max(1);

@@ -1,13 +1,13 @@
 //! The overlay's liveness signal, which detects dead peers (ADR 135).
 //!
-//! Each side sends an encrypted, unacknowledged heartbeat unless it has sent a pod packet. If a heartbeat is late, or a
-//! pod packet gets nothing in return, the peer is probed with packets that QUIC acknowledges. Packet loss alone therefore
-//! does not mark a peer dead, and the two sides need not agree on the interval.
+//! Each side sends encrypted, unacknowledged heartbeats. If one is late, or a pod packet gets nothing in return, the peer
+//! is probed with packets that QUIC acknowledges. Packet loss alone therefore does not mark a peer dead, and the two
+//! sides need not agree on the interval. [`super::quality`] measures the loss.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use net_cluster::cipher::{Kind, OVERHEAD};
+use net_cluster::cipher::{HEADER, Kind, OVERHEAD};
 use net_cluster::{Pace, Router};
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +16,7 @@ use super::peers::Slot;
 use super::tunnel::Tunnel;
 
 /// Interval between checks, and between heartbeats within a site.
-const TICK: Duration = Duration::from_millis(500);
+pub(super) const TICK: Duration = Duration::from_millis(500);
 
 /// Heartbeat interval between sites. A node is unreachable for up to this long after its NAT has lost the mapping.
 const DISTANT_INTERVAL: Duration = Duration::from_secs(5);
@@ -50,12 +50,14 @@ impl Engine {
             let pace = self.router.pace(slot.id);
             let now = Instant::now();
 
-            if slot.take_sent() {
-                sent_at = now - TICK;
-            }
-            // Round to the nearest tick.
-            if now + TICK / 2 >= sent_at + heartbeat_interval(pace) {
-                self.send_heartbeat(&tunnel);
+            // A line that is in use is measured at each tick. The interval is rounded to the nearest one.
+            let is_in_use = slot.take_sent() && pace != Pace::Metered;
+            let is_due = is_in_use || now + TICK / 2 >= sent_at + heartbeat_interval(pace);
+
+            let fitness = *self.fitness.own.borrow();
+            let payloads = slot.meter.lock().poll(is_due, fitness, self.fitness.now());
+            for payload in payloads {
+                self.send_heartbeat(&tunnel, &payload);
                 sent_at = now;
             }
 
@@ -67,9 +69,11 @@ impl Engine {
         }
     }
 
-    fn send_heartbeat(&self, tunnel: &Tunnel) {
+    fn send_heartbeat(&self, tunnel: &Tunnel, payload: &[u8]) {
         let Some(sealer) = tunnel.sealer() else { return };
-        let mut datagram = [0; OVERHEAD];
+
+        let mut datagram = vec![0; OVERHEAD + payload.len()];
+        datagram[HEADER..][..payload.len()].copy_from_slice(payload);
         sealer.seal(Kind::Heartbeat, &mut datagram);
         self.port.post(tunnel.path(), &datagram);
     }

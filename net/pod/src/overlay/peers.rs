@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 
+use super::quality::meter::Meter;
 use super::routes::Routes;
 use super::tunnel::{Tunnel, code};
 use super::{OverlayPeer, PathState};
@@ -52,6 +53,7 @@ pub(super) struct Slot {
     awaits_response: AtomicBool,
     /// Whether a pod packet was sent since the last liveness check.
     has_sent: AtomicBool,
+    pub(super) meter: Mutex<Meter>,
 }
 
 impl Slot {
@@ -65,6 +67,7 @@ impl Slot {
             last_received: Mutex::new(Instant::now()),
             awaits_response: AtomicBool::new(false),
             has_sent: AtomicBool::new(false),
+            meter: Mutex::default(),
         })
     }
 
@@ -117,6 +120,7 @@ impl Slot {
         }
 
         *current = Some((origin, Instant::now()));
+        self.meter.lock().on_new_tunnel();
         self.tunnel.store(Some(tunnel));
         self.adopted.send_modify(|count| *count += 1);
         old

@@ -230,7 +230,11 @@ impl Engine {
                     sealer.probe(|probe| probe.acked(acked.into()));
                 }
             }
-            Kind::Heartbeat | Kind::Signal => {}
+            Kind::Heartbeat => {
+                let pace = self.router.pace(opener.slot.id);
+                opener.slot.meter.lock().on_heartbeat(packet, pace, self.fitness.now());
+            }
+            Kind::Signal => {}
         }
         Ok(None)
     }

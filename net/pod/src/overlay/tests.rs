@@ -95,6 +95,7 @@ impl Node {
             mode: self.mode,
             cipher: self.cipher,
             fences: self.fences.clone(),
+            fitness: FitnessExchange::default(),
         };
 
         let peers = self.peers.subscribe();
@@ -402,6 +403,7 @@ fn rejects_second_overlay_and_small_mtu() {
         mode: TransportMode::Quic,
         cipher: Cipher::Aes,
         fences: SharedFences::default(),
+        fitness: FitnessExchange::default(),
     };
 
     let mut start = |mtu| {
