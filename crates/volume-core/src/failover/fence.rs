@@ -62,8 +62,14 @@ pub(crate) fn held<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a Fence> {
     let node = cluster.node(&cluster.volumes.get(name)?.node);
 
     let is_same_member = node.is_none_or(|node| node.id == fence.member);
-    let is_current = is_same_member && fence.incarnation == cluster.ownership.incarnation;
+    let witness_member = member_id(cluster, fence.terms.witness.as_deref());
+    let is_same_witness = fence.witness_member.zip(witness_member).is_none_or(|(then, now)| then == now);
+    let is_current = is_same_member && is_same_witness && fence.incarnation == cluster.ownership.incarnation;
     (is_current && fence.state == FenceState::Held).then_some(fence)
+}
+
+fn member_id(cluster: &Cluster, node: Option<&str>) -> Option<u64> {
+    Some(cluster.node(node?)?.id)
 }
 
 /// Returns whether the volume's node has certainly stopped its pods.
@@ -89,16 +95,18 @@ fn wanted_fence(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Fence>
         _ => return None,
     };
 
+    let witness_member = member_id(cluster, witness.as_deref());
     let seconds = failover.delay - failover.delay / DRIFT_DIVISOR - DETECTION - KILL_MARGIN;
     let terms = Terms { number: cluster.revision + 1, seconds: u32::try_from(seconds).ok()?, witness };
     let incarnation = cluster.ownership.incarnation;
 
     let is_unchanged = |fence: &Fence| {
         let has_same_terms = fence.terms.seconds == terms.seconds && fence.terms.witness == terms.witness;
-        has_same_terms && fence.member == node.id && fence.incarnation == incarnation
+        let has_same_members = fence.member == node.id && fence.witness_member == witness_member;
+        has_same_terms && has_same_members && fence.incarnation == incarnation
     };
     let current = record.fence.clone().filter(is_unchanged);
-    Some(current.unwrap_or(Fence { terms, member: node.id, incarnation, ..Fence::default() }))
+    Some(current.unwrap_or(Fence { terms, member: node.id, witness_member, incarnation, ..Fence::default() }))
 }
 
 /// Returns the outage that the record should have: a new one, or the current one at its next stage. Returns `None` if

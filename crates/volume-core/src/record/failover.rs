@@ -17,6 +17,8 @@ pub struct Fence {
     pub needs_resending: bool,
     /// The node's member ID. A reinstalled node keeps its name, but has forgotten the terms.
     pub member: u64,
+    /// The witness's member ID, if it is known. A reinstalled witness has forgotten its pledges.
+    pub witness_member: Option<u64>,
     /// The cluster's incarnation. A restored record does not say which terms the node has now.
     pub incarnation: u64,
     /// Why the last message about the lease failed.

@@ -167,12 +167,13 @@ fn unsafe_failover_waits_for_an_operator() {
         let record = lease::suspend(fixture.record(), Some("a"), "a", fixture.cluster.revision).unwrap();
         fixture.cluster.records.insert("v".into(), record);
     };
-    let cases: [(Change, &str); 6] = [
+    let cases: [(Change, &str); 7] = [
         (|fixture| fixture.cluster.now += HOUR, "max-loss"),
         (|fixture| fixture.cluster.now -= HOUR, "max-loss"),
         (|fixture| fixture.cluster.uptime += HOUR, "max-loss"),
         (|fixture| fixture.cluster.nodes[0].is_shutting_down = true, "on purpose"),
         (suspend, "on purpose"),
+        (|fixture| fixture.cluster.nodes[1].id += 1, "has not accepted a lease"),
         (|fixture| fixture.cluster.ownership.incarnation += 1, "has not accepted a lease"),
     ];
 
@@ -340,10 +341,11 @@ fn volumes_of_a_pod_fail_over_together_if_one_is_lost() {
 
 #[test]
 fn fence_gets_new_terms_exactly_when_its_conditions_change() {
-    let cases: [(&str, Change, bool); 4] = [
+    let cases: [(&str, Change, bool); 5] = [
         ("nothing", |_| (), false),
         ("the delay", |fixture| fixture.volume().class = Some(parameters("failover-after=90s")), true),
         ("the member", |fixture| fixture.cluster.nodes[0].id += 1, true),
+        ("the witness's member", |fixture| fixture.cluster.nodes[1].id += 1, true),
         ("the incarnation", |fixture| fixture.cluster.ownership.incarnation += 1, true),
     ];
     let number = |fixture: &Fixture| fixture.record().fence.as_ref().unwrap().terms.number;
