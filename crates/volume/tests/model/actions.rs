@@ -15,7 +15,7 @@ use crate::leader::Anywhere;
 use crate::world::{MACHINES, State, World, node};
 
 /// The numbers of the actions that take machines away and bring them back, and one that stands for no action.
-const OUTAGES: std::ops::Range<u32> = 145..172;
+const OUTAGES: std::ops::Range<u32> = 145..188;
 const NOTHING: u32 = 199;
 
 const APPS_MAX: usize = 2;
@@ -70,6 +70,8 @@ impl World {
             160..163 => self.request(&Action::Failover { force: false }),
             163 => self.request(&Action::Failover { force: true }),
             164..172 => self.bring_back(machine),
+            172..180 => self.break_machine(machine),
+            180..188 => self.repair(machine),
             _ => {}
         }
 
@@ -235,6 +237,7 @@ impl World {
         let truth = self.truth.clone();
         let containers = mem::take(&mut self.containers);
         let leases = self.leases.take();
+        let pledges = mem::take(&mut self.pledges);
         let member_ids = self.member_ids.clone();
 
         self.note("drill", "");
@@ -250,6 +253,7 @@ impl World {
         self.truth = truth;
         self.containers = containers;
         self.leases.replace(leases);
+        self.pledges = pledges;
         self.member_ids = member_ids;
     }
 

@@ -240,7 +240,7 @@ impl World {
             let changes = match cluster.next(name, Lane::Main, &Anywhere(&cluster)) {
                 Step::Save(changes) => changes,
                 Step::Run(assignment) if assignment.task == Task::List => {
-                    cluster.apply(&assignment, &self.run(&assignment, None, 0, usize::MAX))
+                    cluster.apply(&assignment, &self.machine(&assignment, 0, usize::MAX).run(None))
                 }
                 Step::Run(assignment) if matches!(assignment.task, Task::Restore(..)) => break,
                 _ => continue,

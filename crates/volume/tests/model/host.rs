@@ -13,7 +13,7 @@ use volume::{Capture, Hook, Host, PauseLimit};
 use volume_core::lease::{Lease, Terms};
 use volume_core::{Assignment, Task};
 use volume_data::job::Job;
-use volume_data::replica::{self, Original, Sent};
+use volume_data::replica::{self, Original, ReceiverError, Sent};
 use volume_data::repository::{Coverage, Label, Snapshot};
 use volume_data::store::{Directory, file_name};
 use volume_data::transfer::Pass;
@@ -42,6 +42,8 @@ pub(crate) struct Machine<'a> {
     /// How many calls succeed before the node crashes.
     pub(crate) calls_left: Cell<usize>,
     pub(crate) job: Job,
+    /// Whether the task has killed the containers of its volumes.
+    pub(crate) has_killed: Cell<bool>,
 }
 
 /// The model's containers write only between tasks.
@@ -61,6 +63,14 @@ impl Machine<'_> {
 
     fn reach(&self, node: &str) -> io::Result<()> {
         if self.world.state.cluster.is_up(node) { Ok(()) } else { Err(io::Error::other("unreachable")) }
+    }
+
+    fn lease_key(&self) -> LeaseKey {
+        LeaseKey { machine: self.name().to_owned(), volume: self.assignment.parts[0].name().to_owned() }
+    }
+
+    fn store_on(&self, node: &str) -> io::Result<()> {
+        if self.world.can_store(node) { Ok(()) } else { Err(ReceiverError::wrap("the disk stores nothing")) }
     }
 
     fn container(&self) -> Option<&Container> {
@@ -176,6 +186,7 @@ impl Host for Machine<'_> {
     }
 
     fn restore(&self, id: &str, into: &Path) -> io::Result<()> {
+        self.store_on(self.name())?;
         let saved: Saved = serde_json::from_slice(&self.store(0)?.read(&format!("snapshots/{id}"), None)?)?;
         self.write_rows(into, &saved.rows)
     }
@@ -202,12 +213,15 @@ impl Host for Machine<'_> {
     }
 
     fn kill_pods(&self) -> io::Result<()> {
-        self.wait_until_unused()
+        self.survive()?;
+        self.has_killed.set(true);
+        Ok(())
     }
 
     fn send(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64> {
         let Task::Send { to, .. } = &self.assignment.task else { unreachable!("only a move sends") };
         self.reach(to)?;
+        self.store_on(to)?;
 
         let receiver = self.world.disk(to).volume(self.assignment.parts[0].name())?;
         self.copy_tree(pass.root, &receiver.incoming(operation, false)?)?;
@@ -217,6 +231,7 @@ impl Host for Machine<'_> {
     fn replicate(&self, originals: &[Original<'_>], _: PauseLimit) -> io::Result<Sent> {
         let Task::Replicate { to, .. } = &self.assignment.task else { unreachable!("only a refresh replicates") };
         self.reach(to)?;
+        self.store_on(to)?;
 
         let volumes: Vec<_> = self.assignment.parts.iter().map(|part| part.subject.volume.clone()).collect();
         let replicas = volume::open_replicas(&self.world.disk(to), &volumes);
@@ -233,11 +248,11 @@ impl Host for Machine<'_> {
     }
 
     fn has_pledged(&self) -> io::Result<bool> {
-        Ok(false)
+        Ok(self.world.pledges.contains_key(&self.lease_key()))
     }
 
     fn accept_lease(&self, terms: &Terms) -> io::Result<()> {
-        let key = LeaseKey { machine: self.name().to_owned(), volume: self.assignment.parts[0].name().to_owned() };
+        let key = self.lease_key();
         let mut leases = self.world.leases.borrow_mut();
 
         let lease = Lease::accept(leases.remove(&key), terms.clone(), self.world.monotonic_time());

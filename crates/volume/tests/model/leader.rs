@@ -5,22 +5,31 @@ use std::cell::Cell;
 use rand::RngExt;
 use volume::Request;
 use volume_core::deletion::{Grounds, Permit};
-use volume_core::{Assignment, Changes, Cluster, Lane, Phase, Placement, Report, Step, Task};
+use volume_core::{Assignment, Changes, Cluster, Lane, Node, Phase, Placement, Report, Step, Task};
 use volume_data::job::Job;
 
 use crate::checks::Scope;
+use crate::faults::Fault;
 use crate::host::Machine;
 use crate::world::World;
 
-/// Pods can run on any reachable member that is neither leaving nor cordoned.
+/// Pods can run on any reachable member that is ready, and neither leaving nor cordoned.
 pub(crate) struct Anywhere<'a>(pub(crate) &'a Cluster);
 
 impl Placement for Anywhere<'_> {
     fn choose_node(&self, volume: &str, requested: Option<&str>) -> Result<String, String> {
-        let mut usable =
-            self.0.nodes.iter().filter(|node| node.down_for.is_none() && !node.is_leaving && !node.is_cordoned);
-        let chosen =
-            usable.find(|node| requested.map_or(node.name != self.0.volumes[volume].node, |name| node.name == name));
+        let is_usable =
+            |node: &&Node| node.down_for.is_none() && !node.is_not_ready && !node.is_leaving && !node.is_cordoned;
+        let is_wanted =
+            |node: &&Node| requested.map_or(node.name != self.0.volumes[volume].node, |name| node.name == name);
+
+        let chosen = self
+            .0
+            .nodes
+            .iter()
+            .filter(is_usable)
+            .filter(is_wanted)
+            .min_by_key(|node| self.0.avoids(volume, &node.name));
         chosen.map(|node| node.name.clone()).ok_or_else(|| "no node fits".to_owned())
     }
 }
@@ -90,9 +99,17 @@ impl World {
                 self.refresh();
             }
             Step::StopPods(except) => {
+                let is_move =
+                    cluster.records[name].operation.as_ref().is_some_and(|operation| operation.origin.is_none());
                 let app =
                     self.state.apps.iter_mut().find(|app| app.volumes.iter().any(|volume| volume == name)).unwrap();
-                app.node.take_if(|node| Some(&*node) != except.as_ref());
+                let is_stuck = app.node.as_ref().is_some_and(|node| self.faults.get(node) == Some(&Fault::DeadRuntime));
+
+                if is_move && except.is_none() && is_stuck {
+                    app.is_terminating = true;
+                } else {
+                    app.node.take_if(|node| Some(&*node) != except.as_ref());
+                }
                 self.refresh();
             }
             Step::Run(assignment) => {
@@ -120,6 +137,22 @@ impl World {
                 if is_warned || operation.adopts.is_some() {
                     self.truth.excused.insert(app.name.clone());
                 }
+            }
+        }
+
+        for (name, new) in &changes.records {
+            let Some(old) = self.state.cluster.records.get(name) else { continue };
+            let is_committed = new.losses.last() != old.losses.last() && new.operation.is_some();
+            let has_left = old.replica.as_ref().zip(new.replica.as_ref()).is_some_and(|(old, new)| {
+                old.node != new.node
+                    && self.has(&old.node, Fault::FullDisk)
+                    && self.state.cluster.avoids(name, &old.node)
+            });
+
+            if is_committed && old.disk_fault.is_some() {
+                self.note("failover from a broken disk", name);
+            } else if has_left {
+                self.note("replica left a full disk", name);
             }
         }
 
@@ -164,6 +197,10 @@ impl World {
             return Report::failed("unreachable");
         }
 
+        if let Some(report) = self.probe(assignment) {
+            return report;
+        }
+
         let calls = if self.fault(0.15) { self.rng.random_range(0..5) } else { usize::MAX };
         let serial = self.unique();
 
@@ -172,7 +209,11 @@ impl World {
         }
 
         let run = |world: &mut Self| {
-            let report = world.run(assignment, permit, serial, calls);
+            let machine = world.machine(assignment, serial, calls);
+            let report = machine.run(permit);
+            if machine.has_killed.get() {
+                world.kill_containers(assignment);
+            }
 
             let task = format!("{:?}", assignment.task);
             let (kind, details) = task.split_at(task.find([' ', '(']).unwrap_or(task.len()));
@@ -202,10 +243,23 @@ impl World {
         }
     }
 
-    pub(crate) fn run(&self, assignment: &Assignment, permit: Option<Permit>, serial: u64, calls: usize) -> Report {
-        let machine = Machine { world: self, assignment, serial, calls_left: Cell::new(calls), job: Job::default() };
+    pub(crate) fn machine<'a>(&'a self, assignment: &'a Assignment, serial: u64, calls: usize) -> Machine<'a> {
+        Machine {
+            world: self,
+            assignment,
+            serial,
+            calls_left: Cell::new(calls),
+            job: Job::default(),
+            has_killed: Cell::new(false),
+        }
+    }
+}
+
+impl Machine<'_> {
+    pub(crate) fn run(&self, permit: Option<Permit>) -> Report {
+        let assignment = self.assignment;
         let subjects = assignment.parts.iter().map(|part| part.subject.clone()).collect();
 
-        volume::run(&machine, &Request { task: assignment.task.clone(), subjects, permit })
+        volume::run(self, &Request { task: assignment.task.clone(), subjects, permit })
     }
 }

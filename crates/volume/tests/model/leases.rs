@@ -23,8 +23,13 @@ pub(crate) struct Renewal {
     key: LeaseKey,
     number: u64,
     sent: Duration,
-    /// `None` if the witness has granted it.
-    verdict: Option<Verdict>,
+    response: Response,
+}
+
+enum Response {
+    Voter(Verdict),
+    WitnessGrant,
+    WitnessPledge,
 }
 
 impl World {
@@ -52,13 +57,20 @@ impl World {
                 continue;
             }
 
-            let Renewal { key, number, sent, verdict } = renewal;
+            let Renewal { key, number, sent, response } = renewal;
             let leases = self.leases.get_mut();
             let Some(mut lease) = leases.remove(&key) else { continue };
 
-            match verdict {
-                Some(verdict) => leases.extend(lease.after_verdict(number, sent, verdict).map(|lease| (key, lease))),
-                None => {
+            match response {
+                Response::Voter(verdict) => {
+                    leases.extend(lease.after_verdict(number, sent, verdict).map(|lease| (key, lease)))
+                }
+                Response::WitnessPledge => {
+                    lease.apply_pledge(number);
+                    leases.insert(key, lease);
+                    self.note("pledged", "");
+                }
+                Response::WitnessGrant => {
                     lease.renew_by_witness(number, sent);
                     leases.insert(key, lease);
                     self.note("witnessed", "");
@@ -77,12 +89,56 @@ impl World {
             let owner = cluster.volumes.get(&key.volume).map(|volume| volume.node.as_str());
             let record = cluster.records.get(&key.volume);
             let verdict = record.map_or(Verdict::Unneeded, |record| lease::verdict(record, owner, &key.machine));
-            return Some(Renewal { key, number, sent, verdict: Some(verdict) });
+            return Some(Renewal { key, number, sent, response: Response::Voter(verdict) });
         }
 
         let witness = lease.terms.witness.as_ref().filter(|_| is_up || self.reaching_witness.contains(&key.machine))?;
-        let witnessed = self.disk(witness).volume(&key.volume).unwrap().witnessed_lease().unwrap();
-        (witnessed == Some(number)).then_some(Renewal { key, number, sent, verdict: None })
+        self.witnesses(witness, &key.volume, number).then_some(Renewal {
+            key,
+            number,
+            sent,
+            response: Response::WitnessGrant,
+        })
+    }
+
+    fn witnesses(&self, witness: &str, volume: &str, number: u64) -> bool {
+        self.disk(witness).volume(volume).unwrap().witnessed_lease().unwrap() == Some(number)
+    }
+
+    /// Has the witnesses pledge for the leases that a machine holds or witnesses, as its clean stop does without a quorum.
+    pub(crate) fn request_pledges(&mut self, machine: &str) {
+        let sent = self.monotonic_time();
+
+        for (key, Lease { terms, .. }) in self.leases.get_mut().clone() {
+            let Some(witness) = terms.witness.filter(|witness| key.machine == machine || witness == machine) else {
+                continue;
+            };
+
+            if self.witnesses(&witness, &key.volume, terms.number) {
+                self.pledges.insert(LeaseKey { machine: witness, volume: key.volume.clone() }, terms.number);
+                self.renewals.push(Renewal { key, number: terms.number, sent, response: Response::WitnessPledge });
+            }
+        }
+    }
+
+    /// Hands the pledges of reachable witnesses to the voters, in their own time.
+    pub(crate) fn record_pledges(&mut self) {
+        for (key, number) in self.pledges.clone() {
+            if !self.has_quorum || !self.state.cluster.is_up(&key.machine) || self.fault(0.7) {
+                continue;
+            }
+
+            let cluster = &self.state.cluster;
+            let record = cluster.records.get(&key.volume);
+            let suspended =
+                record.and_then(|record| lease::record_pledge(record, &key.machine, number, cluster.revision));
+
+            self.pledges.remove(&key);
+            self.save(Changes {
+                records: suspended.map(|record| (key.volume, record)).into_iter().collect(),
+                events: Vec::new(),
+            });
+        }
     }
 
     /// Ends a machine's leases, as a reboot does. Its containers start again as soon as the watchdog allows.
@@ -91,6 +147,7 @@ impl World {
         for (_, lease) in self.leases.get_mut().iter_mut().filter(|(key, _)| key.machine == machine) {
             *lease = Lease::expired(lease.terms.clone());
         }
+        self.blocked.retain(|assignment| assignment.node.as_deref() != Some(machine));
         self.note("reboot", machine);
     }
 

@@ -1,4 +1,4 @@
-//! Drives the planner and the tasks through random operator actions and crashes, on real directories.
+//! Drives the planner and the tasks through random operator actions, crashes and broken disks, on real directories.
 //!
 //! After each step, no data is gone without an order, and every backup that is shown as "ok" restores to content that
 //! the application really had. A volume has one writer, and a failover loses a bounded period and says so.
@@ -10,6 +10,7 @@
 
 mod actions;
 mod checks;
+mod faults;
 mod host;
 mod leader;
 mod leases;
@@ -34,6 +35,11 @@ const EXPECTED: &[&str] = &[
     "RemoveReplica",
     "bounded loss",
     "witnessed",
+    "pledged",
+    "failover from a broken disk",
+    "unblocked",
+    "replica left a full disk",
+    "killed for a move",
     "fenced",
     "outdated disk",
     "uninstall",

@@ -28,7 +28,7 @@ impl World {
             return self.reboot(machine);
         }
 
-        let kind = match self.rng.random_range(0..8) {
+        let kind = match self.rng.random_range(0..9) {
             0..2 => {
                 self.containers.retain(|container| container.node != machine);
                 self.reboot(machine);
@@ -45,6 +45,10 @@ impl World {
             5 => {
                 self.suspend_leases(machine);
                 "clean stop"
+            }
+            6 => {
+                self.request_pledges(machine);
+                "clean stop with pledges"
             }
             // A control process that hangs looks the same.
             _ => "partition",

@@ -5,8 +5,9 @@ use std::io::Write as _;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use volume_core::{Parameters, Pod, Record, Volume};
+use volume_core::{Assignment, Node, Parameters, Pod, Record, Volume};
 
+use crate::faults::Fault;
 use crate::world::{World, Write};
 
 /// The file to which an application appends a line, in each of its volumes at once.
@@ -30,6 +31,8 @@ pub(crate) struct App {
     pub(crate) is_scaled_up: bool,
     /// The node of its pod.
     pub(crate) node: Option<String>,
+    /// Whether its pod is deleted, and waits for a dead container runtime.
+    pub(crate) is_terminating: bool,
 }
 
 /// It keeps writing to its open files while its node is cut off, wherever they are renamed to. It counts as
@@ -88,7 +91,7 @@ impl World {
         }
 
         self.note("create", format_args!("{volumes:?} on {node}, hook {has_hook}, {failover:?}"));
-        self.state.apps.push(App { name, volumes, has_hook, is_scaled_up: true, node: None });
+        self.state.apps.push(App { name, volumes, has_hook, is_scaled_up: true, node: None, is_terminating: false });
         self.refresh();
     }
 
@@ -103,13 +106,16 @@ impl World {
                 volumes: app.volumes.clone(),
                 has_controller: true,
                 has_hook: app.has_hook,
+                is_terminating: app.is_terminating && app.node.is_some(),
                 ..Pod::default()
             };
             for name in &app.volumes {
                 let lost_for =
                     cluster.node(&cluster.volumes[name].node).map_or(Some(cluster.uptime), |node| node.down_for);
+                let is_stranded = cluster.node(&cluster.volumes[name].node).is_some_and(Node::is_unfit);
                 let volume = cluster.volumes.get_mut(name).unwrap();
                 volume.lost_for = lost_for;
+                volume.is_stranded = is_stranded;
                 volume.pods = Vec::from_iter(app.is_scaled_up.then(|| pod.clone()));
             }
         }
@@ -118,13 +124,19 @@ impl World {
     }
 
     pub(crate) fn run_pods(&mut self) {
+        let has_runtime = |node: &String| self.faults.get(node) != Some(&Fault::DeadRuntime);
+        for app in &mut self.state.apps {
+            app.node.take_if(|node| app.is_terminating && has_runtime(node));
+            app.is_terminating &= app.node.is_some();
+        }
+
         let state = &self.state;
         self.containers.retain(|container| {
             let is_wanted = state
                 .apps
                 .iter()
                 .any(|app| app.name == container.app.name && app.node.as_ref() == Some(&container.node));
-            is_wanted || !state.cluster.is_up(&container.node)
+            is_wanted || !state.cluster.is_up(&container.node) || !has_runtime(&container.node)
         });
 
         for index in 0..self.state.apps.len() {
@@ -136,7 +148,28 @@ impl World {
         self.refresh();
     }
 
+    /// Kills the containers of a task's volumes on its node.
+    pub(crate) fn kill_containers(&mut self, assignment: &Assignment) {
+        let count = self.containers.len();
+        self.containers.retain(|container| {
+            let is_user =
+                assignment.parts.iter().any(|part| container.app.volumes.iter().any(|name| name == part.name()));
+            !is_user || assignment.node.as_ref() != Some(&container.node)
+        });
+
+        if self.containers.len() < count {
+            self.note("killed for a move", "");
+        }
+    }
+
     pub(crate) fn run_containers(&mut self) {
+        // Only a container runtime restarts a container that the watchdog has killed.
+        let mut containers = std::mem::take(&mut self.containers);
+        containers.retain(|container| {
+            !self.has(&container.node, Fault::DeadRuntime) || self.may_run(&container.node, &container.app)
+        });
+        self.containers = containers;
+
         for index in 0..self.containers.len() {
             let container = &self.containers[index];
             if !self.may_run(&container.node, &container.app) {
@@ -145,8 +178,8 @@ impl World {
             }
 
             self.check_writer(index);
-            if !self.frozen.contains(&container.node) && (container.content[0].is_empty() || self.rng.random_bool(0.3))
-            {
+            let can_write = !self.frozen.contains(&container.node) && self.has_working_disk(&container.node);
+            if can_write && (container.content[0].is_empty() || self.rng.random_bool(0.3)) {
                 self.write(index);
             }
         }
@@ -165,7 +198,8 @@ impl World {
             .iter()
             .map(|name| &cluster.volumes[name])
             .all(|volume| volume.node == *node && (volume.hold.is_none() || is_stale));
-        let is_schedulable = cluster.node(node).is_some_and(|node| node.down_for.is_none() && !node.is_cordoned);
+        let is_schedulable =
+            cluster.node(node).is_some_and(|node| node.down_for.is_none() && !node.is_cordoned && !node.is_not_ready);
         if app.is_scaled_up && app.node.is_none() && fits && is_schedulable {
             app.node = Some(node.clone());
         }
@@ -176,6 +210,9 @@ impl World {
         else {
             return;
         };
+        if !self.has_working_disk(node) || self.has(node, Fault::DeadRuntime) {
+            return;
+        }
         if self.containers.iter().any(|container| container.app.name == app.name && container.node == *node) {
             return;
         }

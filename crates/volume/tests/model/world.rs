@@ -13,7 +13,8 @@ use volume_core::settings::{S3, Settings};
 use volume_core::{Assignment, Cluster, Keys, Location, Node, Repository};
 
 use crate::checks::Census;
-use crate::leases::{Leases, Renewal};
+use crate::faults::Fault;
+use crate::leases::{LeaseKey, Leases, Renewal};
 use crate::outages::DiskImage;
 use crate::pods::{App, Container, Content};
 
@@ -96,6 +97,11 @@ pub(crate) struct World {
     pub(crate) sent: Vec<(Assignment, Option<Permit>)>,
     pub(crate) leases: RefCell<Leases>,
     pub(crate) renewals: Vec<Renewal>,
+    /// The number of the terms that each witness has pledged for.
+    pub(crate) pledges: BTreeMap<LeaseKey, u64>,
+    pub(crate) faults: BTreeMap<String, Fault>,
+    /// The tasks that wait for a hung disk.
+    pub(crate) blocked: Vec<Assignment>,
     /// The unreachable machines that still reach their witnesses.
     pub(crate) reaching_witness: BTreeSet<String>,
     /// The machines on which nothing runs except the clock.
@@ -149,6 +155,9 @@ impl World {
             sent: Vec::new(),
             leases: RefCell::default(),
             renewals: Vec::new(),
+            pledges: BTreeMap::new(),
+            faults: BTreeMap::new(),
+            blocked: Vec::new(),
             reaching_witness: BTreeSet::new(),
             frozen: BTreeSet::new(),
             has_quorum: true,
@@ -190,10 +199,12 @@ impl World {
         cluster.now = self.real_time + self.clock_error;
         for node in &mut cluster.nodes {
             node.id = self.member_ids.get(&node.name).copied().unwrap_or(0);
+            node.is_not_ready = self.faults.get(&node.name) == Some(&Fault::DeadRuntime);
             node.down_for = node.down_for.map(|down| down + STEP_SECONDS);
         }
 
         self.renew_leases();
+        self.record_pledges();
     }
 
     /// Requests are addressed to a member's ID, so none reaches the next member of the same name.
@@ -201,6 +212,9 @@ impl World {
         *self.member_ids.entry(machine.to_owned()).or_default() += 1;
         self.leases.get_mut().retain(|key, _| key.machine != machine);
         self.containers.retain(|container| container.node != machine);
+        self.pledges.retain(|key, _| key.machine != machine);
+        self.faults.remove(machine);
+        self.blocked.clear();
         self.frozen.remove(machine);
         self.truth.drained.clear();
         self.sent.clear();
@@ -214,13 +228,16 @@ impl World {
         self.frozen.clear();
         self.truth.drained.clear();
         self.state.cluster.nodes = MACHINES.map(node).into();
+        MACHINES.iter().for_each(|machine| self.repair(machine));
     }
 
     pub(crate) fn is_settled(&self) -> bool {
         let cluster = &self.state.cluster;
         cluster.records.iter().all(|(name, record)| {
             let is_held = cluster.volumes.get(name).is_some_and(|volume| volume.hold.is_some());
-            record.operation.is_none() && record.cleanups.is_empty() && (!is_held || record.block.is_some())
+            // The last complete replica of a lost volume waits for an operator.
+            let is_clean = record.cleanups.iter().all(|cleanup| cleanup.fallback.is_some() && record.outage.is_some());
+            record.operation.is_none() && is_clean && (!is_held || record.block.is_some())
         })
     }
 
