@@ -33,7 +33,7 @@ use crate::admission::webhooks;
 use crate::credentials::client_certificates::RequestLifetime;
 use crate::http::body::ReplyBody;
 pub use crate::node_client::kubelet::{
-    Command, Duplex, Exit, Kubelets, LogOptions, PodTarget, Process, Size, StreamError,
+    Command, Duplex, Exit, Kubelets, Log, LogOptions, PodTarget, Process, Size, StreamError,
 };
 use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::audit_trail::AuditTrail;

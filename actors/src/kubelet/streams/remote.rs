@@ -1,19 +1,20 @@
 //! Requests pod streams from another node. Closing either end of a stream ends the exchange.
 
+use std::io;
 use std::time::Duration;
 
-use apiserver::streams::{Command, Duplex, Exit, LogOptions, PodTarget, Process, Size, StreamError};
+use apiserver::streams::{Command, Duplex, Exit, Log, LogOptions, PodTarget, Process, Size, StreamError};
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream::{self, BoxStream};
-use net_cluster::rpc::{Call, End, Receiver, Sender};
+use futures::{StreamExt, stream};
+use net_cluster::rpc::{Call, End, Hold, Receiver, Sender};
 use net_cluster::{Dial, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::wire::{
-    ATTACH, EXEC, FRAME_BYTES_MAX, Input, Inputs, LOGS, Output, Outputs, PORT_FORWARD, Request, Response, StreamRequest,
+    ATTACH, EXEC, FRAME_BYTES_MAX, Input, Inputs, LOG_MARKER, LOGS, LogFrames, Output, Outputs, PORT_FORWARD, Request,
+    Response, StreamRequest,
 };
 
 /// Timeout for the node's response, including starting a command.
@@ -53,15 +54,41 @@ pub(super) async fn logs(
     node: NodeId,
     target: &PodTarget,
     options: &LogOptions,
-) -> Result<BoxStream<'static, Bytes>, StreamError> {
+) -> Result<Log, StreamError> {
     let request = StreamRequest { target: target.clone(), log: options.clone(), ..StreamRequest::default() };
-    let log = open_stream(dial, node, LOGS, request).await?;
+    let (hold, frames) = open_stream(dial, node, LOGS, request).await?;
+    Ok(RemoteLog::new(hold, frames).into_stream())
+}
 
-    Ok(stream::unfold(log, |(hold, mut parts)| async move {
-        let part = parts.receive().await.ok().flatten()?;
-        Some((part, (hold, parts)))
-    })
-    .boxed())
+/// A log that another node sends.
+struct RemoteLog {
+    _hold: Sender<Hold>,
+    frames: Receiver<LogFrames>,
+    /// Whether the first marker has arrived, and the second has not.
+    is_incomplete: bool,
+}
+
+impl RemoteLog {
+    fn new(hold: Sender<Hold>, frames: Receiver<LogFrames>) -> Self {
+        Self { _hold: hold, frames, is_incomplete: false }
+    }
+
+    fn into_stream(self) -> Log {
+        stream::try_unfold(self, |mut log| async move { Ok(log.next_part().await?.map(|part| (part, log))) }).boxed()
+    }
+
+    async fn next_part(&mut self) -> io::Result<Option<Bytes>> {
+        loop {
+            match self.frames.receive().await {
+                Ok(Some(frame)) if frame == LOG_MARKER && self.is_incomplete => return Ok(None),
+                Ok(Some(frame)) if frame == LOG_MARKER => self.is_incomplete = true,
+                Ok(Some(part)) => return Ok(Some(part)),
+                Ok(None) if !self.is_incomplete => return Ok(None),
+                Ok(None) => return Err(io::Error::other("the pod's node stopped sending the log")),
+                Err(_) => return Err(io::Error::other("the connection to the pod's node was lost")),
+            }
+        }
+    }
 }
 
 /// See [`apiserver::streams::Kubelets::exec`].
@@ -180,4 +207,48 @@ async fn receive(mut from: Receiver<Outputs>, mut output: DuplexStream, mut erro
         }
     }
     connection_lost()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::super::serve::send_log;
+    use super::*;
+
+    /// Returns the parts that a caller reads from this callee, and `None` for an error.
+    async fn read_log(callee: impl AsyncFnOnce(Sender<LogFrames>, Receiver<Hold>)) -> Vec<Option<Bytes>> {
+        let ((request, response), (responder, requests)) = LOGS.pair();
+        let hold = request.send(&StreamRequest::default()).await.unwrap();
+        let (_, held) = requests.receive().await.unwrap();
+        let sender = responder.send(&Ok(())).await.unwrap();
+        let (_, frames) = response.receive().await.unwrap();
+
+        callee(sender, held).await;
+        RemoteLog::new(hold, frames).into_stream().map(Result::ok).collect().await
+    }
+
+    #[tokio::test]
+    async fn log_ends_cleanly_only_if_it_is_complete() {
+        let line = Bytes::from_static(b"line");
+        let then = |rest: Log| stream::iter([Ok(Bytes::new()), Ok(line.clone())]).chain(rest).boxed();
+
+        let complete =
+            read_log(async |sender, hold| send_log(sender, hold, then(stream::empty().boxed())).await.unwrap());
+        assert_eq!(complete.await, [Some(line.clone())]);
+
+        let unreadable = read_log(async |sender, hold| {
+            let failure = stream::iter([Err(io::Error::other("bad sector"))]);
+            send_log(sender, hold, then(failure.boxed())).await.unwrap_err();
+        });
+        assert_eq!(unreadable.await, [Some(line.clone()), None]);
+
+        let stopped = read_log(async |sender, hold| {
+            assert!(send_log(sender, hold, then(stream::pending().boxed())).now_or_never().is_none());
+        });
+        assert_eq!(stopped.await, [Some(line.clone()), None]);
+
+        let without_markers = read_log(async |mut sender, _| sender.send(&line).await.unwrap());
+        assert_eq!(without_markers.await, [Some(line.clone())]);
+    }
 }

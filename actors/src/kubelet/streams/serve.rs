@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::streams::{Process, StreamError};
+use apiserver::streams::{Log, Process, StreamError};
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::stream::BoxStream;
 use net_cluster::rpc::{Handlers, Hold, Receiver, Sender};
 use node_base::handles::pod_streams::LocalStreams;
 use supervisor::Error;
@@ -15,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::wire::{
-    ATTACH, EXEC, FRAME_BYTES_MAX, Input, Inputs, LOGS, LogFrames, Output, Outputs, PORT_FORWARD, Response,
+    ATTACH, EXEC, FRAME_BYTES_MAX, Input, Inputs, LOG_MARKER, LOGS, LogFrames, Output, Outputs, PORT_FORWARD, Response,
 };
 
 /// Timeout for receiving the request.
@@ -63,17 +62,20 @@ async fn respond<T, Rest>(
     Ok((started?, sender))
 }
 
-async fn send_log(
+pub(super) async fn send_log(
     mut sender: Sender<LogFrames>,
     mut hold: Receiver<Hold>,
-    mut log: BoxStream<'static, Bytes>,
+    mut log: Log,
 ) -> Result<(), Error> {
     let sending = async {
-        while let Some(part) = log.next().await {
+        sender.send(&LOG_MARKER).await?;
+        while let Some(part) = log.next().await.transpose()? {
             for frame in part.chunks(FRAME_BYTES_MAX) {
                 sender.send(&part.slice_ref(frame)).await?;
             }
         }
+
+        sender.send(&LOG_MARKER).await?;
         Ok(sender.finish().await?)
     };
 

@@ -13,6 +13,9 @@ const MAX_REQUEST_BYTES: usize = 2 << 20;
 /// Maximum size of a stream frame, in bytes.
 pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
 
+/// See [`LogFrames`].
+pub(super) const LOG_MARKER: Bytes = Bytes::new();
+
 declare_calls! {
     /// Reads a container's log.
     pub(super) LOGS = Rpc 0x200 for Voters: Request<Hold> => Response<LogFrames>;
@@ -29,7 +32,11 @@ declare_calls! {
 
 pub(super) type Request<Rest> = Then<Json<StreamRequest, MAX_REQUEST_BYTES>, Rest>;
 pub(super) type Response<Rest> = Then<Json<StreamResponse>, Rest>;
+
+/// A complete log starts and ends with [`LOG_MARKER`], because a stream also ends cleanly if its handler fails or is
+/// stopped. Release 0.4.0 sends neither marker, and passes both on as empty parts.
 pub(super) type LogFrames = Many<Raw<FRAME_BYTES_MAX>>;
+
 pub(super) type Inputs = Many<Input>;
 pub(super) type Outputs = Many<Output>;
 

@@ -46,7 +46,7 @@ impl ServiceDialer<'_> {
 
 pub(crate) async fn connect(shared: &ServerState, backend: &Backend) -> Result<Box<dyn Stream>, ApiError> {
     let kubelets = shared.streams.kubelets()?;
-    let stream = Box::new(kubelets.port_forward(&backend.destination, backend.port).await.map_err(unreachable)?);
+    let stream = Box::new(kubelets.connect(&backend.destination, backend.port).await.map_err(unreachable)?);
     if !backend.tls {
         return Ok(stream);
     }

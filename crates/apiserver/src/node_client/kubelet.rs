@@ -107,6 +107,9 @@ impl std::fmt::Debug for Process {
     }
 }
 
+/// A container's log. It ends with an error if it is incomplete.
+pub type Log = BoxStream<'static, std::io::Result<Bytes>>;
+
 /// A connection to a pod's port.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -133,7 +136,7 @@ pub enum StreamError {
 #[async_trait]
 pub trait Kubelets: Send + Sync + 'static {
     /// Streams a container's log.
-    async fn logs(&self, target: &PodTarget, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError>;
+    async fn logs(&self, target: &PodTarget, options: &LogOptions) -> Result<Log, StreamError>;
 
     /// Runs a command in a running container.
     async fn exec(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError>;
@@ -143,6 +146,12 @@ pub trait Kubelets: Send + Sync + 'static {
 
     /// Connects to a port of a pod, or of the node if no pod is named. Port 0 of a node is its kubelet API.
     async fn port_forward(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError>;
+
+    /// Like [`Self::port_forward`], for the server's own requests. They need not survive a network drop, and should
+    /// fail quickly if the node is down.
+    async fn connect(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
+        self.port_forward(target, port).await
+    }
 }
 
 /// Returns the target for the pod itself. For a mirror pod, this uses the UID of the static pod.

@@ -73,7 +73,7 @@ async fn fetch_all(shared: &ServerState) -> Result<ClusterUsage, ApiError> {
 async fn fetch_node(kubelets: &dyn Kubelets, node: &str) -> Result<NodeUsage, String> {
     let target = PodTarget { node: node.to_owned(), ..PodTarget::default() };
     // Port 0 stands for the kubelet API.
-    let connection = kubelets.port_forward(&target, 0).await.map_err(|error| error.to_string())?;
+    let connection = kubelets.connect(&target, 0).await.map_err(|error| error.to_string())?;
 
     let request = Request::get(PATH).header(header::HOST, node).body(Full::new(Bytes::new()));
     let usage = exchange(connection, request.map_err(|error| error.to_string())?).await;

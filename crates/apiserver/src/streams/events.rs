@@ -47,7 +47,7 @@ impl Socket {
         let Self { response, upgrade, permit } = self;
         tokio::spawn(async move {
             let _permit = permit;
-            messages::send(upgrade, Form::Event, all).await;
+            messages::send(upgrade, Form::Event, all.map(Ok).boxed()).await;
         });
         response
     }

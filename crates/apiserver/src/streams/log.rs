@@ -3,6 +3,7 @@
 //! See `PodLogOptions` in
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#get-read-log-of-the-specified-pod>.
 
+use std::io;
 use std::sync::Arc;
 
 use api::field::{Errors, Path};
@@ -11,9 +12,8 @@ use api::kinds::read::text;
 use api::meta;
 use api::status::Status;
 use api_json::Value;
-use bytes::Bytes;
-use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
 use http::{Response, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 
@@ -21,7 +21,7 @@ use super::messages::{self, Form};
 use super::{StreamRequest, container, upgrade};
 use crate::http::body::ReplyBody;
 use crate::http::query::Query;
-use crate::node_client::kubelet::{Kubelets, LogOptions, PodTarget, StreamError};
+use crate::node_client::kubelet::{Kubelets, Log, LogOptions, PodTarget, StreamError};
 use crate::request::head;
 use crate::response::plain;
 use crate::state::ServerState;
@@ -49,19 +49,34 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
 
     let log = open(&*kubelets, &pod, &destination, options, query.flag("previous")).await?;
     // The closure owns the permit, so it is held for as long as the client reads.
-    let log = log.take_until(req.lifetime.clone().ended().boxed()).map(move |part| {
+    let log = fail_when(req.lifetime.clone().ended().boxed(), log).map(move |part| {
         let _permit = &permit;
         part
     });
 
     match negotiated {
-        None => Ok(plain(200, "text/plain", ReplyBody::Stream(log.boxed()))),
+        None => Ok(plain(200, "text/plain", ReplyBody::Relayed(log.boxed()))),
         Some((transport, response)) => {
             let upgrade = req.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
             tokio::spawn(messages::send(upgrade, Form::of(&transport), log.boxed()));
             Ok(response)
         }
     }
+}
+
+/// Ends a log with an error once `interrupted` resolves. A clean end would tell the client that the container has exited.
+fn fail_when(interrupted: BoxFuture<'static, ()>, log: Log) -> Log {
+    let parts = stream::unfold(Some(log.take_until(interrupted)), |log| async move {
+        let mut log = log?;
+        match log.next().await {
+            Some(part) => Some((part, Some(log))),
+            None => {
+                log.take_result()?;
+                Some((Err(io::Error::other("the server is stopping, or the credential is no longer valid")), None))
+            }
+        }
+    });
+    parts.boxed()
 }
 
 /// Opens the log of the current container, or of the previous one if `wants_previous` is set.
@@ -71,7 +86,7 @@ async fn open(
     destination: &PodTarget,
     mut options: LogOptions,
     wants_previous: bool,
-) -> Result<BoxStream<'static, Bytes>, ApiError> {
+) -> Result<Log, ApiError> {
     if wants_previous {
         options.container_id = Some(previous_container_id(pod, &destination.container)?);
     }
@@ -93,7 +108,7 @@ pub(super) async fn text_of(
     let options = options(query, text(pod, "/metadata/name"), clock::now())?;
     let destination = container::find(pod, Some(container))?;
     let log = open(kubelets, pod, &destination, options, query.flag("previous")).await?;
-    Ok(plain(200, "text/plain", ReplyBody::Stream(log)))
+    Ok(plain(200, "text/plain", ReplyBody::Relayed(log)))
 }
 
 /// Returns the response for an unscheduled pod, which has no log.
@@ -223,6 +238,15 @@ mod tests {
         check("sinceTime=now", Err(&late));
         let zero = "PodLogOptions \"p\" is invalid: limitBytes: Invalid value: 0: must be greater than 0";
         check("limitBytes=0", Err(zero));
+    }
+
+    #[tokio::test]
+    async fn interrupted_log_ends_with_an_error() {
+        let log = || stream::iter([Ok("a".into())]).boxed();
+        let outcomes = async |log: Log| log.map(|part| part.is_ok()).collect::<Vec<_>>().await;
+
+        assert_eq!(outcomes(fail_when(std::future::pending().boxed(), log())).await, [true]);
+        assert_eq!(outcomes(fail_when(std::future::ready(()).boxed(), log())).await, [false]);
     }
 
     fn why(state: Value, expect: &str) {

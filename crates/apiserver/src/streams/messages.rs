@@ -40,13 +40,13 @@ impl Form {
     }
 }
 
-/// Waits for the upgrade, then sends all parts.
-pub(super) async fn send(upgrade: OnUpgrade, form: Form, parts: BoxStream<'static, Bytes>) {
+/// Waits for the upgrade, then sends all parts. An error closes the socket with a status that reports it.
+pub(super) async fn send(upgrade: OnUpgrade, form: Form, parts: BoxStream<'static, io::Result<Bytes>>) {
     let sent = async { serve(TokioIo::new(upgrade.await.map_err(io::Error::other)?), form, parts).await };
     let _ = sent.await.inspect_err(|error| debug!(%error, "WebSocket stream failed"));
 }
 
-async fn serve<S>(io: S, form: Form, parts: impl Stream<Item = Bytes>) -> io::Result<()>
+async fn serve<S>(io: S, form: Form, parts: impl Stream<Item = io::Result<Bytes>>) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -65,7 +65,10 @@ where
 
         tokio::pin!(parts);
         while let Some(part) = parts.next().await {
-            write(&socket, form, part).await?;
+            match part {
+                Ok(part) => write(&socket, form, part).await?,
+                Err(error) => return socket.close_with_error(&error.to_string()).await,
+            }
         }
         socket.close().await
     };
@@ -104,7 +107,7 @@ mod tests {
             received
         };
         let log = stream::iter([Bytes::from_static(b"a\n"), Bytes::from_static(b"b\n")]);
-        let (served, received) = tokio::join!(serve(server, form, log), reading);
+        let (served, received) = tokio::join!(serve(server, form, log.map(Ok)), reading);
         served.expect("serving succeeds");
         assert_eq!(received, expect);
     }

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::IDLE_TIMEOUT;
 use crate::node_client::kubelet::{Command, Exit, Process, Size, StreamError};
@@ -132,7 +132,11 @@ pub(super) async fn run(
     tokio::select! {
         () = ended => {}
         () = feed(stdin, resize, &mut input, &idle) => {}
-        () = idle.expired() => {}
+        () = idle.expired() => {
+            // Without a status, the client would report success.
+            let why = format!("the stream was idle for {} hours", IDLE_TIMEOUT.as_secs() / 3600);
+            let _ = timeout(LINGER, end(&output, failed(&StreamError::Failed(why)))).await;
+        }
     }
 }
 
@@ -246,6 +250,19 @@ mod tests {
             (first(Exit::Code(0)), first(Exit::Code(3))),
             (None, Some(Bytes::from_static(command_line.as_bytes())))
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_session_ends_with_a_failure() {
+        let (resize, _sizes) = mpsc::channel(1);
+        let process =
+            Process { stdin: None, stdout: None, stderr: None, resize, exit: Box::pin(std::future::pending()) };
+        let (_input, from) = mpsc::channel(QUEUE);
+        let (to, mut output) = mpsc::channel(QUEUE);
+
+        run(Command::default(), async { Ok(process) }, from, to).await;
+        assert!(matches!(output.recv().await, Some(Outgoing::Started)));
+        assert!(matches!(output.recv().await, Some(Outgoing::Ended(status)) if status.status == Outcome::Failure));
     }
 
     #[tokio::test(start_paused = true)]

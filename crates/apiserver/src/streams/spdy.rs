@@ -4,7 +4,7 @@
 //! Server-initiated streams, priorities and flow control windows are not implemented, because existing clients ignore
 //! them. TCP provides backpressure, so one unread stream blocks the others on its connection.
 
-mod frame;
+pub(super) mod frame;
 
 use std::collections::HashMap;
 use std::future::Future;

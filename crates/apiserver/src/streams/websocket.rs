@@ -27,6 +27,9 @@ const READ_BUFFER_BYTES: usize = 16 << 10;
 /// Maximum number of pongs that are buffered for a client that does not read. Each has at most 127 bytes.
 const UNSENT_PONGS_MAX: usize = 1024;
 
+/// A close frame has 125 bytes, of which the status takes two (RFC 6455 §5.5).
+const CLOSE_REASON_BYTES_MAX: usize = 123;
+
 /// Appended to the client's key (RFC 6455 §1.3).
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
@@ -103,6 +106,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
     /// Sends a close frame with the normal status. Any other status fails the client's command.
     pub(super) async fn close(&self) -> io::Result<()> {
         self.send(Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))).await
+    }
+
+    /// Sends a close frame with the status for a failure of the server.
+    pub(super) async fn close_with_error(&self, reason: &str) -> io::Result<()> {
+        let reason = reason[..reason.floor_char_boundary(CLOSE_REASON_BYTES_MAX)].into();
+        self.send(Message::Close(Some(CloseFrame { code: CloseCode::Error, reason }))).await
     }
 
     /// Closes the sending half of the connection. Messages can still be received.

@@ -4,10 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use api_json::{Value, json};
-use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, PodTarget, Process, StreamError};
+use apiserver::streams::{Command, Duplex, Kubelets, Log, LogOptions, PodTarget, Process, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
@@ -32,7 +31,7 @@ struct Pods(Arc<RootCertStore>);
 
 #[async_trait]
 impl Kubelets for Pods {
-    async fn logs(&self, _: &PodTarget, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
+    async fn logs(&self, _: &PodTarget, _: &LogOptions) -> Result<Log, StreamError> {
         Err(StreamError::NotStarted)
     }
 

@@ -3,26 +3,34 @@
 use std::sync::Arc;
 
 use api_json::json;
-use apiserver::streams::{Command, Duplex, Exit, Kubelets, LogOptions, PodTarget, Process, StreamError};
+use apiserver::streams::{Command, Duplex, Exit, Kubelets, Log, LogOptions, PodTarget, Process, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
+use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use crate::cluster::{ClientIdentity, Cluster};
-use crate::wire::{Protocol, check, http_request};
+use crate::wire::{BOTH, Protocol, check, http_request};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// A fake node whose containers print `hi`.
+/// A close frame with the status 1011 and a reason.
+const LOST: &[u8] = b"\x88\x06\x03\xf3lost";
+
+/// A fake node whose containers print `hi`. A followed log then breaks.
 struct Node;
 
 #[async_trait]
 impl Kubelets for Node {
-    async fn logs(&self, _: &PodTarget, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
-        Ok(stream::iter([Bytes::from_static(b"hi")]).boxed())
+    async fn logs(&self, _: &PodTarget, options: &LogOptions) -> Result<Log, StreamError> {
+        // The error comes in a later poll, as that of a real node does.
+        let failure = stream::iter(options.follow.then(|| Err(std::io::Error::other("lost")))).then(async |failure| {
+            tokio::task::yield_now().await;
+            failure
+        });
+        Ok(stream::iter([Ok(Bytes::from_static(b"hi"))]).chain(failure).boxed())
     }
 
     async fn exec(&self, _: &PodTarget, _: &Command) -> Result<Process, StreamError> {
@@ -55,20 +63,41 @@ async fn open_websocket(cluster: &Cluster, path: &str, protocol: Option<&str>) -
     }
     let head = String::from_utf8(head).unwrap().to_ascii_lowercase();
     let mut received = Vec::new();
-    while head.starts_with("http/1.1 101 ") && !received.ends_with(&[0x88, 2, 3, 0xe8]) {
+    while head.starts_with("http/1.1 101 ") && !received.ends_with(&[0x88, 2, 3, 0xe8]) && !received.ends_with(LOST) {
         assert_ne!(tls.read_buf(&mut received).await.unwrap(), 0, "no close frame after {received:?}");
     }
     (head, received)
 }
 
-#[tokio::test]
-async fn serves_every_subprotocol_version() {
+async fn cluster_with_pod() -> Cluster {
     let cluster = Cluster::new().await;
     cluster.server.set_kubelets(Arc::new(Node));
     let mut admin = cluster.admin(Protocol::H1).await;
     let spec = json!({ "nodeName": "n", "containers": [{ "name": "c", "image": "i" }], "automountServiceAccountToken": false });
     let pod = json!({ "metadata": { "name": "p" }, "spec": spec });
     check(&mut admin, http_request(&format!("POST {PODS}")).json(&pod), 201, "").await;
+    cluster
+}
+
+#[tokio::test]
+async fn broken_log_does_not_end_like_a_complete_one() {
+    let cluster = cluster_with_pod().await;
+
+    for protocol in BOTH {
+        for (query, is_complete) in [("", true), ("?follow=true", false)] {
+            let mut admin = cluster.admin(protocol).await;
+            let read = async { admin.begin(http_request(&format!("GET {PODS}/p/log{query}"))).await?.collect().await };
+            assert_eq!(read.await.is_ok(), is_complete, "{protocol:?} {query}");
+        }
+    }
+
+    let (_, received) = open_websocket(&cluster, "/p/log?follow=true", None).await;
+    assert_eq!(received, [b"\x82\x00\x82\x02hi", LOST].concat());
+}
+
+#[tokio::test]
+async fn serves_every_subprotocol_version() {
+    let cluster = cluster_with_pod().await;
     let exec = "/p/exec?command=x&stdout=1";
     for (path, protocol, expect) in [
         ("/p/log", None, &b"\x82\x00\x82\x02hi"[..]),

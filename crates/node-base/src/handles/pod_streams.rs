@@ -7,15 +7,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use apiserver::streams::{Command, Duplex, Exit, LogOptions, PodTarget, Process, Size, StreamError};
-use bytes::Bytes;
+use apiserver::streams::{Command, Duplex, Exit, Log, LogOptions, PodTarget, Process, Size, StreamError};
 use container_runtime::log::{LogError, LogReader, LogWatcher, ReadOptions, Stream, log_path};
 use container_runtime::{
     Container, ContainerRuntime, ContainerState, Exec, ExecControl, ExecSpec, RuntimeError, TerminalSize,
 };
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream};
+use futures::stream;
 use nix::sched::{CloneFlags, setns};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -92,11 +91,7 @@ impl LocalStreams {
     }
 
     /// See [`apiserver::streams::Kubelets::logs`].
-    pub async fn logs(
-        &self,
-        target: &PodTarget,
-        options: &LogOptions,
-    ) -> Result<BoxStream<'static, Bytes>, StreamError> {
+    pub async fn logs(&self, target: &PodTarget, options: &LogOptions) -> Result<Log, StreamError> {
         let requested = self.find_attempt(target, options.container_id.as_deref()).await?;
         let path = log_path(&self.logs, &requested.pod, &requested.name, requested.attempt);
 
@@ -108,16 +103,11 @@ impl LocalStreams {
             Err(error) => return Err(StreamError::Failed(error.to_string())),
         };
 
-        Ok(stream::unfold(reader, |mut reader| async move {
-            match reader.next().await {
-                Ok(part) => part.map(|part| (part, reader)),
-                Err(error) => {
-                    debug!(%error, "failed to read a log to its end");
-                    None
-                }
-            }
-        })
-        .boxed())
+        let parts = stream::try_unfold(reader, |mut reader| async move {
+            let part = reader.next().await.inspect_err(|error| debug!(%error, "failed to read a log to its end"));
+            Ok(part.map_err(std::io::Error::other)?.map(|part| (part, reader)))
+        });
+        Ok(parts.boxed())
     }
 
     /// Returns the shared watcher of log directories.

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use api::status::Status;
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -24,6 +25,10 @@ pub(super) const PROTOCOLS: &[&str] = &[V4, V3, V2, V1, UNNAMED];
 
 /// Subprotocols that have a resize stream.
 const WITH_SIZES: [&str; 2] = [V4, V3];
+
+/// Sent on the error stream when a session starts. A client reports success if that stream ends empty, even if the
+/// connection broke. A space alone is not a valid Status, so the client fails, and it is harmless before a Status.
+const STATUS_PREFIX: Bytes = Bytes::from_static(b" ");
 
 /// Timeout for the client to open its streams.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +59,12 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
                 "stdin" | "resize" => inputs.push((name == "stdin", stream)),
                 "stdout" => outputs.push((STDOUT, stream)),
                 "stderr" => outputs.push((STDERR, stream)),
-                _ => outputs.push((ERROR, stream)),
+                _ => {
+                    if exit_format == ExitFormat::Status {
+                        stream.output.data(STATUS_PREFIX).await;
+                    }
+                    outputs.push((ERROR, stream));
+                }
             }
         }
 
@@ -178,7 +188,52 @@ async fn read(is_stdin: bool, mut stream: spdy::Stream, input: mpsc::Sender<Inco
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
+    use crate::streams::session::QUEUE;
+    use crate::streams::spdy::frame::{self, Frame, HeaderCompressor, HeaderDecompressor};
+
+    /// Returns what a client reads from its error stream if the session produces this status, or none.
+    async fn error_stream(protocol: &'static str, status: Option<Status>) -> Vec<u8> {
+        let (server, mut client) = tokio::io::duplex(1 << 16);
+        let mut compressor = HeaderCompressor::new().unwrap();
+        for (stream, name) in [(1, "error"), (3, "stdout")] {
+            let open = Frame::Open { stream, end: false, headers: vec![("streamtype".into(), name.into())] };
+            client.write_all(&frame::encode(open, &mut compressor).unwrap().0).await.unwrap();
+        }
+
+        let (input, _from) = mpsc::channel(QUEUE);
+        let (to, output) = mpsc::channel(QUEUE);
+        if let Some(status) = status {
+            to.send(Outgoing::Ended(status.into())).await.unwrap();
+        }
+
+        // The timeout stands for the death of the server.
+        let command = Command { stdout: true, ..Command::default() };
+        timeout(LINGER / 2, serve(server, protocol, &command, input, output)).await.unwrap_err();
+
+        let mut decompressor = HeaderDecompressor::default();
+        let mut received = Vec::new();
+        while let Some(frame) = frame::read(&mut client, &mut decompressor).await.unwrap() {
+            if let Frame::Data { stream: 1, data, .. } = frame {
+                received.extend(data);
+            }
+        }
+        received
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn error_stream_of_a_broken_session_is_neither_empty_nor_a_status() {
+        let broken = error_stream(V4, None).await;
+        assert!(!broken.is_empty() && serde_json::from_slice::<Status>(&broken).is_err());
+
+        let complete = error_stream(V4, Some(Status::success(None))).await;
+        assert_eq!(serde_json::from_slice::<Status>(&complete).unwrap(), Status::success(None));
+
+        // In older versions, any text is an error.
+        assert!(error_stream(V3, Some(Status::success(None))).await.is_empty());
+    }
 
     #[test]
     fn accepts_streams_that_disagree_with_tty_flag() {

@@ -57,11 +57,11 @@ const SYN_STREAM_HEADERS_OFFSET: usize = 10;
 const REFUSED_STREAM: u32 = 3;
 
 /// Header names and values.
-pub(super) type Headers = Vec<(String, String)>;
+pub(in crate::streams) type Headers = Vec<(String, String)>;
 
 /// A frame that this server sends or understands.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub(in crate::streams) enum Frame {
     Open {
         stream: u32,
         end: bool,
@@ -85,7 +85,7 @@ pub(super) enum Frame {
 }
 
 /// Reads one frame. Returns `None` when the connection has closed.
-pub(super) async fn read<R: AsyncRead + Unpin>(
+pub(in crate::streams) async fn read<R: AsyncRead + Unpin>(
     from: &mut R,
     unpacker: &mut HeaderDecompressor,
 ) -> io::Result<Option<Frame>> {
@@ -142,7 +142,7 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
 }
 
 /// Encodes a frame into its header and its data.
-pub(super) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<(Bytes, Bytes)> {
+pub(in crate::streams) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<(Bytes, Bytes)> {
     let control = |kind: u16, flags: u8, body: &[u8]| {
         let mut head = BytesMut::with_capacity(FRAME_HEADER_BYTES + body.len());
         head.put_u16(CONTROL);
@@ -179,10 +179,10 @@ pub(super) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<
 }
 
 /// Compresses headers. One instance serves a whole connection.
-pub(super) struct HeaderCompressor(Compress);
+pub(in crate::streams) struct HeaderCompressor(Compress);
 
 impl HeaderCompressor {
-    pub(super) fn new() -> io::Result<Self> {
+    pub(in crate::streams) fn new() -> io::Result<Self> {
         let mut compress = Compress::new(Compression::fast(), true);
         compress.set_dictionary(&dictionary()).map_err(io::Error::other)?;
         Ok(Self(compress))
@@ -204,7 +204,7 @@ impl HeaderCompressor {
 }
 
 /// Decompresses headers. One instance serves a whole connection.
-pub(super) struct HeaderDecompressor(Decompress);
+pub(in crate::streams) struct HeaderDecompressor(Decompress);
 
 impl Default for HeaderDecompressor {
     fn default() -> Self {
