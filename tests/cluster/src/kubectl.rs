@@ -201,6 +201,20 @@ impl BackgroundKubectl {
             }
         }
     }
+
+    /// Waits until kubectl exits, and returns the last line of its error output.
+    ///
+    /// # Errors
+    /// Fails after `limit`, or if kubectl exits with 0 or without a message.
+    pub fn wait_for_failure(mut self, limit: Duration) -> Result<String> {
+        let status = eventually("kubectl exits", limit, || self.child.try_wait()?.context("it still runs"))?;
+        let errors = std::io::read_to_string(self.child.stderr.take().context("stderr is not piped")?)?;
+
+        match errors.lines().last() {
+            Some(message) if !status.success() => Ok(message.to_owned()),
+            _ => bail!("kubectl ended with {status}, and printed {errors:?}"),
+        }
+    }
 }
 
 impl Drop for BackgroundKubectl {

@@ -69,6 +69,7 @@ mod services;
 mod sets;
 mod storage;
 mod storage_drivers;
+mod streams;
 mod supervision;
 mod throwaway;
 mod trust;

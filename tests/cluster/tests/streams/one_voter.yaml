@@ -1,0 +1,1 @@
+maxVoters: 1
