@@ -137,14 +137,17 @@ pub struct Ejections {
 }
 
 impl Ejections {
-    /// Ejects the members that are unfit for a duty, unless they are more than half. The cause is then likely to be
-    /// shared, and the rest could not take the load.
+    /// Ejects the members that are unfit for a duty, but never more than half of them. The recovering ones return first.
+    /// If more than half are failing, the cause is likely to be shared, and none is ejected.
     pub fn of(reports: &BTreeMap<NodeId, Fitness>, size: ClusterSize) -> Self {
         let ejected = |duty: Duty, members: usize| {
-            let unfit = reports.iter().filter(|(_, fitness)| fitness.recent.prevent(duty));
-            let unfit: BTreeSet<NodeId> = unfit.map(|(id, _)| *id).collect();
+            let unfit = |faults: fn(&Fitness) -> Faults| {
+                let unfit = reports.iter().filter(|(_, fitness)| faults(fitness).prevent(duty));
+                let unfit: BTreeSet<NodeId> = unfit.map(|(id, _)| *id).collect();
+                (unfit.len() * 2 <= members).then_some(unfit)
+            };
 
-            if unfit.len() * 2 > members { BTreeSet::new() } else { unfit }
+            unfit(|fitness| fitness.recent).or_else(|| unfit(|fitness| fitness.failing)).unwrap_or_default()
         };
 
         Self {
@@ -174,8 +177,8 @@ mod tests {
 
         // The members and those with pods, the fault of members 0 and up, and how many are ejected from pods, the API
         // and Raft.
-        let cases: [(&str, [usize; 2], &[Fault], [usize; 3]); 8] = [
-            ("a lossy member", [3, 3], &[Link], [1, 1, 1]),
+        let cases = [
+            ("a lossy member", [3, 3], &[Link][..], [1, 1, 1]),
             ("a firewall", [3, 3], &[Forwarding], [1, 0, 0]),
             ("a hung disk", [3, 3], &[Disk], [0, 1, 1]),
             ("the only member", [1, 1], &[Forwarding], [0, 0, 0]),
@@ -186,11 +189,23 @@ mod tests {
         ];
 
         for (case, [members, with_pods], faults, expected) in cases {
-            let report = |fault: &Fault| Fitness { failing: Faults::default(), recent: (*fault).into() };
+            let report = |fault: &Fault| Fitness { failing: (*fault).into(), recent: (*fault).into() };
             let reports = (0..).map(NodeId).zip(faults.iter().map(report)).collect();
 
             let ejections = Ejections::of(&reports, ClusterSize { members, with_pods });
             assert_eq!([Duty::Pods, Duty::Api, Duty::Raft].map(|duty| ejections.from(duty).len()), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn recovering_member_returns_early_to_make_way_for_a_failing_one() {
+        let recovering = Fitness { failing: Faults::default(), recent: Fault::Link.into() };
+        let failing = Fitness { failing: Fault::Link.into(), ..recovering };
+        let reports = [(NodeId(1), recovering), (NodeId(2), failing)].into();
+
+        for (members, expected) in [(3, &[NodeId(2)][..]), (4, &[NodeId(1), NodeId(2)])] {
+            let ejections = Ejections::of(&reports, ClusterSize { members, with_pods: members });
+            assert_eq!(Vec::from_iter(ejections.from(Duty::Pods).iter().copied()), expected);
         }
     }
 

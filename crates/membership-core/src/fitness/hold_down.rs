@@ -9,7 +9,7 @@ use super::{Duty, Fault, Faults, Fitness};
 const FIRST_HOLD: Duration = Duration::from_secs(10);
 
 /// The longest hold-down time.
-const LONGEST_HOLD: Duration = Duration::from_secs(320);
+const LONGEST_HOLD: Duration = Duration::from_secs(160);
 
 /// Earlier occurrences no longer count once a fault has been gone for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(600);

@@ -34,6 +34,12 @@ fn delayed(delay_millis: u64) -> Line {
 /// Returns the line from one node to another at a second.
 type Network<'a> = &'a dyn Fn(u64, u64, u64) -> Line;
 
+struct Datagram {
+    from: u64,
+    to: u64,
+    payload: Vec<u8>,
+}
+
 #[derive(Default)]
 struct Node {
     meters: BTreeMap<u64, Meter>,
@@ -54,7 +60,7 @@ struct Outcome {
 fn run(size: u64, pace: Pace, seconds: u64, seed: u64, network: Network<'_>) -> Outcome {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut nodes: Vec<Node> = (0..size).map(|_| Node::default()).collect();
-    let mut in_flight: BTreeMap<Duration, Vec<([u64; 2], Vec<u8>)>> = BTreeMap::new();
+    let mut in_flight: BTreeMap<Duration, Vec<Datagram>> = BTreeMap::new();
     let mut outcome = Outcome::default();
 
     // The nodes take turns within each tick.
@@ -64,7 +70,7 @@ fn run(size: u64, pace: Pace, seconds: u64, seed: u64, network: Network<'_>) -> 
 
         while let Some(arrived) = in_flight.first_entry().filter(|entry| *entry.key() <= now) {
             let (at, heartbeats) = arrived.remove_entry();
-            for ([from, to], payload) in heartbeats {
+            for Datagram { from, to, payload } in heartbeats {
                 nodes[to as usize].meters.entry(from).or_default().on_heartbeat(&payload, pace, at);
             }
         }
@@ -99,7 +105,7 @@ fn run(size: u64, pace: Pace, seconds: u64, seed: u64, network: Network<'_>) -> 
                     .map_or(Duration::ZERO, |rate| Duration::from_secs(8) * bytes as u32 / rate as u32);
 
                 if !rng.random_bool(line.loss) {
-                    in_flight.entry(arrival).or_default().push(([me, peer], payload));
+                    in_flight.entry(arrival).or_default().push(Datagram { from: me, to: peer, payload });
                 }
             }
         }
