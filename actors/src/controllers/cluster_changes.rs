@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster_view::cluster_state::ClusterReader;
 use controllers::view::{Cluster, Member};
 use futures::{FutureExt, StreamExt};
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use node_base::handles::Store;
 use store::{Event, Freshness, Revision, Scope, Storage};
 use supervisor::Error;
@@ -71,14 +71,23 @@ fn without_jitter(before: &Cluster, mut now: Cluster) -> Cluster {
 
     let former = by_id(before);
     for member in &mut now.members {
-        if let Some(outage) = &mut member.outage
-            && let Some(previous) = former.get(&*member.id).and_then(|member| member.outage)
-            && outage.since.duration_since(previous.since).abs() <= OUTAGE_JITTER
-        {
-            outage.since = previous.since;
-        }
+        let Some(previous) = former.get(&*member.id) else { continue };
+
+        keep_if_close(
+            member.outage.as_mut().map(|outage| &mut outage.since),
+            previous.outage.map(|outage| outage.since),
+        );
+        keep_if_close(member.ejection.pods_lost_at.as_mut(), previous.ejection.pods_lost_at);
     }
     now
+}
+
+fn keep_if_close(time: Option<&mut Timestamp>, previous: Option<Timestamp>) {
+    if let (Some(time), Some(previous)) = (time, previous)
+        && time.duration_since(previous).abs() <= OUTAGE_JITTER
+    {
+        *time = previous;
+    }
 }
 
 /// Returns `now` with only the members that were added, changed or removed.
@@ -115,14 +124,12 @@ impl Queues {
 #[cfg(test)]
 mod tests {
     use controllers::view::Outage;
-    use jiff::Timestamp;
 
     use super::*;
 
     #[test]
     fn diff_contains_only_changed_members() {
-        let member =
-            |id: &str, name: &str| Member { id: id.into(), name: name.into(), api_addresses: Vec::new(), outage: None };
+        let member = |id: &str, name: &str| Member { id: id.into(), name: name.into(), ..Member::default() };
         let cluster = |members: &[Member]| Cluster { members: members.to_vec(), ..Cluster::default() };
         let before = cluster(&[member("1", "stays"), member("2", "old"), member("3", "goes")]);
         let now = cluster(&[member("1", "stays"), member("2", "new"), member("4", "comes")]);
@@ -136,7 +143,7 @@ mod tests {
         let cluster = |millis: i64, data_plane_reachable: bool| {
             let since = Timestamp::from_millisecond(millis).unwrap();
             let outage = Some(Outage { since, data_plane_reachable, is_site_cut_off: false });
-            let member = Member { id: "1".into(), name: "n".into(), api_addresses: Vec::new(), outage };
+            let member = Member { id: "1".into(), name: "n".into(), outage, ..Member::default() };
             Cluster { members: vec![member], ..Cluster::default() }
         };
         let before = cluster(0, false);

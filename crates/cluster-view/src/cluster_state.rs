@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controllers::view::{Cluster, DefaultTolerations, Member, Outage};
+use controllers::view::{Cluster, DefaultTolerations, Ejection, Member, Outage};
 use jiff::{SignedDuration, Timestamp};
 use membership_core::reachability::Layout;
 use membership_core::{NodeId, Role, member};
@@ -40,6 +40,7 @@ impl ClusterReader {
             name: member.name.clone(),
             api_addresses: network::api_addresses(member, layout),
             outage: self.outage(member.id, cut_off.contains(member.site())),
+            ejection: Ejection::default(),
         });
 
         Cluster {

@@ -96,8 +96,7 @@ mod tests {
     use crate::world::World;
 
     fn requesting(annotation: &str) -> World {
-        let member =
-            |name: &str| Member { id: name.into(), name: name.into(), api_addresses: Vec::new(), outage: None };
+        let member = |name: &str| Member { id: name.into(), name: name.into(), ..Member::default() };
         let namespace = json!({ "metadata": { "annotations": { annotation: "" } } });
 
         let world = World::default().member(member("a")).member(member("b")).voters(&["a"]);

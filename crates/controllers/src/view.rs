@@ -45,7 +45,7 @@ pub struct DefaultTolerations {
 }
 
 /// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
     /// The member ID, as in the [`MEMBER_ID`](api::kinds::node::MEMBER_ID) annotation of its Node.
     pub id: String,
@@ -55,6 +55,19 @@ pub struct Member {
     pub api_addresses: Vec<SocketAddr>,
     /// Set while its control process is unreachable.
     pub outage: Option<Outage>,
+    /// The duties that it is not fit for.
+    pub ejection: Ejection,
+}
+
+/// The duties that a member is relieved of, although it may be reachable (ADR 170).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ejection {
+    /// Whether its pods get traffic only as a last resort, and it gets no new ones.
+    pub from_pods: bool,
+    /// Whether API clients avoid it.
+    pub from_api: bool,
+    /// From when its pods count as unreachable, which may be in the future. `None` once the fault has ended.
+    pub pods_lost_at: Option<Timestamp>,
 }
 
 /// The state of a member whose control process is unreachable.

@@ -72,7 +72,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let is_down = down_at.is_some_and(|at| at <= now);
     let wake_at = down_at.filter(|at| *at > now);
 
-    let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
+    let member = view.cluster().member(&key.name);
+    let outage = member.and_then(|member| member.outage);
     let has_data_plane = outage.is_some_and(|outage| outage.data_plane_reachable);
     let site_grace_end = outage.filter(|outage| outage.is_site_cut_off).map(|outage| after(outage.since, SITE_GRACE));
     let site_grace_end = site_grace_end.filter(|at| *at > now);
@@ -82,9 +83,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         let patch = Patch::Merge(json!({ "status": { "conditions": unknown } }));
         actions.push(patched(&node, "status", patch));
         actions.push(not_ready_event(&node));
-    } else if let Some(desired) =
-        taints::desired(&node, has_data_plane, site_grace_end.is_none(), taint_time(outage, now))
-    {
+    } else if let Some(desired) = taints::desired(&node, member, site_grace_end.is_none(), taint_time(outage, now)) {
         // Two writes to one object would conflict. Write the conditions first, and the taints in the run that this
         // triggers.
         actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } }))));

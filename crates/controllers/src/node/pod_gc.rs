@@ -187,7 +187,7 @@ mod tests {
     use crate::world::World;
 
     fn world() -> World {
-        let member = Member { id: "1".into(), name: "member".into(), api_addresses: Vec::new(), outage: None };
+        let member = Member { id: "1".into(), name: "member".into(), ..Member::default() };
         World::default().at(100).member(member)
     }
 

@@ -1,12 +1,15 @@
 //! Decides when the pods of an unreachable member stop serving. Pod readiness and EndpointSlices use the same rule.
 
-use api_views::Node;
+use api_views::{Node, Taint};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::view::Member;
 
 /// The taint of an unreachable node.
 pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+
+/// The taint of a node that is ejected from running pods (ADR 170).
+pub(crate) const UNFIT: &str = "mesh.dev/unfit";
 
 /// How long a member must be unreachable to count as down. Missing heartbeats show in about two seconds, so the total
 /// is under 5 s.
@@ -29,4 +32,9 @@ pub(crate) fn is_lost(member: &Member, now: Timestamp) -> bool {
 /// heartbeat until its kubelet posts a status.
 pub(crate) fn has_unreachable_taint(node: &Node) -> bool {
     node.spec().taints().iter().any(|taint| taint.key() == UNREACHABLE)
+}
+
+/// Returns the taint of an ejected node.
+pub(crate) fn unfit_taint(node: &Node) -> Option<&Taint> {
+    node.spec().taints().iter().find(|taint| taint.key() == UNFIT)
 }

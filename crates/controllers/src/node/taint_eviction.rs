@@ -7,6 +7,7 @@
 mod early;
 mod rate_limit;
 mod tolerance;
+mod unfit;
 
 use std::cell::LazyCell;
 
@@ -55,9 +56,23 @@ fn of_members(cluster: &Cluster, keys: &mut Vec<Key>) {
     keys.extend(cluster.members.iter().map(|member| Key::new("", &member.name)));
 }
 
-/// Evicts the pods of one node whose toleration has ended, as far as the rate limit allows, and wakes up for the next.
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(node) = view.nodes().get("", &key.name) else { return Plan::default() };
+
+    // A node that has become unreachable too is simply dead.
+    let is_unreachable =
+        node.spec().taints().iter().any(|taint| taint.key() == UNREACHABLE && evicts(view, key, taint));
+    let mut plan = evict_by_taints(view, key, &node, now);
+    if !is_unreachable {
+        let unfit_plan = unfit::evict(view, &node, now);
+        plan.actions.extend(unfit_plan.actions);
+        plan.wake_at = sooner(plan.wake_at, unfit_plan.wake_at);
+    }
+    plan
+}
+
+/// Evicts the pods of one node whose toleration has ended, as far as the rate limit allows, and wakes up for the next.
+fn evict_by_taints(view: &dyn View, key: &Key, node: &Node, now: Timestamp) -> Plan {
     let taints: Vec<&Taint> = node.spec().taints().iter().filter(|taint| evicts(view, key, taint)).collect();
     let mut plan = Plan::default();
     if taints.is_empty() {
@@ -65,7 +80,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
 
     // Lazy, because this lists all nodes and every joining node is briefly tainted.
-    let earliest = LazyCell::new(|| rate_limit::earliest(view, &node, &taints, now));
+    let earliest = LazyCell::new(|| rate_limit::earliest(view, node, &taints, now));
     let (deleted, pods): (Vec<Pod>, Vec<Pod>) =
         view.pods().by_index(NODE_INDEX, &key.name).partition(Pod::is_being_deleted);
 
@@ -98,7 +113,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
     // Only a waiting pod needs the time, so a node without one is left as its owner wrote it.
     if plan.wake_at.is_some() {
-        plan.actions.extend(date_taints(&node, now));
+        plan.actions.extend(date_taints(node, now));
     }
     plan
 }
@@ -207,7 +222,7 @@ mod tests {
             data_plane_reachable: false,
             is_site_cut_off: false,
         });
-        let member = Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), outage: down_since };
+        let member = Member { id: "1".into(), name: "a".into(), outage: down_since, ..Member::default() };
         World::default().member(member).with(&NODE, "", "a", json!({ "spec": { "taints": [taint] } })).with(
             &POD,
             "n",

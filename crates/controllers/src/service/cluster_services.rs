@@ -6,7 +6,7 @@
 //!
 //! They use the first and tenth address of the default ServiceCIDR. DNS has one address in each range that the cluster
 //! was created with. The DNS Service has no selector, because every node serves its addresses locally. Unreachable
-//! members are left out of the API endpoints as long as another member is reachable.
+//! and ejected members are left out of the API endpoints as long as there is a better one.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -160,10 +160,11 @@ pub(super) fn api_endpoint(cluster: &Cluster, ip: &IpAddr) -> Value {
     endpoint
 }
 
-/// Returns the API addresses of the reachable members by port, or those of all members if none is reachable.
+/// Returns the API addresses of the best members by port: the fit ones, or else the reachable ones, or else all.
 pub(super) fn addresses(members: &[Member], ipv4: bool) -> BTreeMap<u16, Vec<IpAddr>> {
-    let any_reachable = members.iter().any(|member| member.outage.is_none());
-    let members = members.iter().filter(|member| !any_reachable || member.outage.is_none());
+    let handicap = |member: &Member| (member.outage.is_some(), member.outage.is_none() && member.ejection.from_api);
+    let best = members.iter().map(handicap).min();
+    let members = members.iter().filter(|member| Some(handicap(member)) == best);
 
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
     for address in members.flat_map(|member| &member.api_addresses).filter(|address| usable(address, ipv4)) {
@@ -233,6 +234,17 @@ mod tests {
     use crate::view::Outage;
     use crate::world::World;
 
+    #[test]
+    fn ejected_member_serves_the_api_only_in_place_of_an_unreachable_one() {
+        let mut ejected = member("b", "10.0.0.2:6443", false);
+        ejected.ejection.from_api = true;
+        let members = [member("a", "10.0.0.1:6443", true), ejected, member("c", "10.0.0.3:6443", false)];
+
+        for count in 1..=3 {
+            assert_eq!(addresses(&members[..count], true)[&6443], [IpAddr::from([10, 0, 0, count as u8])]);
+        }
+    }
+
     fn member(name: &str, address: &str, unreachable: bool) -> Member {
         let unreachable = unreachable.then_some(Outage {
             since: Timestamp::UNIX_EPOCH,
@@ -240,7 +252,13 @@ mod tests {
             is_site_cut_off: false,
         });
         let address = address.parse().expect("an address");
-        Member { id: name.into(), name: name.into(), api_addresses: vec![address], outage: unreachable }
+        Member {
+            id: name.into(),
+            name: name.into(),
+            api_addresses: vec![address],
+            outage: unreachable,
+            ..Member::default()
+        }
     }
 
     fn world() -> World {

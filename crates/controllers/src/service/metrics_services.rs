@@ -214,7 +214,7 @@ mod tests {
         let mut world = World::default().voters(&["a", "b"]);
         for (name, ip) in [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3")] {
             let api_addresses = vec![format!("{ip}:6443").parse().unwrap(), "[fd00::1]:6443".parse().unwrap()];
-            world = world.member(Member { id: name.into(), name: name.into(), api_addresses, outage: None });
+            world = world.member(Member { id: name.into(), name: name.into(), api_addresses, ..Member::default() });
             let node = json!({ "status": { "addresses": [{ "type": "InternalIP", "address": ip }] } });
             world = world.with(&NODE, "", name, node);
         }

@@ -1,4 +1,4 @@
-//! Derives a node's taints from its conditions.
+//! Derives a node's taints from its conditions and its member's fitness.
 //! Spec: <https://kubernetes.io/docs/reference/labels-annotations-taints/#node-kubernetes-io-not-ready>.
 
 use api::meta;
@@ -6,8 +6,9 @@ use api_json::json;
 use api_views::{Node, Taint};
 use jiff::Timestamp;
 
-use crate::node::reachability::UNREACHABLE;
+use crate::node::reachability::{UNFIT, UNREACHABLE};
 use crate::resource_ext::ResourceExt;
+use crate::view::Member;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
@@ -30,7 +31,7 @@ const EVICTING: [&str; 2] = [NOT_READY, UNREACHABLE];
 /// An unresponsive node with a reachable data plane is tainted not-ready rather than unreachable. New taints are dated
 /// `since`, so that tolerations count from the start of the outage and not from the write. Without `may_evict`, no
 /// NoExecute taint is added.
-pub(super) fn desired(node: &Node, reachable: bool, may_evict: bool, since: Timestamp) -> Option<Vec<Taint>> {
+pub(super) fn desired(node: &Node, member: Option<&Member>, may_evict: bool, since: Timestamp) -> Option<Vec<Taint>> {
     let present = node.spec().taints();
 
     // A node that has not reported readiness yet keeps its initial taint.
@@ -38,7 +39,7 @@ pub(super) fn desired(node: &Node, reachable: bool, may_evict: bool, since: Time
     let stays = |taint: &&Taint| !is_managed(taint) || (is_new && taint.key() == NOT_READY);
     let mut desired: Vec<Taint> = present.iter().filter(stays).cloned().collect();
 
-    for (key, effect) in required(node, reachable) {
+    for (key, effect) in required(node, member) {
         if let Some(existing) = present.iter().find(|taint| taint.key() == key && taint.effect() == effect) {
             desired.push(existing.clone());
         } else if effect != "NoExecute" || may_evict {
@@ -52,7 +53,9 @@ pub(super) fn desired(node: &Node, reachable: bool, may_evict: bool, since: Time
 }
 
 /// Returns the taint keys and effects that the node's state requires.
-fn required(node: &Node, reachable: bool) -> Vec<(&'static str, &'static str)> {
+fn required(node: &Node, member: Option<&Member>) -> Vec<(&'static str, &'static str)> {
+    let reachable = member.and_then(|member| member.outage).is_some_and(|outage| outage.data_plane_reachable);
+
     let mut keys = Vec::new();
     for &(name, status, key) in BY_CONDITION {
         if node.condition(name).is_some_and(|condition| condition.status() == status) {
@@ -61,6 +64,9 @@ fn required(node: &Node, reachable: bool) -> Vec<(&'static str, &'static str)> {
     }
     if node.spec().unschedulable() {
         keys.push(UNSCHEDULABLE);
+    }
+    if member.is_some_and(|member| member.ejection.from_pods) {
+        keys.push(UNFIT);
     }
 
     let evicting = keys.iter().filter(|key| EVICTING.contains(key)).map(|key| (*key, "NoExecute"));
@@ -71,7 +77,9 @@ fn required(node: &Node, reachable: bool) -> Vec<(&'static str, &'static str)> {
 fn is_managed(taint: &Taint) -> bool {
     let key = taint.key();
     match taint.effect() {
-        "NoSchedule" => key == UNSCHEDULABLE || BY_CONDITION.iter().any(|(_, _, managed)| *managed == key),
+        "NoSchedule" => {
+            [UNSCHEDULABLE, UNFIT].contains(&key) || BY_CONDITION.iter().any(|(_, _, managed)| *managed == key)
+        }
         "NoExecute" => EVICTING.contains(&key),
         _ => false,
     }

@@ -15,7 +15,7 @@ fn member(down_for: Option<i64>) -> Member {
         data_plane_reachable: false,
         is_site_cut_off: false,
     });
-    Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), outage }
+    Member { id: "1".into(), name: "a".into(), outage, ..Member::default() }
 }
 
 fn node(ready: &str) -> Value {
@@ -41,6 +41,19 @@ fn unreachable_member_becomes_unknown_with_unready_pods() {
     assert_eq!(check(&world(None), &[]), None);
     assert_eq!(check(&world(Some(1)), &[]), Some(after(NOW, SignedDuration::from_secs(1))));
     check(&world(Some(3)), &["patch nodes a", "event NodeNotReady", "patch pods n/p"]);
+}
+
+#[test]
+fn ejected_member_is_tainted_until_it_returns() {
+    let mut ejected = member(None);
+    ejected.ejection.from_pods = true;
+    let world = World::default().member(ejected).with(&NODE, "", "a", node("True"));
+    check(&world, &[r#"patch nodes a {"spec":{"taints":[{"effect":"NoSchedule","key":"mesh.dev/unfit","#]);
+
+    let mut tainted = node("True");
+    tainted["spec"] = json!({ "taints": [{ "key": "mesh.dev/unfit", "effect": "NoSchedule" }] });
+    let world = World::default().member(member(None)).with(&NODE, "", "a", tainted);
+    check(&world, &[r#"patch nodes a {"spec":{"taints":[]}}"#]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn cluster() -> World {
 
     for (name, address) in [("a", "10.0.0.1:6443"), ("b", "10.0.0.2:6443")] {
         let api_addresses = vec![address.parse().unwrap()];
-        world = world.member(Member { id: name.into(), name: name.into(), api_addresses, outage: None });
+        world = world.member(Member { id: name.into(), name: name.into(), api_addresses, ..Member::default() });
     }
 
     world.voters(&["a"])

@@ -1,4 +1,4 @@
-//! Updates the slices of a lost node without waiting for its pods to be marked as not ready.
+//! Updates the slices of a lost or ejected node, without waiting for its pods to be marked as not ready.
 //!
 //! Marking takes one write per pod, and each would cause a write to a slice, which is sent to every node. Reading the
 //! state of the members instead takes one write per slice, however many of its nodes were lost together.
@@ -13,7 +13,7 @@ use api_views::{Endpoint, EndpointSlice, Node, Pod};
 use jiff::{SignedDuration, Timestamp};
 
 use super::{is_managed, reconcile_service};
-use crate::node::reachability::{self, has_unreachable_taint};
+use crate::node::reachability::{self, has_unreachable_taint, unfit_taint};
 use crate::resource_ext::ResourceExt;
 use crate::service::service_pods;
 use crate::{Action, Change, Key, Plan, View};
@@ -27,11 +27,12 @@ const BURST: usize = 1000;
 /// How often a Service is checked while one of its nodes is unreachable but not yet tainted.
 const RECHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 
-/// Enqueues the namespaces of a node's pods when the unreachable taint is added or removed.
+/// Enqueues the namespaces of a node's pods when the unreachable or the unfit taint is added or removed.
 pub(super) fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let was_tainted = change.before_as::<Node>().is_some_and(|node| has_unreachable_taint(&node));
-    let is_tainted = change.after_as::<Node>().is_some_and(|node| has_unreachable_taint(&node));
-    if was_tainted == is_tainted {
+    let taints = |node: Option<Node>| {
+        node.map(|node| [has_unreachable_taint(&node), unfit_taint(&node).is_some()]).unwrap_or_default()
+    };
+    if taints(change.before_as::<Node>()) == taints(change.after_as::<Node>()) {
         return;
     }
 
@@ -40,9 +41,10 @@ pub(super) fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(namespaces.into_iter().map(|namespace| Key::new(namespace, KEY_NAME)));
 }
 
-/// Updates the slices in a namespace whose nodes were lost or have returned.
+/// Updates the slices in a namespace whose nodes were lost or ejected, or have returned.
 pub(super) fn reconcile(view: &dyn View, namespace: &str, now: Timestamp) -> Plan {
-    let lost_members = view.cluster().members.iter().filter(|member| reachability::is_lost(member, now));
+    let members = view.cluster().members.iter();
+    let lost_members = members.filter(|member| reachability::is_lost(member, now) || member.ejection.from_pods);
     let lost: BTreeSet<&str> = lost_members.map(|member| member.name.as_str()).collect();
 
     // Either it serves on a lost node, or it does not serve on another node, which may have returned.
@@ -65,6 +67,18 @@ pub(super) fn reconcile(view: &dyn View, namespace: &str, now: Timestamp) -> Pla
 pub(super) fn is_serving(view: &dyn View, pod: &Pod, now: Timestamp) -> bool {
     let member = view.cluster().member(pod.spec().node_name());
     service_pods::is_ready(pod) && !member.is_some_and(|member| reachability::is_lost(member, now))
+}
+
+/// Returns the ejected nodes whose pods a Service can do without. That takes a ready pod on another node.
+///
+/// Data planes avoid such pods by themselves. This is for DNS and for other proxies.
+pub(super) fn dispensable_nodes<'a>(view: &'a dyn View, pods: &[Pod], now: Timestamp) -> BTreeSet<&'a str> {
+    let members = view.cluster().members.iter().filter(|member| member.ejection.from_pods);
+    let ejected: BTreeSet<&str> = members.map(|member| member.name.as_str()).collect();
+
+    let stands_in =
+        |pod: &Pod| !ejected.contains(pod.spec().node_name()) && !pod.is_being_deleted() && is_serving(view, pod, now);
+    if ejected.is_empty() || pods.iter().any(stands_in) { ejected } else { BTreeSet::new() }
 }
 
 /// Returns when to check a Service with these pods again, if one may start or stop serving without a change to the

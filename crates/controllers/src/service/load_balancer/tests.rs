@@ -47,7 +47,7 @@ fn nodes() -> World {
     let world = node(World::default(), "a", "10.0.0.1", json!({}), true);
     let world = node(world, "b", "10.0.0.2", json!({}), true);
     let api_addresses = vec!["10.0.0.1:6443".parse().expect("an address")];
-    world.member(Member { id: "1".into(), name: "a".into(), api_addresses, outage: None })
+    world.member(Member { id: "1".into(), name: "a".into(), api_addresses, ..Member::default() })
 }
 
 fn pools(world: World, data: Value) -> World {

@@ -58,7 +58,7 @@ impl Fleet {
     fn new(publishes_all: bool) -> Self {
         let mut world = World::default();
         for name in (0..NODES).map(node_name) {
-            let member = Member { id: name.clone(), name: name.clone(), api_addresses: Vec::new(), outage: None };
+            let member = Member { id: name.clone(), name: name.clone(), ..Member::default() };
             world = world.member(member).with(&NODE, "", &name, json!({ "status": { "conditions": ready() } }));
         }
 
