@@ -21,8 +21,7 @@ const OUTAGE_JITTER: SignedDuration = SignedDuration::from_millis(250);
 pub(super) async fn follow(store: &Store, cluster: &ClusterReader, queues: &Queues) -> Result<(), Error> {
     let mut liveness = cluster.members.liveness.live();
     let mut paths = cluster.paths.subscribe();
-    let mut without_api = cluster.members.liveness.api_access.marked.subscribe();
-    let mut hung_disks = cluster.members.liveness.hung_disks.subscribe();
+    let mut fitness = cluster.members.liveness.fitness.cluster.subscribe();
     let mut newest = store.view().await?.revision();
     let mut members = store.raft.watch(Scope { prefix: "mesh/".into(), index: None }, newest)?;
     // The secrets may become readable only once this node has the next cluster key.
@@ -53,8 +52,7 @@ pub(super) async fn follow(store: &Store, cluster: &ClusterReader, queues: &Queu
         tokio::select! {
             changed = liveness.changed() => changed?,
             changed = paths.changed() => changed?,
-            changed = without_api.changed() => changed?,
-            changed = hung_disks.changed() => changed?,
+            changed = fitness.changed() => changed?,
             changed = key.changed() => changed?,
             batch = members.next() => newest = newest.max(last_revision(batch.ok_or("the watch ended")??)),
         }

@@ -4,7 +4,7 @@
 //! [`membership_core::voters::plan`], [`membership_core::features::raise`] and [`membership_core::ranges::assign_missing_ranges`] make the
 //! decisions. Each run takes only one step, so that the next is based on its result.
 
-mod hung_disks;
+mod failures;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use apiserver::AuditAction;
 use futures::future::BoxFuture;
 use membership::quorum::quorum;
+use membership_core::fitness::{Duty, Fault};
 use membership_core::voters::{Quorum, Step, plan, successor};
 use membership_core::{Member, NodeId, features, former, keys, member, ranges};
 use net_cluster::Endpoint;
@@ -25,7 +26,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::time::timeout;
 use tracing::info;
 
-use self::hung_disks::Failures;
+use self::failures::Failures;
 
 /// Resync interval. It bounds how late a dead voter is noticed.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -90,7 +91,7 @@ impl Voters {
         let failures = self.failures(&members);
 
         if let Some(successor) = failures.successor(&quorum) {
-            info!(%successor, "transferring leadership, because a disk of this node hangs");
+            info!(%successor, "transferring leadership, because this node is unfit to lead");
             self.handles.store.raft.transfer_leader(successor).await?;
             return Ok(Next::After(Duration::ZERO));
         }
@@ -158,7 +159,7 @@ impl Voters {
         self.handles.store.write(guards, ops).await
     }
 
-    /// Returns the members that are unreachable, dead or have a hung disk. A member is dead once it has been
+    /// Returns the members that are unreachable, dead or unfit. A member is dead once it has been
     /// unreachable for `voterFailureTimeout` while this node was the leader.
     fn failures(&self, members: &[Member]) -> Failures {
         let dead_after = Duration::from_secs(self.handles.node.config.voter_dead_seconds);
@@ -172,10 +173,20 @@ impl Voters {
             unreachable.entry(member.id).or_insert_with(Instant::now);
         }
 
+        // A change of the voters costs more than one of the leader. Finding a hung disk has taken long enough already.
+        let fitness = self.handles.members.liveness.fitness.cluster.borrow();
+        let unfit = fitness.ejections.from(Duty::Raft).clone();
+        let stays_unfit = |id: &&NodeId| {
+            let bad_link_since = fitness.failing_since(**id, Fault::Link);
+            fitness.failing_since(**id, Fault::Disk).is_some()
+                || bad_link_since.is_some_and(|at| at.elapsed() >= dead_after)
+        };
+
         Failures {
             unreachable: unreachable.keys().copied().collect(),
             dead: unreachable.iter().filter(|(_, since)| since.elapsed() >= dead_after).map(|(id, _)| *id).collect(),
-            hung: self.handles.members.liveness.hung_disks.borrow().keys().copied().collect(),
+            failed: unfit.iter().filter(stays_unfit).copied().collect(),
+            unfit,
         }
     }
 

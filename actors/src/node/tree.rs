@@ -282,18 +282,12 @@ fn start_membership(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
         wire!(wiring, voters::Handles { node, store, members, endpoint, cluster_key, auditor: wiring.auditor() });
     wake.add(branch.reconciler(voters::RULES, handles, voters::Voters::new))
         .on_change(wiring.members.liveness.live())
-        .on_change(wiring.members.liveness.hung_disks.subscribe());
+        .on_change(wiring.members.liveness.fitness.cluster.subscribe());
     removal::register(wiring.store.clone(), wiring.call_auditor(), wiring.endpoint.handlers());
 
     let handles = (wiring.members.clone(), wiring.endpoint.clone());
     branch.service("failure-detector", handles, |(members, endpoint)| failure_detector::follow(members, endpoint));
     failure_detector::register(wiring.members.clone(), wiring.endpoint.clone(), wiring.endpoint.handlers());
-    api_access::register(
-        wiring.store.clone(),
-        wiring.members.clone(),
-        wiring.endpoint.clone(),
-        wiring.endpoint.handlers(),
-    );
     ping::register(wiring.store.clone(), wiring.endpoint.handlers());
 
     let handles = wire!(wiring, clocks::Handles { node, members, endpoint, problems, clock_correction_sender });
@@ -377,7 +371,7 @@ fn start_api(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps, keys: &K
         }
     );
     wake.add(branch.reconciler(api::rules(), handles, api::Api::new))
-        .on_change(wiring.members.liveness.hung_disks.subscribe());
+        .on_change(wiring.members.liveness.fitness.cluster.subscribe());
 
     tls_sans::register(wiring.store.clone(), wiring.api.clone(), wiring.endpoint.handlers());
     if !wiring.node.config.tls_sans.is_empty() {
@@ -481,7 +475,7 @@ fn start_volumes(
         .on_write(leader::snapshots_scope())
         .on_prefix(&object::prefix(&PERSISTENT_VOLUME, ""))
         .on_change(wiring.members.liveness.live())
-        .on_change(wiring.members.liveness.hung_disks.subscribe())
+        .on_change(wiring.members.liveness.fitness.cluster.subscribe())
         .on_change(wiring.task_ended_sender.subscribe());
 
     branch.service("volume-trash", wiring.node.clone(), volume_manager::removal::expire_trash);
@@ -504,7 +498,9 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
         }
     );
     branch.reconciler(monitor::rules(), handles, monitor::Monitor::new);
-    branch.service("hung-disks", wiring.health(), health::hung_disks::follow);
+
+    let handles = wire!(wiring, health::fitness::Handles { store, api, health: wiring.health() });
+    branch.service("fitness", handles, health::fitness::follow);
     health::overflow::register(wiring.problems.clone(), wiring.endpoint.handlers());
 
     branch.reconciler(health::cluster::rules(), wiring.health_scanner(), identity);

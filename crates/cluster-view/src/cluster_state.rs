@@ -7,12 +7,17 @@ use std::time::Duration;
 
 use controllers::view::{Cluster, DefaultTolerations, Ejection, Member, Outage};
 use jiff::{SignedDuration, Timestamp};
+use membership_core::fitness::{Duty, Fault};
 use membership_core::reachability::Layout;
 use membership_core::{NodeId, Role, member};
 use node_base::handles::feed::dns_addresses;
 use node_base::handles::{ClusterKey, LocalNode, Members, PodPaths, network};
 use pki::secrets::Secrets;
 use store::View;
+
+/// How long the pods behind a bad link count as reachable. They still serve a little, and the cause is often a burst of
+/// traffic or interference that passes.
+const BAD_LINK_GRACE: Duration = Duration::from_secs(30);
 
 /// Reads the [`Cluster`] that reconcilers see.
 #[derive(Clone)]
@@ -40,7 +45,7 @@ impl ClusterReader {
             name: member.name.clone(),
             api_addresses: network::api_addresses(member, layout),
             outage: self.outage(member.id, cut_off.contains(member.site())),
-            ejection: Ejection::default(),
+            ejection: self.ejection(member.id),
         });
 
         Cluster {
@@ -87,9 +92,22 @@ impl ClusterReader {
         }
 
         // A node that cannot use the API or its disk starts no new pods, but its existing pods keep running.
-        let without_api_since = liveness.api_access.marked.borrow().get(&member).copied();
-        let since = liveness.hung_disks.borrow().get(&member).copied().or(without_api_since)?;
+        let fitness = liveness.fitness.cluster.borrow();
+        let since = fitness.failing_since(member, Fault::Disk).or(fitness.failing_since(member, Fault::ApiAccess))?;
         Some(Outage { since: ago(since.elapsed()), data_plane_reachable: true, is_site_cut_off: false })
+    }
+
+    fn ejection(&self, member: NodeId) -> Ejection {
+        let fitness = self.members.liveness.fitness.cluster.borrow();
+        let from_pods = fitness.is_ejected(member, Duty::Pods);
+
+        let lost_at = |fault: &Fault| {
+            let onset = ago(fitness.failing_since(member, *fault)?.elapsed());
+            onset.checked_add(if *fault == Fault::Link { BAD_LINK_GRACE } else { Duration::ZERO }).ok()
+        };
+        let pods_lost_at = Duty::Pods.faults().iter().filter_map(lost_at).min().filter(|_| from_pods);
+
+        Ejection { from_pods, from_api: fitness.is_ejected(member, Duty::Api), pods_lost_at }
     }
 }
 

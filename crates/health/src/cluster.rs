@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use membership_core::{NodeId, Role};
 use node_base::handles::counters::Counts;
 use node_base::handles::problems::{CLUSTER, Problem};
-use node_base::handles::{Members, Reader, RouteProblem, RouteProblems, Store};
+use node_base::handles::{Reader, RouteProblem, RouteProblems, Store};
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
 use volume_manager::InventoryReader;
@@ -83,7 +83,7 @@ impl Scanner {
 
     fn find(&self, view: View) -> Result<Vec<Problem>, Error> {
         let mut problems = of_store(&self.store, &self.counts);
-        problems.extend(without_api_access(&self.health.members));
+        problems.extend(super::fitness::problems::of_members(&self.health.members));
         problems.extend(of_routes(&self.route_problems.borrow()));
         problems.extend(self.of_backups(view)?);
         Ok(problems)
@@ -140,18 +140,6 @@ fn of_store(store: &Store, counts: &Counts) -> Vec<Problem> {
     }
 
     problems.into_iter().map(|problem| problem.on(CLUSTER)).collect()
-}
-
-/// Returns the members whose own API requests fail while the cluster works (ADR 158).
-fn without_api_access(members: &Members) -> Vec<Problem> {
-    let peers = members.peers.load();
-    let marked = members.liveness.api_access.marked.borrow().clone();
-
-    let problem = |name: &str| {
-        let fix = format!("run `mesh check` on {name}, and repair its network path to each voter");
-        Problem::fail("api", format!("{name} cannot use the API"), fix).on(name)
-    };
-    marked.keys().filter_map(|id| peers.get(*id)).map(|peer| problem(&peer.name)).collect()
 }
 
 /// Returns the first problem of each object. They only warn, because a tenant's mistake must not fail `mesh check`.

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 use super::dns_probe::dns_query;
 use super::{HealthList, PROBE_TIMEOUT, name_some};
 
-const CHECK: &str = "forwarding";
+pub(super) const CHECK: &str = "forwarding";
 
 /// The first wait for a DNS response. It doubles until the timeout.
 const FIRST_DNS_WAIT: Duration = Duration::from_millis(2);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use membership_core::fitness::Fault;
 use membership_core::{NodeId, Role};
 use net_cluster::Endpoint;
 use node_base::handles::problems::{Problem, Problems};
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 
 use super::debounce::Debounce;
 use super::disks::DiskChecker;
-use super::forwarding::ForwardingChecker;
+use super::forwarding::{self, ForwardingChecker};
 pub use super::host::KubeletHandles;
 use super::list::MemberHealth;
 use super::paths::PathChecker;
@@ -27,6 +28,13 @@ const START_TIME: Duration = Duration::from_secs(20);
 
 /// The first rounds after a start are ignored. With the debounce, that adds up to [`START_TIME`].
 const IGNORED_AT_START: Duration = Duration::from_secs(9);
+
+/// The pod network counts as broken after this many rounds in which most paths are dead. The two processes lose and
+/// regain their peers at different times, so a short network drop can look like that in one round.
+const ISOLATED_ROUNDS: u32 = 2;
+
+/// The same for a data plane that does not respond. It takes a moment to start, and a busy host can delay a response.
+const DATAPLANE_DOWN_ROUNDS: u32 = 4;
 
 /// Returns the supervision settings for [`Monitor`].
 pub fn rules() -> Rules<()> {
@@ -59,6 +67,8 @@ struct History {
     disks: DiskChecker,
     forwarding: ForwardingChecker,
     paths: PathChecker,
+    isolated_rounds: u32,
+    dataplane_down_rounds: u32,
 }
 
 impl Monitor {
@@ -90,7 +100,6 @@ impl Monitor {
         summary::publish_own(health, |summary| {
             summary.has_started = uptime >= START_TIME;
             summary.overlay = overlay;
-            summary.has_hung_disk = history.disks.is_hung();
         });
 
         // The list costs a parse of every member's record. A worker serves neither the dashboard nor the metric, and
@@ -119,6 +128,8 @@ impl Monitor {
 
         // A disk's problems do not come and go with a restart or an election, so they need no debounce.
         health.problems.set("disks", disks);
+        let fitness = &members.liveness.fitness;
+        fitness.set_fault(Fault::Disk, history.disks.is_hung());
         if let Some(kubelet) = kubelet {
             kubelet.host_checks.set_hung_disk(history.disks.is_hung());
         }
@@ -130,12 +141,18 @@ impl Monitor {
         // The data plane has already waited for these to last.
         health.problems.set("traffic", dataplane.traffic);
 
+        count_round(&mut history.dataplane_down_rounds, node.config.pods && !dataplane.is_up);
         if !dataplane.is_up {
+            if history.dataplane_down_rounds >= DATAPLANE_DOWN_ROUNDS {
+                fitness.set_fault(Fault::Overlay, true);
+            }
             return OverlayState::Off;
         }
 
         let is_dns_up = !suspected.iter().any(|problem| problem.name == "dns");
-        suspected.extend(history.forwarding.check(health, is_dns_up).await);
+        let forwarding = history.forwarding.check(health, is_dns_up).await;
+        fitness.set_fault(Fault::Forwarding, forwarding.iter().any(|problem| problem.name == forwarding::CHECK));
+        suspected.extend(forwarding);
 
         let paths = self.handles.paths.get().unwrap_or_default();
         // The members' records only decide who reports a dead path.
@@ -144,8 +161,16 @@ impl Monitor {
 
         let (overlay, problem) = history.paths.check(members.local_id, &others, &paths);
         suspected.extend(problem);
+
+        count_round(&mut history.isolated_rounds, history.paths.is_at_fault());
+        fitness.set_fault(Fault::Overlay, history.isolated_rounds >= ISOLATED_ROUNDS);
         overlay
     }
+}
+
+/// Counts the consecutive rounds in which something was found.
+fn count_round(rounds: &mut u32, is_found: bool) {
+    *rounds = if is_found { rounds.saturating_add(1) } else { 0 };
 }
 
 impl Work for Monitor {

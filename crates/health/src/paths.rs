@@ -14,6 +14,7 @@ use super::summary::OverlayState;
 pub(crate) struct PathChecker {
     /// The members whose pods were reachable. Nothing else shows that a member without a summary runs pods.
     reached: BTreeSet<NodeId>,
+    is_at_fault: bool,
 }
 
 impl PathChecker {
@@ -33,6 +34,9 @@ impl PathChecker {
 
         let mut dead: Vec<_> = peers.iter().filter(|health| paths.get(&health.member.id) == Some(&false)).collect();
         let state = if dead.len() * 2 > peers.len() { OverlayState::Isolated } else { OverlayState::Up };
+        // With a single dead path, nothing shows which end is broken.
+        self.is_at_fault = state == OverlayState::Isolated && dead.len() > 1;
+
         // An isolated member reports its dead paths itself.
         if state == OverlayState::Up {
             dead.retain(|health| self.overlay(health) != OverlayState::Isolated);
@@ -42,6 +46,11 @@ impl PathChecker {
         let names: Vec<_> = dead.iter().map(|health| &health.member.name).collect();
         let local = members.iter().find(|health| health.member.id == local_id);
         (state, local.and_then(|local| dead_paths_problem(local, &names)))
+    }
+
+    /// Returns whether the last check found this node to be the cause of its dead paths.
+    pub(super) fn is_at_fault(&self) -> bool {
+        self.is_at_fault
     }
 
     fn overlay(&self, health: &MemberHealth) -> OverlayState {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use membership_core::fitness::{Fault, Faults, Fitness};
 use net_cluster::gossip::SECTION_BYTES_MAX;
 use node_base::handles::problems::{CLUSTER, Problem, without_secrets};
 use parking_lot::Mutex;
@@ -33,9 +34,25 @@ pub(crate) struct Summary {
     /// Whether the member has run for long enough to know its problems.
     pub(super) has_started: bool,
     pub(super) overlay: OverlayState,
+    /// The only fault that release 0.4.0 knows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_hung_disk: bool,
+    #[serde(skip_serializing_if = "Fitness::is_fit")]
+    pub(super) fitness: Fitness,
     pub(super) problems: Vec<Problem>,
+}
+
+impl Summary {
+    pub(super) fn fitness(&self) -> Fitness {
+        let mut disk = Faults::default();
+        disk.set(Fault::Disk, self.has_hung_disk);
+        self.fitness | Fitness { failing: disk, recent: disk }
+    }
+
+    pub(super) fn set_fitness(&mut self, fitness: Fitness) {
+        self.fitness = fitness;
+        self.has_hung_disk = fitness.failing.contains(Fault::Disk);
+    }
 }
 
 /// Tells the other members whether a dead path to this member's pods is theirs to report.

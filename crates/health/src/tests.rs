@@ -163,7 +163,7 @@ fn reads_the_stored_sample_with_fields_of_a_later_release() {
         {"name":"new","state":"later","message":"","suggestedFix":""}]}"#;
 
     let problems = vec![broken("dns"), Problem::warn("new", "", "")];
-    let expected = Summary { has_started: true, overlay: OverlayState::Isolated, problems, has_hung_disk: false };
+    let expected = Summary { has_started: true, overlay: OverlayState::Isolated, problems, ..Summary::default() };
     assert_eq!(serde_json::from_str::<Summary>(sample).unwrap(), expected);
 }
 

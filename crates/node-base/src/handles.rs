@@ -7,6 +7,7 @@ pub mod cluster_hosts;
 pub mod counters;
 pub mod events;
 pub mod feed;
+pub mod fitness;
 pub mod liveness;
 mod local_node;
 pub mod local_volumes;

@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use membership_core::fitness::{Duty, Fault};
 use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use super::fitness::MemberFitness;
 
 /// The reachable members, and since when the others have been unreachable.
 #[derive(Debug, Default)]
@@ -16,10 +19,8 @@ pub struct Liveness {
     live: watch::Sender<BTreeSet<NodeId>>,
     /// The members that this process has reached at some time.
     reached: Mutex<BTreeSet<NodeId>>,
-    /// Which members are reachable but cannot use the API.
-    pub api_access: ApiAccess,
-    /// The members that report a hung disk, and since when this node knows that.
-    pub hung_disks: watch::Sender<BTreeMap<NodeId, Instant>>,
+    /// What the reachable members can still do.
+    pub fitness: MemberFitness,
 }
 
 impl Liveness {
@@ -42,12 +43,13 @@ impl Liveness {
 
     /// Returns whether a member reports a hung disk.
     pub fn has_hung_disk(&self, id: NodeId) -> bool {
-        self.hung_disks.borrow().contains_key(&id)
+        self.fitness.cluster.borrow().failing_since(id, Fault::Disk).is_some()
     }
 
-    /// Returns whether another member is reachable and its disks work.
+    /// Returns whether another member is reachable and fit to serve the API.
     pub fn is_working(&self, id: NodeId) -> bool {
-        self.unreachable_for(id).is_none() && !self.has_hung_disk(id)
+        let is_ejected = self.fitness.cluster.borrow().is_ejected(id, Duty::Api);
+        self.unreachable_for(id).is_none() && !is_ejected && !self.has_hung_disk(id)
     }
 
     /// Starts counting for those of `members` that this node has not reached yet.
@@ -78,13 +80,4 @@ impl Liveness {
             changed
         });
     }
-}
-
-/// What this node knows about members' access to the API.
-#[derive(Debug, Default)]
-pub struct ApiAccess {
-    /// Notified when a request of this node fails.
-    pub failed: tokio::sync::Notify,
-    /// On a voter: the members that are marked as unable to use the API, and since when.
-    pub marked: watch::Sender<BTreeMap<NodeId, Instant>>,
 }

@@ -1,4 +1,4 @@
-//! Decides what a hung disk means for the leadership and the voter set (ADR 158). Does no I/O.
+//! Decides what unfit members mean for the leadership and the voter set (ADR 170). Does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,21 @@ pub(super) struct Failures {
     pub(super) unreachable: BTreeSet<NodeId>,
     /// Those that have been unreachable for long enough to be replaced.
     pub(super) dead: BTreeSet<NodeId>,
-    pub(super) hung: BTreeSet<NodeId>,
+    /// Those that are ejected from leading and voting.
+    pub(super) unfit: BTreeSet<NodeId>,
+    /// Those of them that have been failing for long enough to be replaced.
+    pub(super) failed: BTreeSet<NodeId>,
 }
 
 impl Failures {
-    /// Returns the voter that should take over from a leader whose disk hangs.
+    /// Returns the voter that should take over from an unfit leader.
     pub(super) fn successor(&self, quorum: &Quorum) -> Option<NodeId> {
-        if !self.hung.contains(&quorum.leader?) {
+        if !self.unfit.contains(&quorum.leader?) {
             return None;
         }
 
-        // A vote must be synced, so the others must be able to elect the successor by themselves.
-        let working = &(&quorum.voters - &self.hung) - &self.unreachable;
+        // The leader's own vote may never arrive, so the others must be able to elect the successor by themselves.
+        let working = &(&quorum.voters - &self.unfit) - &self.unreachable;
         if working.len() * 2 <= quorum.voters.len() {
             return None;
         }
@@ -31,13 +34,13 @@ impl Failures {
 
     /// Returns the members whose Raft role should go to another member, if there is one.
     pub(super) fn replaceable(&self, quorum: &Quorum) -> BTreeSet<NodeId> {
-        // A voter with a hung disk may still vote, if its log is on another. It must neither take the replacement that
+        // An unfit voter may still get some votes through. It must neither take the replacement that
         // an unreachable voter needs, nor lose its vote to an unreachable standby.
         let suspected = &self.unreachable - &self.dead;
         let is_group_reachable =
             quorum.voters.is_disjoint(&self.unreachable) && quorum.learners.is_disjoint(&suspected);
 
-        if is_group_reachable { &self.dead | &self.hung } else { &self.dead | &(&self.hung - &quorum.voters) }
+        if is_group_reachable { &self.dead | &self.failed } else { &self.dead | &(&self.failed - &quorum.voters) }
     }
 }
 
@@ -50,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn hung_member_gives_way_only_to_working_ones() {
+    fn unfit_member_gives_way_only_to_working_ones() {
         let quorum = Quorum {
             leader: Some(NodeId(1)),
             voters: ids("123"),
@@ -59,7 +62,7 @@ mod tests {
             ..Quorum::default()
         };
 
-        // The hung, unreachable and dead members; then the successor and the replaceable members.
+        // The unfit, unreachable and dead members; then the successor and the replaceable members.
         let cases = [
             ("healthy", ["", "", ""], None, ""),
             ("leader", ["1", "", ""], Some(2), "1"),
@@ -72,11 +75,16 @@ mod tests {
             ("standby beside a dead voter", ["4", "2", "2"], None, "24"),
         ];
 
-        for (name, [hung, unreachable, dead], successor, replaceable) in cases {
-            let failures = Failures { hung: ids(hung), unreachable: ids(unreachable), dead: ids(dead) };
+        for (name, [unfit, unreachable, dead], successor, replaceable) in cases {
+            let failures =
+                Failures { unfit: ids(unfit), failed: ids(unfit), unreachable: ids(unreachable), dead: ids(dead) };
 
             assert_eq!(failures.successor(&quorum), successor.map(NodeId), "{name}");
             assert_eq!(failures.replaceable(&quorum), ids(replaceable), "{name}");
+
+            let at_first = Failures { failed: BTreeSet::new(), ..failures };
+            assert_eq!(at_first.successor(&quorum), successor.map(NodeId), "{name}: the leadership moves at once");
+            assert_eq!(at_first.replaceable(&quorum), ids(dead), "{name}: the vote moves later");
         }
     }
 }
