@@ -21,7 +21,8 @@ use diagnosis::applications::{self, listeners};
 use health::{monitor, timeline, webhook};
 use image_sharing::replication;
 use membership::{
-    addresses, api_access, clocks, gossip, join, member_record, ping, range_conflicts, reachability, removal, settings,
+    addresses, api_access, api_port, clocks, gossip, join, member_record, ping, range_conflicts, reachability, removal,
+    settings,
 };
 use monitoring::{history, metrics, network_map};
 use net_cluster::PipeServer;
@@ -288,6 +289,14 @@ fn start_membership(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
     let handles = (wiring.members.clone(), wiring.endpoint.clone());
     branch.service("failure-detector", handles, |(members, endpoint)| failure_detector::follow(members, endpoint));
     failure_detector::register(wiring.members.clone(), wiring.endpoint.clone(), wiring.endpoint.handlers());
+
+    let port_tester = wire!(wiring, api_port::PortTester { members, endpoint });
+    port_tester.register(wiring.endpoint.handlers());
+    // A simulated node listens on no port.
+    if wiring.node.config.machine.is_none() {
+        branch.service("api-port-test", port_tester, api_port::PortTester::run);
+    }
+
     ping::register(wiring.store.clone(), wiring.endpoint.handlers());
 
     let handles = wire!(wiring, clocks::Handles { node, members, endpoint, problems, clock_correction_sender });

@@ -5,6 +5,7 @@
 
 pub mod addresses;
 pub mod api_access;
+pub mod api_port;
 pub mod clocks;
 pub mod drain;
 pub mod duplicate;
