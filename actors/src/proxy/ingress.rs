@@ -180,7 +180,7 @@ impl Ingress {
 
         let dead = self.state.unreachable_nodes();
         let cut_off = self.state.cut_off.borrow().clone();
-        let topology = Topology { node: node.name, zone: node.zone, dead, cut_off, distant };
+        let topology = Topology { node: node.name, zone: node.zone, dead, cut_off, distant, ..Topology::default() };
         Reachability { topology, withdrawn_ranges }
     }
 

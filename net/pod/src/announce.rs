@@ -19,7 +19,7 @@ pub(crate) mod strays;
 mod tests;
 
 pub use claim::Claim;
-pub use election::{Assignment, Candidate, Contact, ServiceAddress, assignments};
+pub use election::{Assignment, Candidate, Contact, Duties, ServiceAddress, assignments};
 pub use link::Link;
 pub use responder::{Assignments, HeldAddresses, Responder};
 pub use strays::{StrayForwarder, next_hops, own_next_hops};

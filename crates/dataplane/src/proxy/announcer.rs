@@ -102,7 +102,7 @@ impl Announcer {
         running.forward_strays(next_hops(requested, &links, &others)).await;
 
         let eligible = if excluded.contains(&node.name) { &[] } else { requested };
-        let mut addresses = assignments(eligible, &links, &node.name, &others);
+        let mut addresses = assignments(eligible, &links, &node.name, Default::default(), &others);
         if replace(&mut running.claimed, addresses.keys().map(|claimed| claimed.address.to_string()).collect()) {
             info!(addresses = running.claimed.join(" "), "announcing load balancer addresses");
         }
@@ -156,7 +156,9 @@ impl Announcer {
             let is_separated = router.as_ref().is_some_and(|router| router.separates(peer.id));
             let via = if is_separated { paths.get(&peer.id).map(|path| path.via) } else { None };
             let addresses = link_addresses(&peer.addresses, via, remote.contains(&peer.id));
-            candidates.push(Candidate { name: peer.name, addresses, contact: self.contact(peer.id) });
+            let contact = self.contact(peer.id);
+            let has_given_up = Default::default();
+            candidates.push(Candidate { name: peer.name, addresses, contact, ejected_from: None, has_given_up });
         }
         candidates
     }

@@ -1,7 +1,8 @@
-//! Chooses the node that announces an address, by rendezvous hashing: the live node with the highest hash of node name
-//! and address wins. All nodes agree without communicating, and a node failure moves only that node's addresses. Does
-//! no I/O.
+//! Chooses the node that announces an address, by rendezvous hashing: of the fittest live nodes, the one with the
+//! highest hash of node name and address wins. All nodes agree without communicating, and a node failure moves only that
+//! node's addresses. Does no I/O.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -21,12 +22,14 @@ pub struct ServiceAddress {
     pub endpoint_nodes: BTreeSet<String>,
     /// Whether this node reaches a ready endpoint.
     pub is_served: bool,
+    /// Whether it is the API's stable address, whose holder serves the clients itself.
+    pub is_api: bool,
 }
 
 impl ServiceAddress {
     /// Creates an address without endpoints that any node may announce.
     pub fn new(address: IpAddr) -> Self {
-        Self { address, nodes: None, endpoint_nodes: BTreeSet::new(), is_served: false }
+        Self { address, nodes: None, endpoint_nodes: BTreeSet::new(), is_served: false, is_api: false }
     }
 
     pub(super) fn is_eligible(&self, node: &str) -> bool {
@@ -61,6 +64,15 @@ pub enum Contact {
     Dead,
 }
 
+/// The duties that concern an address. Compared as the duties that a node has lost, less is better.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Duties {
+    /// Forwarding packets to pods.
+    pub pods: bool,
+    /// Serving the API. A node that fails at this also misses changes to the endpoints of any other address.
+    pub api: bool,
+}
+
 /// Another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
@@ -70,6 +82,18 @@ pub struct Candidate {
     pub addresses: Vec<IpAddr>,
     /// Whether the node responds.
     pub contact: Contact,
+    /// The duties from which it is ejected. `None` for a member of release 0.4.0, which knows no fitness.
+    pub ejected_from: Option<Duties>,
+    /// The duties at which it has failed for so long that its open connections are of no use.
+    pub has_given_up: Duties,
+}
+
+#[cfg(test)]
+impl Candidate {
+    pub(super) fn fit(name: &str, addresses: Vec<IpAddr>, contact: Contact) -> Self {
+        let none = Duties::default();
+        Self { name: name.into(), addresses, contact, ejected_from: Some(none), has_given_up: none }
+    }
 }
 
 /// An address to announce and the link to announce it on.
@@ -86,21 +110,20 @@ pub fn assignments(
     service_addresses: &[ServiceAddress],
     links: &[Link],
     own_name: &str,
+    ejected_from: Duties,
     others: &[Candidate],
 ) -> BTreeMap<Assignment, Claim> {
     let claimed = service_addresses.iter().filter_map(|service| {
         let location = service.locate(links, others)?;
-        Some((location.assignment, claim(service, own_name, &location.neighbours)?))
+        Some((location.assignment, claim(service, own_name, ejected_from, &location.neighbours)?))
     });
     claimed.collect()
 }
 
-/// Returns this node's claim to an address, or `None` if it is not eligible or a stable neighbour outranks it.
-fn claim(service: &ServiceAddress, own_name: &str, neighbours: &[&Candidate]) -> Option<Claim> {
+/// Returns this node's claim to an address, or `None` if it is not eligible or a neighbour has precedence.
+fn claim(service: &ServiceAddress, own_name: &str, ejected_from: Duties, neighbours: &[&Candidate]) -> Option<Claim> {
     let own_rank = rank(own_name, service.address);
-    let mut rivals =
-        neighbours.iter().filter(|other| other.contact == Contact::Stable && service.is_eligible(&other.name));
-    if !service.is_eligible(own_name) || rivals.any(|rival| rank(&rival.name, service.address) > own_rank) {
+    if !service.is_eligible(own_name) || is_outranked(service, own_rank, ejected_from, neighbours) {
         return None;
     }
 
@@ -119,9 +142,31 @@ fn claim(service: &ServiceAddress, own_name: &str, neighbours: &[&Candidate]) ->
     Some(Claim::Contested(Priority { is_served, has_majority, rank: *own_rank.first_chunk()? }))
 }
 
+/// Returns whether a neighbour in contact is fitter than this node, or as fit and of a higher rank.
+fn is_outranked(service: &ServiceAddress, own_rank: Rank, ejected_from: Duties, neighbours: &[&Candidate]) -> bool {
+    // A lossy node keeps losing its peers for a moment, which is no reason to take their addresses.
+    let is_in_contact = |other: &Candidate| match other.contact {
+        Contact::Stable => true,
+        Contact::Recovering => other.ejected_from.is_some_and(|theirs| theirs < ejected_from),
+        Contact::Suspected | Contact::Dead => false,
+    };
+
+    let rivals = neighbours.iter().filter(|other| is_in_contact(other) && service.is_eligible(&other.name));
+    let rivals: Vec<(&Candidate, Rank)> = rivals.map(|rival| (*rival, rank(&rival.name, service.address))).collect();
+    let top_rank = rivals.iter().map(|(_, rank)| *rank).fold(own_rank, Rank::max);
+
+    rivals.iter().any(|(rival, rank)| match rival.ejected_from {
+        Some(theirs) => (Reverse(theirs), *rank) > (Reverse(ejected_from), own_rank),
+        // It goes by rank alone, and would not take over from an ejected node.
+        None => *rank == top_rank,
+    })
+}
+
+type Rank = [u8; 32];
+
 /// Returns a node's rank for an address. The highest wins.
 /// Must never change, because nodes of different versions have to agree.
-pub(super) fn rank(node: &str, address: IpAddr) -> [u8; 32] {
+pub(super) fn rank(node: &str, address: IpAddr) -> Rank {
     sha256(&[node.as_bytes(), b" ", address.to_string().as_bytes()])
 }
 
@@ -138,14 +183,9 @@ mod tests {
         for (own, ip) in NODES.into_iter().filter(|(name, _)| alive.contains(name)) {
             let others = NODES.into_iter().filter(|(name, _)| *name != own);
             let contact = |name| if alive.contains(&name) { Contact::Stable } else { Contact::Suspected };
-            let others: Vec<Candidate> = others
-                .map(|(name, ip)| Candidate {
-                    name: name.into(),
-                    addresses: vec![ip.parse().unwrap()],
-                    contact: contact(name),
-                })
-                .collect();
-            for assignment in assignments(service_addresses, &links(ip), own, &others).keys() {
+            let others: Vec<Candidate> =
+                others.map(|(name, ip)| Candidate::fit(name, vec![ip.parse().unwrap()], contact(name))).collect();
+            for assignment in assignments(service_addresses, &links(ip), own, Duties::default(), &others).keys() {
                 holders.entry(assignment.address.to_string()).or_default().push(own.to_owned());
             }
         }
@@ -189,9 +229,36 @@ mod tests {
             ServiceAddress { endpoint_nodes: ["b".into()].into(), ..ServiceAddress::new([10, 0, 0, 9].into()) };
 
         for (contact, expected) in [(Contact::Suspected, true), (Contact::Recovering, true), (Contact::Dead, false)] {
-            let other = Candidate { name: "b".into(), addresses: Vec::new(), contact };
-            let claim = claim(&service, "a", &[&other]);
+            let other = Candidate::fit("b", Vec::new(), contact);
+            let claim = claim(&service, "a", Duties::default(), &[&other]);
             assert!(matches!(claim, Some(Claim::Contested(priority)) if priority.is_served == expected), "{contact:?}");
+        }
+    }
+
+    #[test]
+    fn one_of_the_fittest_nodes_holds_each_address() {
+        let states = [(false, false), (false, true), (true, false)].map(|(pods, api)| Some(Duties { pods, api }));
+        let states = [states[0], states[1], states[2], None];
+        let names = ["a", "b", "c"];
+
+        for combination in 0..states.len().pow(3) {
+            let fitness = [1, 4, 16].map(|digit| states[combination / digit % states.len()]);
+
+            for service in service_addresses(100..120, None) {
+                let claims = |own: &usize| {
+                    // A member of 0.4.0 takes everyone for fit.
+                    let candidate = |other: usize| Candidate {
+                        ejected_from: fitness[*own].map_or(Some(Duties::default()), |_| fitness[other]),
+                        ..Candidate::fit(names[other], Vec::new(), Contact::Stable)
+                    };
+                    let others: Vec<Candidate> = (0..3).filter(|other| other != own).map(candidate).collect();
+                    claim(&service, names[*own], fitness[*own].unwrap_or_default(), &Vec::from_iter(&others)).is_some()
+                };
+
+                let holders: Vec<usize> = (0..3).filter(claims).collect();
+                assert_eq!(holders.len(), 1, "{fitness:?} {service:?}");
+                assert!(fitness.iter().flatten().all(|other| fitness[holders[0]] <= Some(*other)), "{fitness:?}");
+            }
         }
     }
 

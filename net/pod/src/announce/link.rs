@@ -61,8 +61,16 @@ impl Link {
             && self.subnets.iter().all(|subnet| subnet.addr() != address)
     }
 
+    /// Returns this machine's addresses in those subnets of the link that overlap one of the inclusive ranges.
+    pub fn addresses_near(&self, ranges: &[(IpAddr, IpAddr)]) -> Vec<IpAddr> {
+        let overlaps = |subnet: &&IpNet| {
+            ranges.iter().any(|(first, last)| *first <= subnet.broadcast() && subnet.network() <= *last)
+        };
+        self.subnets.iter().filter(overlaps).map(IpNet::addr).collect()
+    }
+
     /// Returns whether a machine with these addresses is on the link. A match in one IP family is enough.
-    pub(super) fn contains_any(&self, addresses: &[IpAddr]) -> bool {
+    pub fn contains_any(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().any(|address| self.subnets.iter().any(|subnet| subnet.contains(address)))
     }
 }

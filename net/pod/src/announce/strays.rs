@@ -32,11 +32,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The neighbour that gets the stray packets for each address.
 type NextHops = BTreeMap<Assignment, IpAddr>;
 
-/// Chooses the next hops. A suspected node remains one, so that its clients see packet loss instead of a reset.
+/// Chooses the next hops. A suspected node remains one, so that its clients see packet loss instead of a reset. The
+/// clients of a node that has given up get the reset, and connect again.
 pub fn next_hops(service_addresses: &[ServiceAddress], links: &[Link], others: &[Candidate]) -> NextHops {
     let hops = service_addresses.iter().filter_map(|service| {
         let Location { assignment, link, mut neighbours } = service.locate(links, others)?;
         neighbours.retain(|other| other.contact != Contact::Dead);
+        neighbours.retain(|other| !(other.has_given_up.pods || (service.is_api && other.has_given_up.api)));
         neighbours.retain(|other| service.is_eligible(&other.name) || service.endpoint_nodes.contains(&other.name));
 
         let node = neighbours.into_iter().max_by_key(|other| rank(&other.name, service.address))?;
@@ -157,7 +159,7 @@ mod tests {
         let local = ServiceAddress { nodes: Some(["node-1".into()].into()), ..cluster.clone() };
         let unready = ServiceAddress { endpoint_nodes: ["node-2".into()].into(), ..local.clone() };
         let ip = |host: u8| IpAddr::from([10, 0, 0, host]);
-        let node = |host, contact| Candidate { name: format!("node-{host}"), addresses: vec![ip(host)], contact };
+        let node = |host, contact| Candidate::fit(&format!("node-{host}"), vec![ip(host)], contact);
 
         // Node 2 has the higher rank.
         let cases = [
@@ -175,10 +177,26 @@ mod tests {
     }
 
     #[test]
+    fn node_that_has_given_up_gets_no_packets_that_it_cannot_serve() {
+        let links = [Link::fake(1, &["10.0.0.9/24"])];
+
+        // Whether the address is the API's, the duties that the node has given up, and whether it is the next hop.
+        for (is_api, pods, api, expected) in
+            [(false, true, false, false), (false, false, true, true), (true, false, true, false)]
+        {
+            let services = [ServiceAddress { is_api, ..ServiceAddress::new([10, 0, 0, 240].into()) }];
+            let mut node = Candidate::fit("a", vec![[10, 0, 0, 1].into()], Contact::Stable);
+            node.has_given_up = crate::announce::Duties { pods, api };
+
+            assert_eq!(!next_hops(&services, &links, &[node]).is_empty(), expected, "{is_api} {pods} {api}");
+        }
+    }
+
+    #[test]
     fn node_without_a_recorded_ipv6_address_responds_for_its_next_hop() {
         let links = [Link::fake(1, &["10.0.0.9/24", "fd00::9/64"])];
         let services = [ServiceAddress::new("fd00::240".parse().unwrap())];
-        let node = Candidate { name: "a".into(), addresses: vec![[10, 0, 0, 1].into()], contact: Contact::Stable };
+        let node = Candidate::fit("a", vec![[10, 0, 0, 1].into()], Contact::Stable);
 
         let hop = next_hops(&services, &links, &[node]).into_values().next();
         assert_eq!(hop, Some(own_next_hops(&services, &links, "a")[0].address));

@@ -38,7 +38,7 @@ fn neighbours_resolve_address_only_while_announced() {
     }
     let links = node.run(|| Link::all().unwrap());
     let desired = ADDRESSES.map(|address| ServiceAddress::new(address.parse::<IpAddr>().unwrap()));
-    let addresses = assignments(&desired, &links, "node", &[]);
+    let addresses = assignments(&desired, &links, "node", Duties::default(), &[]);
     assert_eq!(addresses.len(), 2, "{links:?}");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let responder = node.run(|| {
@@ -68,8 +68,8 @@ fn survivor_takes_an_address_only_when_nobody_else_responds_as_root() {
 
     let links = node.run(|| Link::all().unwrap());
     let desired = ADDRESSES.map(|address| ServiceAddress::new(address.parse().unwrap()));
-    let lost = Candidate { name: "lost".into(), addresses: vec![[198, 51, 100, 2].into()], contact: Contact::Dead };
-    let addresses = assignments(&desired, &links, "node", &[lost]);
+    let lost = Candidate::fit("lost", vec![[198, 51, 100, 2].into()], Contact::Dead);
+    let addresses = assignments(&desired, &links, "node", Duties::default(), &[lost]);
 
     // The neighbour's kernel responds to every probe, like release 0.3.0.
     for address in ADDRESSES {

@@ -3,8 +3,8 @@
 //! Upstream's rules apply: ready endpoints first, then serving and terminating ones, and hints only if every ready
 //! endpoint has them. See <https://kubernetes.io/docs/concepts/services-networking/service/#traffic-policies>.
 //!
-//! Mesh adds one rule: endpoints on nodes that are unreachable from here come last. They are still used if there are no
-//! others (fail open), because the failure detector may be wrong.
+//! Mesh adds one rule: endpoints on impaired nodes come late, and those on nodes that are unreachable from here come
+//! last. They are still used if there are no others (fail open), because the detectors may be wrong.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +20,8 @@ pub struct Topology {
     pub zone: String,
     /// Names of the nodes that cannot be reached from here.
     pub dead: BTreeSet<String>,
+    /// Names of the nodes that respond, but are ejected or have a bad path from here.
+    pub impaired: BTreeSet<String>,
     /// The own addresses of the nodes that are reachable only through a relay, which carries just the pod network.
     pub cut_off: BTreeSet<IpAddr>,
     /// Names of the nodes to use only if no other has a ready endpoint. Empty for Services, which balance evenly.
@@ -62,28 +64,30 @@ pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology)
     let ready = |endpoint: &Endpoint| endpoint.ready;
     let terminating = |endpoint: &Endpoint| endpoint.serving && endpoint.terminating;
     let live = |endpoint: &Endpoint| topology.reaches(endpoint);
+    let good = |endpoint: &Endpoint| {
+        live(endpoint) && endpoint.node.as_ref().is_none_or(|node| !topology.impaired.contains(node))
+    };
     let near = |endpoint: &Endpoint| endpoint.node.as_ref().is_none_or(|node| !topology.distant.contains(node));
     let here = |endpoint: &Endpoint| endpoint.node.as_ref() == Some(&topology.node);
 
     // The tiers are in order of preference. The first one with any endpoint is used.
-    let tiers: Vec<Vec<SocketAddr>> = match policy {
-        Policy::Local => {
-            vec![
-                pick(candidates, |endpoint| here(endpoint) && ready(endpoint)),
-                pick(candidates, |endpoint| here(endpoint) && terminating(endpoint)),
-            ]
-        }
-        Policy::Cluster => vec![
-            hinted(candidates, |endpoint| ready(endpoint) && live(endpoint), topology),
-            pick(candidates, |endpoint| ready(endpoint) && live(endpoint) && near(endpoint)),
-            pick(candidates, |endpoint| ready(endpoint) && live(endpoint)),
-            pick(candidates, |endpoint| terminating(endpoint) && live(endpoint)),
-            pick(candidates, ready),
-            pick(candidates, terminating),
+    let tiers: &[&dyn Fn() -> Vec<SocketAddr>] = match policy {
+        Policy::Local => &[&|| pick(candidates, |endpoint| here(endpoint) && ready(endpoint)), &|| {
+            pick(candidates, |endpoint| here(endpoint) && terminating(endpoint))
+        }],
+        Policy::Cluster => &[
+            &|| hinted(candidates, |endpoint| ready(endpoint) && good(endpoint), topology),
+            &|| pick(candidates, |endpoint| ready(endpoint) && good(endpoint) && near(endpoint)),
+            &|| pick(candidates, |endpoint| ready(endpoint) && good(endpoint)),
+            &|| pick(candidates, |endpoint| terminating(endpoint) && good(endpoint)),
+            &|| pick(candidates, |endpoint| ready(endpoint) && live(endpoint)),
+            &|| pick(candidates, |endpoint| terminating(endpoint) && live(endpoint)),
+            &|| pick(candidates, ready),
+            &|| pick(candidates, terminating),
         ],
     };
 
-    if let Some(best) = tiers.into_iter().find(|tier| !tier.is_empty()) {
+    if let Some(best) = tiers.iter().map(|tier| tier()).find(|tier| !tier.is_empty()) {
         return Choice::Endpoints(best);
     }
 
@@ -153,6 +157,7 @@ mod tests {
         let topology = Topology {
             node: "here".into(),
             zone: "a".into(),
+            impaired: BTreeSet::new(),
             cut_off: BTreeSet::new(),
             distant: ["far".to_owned()].into(),
             dead: dead.iter().map(|&name| name.to_owned()).collect(),
@@ -204,5 +209,18 @@ mod tests {
         check(Policy::Cluster, &[], &[("ready", "n1", "a"), ("ready", "n2", "")], &[1, 2]);
         check(Policy::Cluster, &[], &[("ready", "n1", "b"), ("ready", "n2", "b")], &[1, 2]);
         check(Policy::Cluster, &["n1"], &[("ready", "n1", "a"), ("ready", "n2", "b")], &[2]);
+    }
+
+    #[test]
+    fn impaired_node_serves_only_in_place_of_a_dead_one() {
+        let topology =
+            Topology { dead: ["dead".into()].into(), impaired: ["lossy".into()].into(), ..Topology::default() };
+        let address = |port| SocketAddr::from(([10, 42, 0, 1], port));
+        let endpoints = ["dead", "lossy", "fit"].map(|node| endpoint("ready", node, ""));
+
+        for count in 1..=endpoints.len() {
+            let candidates: Vec<Candidate<'_>> = (1..).map(address).zip(&endpoints[..count]).collect();
+            assert_eq!(choose(&candidates, Policy::Cluster, &topology), Choice::Endpoints(vec![address(count as u16)]));
+        }
     }
 }

@@ -146,6 +146,7 @@ impl Table {
                 let address = addresses.entry(*ip).or_insert_with(|| ServiceAddress::new(*ip));
                 address.is_served |=
                     service.is_gateway || self.ready(key).any(|endpoint| !self.is_unreachable(endpoint));
+                address.is_api |= *key == ObjectKey::new("kube-system", "mesh-api");
                 address.endpoint_nodes.extend(self.endpoints(key).filter_map(|endpoint| endpoint.node.clone()));
 
                 // `Local` Services that share an address have the same endpoints.
@@ -196,6 +197,14 @@ impl Table {
     pub fn set_dead(&mut self, dead: BTreeSet<String>) {
         if self.topology.dead != dead {
             self.topology.dead = dead;
+            self.changed.extend(self.services.keys().cloned().map(Owner::Service));
+        }
+    }
+
+    /// Sets [`Topology::impaired`], and recomputes every Service if it has changed.
+    pub fn set_impaired(&mut self, nodes: BTreeSet<String>) {
+        if self.topology.impaired != nodes {
+            self.topology.impaired = nodes;
             self.changed.extend(self.services.keys().cloned().map(Owner::Service));
         }
     }
