@@ -20,6 +20,7 @@ const SOURCES: &[&str] = &[
     "crates/http-client/src",
     "crates/ingress/src",
     "crates/ingress-core/src",
+    "crates/membership-core/src/fitness",
     "crates/membership-core/src/ranges",
     // It writes a format that the data plane reads.
     "crates/network-policy/src",
@@ -89,7 +90,7 @@ mod tests {
             ("actors/src/dataplane.rs", true),
             ("actors/src/dataplane/process.rs", true),
             ("actors/src/dns.rs", true),
-            ("actors/src/dns/handover.rs", true),
+            ("actors/src/dns/metrics.rs", true),
             ("net/pod/src/overlay.rs", true),
             ("net/pod/src/netlink.rs", true),
             ("actors/src/dataplane/tests.rs", false),

@@ -46,6 +46,7 @@ pub(super) fn start(tree: &Arc<ActorSystem>, parts: Parts) {
     reconcilers.push(branch.reconciler(suspension::rules(), state.clone(), Suspension::new));
     reconcilers.push(branch.reconciler(ingress::rules(), ingress.clone(), identity));
     branch.service("connections", state.clone(), connections::follow_outages);
+    branch.service("fitness", state.clone(), dataplane::proxy::fitness::follow);
     branch.service("lans", state.clone(), suspension::follow_lans);
     branch.service("ingress-log", settings.clone(), move |settings| {
         dataplane::proxy::observe::run(ingress.observer(), settings.data_dir, settings.state_dir)
@@ -80,6 +81,7 @@ async fn wake_on_changes(state: Arc<DataPlaneState>, reconcilers: Vec<Handle<()>
         wake_on(state.readiness_changed.subscribe(), &reconcilers),
         wake_on(state.withdrawn.subscribe(), &reconcilers),
         wake_on(state.dead.subscribe(), &reconcilers),
+        wake_on(state.fitness.subscribe(), &reconcilers),
         wake_on(state.cut_off.subscribe(), &reconcilers),
         wake_on(state.dns_port.subscribe(), &reconcilers),
         wake_on(state.paths.subscribe(), &reconcilers),

@@ -91,12 +91,10 @@ impl Server {
         let (responses, response_queue) = mpsc::channel(RESPONSE_QUEUE);
         // Set once the client turns out to be a control process, and not a CLI command.
         let is_control = watch::Sender::new(false);
-        let paths = self.state.paths.subscribe();
-        let ports = self.state.ports.subscribe();
 
         tokio::select! {
             result = self.receive(commands, &responses, &is_control) => result,
-            result = report(reports, response_queue, is_control.subscribe(), paths, ports) => result,
+            result = report(reports, response_queue, is_control.subscribe(), &self.state) => result,
         }
     }
 
@@ -154,6 +152,7 @@ impl Server {
                     }
                     drop(responses.send(Report::Done).await);
                 }
+                DataplaneCommand::Fitness(fitness) => _ = state.control_fitness.send_replace(fitness),
                 DataplaneCommand::LocalPods(pods) => state.set_local_pods(pods),
                 DataplaneCommand::ListReferences(ranges) => {
                     drop(responses.send(Report::References(self.references(ranges).await)).await);
@@ -205,14 +204,17 @@ impl Server {
     }
 }
 
-/// Sends responses, and sends path and port updates to a control process.
+/// Sends responses, and sends path, fitness and port updates to a control process.
 async fn report(
     mut reports: ReportSender,
     mut responses: mpsc::Receiver<Report>,
     mut is_control: watch::Receiver<bool>,
-    mut paths: watch::Receiver<BTreeMap<NodeId, PathState>>,
-    mut ports: watch::Receiver<Vec<(u16, String)>>,
+    state: &DataPlaneState,
 ) -> Result<(), LinkError> {
+    let mut paths = state.paths.subscribe();
+    let mut ports = state.ports.subscribe();
+    let mut fitness = state.fitness.subscribe();
+
     loop {
         let message = tokio::select! {
             Some(response) = responses.recv() => response,
@@ -222,7 +224,13 @@ async fn report(
                 if !ports.borrow().is_empty() {
                     ports.mark_changed();
                 }
+                fitness.mark_changed();
                 paths_report(&mut paths)
+            }
+            Ok(()) = fitness.changed(), if *is_control.borrow() => {
+                let mut unfit = fitness.borrow_and_update().reports.clone();
+                unfit.retain(|_, fitness| !fitness.is_fit());
+                Report::Fitness(unfit)
             }
             Ok(()) = paths.changed(), if *is_control.borrow() => paths_report(&mut paths),
             Ok(()) = ports.changed(), if *is_control.borrow() => Report::Ports(ports.borrow_and_update().clone()),

@@ -136,6 +136,7 @@ async fn control_process_receives_path_reports() {
     };
     link.send(DataplaneCommand::Node(node)).await.unwrap();
     assert_eq!(link.next().await.unwrap(), Some(Report::Paths(Vec::new())));
+    assert_eq!(link.next().await.unwrap(), Some(Report::Fitness(BTreeMap::new())));
     let states = [(NodeId(2), PathState::Alive), (NodeId(3), PathState::Dead), (NodeId(4), PathState::Unknown)];
     fixture.state.paths.send_replace(BTreeMap::from(states));
     let paths = timeout(TIMEOUT, link.next()).await.unwrap().unwrap();

@@ -249,6 +249,7 @@ fn start_proxy(
         feeder::Handles {
             node,
             members,
+            gossip,
             routes,
             dataplane_started,
             paths_sender,

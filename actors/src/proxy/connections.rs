@@ -11,6 +11,7 @@ use futures::{StreamExt, stream};
 use ipnet::IpNet;
 use net_pod::dataplane::DataplanePeer;
 use net_pod::dataplane::outages::{Outages, Sweep};
+use net_pod::overlay::PathState;
 use net_pod::pod::ingress_address;
 use net_pod::services::conntrack::{Conntrack, Flow, challenge};
 use tokio::net::TcpStream;
@@ -28,11 +29,18 @@ const CONCURRENT_DIALS: usize = 256;
 pub(crate) async fn follow_outages(state: Arc<DataPlaneState>) {
     let started = Instant::now();
     let mut paths = state.paths.subscribe();
+    let mut fitness = state.fitness.subscribe();
     let mut outages = Outages::default();
     let mut peers = BTreeMap::new();
 
     loop {
-        let due = outages.observe(&paths.borrow_and_update(), started.elapsed());
+        // A node that forwards nothing to its pods is as good as dead to their clients.
+        let mut states = paths.borrow_and_update().clone();
+        for (id, _) in fitness.borrow_and_update().given_up.iter().filter(|(_, duties)| duties.pods) {
+            states.entry(*id).and_modify(|path| *path = PathState::Dead);
+        }
+
+        let due = outages.observe(&states, started.elapsed());
         state.dead.send_if_modified(|dead| replace(dead, outages.dead()));
 
         // A removed member is remembered until its last sweep.
@@ -53,6 +61,7 @@ pub(crate) async fn follow_outages(state: Arc<DataPlaneState>) {
 
         tokio::select! {
             _ = paths.changed() => {}
+            _ = fitness.changed() => {}
             () = sleep_until(started + next_sweep.unwrap_or_default()), if next_sweep.is_some() => {}
         }
     }

@@ -165,12 +165,13 @@ impl Ingress {
     fn reachability(&self) -> Reachability {
         let Some(node) = self.state.node() else { return Reachability::default() };
         let withdrawn = self.state.withdrawn.borrow().clone();
+        let impaired = self.state.impaired_nodes();
         let remote = self.state.network().remote;
 
         let mut withdrawn_ranges = Vec::new();
         let mut distant = BTreeSet::new();
         for peer in self.state.peers() {
-            if withdrawn.contains(&peer.id) {
+            if withdrawn.contains(&peer.id) || impaired.contains(&peer.name) {
                 withdrawn_ranges.extend(peer.pod_ranges);
             }
             if remote.contains(&peer.id) {
@@ -180,7 +181,7 @@ impl Ingress {
 
         let dead = self.state.unreachable_nodes();
         let cut_off = self.state.cut_off.borrow().clone();
-        let topology = Topology { node: node.name, zone: node.zone, dead, cut_off, distant, ..Topology::default() };
+        let topology = Topology { node: node.name, zone: node.zone, dead, impaired, cut_off, distant };
         Reachability { topology, withdrawn_ranges }
     }
 

@@ -149,6 +149,7 @@ impl Tunnels {
         let peers = self.peers.subscribe();
         let mode = self.mode();
         let fences = self.state.fences.clone();
+        let fitness = self.state.heartbeats.clone();
 
         let start = move || -> Result<Overlay, Error> {
             let identity = Identity::load_or_create(&data_dir.join("identity"), &mut rand::rng())?;
@@ -165,7 +166,7 @@ impl Tunnels {
                 mode,
                 cipher: Cipher::fastest(),
                 fences,
-                fitness: Default::default(),
+                fitness,
             };
             let overlay = Overlay::start(config, peers)?;
 

@@ -103,7 +103,10 @@ impl Services {
         let Some(Serving { proxy, node }) = serving.as_mut() else { return Ok(Next::Done) };
 
         let unreachable = self.state.unreachable_nodes();
-        proxy.table.set_dead(unreachable.clone());
+        let impaired = self.state.impaired_nodes();
+        let avoided = &unreachable | &impaired;
+        proxy.table.set_dead(unreachable);
+        proxy.table.set_impaired(impaired);
         proxy.table.set_cut_off(self.state.cut_off.borrow().clone());
         self.update_table(&mut proxy.table);
         let outcome = self.apply(proxy).await;
@@ -125,7 +128,7 @@ impl Services {
                 warn!(%error, "failed to set the conntrack timeouts and table size; the kernel's defaults apply");
             }
         });
-        self.redirect_attempts(unreachable).await;
+        self.redirect_attempts(avoided).await;
         Ok(Next::Done)
     }
 
@@ -192,10 +195,10 @@ impl Services {
         proxy.sync().await
     }
 
-    /// Lets clients that are still connecting to a newly unreachable node try another. Established connections stay.
-    async fn redirect_attempts(&self, unreachable: BTreeSet<String>) {
-        let before = std::mem::replace(&mut *self.redirected.lock(), unreachable.clone());
-        let new = &unreachable - &before;
+    /// Lets clients that are still connecting to a newly avoided node try another. Established connections stay.
+    async fn redirect_attempts(&self, avoided: BTreeSet<String>) {
+        let before = std::mem::replace(&mut *self.redirected.lock(), avoided.clone());
+        let new = &avoided - &before;
         if new.is_empty() {
             return;
         }
@@ -204,8 +207,8 @@ impl Services {
             self.state.peers().iter().filter(|peer| new.contains(&peer.name)).flat_map(endpoint_ranges).collect();
         let redirected = tokio::task::spawn_blocking(move || Conntrack::open()?.redirect_attempts(&ranges)).await;
         match redirected.map_err(std::io::Error::other).flatten() {
-            Ok(attempts) => debug!(attempts, nodes = ?new, "redirected connection attempts from unreachable nodes"),
-            Err(error) => warn!(%error, "failed to redirect connection attempts from unreachable nodes"),
+            Ok(attempts) => debug!(attempts, nodes = ?new, "redirected connection attempts from avoided nodes"),
+            Err(error) => warn!(%error, "failed to redirect connection attempts from avoided nodes"),
         }
     }
 

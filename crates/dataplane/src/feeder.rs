@@ -22,9 +22,10 @@ use api_views::Pod;
 use controllers::load_balancer::EXCLUDED;
 use futures::future::BoxFuture;
 use membership_core::{Member, NodeId};
+use net_cluster::Gossip;
 use net_pod::dataplane::socket::{CommandSender, ReportReceiver};
 use net_pod::dataplane::wire::ObjectRef;
-use net_pod::dataplane::{DataplaneCommand, DataplaneNode, DataplanePeer, ObjectKind, Report};
+use net_pod::dataplane::{DataplaneCommand, DataplaneNode, DataplanePeer, LinkError, ObjectKind, Report, connect};
 use net_pod::pod::{is_family_supported, pod_mtu};
 use net_pod::services::Pools;
 use node_base::handles::feed::{Feed, dns_addresses};
@@ -42,6 +43,7 @@ use self::policy_source::PolicySource;
 use super::Settings;
 use super::address_survey::AddressSurveyor;
 use super::launch::{self, LaunchError};
+use crate::objects::pool_links::{self, PoolLinks};
 use crate::objects::{changes, node_names};
 
 /// Maximum interval between full resyncs, which repair missed updates. It is jittered, so nodes that started together
@@ -61,6 +63,7 @@ pub fn rules() -> Rules<()> {
 enum Update<'a> {
     Members,
     Routes,
+    PoolLinks,
     Objects(&'a Collection, BTreeSet<Key>),
     Policies(Vec<DataplaneCommand>),
 }
@@ -77,6 +80,7 @@ struct Collection {
 pub struct Handles {
     pub node: LocalNode,
     pub members: Members,
+    pub gossip: Arc<Gossip>,
     pub routes: PublishedRoutes,
     pub client: Api,
     pub kubelet: KubeletHandles,
@@ -94,6 +98,7 @@ pub struct Feeder {
     mtu: u16,
     /// The aliases in the Services that were sent.
     aliases: Mutex<Aliases>,
+    pool_links: watch::Sender<PoolLinks>,
     /// The last logged reason why no data plane is running.
     last_error: Mutex<Option<String>>,
 }
@@ -120,6 +125,7 @@ impl Feeder {
             collections,
             handles,
             aliases: Mutex::default(),
+            pool_links: watch::Sender::default(),
             last_error: Mutex::default(),
         }
     }
@@ -135,7 +141,7 @@ impl Feeder {
 
     /// Runs one connection until it fails or a full resync is due.
     async fn feed(&self) -> Result<Next, Error> {
-        let Handles { node, kubelet, address_surveyor, .. } = &self.handles;
+        let Handles { node, gossip, kubelet, address_surveyor, .. } = &self.handles;
         let mut members = self.handles.members.feed.subscribe();
         members.wait_for(Option::is_some).await?;
 
@@ -150,10 +156,29 @@ impl Feeder {
             sent = self.send_updates(&mut commands, members) => sent,
             result = local_pods::run(&node.config.state_dir, kubelet) => result.map_err(Error::from),
             Err(error) = address_surveyor.run(&kubelet.network) => Err(error),
+            Err(error) = self.send_fitness() => Err(error.into()),
+            never = pool_links::exchange(&self.handles.members, gossip, &self.pool_links) => match never {},
         };
 
+        // After a resync, the next connection's first report replaces them. That must not look like a recovery.
+        if ended.is_err() {
+            self.handles.members.liveness.fitness.overlay_reports.send_replace(BTreeMap::new());
+        }
         self.handles.paths_sender.send_replace(None);
         ended.map(|()| Next::After(Duration::ZERO))
+    }
+
+    /// Passes on each of this process's reports about its fitness. They have their own connection, so that they wait
+    /// neither for a voter nor behind a full sync.
+    async fn send_fitness(&self) -> Result<(), LinkError> {
+        let mut link = connect(&self.handles.node.config.state_dir, crate::build()).await?;
+        let mut reports = self.handles.members.liveness.fitness.control.subscribe();
+
+        loop {
+            let fitness = *reports.borrow_and_update();
+            link.send(DataplaneCommand::Fitness(fitness)).await?;
+            reports.changed().await.map_err(|_| LinkError::Closed)?;
+        }
     }
 
     /// Logs a launch error unless it is the same as the last one.
@@ -168,13 +193,16 @@ impl Feeder {
         }
     }
 
-    /// Handles the data plane's reports about peer paths and ports.
+    /// Handles the data plane's reports about peer paths, fitness and ports.
     async fn receive_reports(&self, mut reports: ReportReceiver) -> Result<(), Error> {
         while let Some(report) = reports.next().await? {
             match report {
                 Report::Paths(paths) => {
                     let paths: BTreeMap<NodeId, bool> = paths.into_iter().collect();
                     self.handles.paths_sender.send_replace(Some(paths));
+                }
+                Report::Fitness(unfit) => {
+                    drop(self.handles.members.liveness.fitness.overlay_reports.send_replace(unfit))
                 }
                 Report::Ports(unavailable) => self.report_ports(&unavailable),
                 _ => {}
@@ -215,6 +243,7 @@ impl Feeder {
         }
 
         *self.aliases.lock() = self.aliases(feed.as_deref());
+        let mut links = self.pool_links.subscribe();
         let mut changes = self.send_objects(commands, feed.as_deref()).await?;
 
         let mut routes = self.handles.routes.subscribe();
@@ -232,6 +261,7 @@ impl Feeder {
                 tokio::select! {
                     changed = members.changed() => changed.map(|()| Update::Members).map_err(Error::from),
                     changed = routes.changed() => changed.map(|()| Update::Routes).map_err(Error::from),
+                    changed = links.changed() => changed.map(|()| Update::PoolLinks).map_err(Error::from),
                     keys = services.next() => Ok(Update::Objects(&self.collections[0], keys)),
                     keys = slices.next() => Ok(Update::Objects(&self.collections[1], keys)),
                     keys = pods.next() => Ok(Update::Objects(&self.collections[2], keys)),
@@ -263,6 +293,7 @@ impl Feeder {
                     }
                     policies.set_feed(feed.clone());
                 }
+                Update::PoolLinks => send(commands, self.pool_links()).await?,
                 Update::Policies(batch) => send_all(commands, batch).await?,
                 Update::Objects(collection, keys) => {
                     send_all(commands, keys.into_iter().map(|key| self.object(collection, key))).await?;
@@ -301,7 +332,7 @@ impl Feeder {
     async fn send_objects(&self, commands: &mut CommandSender, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
         let mut changes = self.collections.each_ref().map(|collection| collection.informer.changes());
         send(commands, DataplaneCommand::Begin).await?;
-        send_all(commands, [pools(feed), self.network(feed), node_names::message(feed)]).await?;
+        send_all(commands, [pools(feed), self.network(feed), node_names::message(feed), self.pool_links()]).await?;
         for (collection, changes) in self.collections.iter().zip(&mut changes) {
             send_all(commands, changes.take().into_iter().map(|key| self.object(collection, key))).await?;
         }
@@ -317,6 +348,10 @@ impl Feeder {
 
         let object = ObjectRef { kind: ObjectKind::Network, namespace: String::new(), name: String::new() };
         DataplaneCommand::Object { object, json: network.and_then(|network| serde_json::to_vec(&network).ok()) }
+    }
+
+    fn pool_links(&self) -> DataplaneCommand {
+        pool_links::message(&self.pool_links.borrow())
     }
 
     fn aliases(&self, feed: Option<&Feed>) -> Aliases {

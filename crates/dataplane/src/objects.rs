@@ -2,6 +2,7 @@
 
 pub mod custom_dns;
 pub mod node_names;
+pub(crate) mod pool_links;
 pub mod stand_ins;
 
 use std::sync::Arc;

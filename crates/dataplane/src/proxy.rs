@@ -4,6 +4,7 @@
 pub mod announcer;
 pub mod backends;
 pub mod cluster_addresses;
+pub mod fitness;
 pub mod health_check;
 pub mod observe;
 pub mod plain_http;

@@ -11,16 +11,18 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use membership_core::fitness::{Duty, Fitness};
 use membership_core::ranges::host::{HostNetwork, conflict};
 use net_cluster::{NodeId, Router};
 use net_pod::announce::HeldAddresses;
 use net_pod::dataplane::wire::{DataplanePeer, LocalPod, Network, ObjectRef};
 use net_pod::dataplane::{DataplaneNode, ObjectKind, PersistedState, Status};
-use net_pod::overlay::{PathState, SharedFences};
+use net_pod::overlay::{FitnessExchange, PathState, SharedFences};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::local_readiness::LocalReadiness;
+use crate::proxy::fitness::FitnessView;
 
 /// The port of the DNS server, which leaves port 53 to other programs.
 pub const DNS_SERVER_PORT: u16 = 10_053;
@@ -102,6 +104,12 @@ pub struct DataPlaneState {
     pub withdrawn: watch::Sender<BTreeSet<NodeId>>,
     /// Peers that have been unreachable for so long that their connections are given up.
     pub dead: watch::Sender<BTreeSet<NodeId>>,
+    /// The faults that the control process has found. Each of its reports notifies the receivers.
+    pub control_fitness: watch::Sender<Fitness>,
+    /// What the overlay's heartbeats carry and show.
+    pub heartbeats: FitnessExchange,
+    /// The fitness of all members.
+    pub fitness: watch::Sender<FitnessView>,
     /// The own addresses of the peers whose pod traffic takes a detour.
     pub cut_off: watch::Sender<BTreeSet<IpAddr>>,
     /// The machine's own LANs, which take precedence over the cluster's ranges.
@@ -145,6 +153,9 @@ impl DataPlaneState {
             router: Mutex::default(),
             withdrawn: watch::Sender::default(),
             dead: watch::Sender::default(),
+            control_fitness: watch::Sender::default(),
+            heartbeats: FitnessExchange::default(),
+            fitness: watch::Sender::default(),
             cut_off: watch::Sender::default(),
             lans: watch::Sender::default(),
             dns_port: watch::Sender::new(Some(DNS_SERVER_PORT)),
@@ -161,6 +172,11 @@ impl DataPlaneState {
     /// Returns this node's description, once it is known.
     pub fn node(&self) -> Option<DataplaneNode> {
         self.persisted.lock().node.clone()
+    }
+
+    /// Returns this node's ID, once it is known.
+    pub(crate) fn node_id(&self) -> Option<NodeId> {
+        self.persisted.lock().node.as_ref().map(|node| node.id)
     }
 
     /// Returns the other members.
@@ -243,6 +259,28 @@ impl DataPlaneState {
 
         let peers = &self.persisted.lock().peers;
         peers.iter().filter(|peer| unreachable.contains(&peer.id)).map(|peer| peer.name.clone()).collect()
+    }
+
+    /// Returns the names of the other nodes that are ejected, or have a bad path from here. An ejected node keeps using
+    /// its own endpoints, which are the only ones that it can rely on.
+    pub fn impaired_nodes(&self) -> BTreeSet<String> {
+        let impaired = {
+            let fitness = self.fitness.borrow();
+            &fitness.bad_paths | fitness.ejections.from(Duty::Pods)
+        };
+
+        let peers = &self.persisted.lock().peers;
+        peers.iter().filter(|peer| impaired.contains(&peer.id)).map(|peer| peer.name.clone()).collect()
+    }
+
+    /// Returns the number of members that run pods, including this node.
+    pub(crate) fn nodes_with_pods(&self) -> usize {
+        1 + self.persisted.lock().peers.iter().filter(|peer| !peer.addresses.is_empty()).count()
+    }
+
+    /// Returns whether a control process is connected.
+    pub(crate) fn is_fed(&self) -> bool {
+        self.feeders.load(Ordering::Relaxed) > 0
     }
 
     /// Returns whether the kernel's rules follow this state.
@@ -363,7 +401,7 @@ impl DataPlaneState {
         Status {
             pid: std::process::id(),
             uptime_seconds: self.started.elapsed().as_secs(),
-            fed: self.feeders.load(Ordering::Relaxed) > 0,
+            fed: self.is_fed(),
             peers: count(self.persisted.lock().peers.len()),
             peers_reached: count(paths.values().filter(|state| **state == PathState::Alive).count()),
             services: count(services),

@@ -20,6 +20,7 @@ use net_pod::overlay::PathState;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
+use crate::objects::pool_links::{self, PoolLinks};
 use crate::state::{DataPlaneState, replace};
 
 /// Announces load balancer addresses on the local network.
@@ -94,15 +95,16 @@ impl Announcer {
 
         let excluded: BTreeSet<String> =
             self.state.objects(ObjectKind::Excluded, "").into_iter().map(|(node, _)| node.name).collect();
-        let others = self.others(&excluded);
         let mut links = Link::all()?;
+        let others = self.others(&excluded, &links);
 
         // An announcement attracts the packets of other nodes' connections, so this comes first. It does not delay a
         // failover, because suspicion changes no next hop.
         running.forward_strays(next_hops(requested, &links, &others)).await;
 
         let eligible = if excluded.contains(&node.name) { &[] } else { requested };
-        let mut addresses = assignments(eligible, &links, &node.name, Default::default(), &others);
+        let ejected_from = self.state.fitness.borrow().ejected_from(node.id).unwrap_or_default();
+        let mut addresses = assignments(eligible, &links, &node.name, ejected_from, &others);
         if replace(&mut running.claimed, addresses.keys().map(|claimed| claimed.address.to_string()).collect()) {
             info!(addresses = running.claimed.join(" "), "announcing load balancer addresses");
         }
@@ -142,7 +144,9 @@ impl Announcer {
     }
 
     /// Returns the other nodes that may announce on one of this node's links.
-    fn others(&self, excluded: &BTreeSet<String>) -> Vec<Candidate> {
+    fn others(&self, excluded: &BTreeSet<String>, links: &[Link]) -> Vec<Candidate> {
+        let fitness = self.state.fitness.borrow().clone();
+        let mut pool_links: PoolLinks = pool_links::read(&self.state);
         let remote = self.state.network().remote;
         let router = self.state.router.lock().upgrade();
         let paths = router.as_ref().map(|router| router.paths()).unwrap_or_default();
@@ -155,10 +159,20 @@ impl Announcer {
 
             let is_separated = router.as_ref().is_some_and(|router| router.separates(peer.id));
             let via = if is_separated { paths.get(&peer.id).map(|path| path.via) } else { None };
-            let addresses = link_addresses(&peer.addresses, via, remote.contains(&peer.id));
-            let contact = self.contact(peer.id);
-            let has_given_up = Default::default();
-            candidates.push(Candidate { name: peer.name, addresses, contact, ejected_from: None, has_given_up });
+            let mut addresses = link_addresses(&peer.addresses, via, remote.contains(&peer.id));
+
+            // Another home may have a second network with the same subnet too.
+            if (!is_separated && !addresses.is_empty()) || links.iter().any(|link| link.contains_any(&addresses)) {
+                addresses.extend(pool_links.remove(&peer.id).unwrap_or_default());
+            }
+
+            candidates.push(Candidate {
+                name: peer.name,
+                addresses,
+                contact: self.contact(peer.id),
+                ejected_from: fitness.ejected_from(peer.id),
+                has_given_up: fitness.given_up.get(&peer.id).copied().unwrap_or_default(),
+            });
         }
         candidates
     }

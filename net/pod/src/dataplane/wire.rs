@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
+use membership_core::fitness::Fitness;
 use net_cluster::codec::{self, Malformed};
 use net_cluster::router::{Path, Topology};
 use net_cluster::wire::WireRange;
@@ -217,6 +218,8 @@ pub enum DataplaneCommand {
     ObserveActors,
     /// Requests the data plane's part of the network map.
     ObserveNetwork,
+    /// The faults that the control process has found. It repeats this, to show that it does not hang.
+    Fitness(Fitness),
 }
 
 /// A message from the data plane.
@@ -252,6 +255,8 @@ pub enum Report {
     Actors(Vec<u8>),
     /// The response to [`DataplaneCommand::ObserveNetwork`].
     Network(NetworkView),
+    /// The members that are not fit, including this node. Sent to the feeding process initially and on each change.
+    Fitness(BTreeMap<NodeId, Fitness>),
 }
 
 /// The data plane's part of the network map.

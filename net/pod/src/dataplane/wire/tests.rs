@@ -1,6 +1,10 @@
 //! Tests decoding of stored samples of each version, and of invalid input.
 
+use membership_core::fitness::Faults;
+
 use super::*;
+
+const UNFIT: Fitness = Fitness { failing: Faults(4), recent: Faults(5) };
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -57,6 +61,7 @@ fn decodes_v1_commands() {
         (DataplaneCommand::Stop { remove: true }, "000701"),
         (DataplaneCommand::BeginOf(ObjectKind::POLICIES.to_vec()), "0008020506"),
         (DataplaneCommand::SomePeers(Vec::new()), "000900"),
+        (DataplaneCommand::Fitness(UNFIT), "00120405"),
     ] {
         let sample = sample.replace(' ', "");
         assert_eq!(hex(&order.clone().encode()), sample, "{order:?}");
@@ -82,6 +87,7 @@ fn decodes_v1_reports() {
         (Report::Status(status), "00020102010304050601 0174"),
         (Report::Stopping, "0003"),
         (Report::Ports(vec![(80, "x".into())]), "000401500178"),
+        (Report::Fitness([(NodeId(7), UNFIT)].into()), "000b01070405"),
     ] {
         let sample = sample.replace(' ', "");
         assert_eq!(hex(&report.clone().encode()), sample, "{report:?}");
