@@ -22,6 +22,9 @@ use crate::{
 /// How long the cluster may take to recover from a fault on a busy machine.
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(120);
 
+/// How long an ejected node may take to return. Mesh holds it back for longer after each recent fault, up to 160 s.
+const RETURN_LIMIT: Duration = Duration::from_secs(180);
+
 /// How long results must be good to count as steady. Each client finishes a request in this time.
 pub const STEADY_PERIOD: Duration = Duration::from_secs(10);
 
@@ -165,7 +168,7 @@ impl Checker {
     /// Prepares for a fault on a node: puts a pod there that could be evicted, and waits for the volume's replica.
     pub fn prepare(&self, impact: &Impact, node: &str) -> Result<(), Error> {
         let has_movable_pod = || self.clients.pod(MOVABLE, node).is_some();
-        if matches!(impact, Impact::ShortDrop | Impact::NodeDead) && !has_movable_pod() {
+        if matches!(impact, Impact::ShortDrop | Impact::NodeDead | Impact::BlockedPodPort) && !has_movable_pod() {
             setup::prefer_node(&self.api, node)?;
             self.wait_until(OPTIONAL_LIMIT, has_movable_pod)?;
         }
@@ -192,6 +195,7 @@ impl Checker {
         let healed = self.now();
         // Only results from after the repair may count as a recovery.
         self.wait_until(STEADY_PERIOD, || false)?;
+        self.wait_until(RETURN_LIMIT, || self.clients.recorder.observations.lock().ejections.current.is_empty())?;
 
         let remaining = self.wait_for_none(RECOVERY_LIMIT, || {
             self.accept_volume_loss();

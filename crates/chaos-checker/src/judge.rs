@@ -63,6 +63,8 @@ pub enum Impact {
     HungDisk,
     /// The node's firewall drops forwarded packets.
     BlockedForwarding,
+    /// The node's firewall drops the pod traffic of other nodes. Its control process works.
+    BlockedPodPort,
     /// Only the promises that hold for every fault apply.
     Other,
 }
@@ -122,6 +124,7 @@ pub(crate) fn assess(incident: &Incident, layout: &Layout, observations: &Observ
     let mut promises = promises_of_impact(&evidence, layout);
     if incident.victims.len() == 1 {
         promises.extend(evidence.clients_served(layout).map(|outcome| Promise::SERVED.with(outcome)));
+        promises.extend(evidence.api_served(layout).map(|outcome| Promise::API_AVAILABLE.with(outcome)));
     }
     promises.push(Promise::NO_EJECTION.with(evidence.only_suspects_were_ejected()));
     promises.push(Promise::RIGHT_POD.with(evidence.only_right_pods_responded()));
@@ -161,6 +164,7 @@ fn promises_of_impact(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> 
             };
             vec![Promise::FORWARDING_LISTED.with(outcome)]
         }
+        Impact::BlockedPodPort => Vec::from_iter(unreachable_pod_replaced(evidence, layout)),
         Impact::Other => Vec::new(),
     }
 }
@@ -211,11 +215,8 @@ fn lost_node(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
         return findings;
     }
 
-    findings.push(Promise::API_AVAILABLE.with(evidence.works_elsewhere(SERVE_LIMIT, &Target::Api)));
     if layout.hits_movable_pod {
-        let started = evidence.movable_starts().iter().find(|start| start.value != *node).map(|start| start.sent);
-        let replaced = evidence.happened(EVICTION_DELAY + POD_START_LIMIT, started, "no new pod");
-        findings.push(Promise::POD_REPLACED.with(replaced));
+        findings.push(pod_replaced(evidence, Duration::ZERO));
     }
     if layout.hits_replicated_volume {
         let failed_over = evidence.works_elsewhere(FAILOVER_DELAY + POD_START_LIMIT, &Target::Volume);
@@ -224,14 +225,25 @@ fn lost_node(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
     findings
 }
 
+/// Requires a new pod on another node. `detection` is the time that Mesh may take to notice the fault.
+fn pod_replaced(evidence: &Evidence<'_>, detection: Duration) -> Finding {
+    let start = evidence.movable_starts().iter().find(|start| start.value != evidence.incident.node);
+    let limit = detection + EVICTION_DELAY + POD_START_LIMIT;
+    Promise::POD_REPLACED.with(evidence.happened(limit, start.map(|start| start.sent), "no new pod"))
+}
+
+/// An application with one replica is served again only if its pod moves, or if Mesh finds another path to its node.
+fn unreachable_pod_replaced(evidence: &Evidence<'_>, layout: &Layout) -> Option<Finding> {
+    let Incident { node, keeps_quorum, keeps_paths, .. } = evidence.incident;
+    let calls_node = |client: &Client| client.is_pod_request() && client.node != *node && client.needs(node);
+    let is_unreachable = matches!(evidence.clients_work(SERVE_LIMIT, calls_node), Outcome::Broken(_));
+
+    let must_move = is_unreachable && layout.hits_movable_pod && *keeps_quorum && *keeps_paths;
+    must_move.then(|| pod_replaced(evidence, SERVE_LIMIT))
+}
+
 fn control_down(evidence: &Evidence<'_>) -> Vec<Finding> {
     let requests =
         evidence.clients_work(Duration::ZERO, |client| client.is_pod_request() || client.target == Target::Pool);
-    let mut findings =
-        vec![Promise::TRAFFIC_CONTINUES.with(evidence::all([requests, evidence.connections_survived()]))];
-
-    if evidence.incident.keeps_quorum && evidence.incident.keeps_paths {
-        findings.push(Promise::API_AVAILABLE.with(evidence.works_elsewhere(SERVE_LIMIT, &Target::Api)));
-    }
-    findings
+    vec![Promise::TRAFFIC_CONTINUES.with(evidence::all([requests, evidence.connections_survived()]))]
 }

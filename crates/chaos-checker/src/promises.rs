@@ -58,7 +58,7 @@ promises! {
     RESET, "connections-reset", "operate/node-failures.md",
         "Connections through a Service to a dead node are reset within 30 s";
     POD_REPLACED, "pod-replaced", "operate/node-failures.md",
-        "A Deployment's pod on a dead node is replaced on another";
+        "A Deployment's pod on a dead or unreachable node is replaced on another";
     SURVIVOR, "survivor-serves", "internals/failure-modes.md",
         "Without a quorum, a survivor serves its Services, DNS, the ingress and the pool addresses";
     RELAY, "pair-relayed", "networking/nat-and-sites.md",

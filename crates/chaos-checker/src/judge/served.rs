@@ -94,15 +94,17 @@ impl Evidence<'_> {
         let succeeded = |index: usize| attempts.get(index).is_some_and(|sample| sample.value == Attempt::Succeeded);
 
         let mut failures = Vec::new();
-        let mut was_served = false;
+        let mut trigger = Trigger::Fault;
         for (index, sample) in attempts.iter().enumerate() {
-            was_served |= succeeded(index) && sample.sent >= active.start;
             if !sample.value.is_failure() {
                 continue;
             }
 
             // An outage that continues through the repair still counts from the fault.
-            let trigger = if was_served && sample.finished > active.end { Trigger::Repair } else { Trigger::Fault };
+            let starts_outage = index == 0 || !attempts[index - 1].value.is_failure();
+            if starts_outage && sample.finished > active.end {
+                trigger = Trigger::Repair;
+            }
             let since = if trigger == Trigger::Repair { *ended } else { active.start };
 
             let is_isolated = index.checked_sub(1).is_some_and(succeeded) && succeeded(index + 1);
@@ -114,17 +116,32 @@ impl Evidence<'_> {
     /// Requires every request to succeed that Mesh could serve, and that is sent more than [`SERVE_LIMIT`] after the
     /// fault or its repair. Returns `None` if no request failed that late, but the fault was too short to prove much.
     pub(super) fn clients_served(&self, layout: &Layout) -> Option<Outcome> {
-        let mut kinds: BTreeMap<&str, Vec<&Client>> = BTreeMap::new();
+        let kinds = self.servable_clients(layout);
+        self.unless_too_short(all(kinds.values().filter_map(|clients| self.kind_served(clients))))
+    }
+
+    /// The same for the API clients in pods. Also returns `None` if Mesh could serve none of them.
+    pub(super) fn api_served(&self, layout: &Layout) -> Option<Outcome> {
+        let clients = self.servable_clients(layout).remove(Target::Api.kind())?;
+        self.unless_too_short(self.kind_served(&clients)?)
+    }
+
+    /// Returns the clients that Mesh could serve, by their kind.
+    fn servable_clients(&self, layout: &Layout) -> BTreeMap<&'static str, Vec<&Client>> {
+        let mut kinds: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for client in self.observations.attempts.keys() {
             if unavoidable(self.incident, layout, client).is_none() {
                 kinds.entry(client.target.kind()).or_default().push(client);
             }
         }
+        kinds
+    }
 
+    fn unless_too_short(&self, outcome: Outcome) -> Option<Outcome> {
         let active = &self.incident.active;
         let is_short = active.end < self.observations.deadline(active.start, SERVE_LIMIT + EVIDENCE_PERIOD);
 
-        match all(kinds.values().filter_map(|clients| self.kind_served(clients))) {
+        match outcome {
             Outcome::Kept | Outcome::NotChecked(_) if is_short => None,
             outcome => Some(outcome),
         }

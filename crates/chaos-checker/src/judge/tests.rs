@@ -117,6 +117,8 @@ fn requests_must_work_from_the_limit_until_the_repair() {
         (Promise::TAKEOVER, Impact::NodeDead, Target::Pool, ".xx......", BROKEN),
         (Promise::TAKEOVER, Impact::NodeDead, everywhere(), ".........", UNKNOWN),
         (Promise::API_AVAILABLE, Impact::NodeCutOff, Target::Api, ".xxx.....", BROKEN),
+        (Promise::API_AVAILABLE, Impact::Other, Target::Api, ".x..x.x..", BROKEN),
+        (Promise::API_AVAILABLE, Impact::ControlDown, Target::Api, ".xx......", KEPT),
         (Promise::VOLUME_FAILOVER, Impact::NodeDead, Target::Volume, ".xxxxx...", KEPT),
         (Promise::VOLUME_FAILOVER, Impact::NodeDead, Target::Volume, ".xxxxxxx.", BROKEN),
         (Promise::RELAY, Impact::BrokenPair, Target::Service(victim()), ".xx......", KEPT),
@@ -177,6 +179,19 @@ fn pods_and_processes_are_replaced_only_when_due() {
 }
 
 #[test]
+fn pod_must_move_only_if_other_nodes_cannot_reach_it() {
+    let cases = [(".xxxxxx.", "22221", KEPT), (".xxxxxx.", "2", BROKEN), (".x......", "2", ABSENT)];
+
+    for (attempts, starts, expected) in cases {
+        let mut observations = observe(Target::Service(victim()), attempts, ["", ""]);
+        observations.movable_starts = timeline(starts, |number| format!("node-{number}"));
+
+        let incident = incident(Impact::BlockedPodPort, 60);
+        assert_eq!(outcome(Promise::POD_REPLACED, &incident, &observations), expected, "{attempts} {starts}");
+    }
+}
+
+#[test]
 fn starvation_and_a_lost_quorum_or_relay_are_not_held_against_the_cluster() {
     let mut observations = observe(Target::Api, ".xxx...", ["", ""]);
     let death = incident(Impact::NodeDead, 55);
@@ -187,10 +202,11 @@ fn starvation_and_a_lost_quorum_or_relay_are_not_held_against_the_cluster() {
         assert_eq!(outcome(Promise::API_AVAILABLE, &excused, &observations), ABSENT);
     }
 
+    let broken_pair = incident(Impact::BrokenPair, 55);
     for (stall, expected) in [(0..9, BROKEN), (12..16, MARGINAL), (12..18, KEPT), (32..38, BROKEN), (12..62, UNKNOWN)] {
         observations.stalls.clear();
         observations.stalls.push(seconds(stall.start)..seconds(stall.end));
-        assert_eq!(outcome(Promise::API_AVAILABLE, &death, &observations), expected, "{stall:?}");
+        assert_eq!(outcome(Promise::RELAY, &broken_pair, &observations), expected, "{stall:?}");
     }
 }
 

@@ -56,7 +56,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario { name: "blocked-api-port", plan: |planner| planner.prefer_api_holder().block_port(API_PORT) },
     Scenario { name: "blocked-cluster-port", plan: |planner| planner.prefer_api_holder().block_port(CLUSTER_PORT) },
-    Scenario { name: "blocked-pod-port", plan: |planner| planner.prefer_pool_holder().block_port(POD_PORT) },
+    Scenario { name: "blocked-pod-port", plan: |planner| planner.prefer_pool_holder().block_pod_port() },
     Scenario {
         name: "heavy-loss",
         plan: |planner| planner.prefer_pool_holder().half_break(Kind::Loss { cut: all_links(), per_mille: 600 }),
@@ -214,6 +214,7 @@ impl Planner<'_> {
             Impact::NodeDead | Impact::NodeCutOff if self.topology.volume_node.as_ref() == Some(self.node) => 70,
             Impact::NodeDead | Impact::NodeCutOff | Impact::HungDisk | Impact::BlockedForwarding => 45,
             Impact::BrokenPair | Impact::SoleSurvivor | Impact::SmallerMtu | Impact::ControlDown => 30,
+            Impact::BlockedPodPort => 60,
             Impact::HungProcess { .. } => 95,
             Impact::Other if matches!(kind, Kind::Pause { .. }) => self.rng.random_range(FROZEN_SECONDS),
             Impact::Other => self.rng.random_range(RANDOM_SECONDS),
@@ -271,6 +272,11 @@ impl Planner<'_> {
 
     fn block_port(&mut self, port: u16) -> Planned {
         self.half_break(Kind::BlockPort { port })
+    }
+
+    fn block_pod_port(&mut self) -> Planned {
+        self.others()?;
+        self.plan(Kind::BlockPort { port: POD_PORT }, Impact::BlockedPodPort)
     }
 
     /// Drops 5% of the packets on every link. No node is worse than another, so none may be ejected.

@@ -124,9 +124,13 @@ fn shrink_mtu(trial: &mut Trial<'_>, set_mtu: impl Fn(u64) -> Result<()>) -> Res
 }
 
 pub(super) fn block_pod_port(trial: &mut Trial<'_>, node: &str) -> Result<()> {
-    trial.chaos(&format!("block-port {node} --port {POD_PORT}"))?;
-    trial.hold_long(|trial| trial.expect_problem(&trial.sandbox.names(), &["paths", "fitness"], node));
-    Ok(())
+    trial.chaos_with(Impact::BlockedPodPort, node, &format!("block-port {node} --port {POD_PORT}"), |trial| {
+        let node = trial.incident.node.clone();
+        trial.hold_long(|trial| trial.expect_problem(&trial.sandbox.names(), &["paths", "fitness"], &node));
+
+        // awaited: the time that Mesh may take to notice the fault, beyond that to replace a pod
+        std::thread::sleep(SERVE_LIMIT);
+    })
 }
 
 pub(super) fn block_cluster_port(trial: &mut Trial<'_>, node: &str) -> Result<()> {
