@@ -27,6 +27,10 @@ impl World {
         let fault = *faults.choose(&mut self.rng).unwrap();
         self.faults.insert(machine.to_owned(), fault);
         self.note(&format!("{fault:?}"), machine);
+
+        if !self.has_working_disk(machine) {
+            self.truth.drained.clear();
+        }
     }
 
     pub(crate) fn repair(&mut self, machine: &str) {

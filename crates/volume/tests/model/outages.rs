@@ -77,6 +77,7 @@ impl World {
 
     /// Drains a machine, and often turns it off at once.
     pub(crate) fn drain(&mut self, machine: &str) {
+        let has_working_disk = self.has_working_disk(machine);
         let cluster = &mut self.state.cluster;
         let Some(node) = cluster.nodes.iter_mut().find(|node| node.name == machine && node.down_for.is_none()) else {
             return;
@@ -88,7 +89,9 @@ impl World {
 
             let was_running =
                 self.containers.iter().any(|container| container.app.name == app.name && container.node == machine);
-            if was_running && app.volumes.iter().all(|name| cluster.records[name].outage.is_none()) {
+            let is_intact =
+                |name: &String| cluster.records[name].outage.is_none() && cluster.records[name].disk_fault.is_none();
+            if was_running && has_working_disk && app.volumes.iter().all(is_intact) {
                 self.truth.drained.insert(app.name.clone());
             }
         }

@@ -234,6 +234,13 @@ impl World {
     pub(crate) fn is_settled(&self) -> bool {
         let cluster = &self.state.cluster;
         cluster.records.iter().all(|(name, record)| {
+            // A promotion is tried again for as long as the volume is lost, in case the right disk returns.
+            let is_replica_outdated =
+                record.outcome.as_ref().is_some_and(|last| last.message.contains("was rolled back"));
+            if is_replica_outdated && record.outage.is_some() {
+                return true;
+            }
+
             let is_held = cluster.volumes.get(name).is_some_and(|volume| volume.hold.is_some());
             // The last complete replica of a lost volume waits for an operator.
             let is_clean = record.cleanups.iter().all(|cleanup| cleanup.fallback.is_some() && record.outage.is_some());
