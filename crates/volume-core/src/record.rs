@@ -238,6 +238,13 @@ impl Record {
         is_current || self.cleanups.iter().any(|cleanup| cleanup.is_replica && cleanup.node == node)
     }
 
+    /// Returns the number of the lease that the replica's node may renew.
+    #[must_use]
+    pub fn witnessed_lease(&self) -> Option<u64> {
+        let terms = &self.fence.as_ref()?.terms;
+        (terms.witness.as_ref() == self.replica.as_ref().map(|replica| &replica.node)).then_some(terms.number)
+    }
+
     /// Returns whether the last measurement found no directory where there must be one.
     pub(crate) fn is_missing(&self) -> bool {
         self.usage.is_some_and(|usage| usage.is_missing && !usage.was_unused)

@@ -314,8 +314,6 @@ impl Cluster {
         let target = repository.as_ref().and_then(|repository| record.target(repository));
 
         let replica = record.replica.as_ref();
-        let terms = record.fence.as_ref().map(|fence| &fence.terms);
-        let witnessed = terms.filter(|terms| terms.witness.as_ref() == replica.map(|replica| &replica.node));
 
         let volume = VolumeRef {
             name: name.to_owned(),
@@ -329,7 +327,7 @@ impl Cluster {
             generation: record.generation,
             needs_generation: record.generation.is_none(),
             has_failover: self.failover(name).is_some(),
-            witnessed_lease: witnessed.map(|terms| terms.number),
+            witnessed_lease: record.witnessed_lease(),
             capture: replica.map_or(0, |replica| replica.capture),
         };
         let backup = BackupOptions {
