@@ -6,6 +6,7 @@
 
 mod api_address;
 mod outages;
+mod sick_nodes;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
