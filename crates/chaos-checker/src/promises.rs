@@ -33,9 +33,9 @@ macro_rules! promises {
 }
 
 promises! {
-    SERVED, "clients-served", "operate/node-failures.md",
+    SERVED, "clients-served", "operate/sick-nodes.md",
         "While a quorum and a healthy replica exist, clients are served again within 15 s of any single fault";
-    NO_EJECTION, "healthy-nodes-stay", "operate/node-failures.md",
+    NO_EJECTION, "healthy-nodes-stay", "operate/sick-nodes.md",
         "Only a node with a fault of its own is ejected";
     RECOVERY, "recovery", "concepts.md",
         "After a repair, every client works again, no node stays ejected and no problem stays listed";
