@@ -53,7 +53,7 @@ pub(super) fn provision(view: &dyn View, claim: &PersistentVolumeClaim, class: &
     let selected = claim.annotation(SELECTED_NODE).unwrap_or_default();
     if !selected.is_empty() {
         return match view.nodes().get("", selected) {
-            Some(node) if allows(class, &node) => plan(vec![create(claim, class, &node)]),
+            Some(node) if allows(class, &node) => plan(create(claim, class, &node)),
             _ => plan(reschedule(claim, class, selected)),
         };
     }
@@ -62,7 +62,7 @@ pub(super) fn provision(view: &dyn View, claim: &PersistentVolumeClaim, class: &
         let actions = pending(claim, failed(claim, class, "no eligible node is ready"));
         return Plan { actions, wake_at: now.checked_add(RETRY_DELAY).ok() };
     };
-    plan(vec![create(claim, class, &node)])
+    plan(create(claim, class, &node))
 }
 
 /// Returns the node that holds a volume's data.
@@ -144,16 +144,14 @@ fn failed(claim: &PersistentVolumeClaim, class: &StorageClass, why: &str) -> Act
     warning(claim, "ProvisioningFailed", why)
 }
 
-fn create(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Action {
+fn create(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Vec<Action> {
     let object = volume(claim, class, node);
     let message = format!("Successfully provisioned volume {}", meta::name(&object));
     let create = Action::Create { kind: &PERSISTENT_VOLUME, namespace: String::new(), object };
 
-    let succeeded = normal(claim, "ProvisioningSucceeded", message);
-    create.then(match one_node_warning(claim, node) {
-        Some(warning) => succeeded.then(warning),
-        None => succeeded,
-    })
+    let mut actions = vec![create.then(normal(claim, "ProvisioningSucceeded", message))];
+    actions.extend(one_node_warning(claim, node));
+    actions
 }
 
 /// Warns a claim's owner who expects to mount the volume on several nodes.

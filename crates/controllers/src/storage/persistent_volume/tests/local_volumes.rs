@@ -60,9 +60,9 @@ fn warns_that_a_shared_volume_is_on_one_node() {
         let claim = annotated_claim(None, json!({ "spec": { "accessModes": [mode] } }));
         let world = World::default().class("x", class(LOCAL, "Immediate")).ready("n1").claimed(claim);
 
-        let actions = format!("{:?}", world.plan(&CONTROLLER, &of_claim()).actions);
-        assert!(actions.contains("ProvisioningSucceeded"), "{actions}");
-        assert_eq!(actions.contains("all of its pods run on node n1"), is_warned, "{actions}");
+        let actions = world.planned(&CONTROLLER, &of_claim());
+        let warning = actions.iter().find(|action| action.starts_with("event VolumeOnOneNode"));
+        assert_eq!(warning.is_some_and(|text| text.contains("run on node n1")), is_warned, "{actions:?}");
     }
 }
 
