@@ -46,7 +46,7 @@ fn upgrade_and_rollback_keep_pods_volumes_backups_and_images() {
         step("node agents see the volumes", || pod_volumes.check_exports());
         step("deleting the pod keeps its claim's data", || pod_volumes.delete_pod());
         step("every node pulls and runs the image", || to.run_image_of(from));
-        step("only the new release fences the volume", || to.check_fence(to.binary == new.binary, &container));
+        step("the volume stays fenced, and its pod keeps running", || to.check_fence(&container));
         step("the backup restores", || to.restore_backup_of(from, counted));
     }
 }
@@ -138,14 +138,14 @@ impl<'a> Release<'a> {
         self.kubectl.prints("get pod a-0 -o jsonpath={.status.containerStatuses[0].containerID}", "", &["://"])
     }
 
-    /// Checks whether a watchdog guards the counter, and that it has not restarted the container.
-    fn check_fence(&self, is_fenced: bool, container: &str) -> Result<()> {
+    /// Checks that a watchdog guards the counter, and that it has not restarted the container.
+    fn check_fence(&self, container: &str) -> Result<()> {
         let node = self.kubectl.prints("get pod a-0 -o jsonpath={.spec.nodeName}", "", &[])?;
 
         let state_dir = Path::new("/run/mesh-dev").join(&self.sandbox.name).join(node.trim()).join("mesh");
         eventually("the lease", LIMIT, || {
             let deadlines = std::fs::read_to_string(state_dir.join("watchdog/deadlines.json"))?;
-            ensure!(deadlines.contains("secs") == is_fenced, "{deadlines}");
+            ensure!(deadlines.contains("secs"), "{deadlines}");
             Ok(())
         })?;
 
