@@ -32,5 +32,10 @@ pub use store::Store;
 
 /// Prefixes an error's message with what was being done.
 fn context(error: std::io::Error, what: impl std::fmt::Display) -> std::io::Error {
-    std::io::Error::new(error.kind(), format!("{what}: {error}"))
+    let message = format!("{what}: {error}");
+    if replica::ReceiverError::is_cause_of(&error) {
+        return replica::ReceiverError::wrap(message);
+    }
+
+    std::io::Error::new(error.kind(), message)
 }

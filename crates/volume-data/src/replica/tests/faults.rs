@@ -16,7 +16,7 @@ use super::{BLOCK, databases, open, write_page};
 use crate::Pause;
 use crate::entry::{Entry, Kind, write_frame};
 use crate::replica::protocol::{Change, Content, Request, Slot, VERSION};
-use crate::replica::receive;
+use crate::replica::{ReceiverError, receive};
 use crate::testing::{change, describe, entry, noise};
 
 fn change_volumes(group: &Group, rng: &mut StdRng) {
@@ -67,6 +67,22 @@ fn random_faults(rng: &mut StdRng) -> Faults {
         2 | 3 => Faults { steps: rng.random_range(0..35), ..NO_FAULTS },
         _ => NO_FAULTS,
     }
+}
+
+#[test]
+fn error_says_whether_the_receiver_is_at_fault() {
+    // The file is larger than the buffers, so the receiver stops before, while and after it is sent.
+    for requests in [0, 100_000, 1 << 20] {
+        let group = Group::new(1);
+        fs::write(group.root(0).join("large"), noise(1, 1 << 20)).unwrap();
+
+        let error = group.round(1, &RUNNING, Faults { requests, ..NO_FAULTS }).unwrap_err();
+        assert!(ReceiverError::is_cause_of(&error), "after {requests} bytes: {error}");
+    }
+
+    let group = Group::new(1);
+    fs::remove_dir(group.root(0)).unwrap();
+    assert!(!ReceiverError::is_cause_of(&group.round(1, &RUNNING, NO_FAULTS).unwrap_err()));
 }
 
 #[test]
