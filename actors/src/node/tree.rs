@@ -452,7 +452,7 @@ fn start_volumes(
             volumes,
             kubelet: pods,
             leases: volume_leases,
-            disks: volume_manager::node::Disks::default()
+            disks: volume_manager::node::Disks::new(wiring.node.name.clone(), wiring.problems.clone())
         }
     );
     task_runner.register(wiring.endpoint.handlers());

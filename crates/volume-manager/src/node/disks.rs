@@ -1,16 +1,20 @@
 //! Notices that the disk of a task has failed or hangs, so that the task ends and reports it.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use node_base::handles::problems::{Problem, Problems};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 use volume_data::probe::Probe;
+
+/// The name of the problem, and of its source.
+const CHECK: &str = "volume disk";
 
 /// The time between the probes of a running task, and between the checks of a probe that has not returned.
 const ROUND: Duration = Duration::from_secs(5);
@@ -31,13 +35,20 @@ pub(super) enum DiskFault {
 type Verdict = Option<Result<(), DiskFault>>;
 
 /// Probes this node's directories. Each has at most one probe running, so a hung disk collects no further threads.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Disks {
-    running: Arc<Mutex<HashMap<PathBuf, watch::Receiver<Verdict>>>>,
+    node: String,
+    problems: Arc<Problems>,
+    running: Arc<Mutex<BTreeMap<PathBuf, watch::Receiver<Verdict>>>>,
 }
 
 impl Disks {
-    /// Probes the disks of these directories, which need not exist. A disk that is known to hang fails at once.
+    /// A fault is listed in `problems` for as long as it lasts, also after the volumes have left the disk.
+    pub fn new(node: String, problems: Arc<Problems>) -> Self {
+        Self { node, problems, running: Arc::default() }
+    }
+
+    /// Probes the disks of these directories, which need not exist. A disk that is known to have a fault fails at once.
     pub(super) async fn check(&self, directories: &[PathBuf]) -> Result<(), DiskFault> {
         try_join_all(directories.iter().map(|directory| self.check_one(directory))).await.map(drop)
     }
@@ -61,21 +72,50 @@ impl Disks {
         verdict.unwrap_or(Ok(()))
     }
 
+    /// Starts probing a directory until its disk works.
     fn start(&self, directory: &Path) -> watch::Receiver<Verdict> {
         let (verdict, receiver) = watch::channel(None);
-        let running = self.running.clone();
+        let disks = self.clone();
         let directory = directory.to_owned();
 
         tokio::spawn(async move {
-            let found = Arc::new(OnceLock::new());
-            let result = spawn_probe(directory.clone(), found.clone());
-            let result = supervise(result, || found.get()?.completed_writes(), &verdict).await;
+            let publish = |new: Verdict| {
+                if verdict.send_replace(new.clone()) != new {
+                    disks.report();
+                }
+            };
 
-            running.lock().remove(&directory);
-            verdict.send_replace(Some(result));
+            loop {
+                let found = Arc::new(OnceLock::new());
+                let result = spawn_probe(directory.clone(), found.clone());
+                let Err(fault) = supervise(result, || found.get()?.completed_writes(), publish).await else { break };
+
+                publish(Some(Err(fault)));
+                sleep(ROUND).await;
+            }
+
+            disks.running.lock().remove(&directory);
+            publish(Some(Ok(())));
         });
 
         receiver
+    }
+
+    /// Lists the first fault. The directories are usually all on one disk.
+    fn report(&self) {
+        let node = &self.node;
+        let running = self.running.lock();
+
+        let problem = running.iter().find_map(|(directory, verdict)| {
+            let fault = verdict.borrow().clone()?.err()?;
+            let fix = format!("look for I/O errors in `dmesg` on {node}, and repair or replace the disk");
+            Some(Problem::fail(CHECK, format!("the disk of {} {fault}", directory.display()), fix))
+        });
+
+        // This runs after every probe, and setting the problems wakes their readers.
+        if problem.is_some() || !self.problems.of(CHECK).is_empty() {
+            self.problems.set(CHECK, problem);
+        }
     }
 }
 
@@ -96,7 +136,7 @@ fn spawn_probe(directory: PathBuf, found: Arc<OnceLock<Probe>>) -> oneshot::Rece
 async fn supervise(
     mut result: oneshot::Receiver<io::Result<()>>,
     completed_writes: impl Fn() -> Option<u64>,
-    verdict: &watch::Sender<Verdict>,
+    publish: impl Fn(Verdict),
 ) -> Result<(), DiskFault> {
     let mut previous = None;
     let mut stalled_rounds = 0;
@@ -111,12 +151,13 @@ async fn supervise(
         stalled_rounds = if has_progressed { 0 } else { stalled_rounds + 1 };
         previous = writes;
 
-        verdict.send_replace((stalled_rounds >= ROUNDS_TO_HANG).then_some(Err(DiskFault::Hung)));
+        publish((stalled_rounds >= ROUNDS_TO_HANG).then_some(Err(DiskFault::Hung)));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
@@ -129,7 +170,7 @@ mod tests {
             let (verdict, published) = watch::channel(None);
             let writes = AtomicU64::new(0);
             let completed_writes = || writes_per_round.map(|count| writes.fetch_add(count, Ordering::Relaxed));
-            let mut supervising = Box::pin(supervise(result, completed_writes, &verdict));
+            let mut supervising = Box::pin(supervise(result, completed_writes, |new| drop(verdict.send_replace(new))));
 
             timeout(Duration::from_secs(14), &mut supervising).await.unwrap_err();
             assert_eq!(*published.borrow(), None);
@@ -143,9 +184,31 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn fault_is_listed_until_the_disk_works_again_as_root() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = |script: &str| {
+            assert!(
+                Command::new("sh").args(["-ec", script, "sh"]).arg(dir.path()).status().unwrap().success(),
+                "{script}"
+            );
+        };
+        let disks = Disks::new("a".into(), Arc::default());
+
+        run("mount -t tmpfs -o ro tmpfs $1");
+        let result = disks.check(&[dir.path().to_owned()]).await;
+        run("umount $1");
+        assert!(matches!(result, Err(DiskFault::Failed(_))), "{result:?}");
+        assert!(disks.problems.of(CHECK)[0].message.contains("Read-only"));
+
+        let mut verdict = disks.running.lock()[dir.path()].clone();
+        verdict.wait_for(|verdict| *verdict == Some(Ok(()))).await.unwrap();
+        assert_eq!(disks.problems.of(CHECK), []);
+    }
+
+    #[tokio::test]
     async fn working_disk_passes_and_leaves_no_probe() {
         let dir = tempfile::tempdir().unwrap();
-        let disks = Disks::default();
+        let disks = Disks::new("a".into(), Arc::default());
 
         assert_eq!(disks.check(&[dir.path().to_owned(), dir.path().join("not/yet")]).await, Ok(()));
         assert!(disks.running.lock().is_empty());
