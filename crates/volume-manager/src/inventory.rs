@@ -1,6 +1,7 @@
 //! Gathers the planner's facts from one view of the store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use api::kinds::Kind;
 use api::kinds::node::{BACKUP_TARGET, NODE};
@@ -20,6 +21,7 @@ use auth::backup_hook;
 use cluster_backup::scheduled::STATE_REPOSITORY;
 use controllers::persistent_volume::{EPHEMERAL, is_ephemeral};
 use membership_core::Role;
+use membership_core::fitness::Fault;
 use net_cluster::NodeId;
 use node_base::handles::local_volumes::DEFAULT_BACKUPS;
 use node_base::handles::{LocalNode, Members, PodPaths, Store, unix_now};
@@ -38,6 +40,9 @@ use super::snapshots::{self, Content};
 
 /// Seconds after its last request for which a member counts as leaving.
 pub(crate) const LEAVING_TIMEOUT: u64 = 120;
+
+/// How long a member's disk may hang before others take over its backups. An unreachable member gets as long.
+const HUNG_PEER_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// The label that a volume's node affinity matches.
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -331,6 +336,9 @@ fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
     let mut nodes = Vec::new();
     for member in current {
         let down_for = if member.id == members.local_id { None } else { members.liveness.unreachable_for(member.id) };
+        let hung_since = members.liveness.fitness.cluster.borrow().failing_since(member.id, Fault::Disk);
+        let has_disk = hung_since.is_none_or(|since| since.elapsed() < HUNG_PEER_TIMEOUT);
+
         nodes.push(Node {
             name: member.name.clone(),
             id: member.id.0,
@@ -338,7 +346,9 @@ fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
             is_voter: member.role == Role::Voter,
             down_for: down_for.map(|time| time.as_secs().cast_signed()),
             is_late: down_for.is_some() && !members.liveness.has_reached(member.id),
-            stores_backups: !member.leaving && backup_target_label(view, &member.name).unwrap_or(!is_exclusive),
+            stores_backups: !member.leaving
+                && has_disk
+                && backup_target_label(view, &member.name).unwrap_or(!is_exclusive),
             is_leaving: departures.get(&member.id.0).is_some_and(|at| at.abs_diff(now) < LEAVING_TIMEOUT),
             ..Node::default()
         });

@@ -32,8 +32,8 @@ use volume_core::survey::Survey;
 use volume_core::{Lane, Report, Task, VolumeRef};
 use volume_data::job::{self, Job};
 
-use self::disks::DiskFault;
 pub use self::disks::Disks;
+use self::disks::{DiskFault, Need};
 pub use self::freeze::thaw_leftovers;
 pub use self::kubelet_handles::KubeletHandles;
 use super::lease::Leases;
@@ -101,14 +101,21 @@ impl TaskRunner {
     pub(super) async fn grant(&self, grant: Grant) -> Result<BoxFuture<'static, ()>, Error> {
         let disk = disk(&self.node);
         let directories = match &grant.access {
-            Access::Repository { is_writable: false, .. } => Vec::new(),
             Access::Repository { path, .. } => vec![disk.repository(path)?.0],
             Access::Volume { handle, .. } => vec![disk.volume(handle)?.work()],
             Access::Replicas(volumes) => {
                 volumes.iter().map(|volume| Ok(disk.volume(&volume.handle)?.work())).collect::<io::Result<_>>()?
             }
         };
-        self.disks.check(&directories).await.map_err(|fault| format!("the disk of node {} {fault}", self.node.name))?;
+        let need = if matches!(grant.access, Access::Repository { is_writable: false, .. }) {
+            Need::Reads
+        } else {
+            Need::Writes
+        };
+        self.disks
+            .check(&directories, need)
+            .await
+            .map_err(|fault| format!("the disk of node {} {fault}", self.node.name))?;
 
         self.apply_eviction_thresholds().await?;
         let share = peer_store::prepare(&self.node, &grant).await?;
@@ -116,7 +123,7 @@ impl TaskRunner {
 
         let disks = self.disks.clone();
         Ok(Box::pin(async move {
-            disks.wait_for_fault(&directories).await;
+            disks.wait_for_fault(&directories, need).await;
             drop(access);
         }))
     }
@@ -138,29 +145,17 @@ impl TaskRunner {
 
     async fn run_while_disk_works(&self, request: TaskRequest) -> Result<Report, DiskFault> {
         let directories = self.directories_of(&request);
-        let is_backup = matches!(request.task, Task::Backup { .. });
+        // A disk that has turned read-only may allow one last backup.
+        let need = if matches!(request.task, Task::Backup { .. }) { Need::Reads } else { Need::Writes };
+        self.disks.check(&directories, need).await?;
 
-        match self.disks.check(&directories).await {
-            // A disk that has turned read-only may allow one last backup.
-            Err(DiskFault::Failed(_)) if is_backup => {}
-            checked => checked?,
-        }
-
-        let fault = async {
-            loop {
-                let fault = self.disks.wait_for_fault(&directories).await;
-                if fault == DiskFault::Hung || !is_backup {
-                    return fault;
-                }
-            }
-        };
         let report = tokio::select! {
             report = self.try_run(request) => report.unwrap_or_else(Report::failed),
-            fault = fault => return Err(fault),
+            fault = self.disks.wait_for_fault(&directories, need) => return Err(fault),
         };
 
         if report.error.is_some() {
-            self.disks.check(&directories).await?;
+            self.disks.check(&directories, Need::Writes).await?;
         }
         Ok(report)
     }

@@ -31,6 +31,14 @@ pub(super) enum DiskFault {
     Failed(String),
 }
 
+/// What a task needs from a disk.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Need {
+    /// A disk that has failed may still be readable, so only one that hangs counts.
+    Reads,
+    Writes,
+}
+
 /// The result of a probe, or `None` while it may still return in time.
 type Verdict = Option<Result<(), DiskFault>>;
 
@@ -49,27 +57,30 @@ impl Disks {
     }
 
     /// Probes the disks of these directories, which need not exist. A disk that is known to have a fault fails at once.
-    pub(super) async fn check(&self, directories: &[PathBuf]) -> Result<(), DiskFault> {
-        try_join_all(directories.iter().map(|directory| self.check_one(directory))).await.map(drop)
+    pub(super) async fn check(&self, directories: &[PathBuf], need: Need) -> Result<(), DiskFault> {
+        try_join_all(directories.iter().map(|directory| self.check_one(directory, need))).await.map(drop)
     }
 
     /// Waits until a disk of these directories has a fault.
-    pub(super) async fn wait_for_fault(&self, directories: &[PathBuf]) -> DiskFault {
+    pub(super) async fn wait_for_fault(&self, directories: &[PathBuf], need: Need) -> DiskFault {
         loop {
             sleep(ROUND).await;
-            if let Err(fault) = self.check(directories).await {
+            if let Err(fault) = self.check(directories, need).await {
                 return fault;
             }
         }
     }
 
-    async fn check_one(&self, directory: &Path) -> Result<(), DiskFault> {
+    async fn check_one(&self, directory: &Path, need: Need) -> Result<(), DiskFault> {
         let mut verdict =
             self.running.lock().entry(directory.to_owned()).or_insert_with(|| self.start(directory)).clone();
 
         // A probe ends without a verdict only if this process is stopping.
         let verdict = verdict.wait_for(Option::is_some).await.ok().and_then(|verdict| verdict.clone());
-        verdict.unwrap_or(Ok(()))
+        match (verdict, need) {
+            (None, _) | (Some(Err(DiskFault::Failed(_))), Need::Reads) => Ok(()),
+            (Some(result), _) => result,
+        }
     }
 
     /// Starts probing a directory until its disk works.
@@ -195,8 +206,10 @@ mod tests {
         let disks = Disks::new("a".into(), Arc::default());
 
         run("mount -t tmpfs -o ro tmpfs $1");
-        let result = disks.check(&[dir.path().to_owned()]).await;
+        let result = disks.check(&[dir.path().to_owned()], Need::Writes).await;
+        let for_reads = disks.check(&[dir.path().to_owned()], Need::Reads).await;
         run("umount $1");
+        assert_eq!(for_reads, Ok(()));
         assert!(matches!(result, Err(DiskFault::Failed(_))), "{result:?}");
         assert!(disks.problems.of(CHECK)[0].message.contains("Read-only"));
 
@@ -210,7 +223,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disks = Disks::new("a".into(), Arc::default());
 
-        assert_eq!(disks.check(&[dir.path().to_owned(), dir.path().join("not/yet")]).await, Ok(()));
+        assert_eq!(disks.check(&[dir.path().to_owned(), dir.path().join("not/yet")], Need::Writes).await, Ok(()));
         assert!(disks.running.lock().is_empty());
     }
 }
