@@ -78,7 +78,7 @@ pub struct Volume {
     pub is_measurement_due: bool,
     /// Whether it is time to refresh its replica.
     pub is_refresh_due: bool,
-    /// Whether its node is reachable, but has been unable to run pods for too long to wait for it.
+    /// Whether it has been [`Cluster::is_waiting_for_node`] for too long.
     pub is_stranded: bool,
     /// Why new pods cannot use it.
     pub hold: Option<String>,
@@ -187,6 +187,20 @@ impl Cluster {
     #[must_use]
     pub fn is_up(&self, name: &str) -> bool {
         self.node(name).is_some_and(|node| node.down_for.is_none())
+    }
+
+    /// Returns whether a volume's node responds, but cannot run pods or has not taken any of the volume's.
+    #[must_use]
+    pub fn is_waiting_for_node(&self, name: &str) -> bool {
+        let volume = &self.volumes[name];
+        let Some(node) = self.node(&volume.node) else { return false };
+
+        // A cordon is an order to wait, unless the class says otherwise, and a hold keeps pods from any node.
+        let may_schedule =
+            node.down_for.is_none() && !node.is_cordoned && !node.is_shutting_down && volume.hold.is_none();
+        let is_unscheduled = !volume.pods.is_empty() && volume.pods.iter().all(|pod| pod.node.is_none());
+
+        node.is_unfit() || (may_schedule && is_unscheduled)
     }
 
     /// Returns whether a node has been unreachable for this many seconds, or is not a member.

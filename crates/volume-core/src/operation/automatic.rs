@@ -4,7 +4,7 @@
 use super::start;
 use crate::backups;
 use crate::changes::Changes;
-use crate::cluster::{Cluster, Placement, STATE, Volume};
+use crate::cluster::{Cluster, Node, Placement, STATE, Volume};
 use crate::failover::promotion;
 use crate::record::{Outcome, Target};
 use crate::rejection::Rejection;
@@ -97,6 +97,12 @@ fn leave_unfit_node(cluster: &Cluster, name: &str, placement: &dyn Placement) ->
 
     let may_move = cluster.failover(name).is_some() || cluster.requested_policy(name).moves_on_drain;
     if !may_move || !volume.pods.iter().any(|pod| pod.has_controller) {
+        return None;
+    }
+
+    // A pod can also be pending for a reason that would follow it, such as a scheduling gate.
+    let is_unfit = cluster.node(&volume.node).is_some_and(Node::is_unfit);
+    if !is_unfit && placement.choose_node(name, Some(&volume.node)).is_ok() {
         return None;
     }
 

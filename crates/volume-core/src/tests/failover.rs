@@ -277,6 +277,25 @@ fn volume_leaves_an_unfit_node_if_a_drain_or_a_failover_could_move_it() {
 }
 
 #[test]
+fn pending_pod_moves_its_volume_only_if_the_node_is_the_obstacle() {
+    struct NotOnNodeA;
+
+    impl Placement for NotOnNodeA {
+        fn choose_node(&self, _: &str, requested: Option<&str>) -> Result<String, String> {
+            if requested == Some("a") { Err("disk pressure".into()) } else { Ok("b".into()) }
+        }
+    }
+
+    let mut fixture = running("failover-after=30s");
+    fixture.volume().pods[0].node = None;
+    fixture.volume().is_stranded = true;
+
+    assert_eq!(fixture.cluster.next("v", Lane::Main, &OnNodeB), Step::Wait);
+    let Step::Save(changes) = fixture.cluster.next("v", Lane::Main, &NotOnNodeA) else { panic!("it stays") };
+    assert_eq!(changes.records["v"].operation.as_ref().unwrap().to, "b");
+}
+
+#[test]
 fn last_pass_waits_for_a_terminating_pod_unless_it_kills_the_pod() {
     for is_stranded in [false, true] {
         let mut fixture = running("failover-after=30s");

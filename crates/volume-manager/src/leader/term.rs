@@ -17,7 +17,7 @@ use super::drain::Drains;
 use super::monitor::{Measurements, Surveyor};
 use super::objects::Objects;
 use super::refreshes::Refreshes;
-use super::stranded::UnfitNodes;
+use super::stranded::Waits;
 use super::tasks::{self, Background, Running};
 use crate::inventory::Inventory;
 use crate::records::{self, Writer};
@@ -42,7 +42,7 @@ pub(super) struct Term {
     running: Vec<Running>,
     measurements: Measurements,
     refreshes: Refreshes,
-    unfit_nodes: UnfitNodes,
+    waits: Waits,
     surveyor: Surveyor,
     drains: Drains,
 }
@@ -71,7 +71,7 @@ impl Term {
             running: Vec::new(),
             measurements: Measurements::default(),
             refreshes: Refreshes::default(),
-            unfit_nodes: UnfitNodes::default(),
+            waits: Waits::default(),
             surveyor: Surveyor::new(surveys, task_ended),
             drains: Drains::default(),
         }
@@ -85,7 +85,7 @@ impl Term {
         }
         self.measurements.mark_due(&inventory.reader.members, &mut inventory.cluster);
         self.refreshes.mark_due(&self.running, &mut inventory.cluster);
-        self.unfit_nodes.mark_stranded(&mut inventory.cluster);
+        self.waits.mark_stranded(&mut inventory.cluster);
 
         let inventory = &*inventory;
         let cluster = &inventory.cluster;
