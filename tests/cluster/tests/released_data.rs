@@ -14,7 +14,7 @@ use serde_json::Value;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The fields that hold an object's content, depending on its kind.
-const CONTENTS: [&str; 3] = ["spec", "data", "rules"];
+const CONTENTS: [&str; 4] = ["spec", "data", "rules", "webhooks"];
 
 #[test]
 fn reads_data_of_released_versions() {
