@@ -1,7 +1,7 @@
 //! Settles which node holds an address while nodes on one link cannot reach each other. Does no I/O.
 //!
 //! Each claimant probes the address with its priority. A holder responds only if its own priority is higher, and a
-//! claimant that gets a response yields. Release 0.3.0 and other machines respond to every probe, so they always win.
+//! claimant that gets a response yields. Other machines respond to every probe, so they always win.
 
 use std::time::Duration;
 

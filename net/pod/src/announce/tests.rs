@@ -71,7 +71,7 @@ fn survivor_takes_an_address_only_when_nobody_else_responds_as_root() {
     let lost = Candidate::fit("lost", vec![[198, 51, 100, 2].into()], Contact::Dead);
     let addresses = assignments(&desired, &links, "node", Duties::default(), &[lost]);
 
-    // The neighbour's kernel responds to every probe, like release 0.3.0.
+    // The neighbour's kernel responds to every probe, like a machine outside the cluster.
     for address in ADDRESSES {
         ip(&neighbour, &format!("address add {address} dev up0 nodad"));
     }

@@ -83,7 +83,7 @@ fn state(volume: &VolumeStatus) -> String {
         return problems;
     }
 
-    // Release 0.3.0 never sets `unprotected`, so the record must also show a copy.
+    // A deleted volume is never `unprotected`, so the record must also show a copy.
     let has_replica = record.replica.as_ref().is_some_and(|replica| replica.time.is_some());
     if has_replica || record.has_all_first_backups() {
         return "ok".into();
