@@ -1,3 +1,5 @@
+//! Tables of causes, consequences and the order of their steps.
+
 use serde_json::json;
 
 use super::*;
