@@ -71,8 +71,8 @@ fn lost_nothing(site: &Site, before: &Protected) -> Result<()> {
 fn accept_loss(site: &Site) -> Result<()> {
     let status_has = |parts: &[&str]| eventually("the problems", LIMIT, || site.mesh("status").run()?.prints(parts));
 
-    status_has(&["data-a-0", "were lost"])?;
-    site.mesh("volume accept data-a-0").run()?.prints(&[])?;
+    status_has(&["lost writes", "were lost", "`mesh volume dismiss-lost-writes default/data-a-0`"])?;
+    site.mesh("volume dismiss-lost-writes default/data-a-0").run()?.prints(&[])?;
     status_has(&["!were lost"]).map(drop)
 }
 

@@ -46,6 +46,19 @@ fn holder_and_owner_leave_without_loss() {
 }
 
 #[test]
+fn drain_followed_by_a_power_cut_loses_nothing() {
+    let site = start("failover-reboot", 3).unwrap();
+    let before = step("the volume gets a replica", || protect(&site));
+
+    step("the owner loses power as soon as the drain returns", || {
+        site.run(&format!("drain {} --ignore-daemonsets", before.owner))?;
+        site.kill(&before.owner)
+    });
+
+    step("the pod continues with its last write", || lost_nothing(&site, &before));
+}
+
+#[test]
 fn consecutive_drains_lose_nothing() {
     let site = start("failover-drains", 4).unwrap();
     let drain = |node: &str| site.run(&format!("drain {node} --ignore-daemonsets"));
