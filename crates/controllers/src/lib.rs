@@ -37,6 +37,7 @@ use jiff::Timestamp;
 pub use machinery::{
     api_registration, custom_resource_definition, event_ttl, garbage_collector, namespace, resource_quota,
 };
+pub use node::reachability::UNFIT;
 pub use node::{device_taint_eviction, node_lifecycle, pod_gc, resource_claim, taint_eviction};
 pub use plan::{Action, Event, Patch, Plan, Preconditions, Propagation, Target};
 pub use priority::Priority;

@@ -50,9 +50,6 @@ pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Part of the Ready condition's message during a graceful shutdown, as upstream.
 const SHUTTING_DOWN: &str = "node is shutting down";
 
-/// The taint of a member that the cluster has found unfit for pods.
-const UNFIT_TAINT: &str = "mesh.dev/unfit";
-
 /// Maximum bytes of a claim's name within a repository's name, which must fit a file name.
 const CLAIM_BYTES_MAX: usize = 63;
 
@@ -151,7 +148,7 @@ impl<'a> Inventory<'a> {
             node.is_cordoned = object.spec().unschedulable();
             node.is_shutting_down = message.is_some_and(|message| message.contains(SHUTTING_DOWN));
             node.is_not_ready = !condition::holds(object.as_value(), "Ready");
-            node.is_ejected = object.spec().taints().iter().any(|taint| taint.key() == UNFIT_TAINT);
+            node.is_ejected = object.spec().taints().iter().any(|taint| taint.key() == controllers::UNFIT);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::view::Member;
 pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 /// The taint of a node that is ejected from running pods (ADR 170).
-pub(crate) const UNFIT: &str = "mesh.dev/unfit";
+pub const UNFIT: &str = "mesh.dev/unfit";
 
 /// How long a member must be unreachable to count as down. Missing heartbeats show in about two seconds, so the total
 /// is under 5 s.

@@ -108,7 +108,7 @@ fn desired_endpoints(
     family: &str,
     now: Timestamp,
 ) -> placement::DesiredEndpoints {
-    let dispensable = lost_nodes::dispensable_nodes(view, pods, now);
+    let dispensable = service_pods::dispensable_nodes(view, pods, now);
     let mut zones = BTreeMap::new();
     let mut endpoints = placement::DesiredEndpoints::new();
     for pod in pods {
@@ -116,7 +116,7 @@ fn desired_endpoints(
         let node = pod.spec().node_name();
         let zone = zones.entry(node.to_owned()).or_insert_with(|| zone(view, node));
 
-        let serving = lost_nodes::is_serving(view, pod, now) && !dispensable.contains(node);
+        let serving = service_pods::is_serving(view, pod, now) && !dispensable.contains(node);
         let endpoint = endpoint(service, pod, address, zone.as_deref(), serving);
 
         // Ports belong to a slice, not to an endpoint, and a named port can have another number in each pod.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use api::kinds::endpoints::ENDPOINTS;
+use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::kinds::service::{SERVICE, fields};
 use api::meta;
@@ -25,6 +26,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kinds: Kinds::One(&SERVICE), keys: change::itself },
         Watch { kinds: Kinds::One(&POD), keys: service_pods::of_pod },
+        Watch { kinds: Kinds::One(&NODE), keys: service_pods::of_ejected_node },
         Watch { kinds: Kinds::One(&ENDPOINTS), keys: removed },
     ],
     on_cluster_change: change::ignore_cluster,
@@ -49,7 +51,7 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
+fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let existing = view.endpoints().get(&key.namespace, &key.name);
     let action = match view.services().get(&key.namespace, &key.name) {
         // As upstream, an Endpoints object has no owner reference, so the garbage collector does not delete it.
@@ -58,7 +60,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
             if fields::has_selector(service.as_value())
                 && fields::service_type(service.as_value()) != "ExternalName" =>
         {
-            write(view, &service, existing.as_ref())
+            write(view, &service, existing.as_ref(), now)
         }
         Some(_) => None,
     };
@@ -70,8 +72,9 @@ fn is_managed(endpoints: &Endpoints) -> bool {
 }
 
 /// Returns the creation or update that a Service's Endpoints need, if any.
-fn write(view: &dyn View, service: &Service, existing: Option<&Endpoints>) -> Option<Action> {
-    let (subsets, is_truncated) = subsets(service, &service_pods::of_service(view, service));
+fn write(view: &dyn View, service: &Service, existing: Option<&Endpoints>, now: Timestamp) -> Option<Action> {
+    let pods = service_pods::of_service(view, service);
+    let (subsets, is_truncated) = subsets(service, &pods, &service_pods::dispensable_nodes(view, &pods, now));
 
     let mut object = existing.map_or_else(|| json!({ "metadata": { "name": service.name() } }), Endpoints::to_value);
     meta::set(&mut object, "labels", Some(labels(service).into()));
@@ -121,7 +124,7 @@ struct Subset {
 }
 
 /// Returns the subsets, sorted by ports, and whether they were truncated.
-fn subsets(service: &Service, pods: &[Pod]) -> (Vec<Value>, bool) {
+fn subsets(service: &Service, pods: &[Pod], avoided_nodes: &BTreeSet<&str>) -> (Vec<Value>, bool) {
     let publishes_all = service_pods::publishes_all(service);
     let family = fields::families(service.as_value()).first().copied().unwrap_or("IPv4");
 
@@ -141,7 +144,8 @@ fn subsets(service: &Service, pods: &[Pod]) -> (Vec<Value>, bool) {
         remaining -= 1;
 
         let subset = subsets.entry(ports).or_default();
-        let side = if publishes_all || service_pods::is_ready(pod) { &mut subset.ready } else { &mut subset.unready };
+        let is_ready = service_pods::is_ready(pod) && !avoided_nodes.contains(pod.spec().node_name());
+        let side = if publishes_all || is_ready { &mut subset.ready } else { &mut subset.unready };
         side.insert((ip, pod.uid().to_owned()), endpoint(service, pod, address));
     }
     (to_values(subsets), false)
@@ -198,6 +202,8 @@ mod tests {
     use api::kinds::read::text;
 
     use super::*;
+    use crate::node::reachability::UNFIT;
+    use crate::view::Member;
     use crate::world::World;
 
     fn pod(ip: &str, ready: &str) -> Value {
@@ -246,6 +252,25 @@ mod tests {
         assert_eq!(subset["addresses"][0], json!({ "ip": "10.1.0.9", "nodeName": "n", "targetRef": reference }));
         let world = world.with(&ENDPOINTS, "d", "s", object);
         assert_eq!(world.planned(&CONTROLLER, &key()), [""; 0], "a second run has nothing to do");
+    }
+
+    #[test]
+    fn pod_on_an_ejected_node_is_unready_unless_it_is_the_last() {
+        for (other_is_ready, expected) in [("True", "10.1.0.2"), ("False", "10.1.0.1")] {
+            let mut ejected = Member { name: "n".into(), ..Member::default() };
+            ejected.ejection.from_pods = true;
+            let mut other = pod("10.1.0.2", other_is_ready);
+            other["spec"]["nodeName"] = json!("healthy");
+
+            let world =
+                world().member(ejected).with(&POD, "d", "p", pod("10.1.0.1", "True")).with(&POD, "d", "q", other);
+            let ready = written(&world)["subsets"][0]["addresses"].clone();
+            assert_eq!((ready.as_array().map(|all| all.len()), text(&ready, "/0/ip")), (Some(1), expected));
+
+            let tainted = json!({ "spec": { "taints": [{ "key": UNFIT, "effect": "NoSchedule" }] } });
+            assert_eq!(world.enqueued(&CONTROLLER, &NODE, "", "n", Some(json!({})), Some(tainted.clone())), [key()]);
+            assert_eq!(world.enqueued(&CONTROLLER, &NODE, "", "n", Some(tainted.clone()), Some(tainted)), []);
+        }
     }
 
     #[test]

@@ -2,11 +2,16 @@
 //! Services.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpoints>.
 
+use std::collections::BTreeSet;
+
+use api::kinds::pod::NODE_INDEX;
 use api::kinds::service::fields;
 use api::{condition, meta};
 use api_json::{Value, json};
-use api_views::{ContainerPort, Pod, Service, ServicePort};
+use api_views::{ContainerPort, Node, Pod, Service, ServicePort};
+use jiff::Timestamp;
 
+use crate::node::reachability;
 use crate::resource_ext::ResourceExt;
 use crate::{Change, Key, View};
 
@@ -26,6 +31,24 @@ pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
             && [&before, &after].into_iter().flatten().any(|pod| selects(service, pod))
     };
     let services = change.selected_by::<Service>().into_iter().filter(concerns);
+    keys.extend(services.map(|service| Key::new(service.namespace(), service.name())));
+}
+
+/// Enqueues the Services of a node's pods when the node is ejected or returns.
+pub(crate) fn of_ejected_node(change: &dyn Change, keys: &mut Vec<Key>) {
+    let is_ejected = |node: Option<Node>| node.is_some_and(|node| reachability::unfit_taint(&node).is_some());
+    if is_ejected(change.before_as::<Node>()) == is_ejected(change.after_as::<Node>()) {
+        return;
+    }
+
+    let pods = change.indexed::<Pod>(NODE_INDEX, change.name());
+    let concerns = |service: &Service| {
+        fields::has_selector(service.as_value())
+            && pods.iter().any(|pod| pod.namespace() == service.namespace() && selects(service, pod))
+    };
+
+    // A Node has no namespace, so this lists the Services of all.
+    let services = change.list::<Service>().into_iter().filter(concerns);
     keys.extend(services.map(|service| Key::new(service.namespace(), service.name())));
 }
 
@@ -55,6 +78,24 @@ fn is_endpoint(pod: &Pod) -> bool {
 
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     condition::holds(pod.as_value(), "Ready")
+}
+
+/// Returns whether a pod is ready, and its node is not lost.
+pub(crate) fn is_serving(view: &dyn View, pod: &Pod, now: Timestamp) -> bool {
+    let member = view.cluster().member(pod.spec().node_name());
+    is_ready(pod) && !member.is_some_and(|member| reachability::is_lost(member, now))
+}
+
+/// Returns the ejected nodes whose pods a Service can do without. That takes a ready pod on another node.
+///
+/// Data planes avoid such pods by themselves. This is for DNS and for other proxies.
+pub(crate) fn dispensable_nodes<'a>(view: &'a dyn View, pods: &[Pod], now: Timestamp) -> BTreeSet<&'a str> {
+    let members = view.cluster().members.iter().filter(|member| member.ejection.from_pods);
+    let ejected: BTreeSet<&str> = members.map(|member| member.name.as_str()).collect();
+
+    let stands_in =
+        |pod: &Pod| !ejected.contains(pod.spec().node_name()) && !pod.is_being_deleted() && is_serving(view, pod, now);
+    if ejected.is_empty() || pods.iter().any(stands_in) { ejected } else { BTreeSet::new() }
 }
 
 /// Returns whether the Service publishes unready addresses.

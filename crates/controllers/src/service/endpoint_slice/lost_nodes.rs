@@ -63,24 +63,6 @@ pub(super) fn reconcile(view: &dyn View, namespace: &str, now: Timestamp) -> Pla
     Plan { wake_at: (actions.len() == BURST).then_some(now), actions }
 }
 
-/// Returns whether a pod is ready, and its node is not lost.
-pub(super) fn is_serving(view: &dyn View, pod: &Pod, now: Timestamp) -> bool {
-    let member = view.cluster().member(pod.spec().node_name());
-    service_pods::is_ready(pod) && !member.is_some_and(|member| reachability::is_lost(member, now))
-}
-
-/// Returns the ejected nodes whose pods a Service can do without. That takes a ready pod on another node.
-///
-/// Data planes avoid such pods by themselves. This is for DNS and for other proxies.
-pub(super) fn dispensable_nodes<'a>(view: &'a dyn View, pods: &[Pod], now: Timestamp) -> BTreeSet<&'a str> {
-    let members = view.cluster().members.iter().filter(|member| member.ejection.from_pods);
-    let ejected: BTreeSet<&str> = members.map(|member| member.name.as_str()).collect();
-
-    let stands_in =
-        |pod: &Pod| !ejected.contains(pod.spec().node_name()) && !pod.is_being_deleted() && is_serving(view, pod, now);
-    if ejected.is_empty() || pods.iter().any(stands_in) { ejected } else { BTreeSet::new() }
-}
-
 /// Returns when to check a Service with these pods again, if one may start or stop serving without a change to the
 /// unreachable taint.
 ///
