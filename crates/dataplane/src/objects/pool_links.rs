@@ -24,8 +24,9 @@ use crate::state::{DataPlaneState, replace};
 /// The gossip section with a member's addresses. **Stable wire format.**
 const SECTION: &str = "pool-links";
 
-/// Interval between listings of the interfaces, while the cluster has pools.
-const PERIOD: Duration = Duration::from_secs(10);
+/// Interval between listings of the interfaces, while the cluster has pools. An address stays on an unplugged link for
+/// up to this long.
+const PERIOD: Duration = Duration::from_secs(5);
 
 /// The most addresses of one member.
 const ADDRESSES_MAX: usize = 64;

@@ -26,7 +26,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Lists the links that are up in the calling thread's network namespace.
+    /// Lists the links that have a carrier in the calling thread's network namespace.
     ///
     /// # Errors
     /// Fails if the interfaces cannot be listed.
@@ -34,7 +34,9 @@ impl Link {
         let mut links: BTreeMap<String, Self> = BTreeMap::new();
         let mut subnets: Vec<(String, IpNet)> = Vec::new();
 
-        let required_flags = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST;
+        // `IFF_LOWER_UP` stands for a link that is up and has a carrier.
+        let required_flags =
+            InterfaceFlags::IFF_LOWER_UP | InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST;
         // `getifaddrs` returns one entry for each address of a link, including its hardware address.
         for entry in getifaddrs()?.filter(|entry| entry.flags.contains(required_flags)) {
             let Some(address) = entry.address else { continue };

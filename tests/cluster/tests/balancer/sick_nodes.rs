@@ -111,48 +111,51 @@ fn only_replica_leaves_a_node_without_pod_traffic() {
     });
 }
 
+/// Waits until the latest log lines show exactly one node that announces the address, and returns it.
+fn only_announcer(sandbox: &Sandbox, address: IpAddr, other_than: Option<&str>) -> Result<String> {
+    eventually("there is one holder", READY_LIMIT, || {
+        let mut holders = sandbox.names();
+        holders.retain(|node| {
+            let log = std::fs::read_to_string(sandbox.data_dir(node).join("dataplane.log")).unwrap_or_default();
+            let latest = log.lines().rfind(|line| line.contains("announcing load balancer addresses"));
+            latest.is_some_and(|line| line.contains(&address.to_string()))
+        });
+
+        ensure!(holders.len() == 1 && other_than != Some(&holders[0]), "{holders:?}");
+        Ok(holders.remove(0))
+    })
+}
+
 #[test]
 fn one_node_holds_an_address_on_a_second_network() {
     let sandbox = Sandbox::start("second-network", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let address = IpAddr::from([192, 168, 50, 200]);
+    let switch = sandbox.namespace("node-1");
 
     step("each node gets a second interface, on a bridge in the first", || {
-        in_node(
-            &sandbox,
-            "node-1",
-            "ip link add vlan type bridge; ip address add 192.168.50.1/24 dev vlan; ip link set vlan up",
-        )?;
+        ip(&format!("-n {switch} link add switch up type bridge"))?;
 
-        for number in [2, 3] {
-            let node = format!("node-{number}");
-            let [first, other] = ["node-1", &node].map(|node| sandbox.namespace(node));
-
-            ip(&format!("-n {first} link add port{number} master vlan up type veth peer name vlan netns {other}"))?;
-            in_node(&sandbox, &node, &format!("ip address add 192.168.50.{number}/24 dev vlan; ip link set vlan up"))?;
+        for (node, number) in sandbox.names().iter().zip(1..) {
+            let namespace = sandbox.namespace(node);
+            ip(&format!("-n {switch} link add {node} master switch up type veth peer name vlan netns {namespace}"))?;
+            in_node(&sandbox, node, &format!("ip address add 192.168.50.{number}/24 dev vlan; ip link set vlan up"))?;
         }
-        serve_at(&kubectl, address)
+        serve_at(&kubectl, address)?;
+
+        // A node decides as soon as it has the rules.
+        sandbox.names().iter().try_for_each(|node| {
+            eventually("the node serves the address", READY_LIMIT, || {
+                ensure!(in_node(&sandbox, node, "nft list table inet mesh")?.contains(&address.to_string()));
+                Ok(())
+            })
+        })
     });
 
-    step("only one of them claims it", || {
-        // A node decides as soon as it has the rules.
-        for node in sandbox.names() {
-            eventually("the node serves the address", READY_LIMIT, || {
-                ensure!(in_node(&sandbox, &node, "nft list table inet mesh")?.contains(&address.to_string()));
-                Ok(())
-            })?;
-        }
+    step("only one of them claims it, until it is unplugged", || {
+        let first = only_announcer(&sandbox, address, None)?;
 
-        eventually("there is one holder", READY_LIMIT, || {
-            let mut holders = sandbox.names();
-            holders.retain(|node| {
-                let log = std::fs::read_to_string(sandbox.data_dir(node).join("dataplane.log")).unwrap_or_default();
-                let latest = log.lines().rfind(|line| line.contains("announcing load balancer addresses"));
-                latest.is_some_and(|line| line.contains(&address.to_string()))
-            });
-
-            ensure!(holders.len() == 1, "{holders:?}");
-            Ok(())
-        })
+        ip(&format!("-n {switch} link set {first} down"))?;
+        only_announcer(&sandbox, address, Some(&first)).map(drop)
     });
 }
