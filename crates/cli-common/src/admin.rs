@@ -70,15 +70,15 @@ pub enum Request {
     RevokeUser {
         /// The user name.
         user: String,
-        /// What to do about the credentials that the user has issued.
-        issued: IssuedAction,
+        /// If set, the response is a report on what the user has issued. An API client may omit it.
+        issued: Option<IssuedAction>,
     },
     /// Revokes one client certificate.
     RevokeCertificate {
         /// The DER-encoded certificate.
         certificate: Vec<u8>,
         /// As in [`Request::RevokeUser`].
-        issued: IssuedAction,
+        issued: Option<IssuedAction>,
     },
     /// Starts a rotation by adding new CAs next to the old ones.
     BeginRotation,

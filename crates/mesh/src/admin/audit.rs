@@ -98,8 +98,8 @@ fn token_id(text: &str) -> String {
     id.map(|id| id.to_string()).unwrap_or_default()
 }
 
-fn revocation(user: &str, issued: IssuedAction) -> AuditAction {
-    AuditAction::new("revoke", "kubeconfigs", user).with("issued", issued == IssuedAction::Revoke)
+fn revocation(user: &str, issued: Option<IssuedAction>) -> AuditAction {
+    AuditAction::new("revoke", "kubeconfigs", user).with("issued", issued == Some(IssuedAction::Revoke))
 }
 
 fn generation(response: &Value) -> String {

@@ -2,7 +2,7 @@
 
 use actors::Node;
 use anyhow::{Result, anyhow, bail};
-use api_json::Value;
+use api_json::{Value, json};
 use apiserver::credentials::issued::{self, Credential, CredentialKind};
 use auth::certificate::Certificate;
 use cli_common::admin::IssuedAction;
@@ -63,7 +63,7 @@ impl From<Credential> for IssuedCredential {
 type Selector<'a> = dyn Fn(&[Credential]) -> Vec<&Credential> + Sync + 'a;
 
 /// Revokes all client certificates and dashboard sessions of a user.
-pub(super) async fn user(node: &Node, user: &str, action: IssuedAction) -> Result<Value> {
+pub(super) async fn user(node: &Node, user: &str, action: Option<IssuedAction>) -> Result<Value> {
     let (view, _) = view_and_secrets(node).await?;
     revocation::user(&node.store, user).await.map_err(|error| anyhow!(error))?;
 
@@ -79,11 +79,11 @@ pub(super) async fn user(node: &Node, user: &str, action: IssuedAction) -> Resul
              record, and this command does not revoke ServiceAccount or single sign-on tokens"
         ));
     }
-    Ok(api_json::to_value(report)?)
+    Ok(if action.is_some() { api_json::to_value(report)? } else { Value::Null })
 }
 
 /// Revokes one certificate and its dashboard sessions.
-pub(super) async fn certificate(node: &Node, der: &[u8], action: IssuedAction) -> Result<Value> {
+pub(super) async fn certificate(node: &Node, der: &[u8], action: Option<IssuedAction>) -> Result<Value> {
     let secrets = voter_secrets(node).await?;
     let certificate = Certificate::read(der)?;
     revocation::certificate(&node.store, &certificate).await.map_err(|error| anyhow!(error))?;
@@ -99,7 +99,7 @@ pub(super) async fn certificate(node: &Node, der: &[u8], action: IssuedAction) -
             .warnings
             .push(format!("no current CA of this cluster issued the certificate of {user:?}: check the file"));
     }
-    Ok(api_json::to_value(report)?)
+    Ok(if action.is_some() { api_json::to_value(report)? } else { json!(user) })
 }
 
 fn is_held_by(credential: &Credential, user: &str) -> bool {
@@ -116,10 +116,10 @@ fn is_known(view: &View, user: &str) -> bool {
 }
 
 /// Lists or revokes what was issued, and handles the credentials of older releases.
-async fn follow_up(node: &Node, user: &str, select: &Selector<'_>, action: IssuedAction) -> Result<Report> {
+async fn follow_up(node: &Node, user: &str, select: &Selector<'_>, action: Option<IssuedAction>) -> Result<Report> {
     let issued = match action {
-        IssuedAction::Revoke => revoke_all(node, select).await?,
-        IssuedAction::List => still_valid(node, select).await?,
+        Some(IssuedAction::Revoke) => revoke_all(node, select).await?,
+        Some(IssuedAction::List) | None => still_valid(node, select).await?,
     };
 
     let view = node.store.view().await.map_err(|error| anyhow!(error))?;

@@ -34,13 +34,13 @@ pub(crate) async fn run(
     let mut reports = Vec::new();
     let mut lines = Vec::new();
     if let Some(user) = &user {
-        let report: Report = target.call(&Request::RevokeUser { user: user.clone(), issued: action }).await?;
+        let report: Report = target.call(&Request::RevokeUser { user: user.clone(), issued: Some(action) }).await?;
         lines.push(user_outcome(&report));
         reports.push(report);
     }
     if let Some(file) = file {
         for certificate in read(file).with_context(|| file.display().to_string())? {
-            let report: Report = target.call(&Request::RevokeCertificate { certificate, issued: action }).await?;
+            let report: Report = target.call(&Request::RevokeCertificate { certificate, issued: Some(action) }).await?;
             lines.push(format!("a certificate of {} is revoked", report.user));
             reports.push(report);
         }
