@@ -12,7 +12,7 @@ use volume_core::{Action, RestoreOptions};
 
 use crate::checks::Scope;
 use crate::leader::Anywhere;
-use crate::world::{MACHINES, State, World, node};
+use crate::world::{MACHINES, REVISIONS_PER_INCARNATION, State, World, node};
 
 /// The numbers of the actions that take machines away and bring them back, and one that stands for no action.
 const OUTAGES: std::ops::Range<u32> = 145..188;
@@ -260,7 +260,7 @@ impl World {
     fn reincarnate(&mut self, state: State, machines: &[&str]) {
         let incarnation = self.unique();
         self.state = state;
-        self.state.cluster.revision = incarnation * 1_000_000;
+        self.state.cluster.revision = incarnation * REVISIONS_PER_INCARNATION;
         self.state.cluster.ownership = Ownership { incarnation, ..Ownership::default() };
         self.state.cluster.nodes = machines.iter().copied().map(node).collect();
 

@@ -7,7 +7,7 @@ use volume_core::lease::{self, Lease, Verdict};
 use volume_core::{Changes, Operation};
 
 use crate::pods::{App, Content, FAILOVER_DELAY, MAX_LOSS};
-use crate::world::World;
+use crate::world::{REVISIONS_PER_INCARNATION, World};
 
 /// The lease of one volume on one machine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -193,7 +193,18 @@ impl World {
         let container = &self.containers[index];
         let is_current = self.state.cluster.volumes[&container.app.volumes[0]].node == container.node;
 
-        assert!(is_current || container.is_abandoned, "{} still writes on {}", container.app.name, container.node);
+        // A restored state can be from the middle of a move, and then takes a copy for detached that is in use again.
+        let cluster = &self.state.cluster;
+        let is_outdated_move = cluster.records[&container.app.volumes[0]].operation.as_ref().is_some_and(|operation| {
+            operation.origin.is_none() && operation.number < cluster.ownership.incarnation * REVISIONS_PER_INCARNATION
+        });
+
+        assert!(
+            is_current || container.is_abandoned || is_outdated_move,
+            "{} still writes on {}",
+            container.app.name,
+            container.node
+        );
     }
 
     /// Checks the writes that an application's content lacks when it starts.

@@ -21,6 +21,7 @@ use crate::pods::{App, Container, Content};
 pub(crate) const MACHINES: [&str; 3] = ["a", "b", "c"];
 pub(crate) const STEP_SECONDS: i64 = 5;
 pub(crate) const KEEP_DELETED: i64 = 200;
+pub(crate) const REVISIONS_PER_INCARNATION: u64 = 1_000_000;
 
 /// What a backup of the cluster's state holds.
 #[derive(Clone)]
