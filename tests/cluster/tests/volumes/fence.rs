@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{eventually, step};
+use cluster::{eventually, step, wait_for_replica};
 
 use super::{COUNTER, LIMIT, Site};
 
@@ -19,20 +19,71 @@ const POD_STATE: &str = "get pod a-0 -o jsonpath={.metadata.uid},{.status.contai
 #[test]
 fn volume_has_one_writer_when_its_node_restarts_hangs_or_boots_alone() {
     let site = Site::start("fence", 3).unwrap();
-
-    let owner = step("a counter gets a replica", || {
-        site.run(&format!("annotate sc local-failover local.mesh.dev/failover-after={FAILOVER_AFTER:?}"))?;
-        let manifest = COUNTER.replace("NAME", "a").replace("ANNOTATIONS", "");
-        let manifest = manifest.replace("accessModes:", "storageClassName: local-failover\n        accessModes:");
-        site.kubectl().prints("apply -f -", &manifest, &[])?;
-
-        site.count("a")?;
-        protected_owner(&site)
-    });
+    let owner = step("a counter gets a replica", || deploy(&site));
 
     step("a crash and a long clean stop of mesh stop nothing", || restart(&site, &owner));
     step("a node that hangs stops the pod before another starts it", || hang(&site, &owner));
     step("a node that boots alone starts the pod only when it is unfenced", || boot_alone(&site));
+}
+
+#[test]
+fn volume_stays_on_its_node_when_the_whole_cluster_stops() {
+    let site = Site::start("fence-stop", 3).unwrap();
+    let owner = step("a counter gets a replica", || deploy(&site));
+
+    step("the pod outlasts a stop of mesh on the other nodes and then on its own", || stop_everywhere(&site, &owner));
+    step("a node that boots late after a power cut keeps the volume", || boot_late(&site, &owner));
+}
+
+/// Starts a counter on a volume with failover, and returns its node.
+fn deploy(site: &Site) -> Result<String> {
+    site.run(&format!("annotate sc local-failover local.mesh.dev/failover-after={FAILOVER_AFTER:?}"))?;
+    let manifest = COUNTER.replace("NAME", "a").replace("ANNOTATIONS", "");
+    let manifest = manifest.replace("accessModes:", "storageClassName: local-failover\n        accessModes:");
+    site.kubectl().prints("apply -f -", &manifest, &[])?;
+
+    site.count("a")?;
+    protected_owner(site)
+}
+
+fn stop_everywhere(site: &Site, owner: &str) -> Result<()> {
+    let dir = site.dir("a")?;
+    let before = site.run(POD_STATE)?;
+    wait_for_replica(SystemTime::now(), || site.volume("a"))?;
+
+    for node in site.others(&[owner]).iter().map(String::as_str).chain([owner]) {
+        site.sandbox.on(node, "down").run()?.prints(&["is down"])?;
+    }
+    wait_for_write(&dir, last_write(&dir)? + FAILOVER_AFTER + MARGIN)?;
+
+    for node in site.sandbox.names() {
+        site.sandbox.dev(&format!("start {node}"))?;
+    }
+    ensure!(protected_owner(site)? == owner, "the volume has moved");
+    ensure!(site.run(POD_STATE)? == before, "the pod has restarted");
+    Ok(())
+}
+
+fn boot_late(site: &Site, owner: &str) -> Result<()> {
+    let dir = site.dir("a")?;
+    wait_for_replica(SystemTime::now(), || site.volume("a"))?;
+
+    for node in site.sandbox.names() {
+        site.sandbox.dev(&format!("kill {node}"))?;
+    }
+    for node in site.others(&[owner]) {
+        site.sandbox.dev(&format!("start {node}"))?;
+    }
+
+    eventually("the lease has expired, and the failover still waits", LIMIT, || {
+        let volume = site.volume("a")?;
+        ensure!(volume["outage"]["stage"] == "expired" && volume["operation"].is_null(), "{volume}");
+        site.mesh("volume list").run()?.prints(&["10m after the cluster's start"])
+    })?;
+
+    site.revive(owner)?;
+    wait_for_write(&dir, SystemTime::now())?;
+    site.mesh("volume list").run()?.prints(&["!were lost"]).map(drop)
 }
 
 fn restart(site: &Site, owner: &str) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Deletes and rolls back a volume's directory on a node that stays in the cluster.
+//! Breaks a volume's directory, its disk or its container runtime on a node that stays in the cluster.
 
 use std::fs;
 use std::io::read_to_string;
@@ -70,5 +70,26 @@ fn volume_leaves_a_hung_disk() {
         site.sandbox.chaos("heal")?;
         site.becomes("get events --field-selector reason=VolumeCopySetAside", &[&before.owner])?;
         continues_on_replica(&site, &before)
+    });
+}
+
+#[test]
+fn volume_leaves_a_dead_runtime_with_every_write() {
+    let site = start("failover-runtime", 3).unwrap();
+    let before = step("the volume gets a replica", || protect(&site));
+    let old_log = fs::File::open(site.dir("a").unwrap().join("log")).unwrap();
+
+    step("the pod continues on the replica", || {
+        site.sandbox.dev(&format!("kill {} --only containerd", before.owner))?;
+        continues_on_replica(&site, &before)
+    });
+
+    step("the old pod is dead, and the new one started with all of its writes", || {
+        let written = read_to_string(&old_log)?.lines().count();
+        ensure!(site.count("a")? >= written, "the old pod wrote {written} lines");
+
+        site.settle()?;
+        ensure!(read_to_string(&old_log)?.is_empty(), "the old pod still writes");
+        site.mesh("volume list").run()?.prints(&["!were lost"])
     });
 }
