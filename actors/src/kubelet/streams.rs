@@ -1,8 +1,8 @@
 //! Gives the API server access to the logs, exec and port forwarding of pods on any node.
 //!
 //! The local runtime serves this node's pods (`LocalStreams`). Other nodes' pods are requested with calls (`remote`),
-//! which `serve` handles there. Only voters may make these calls, because they have authorized the user. A user's stream
-//! cannot be repeated, so it uses a durable connection.
+//! which `serve` handles there. Only voters may make these calls, because they have authorized the user. A user's
+//! stream cannot be repeated, so it uses a durable connection.
 
 mod remote;
 mod serve;

@@ -64,7 +64,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
     }
 }
 
-/// Ends a log with an error once `interrupted` resolves. A clean end would tell the client that the container has exited.
+/// Ends a log with an error once `interrupted` resolves. A clean end would tell the client that it is complete.
 fn fail_when(interrupted: BoxFuture<'static, ()>, log: Log) -> Log {
     let parts = stream::unfold(Some(log.take_until(interrupted)), |log| async move {
         let mut log = log?;

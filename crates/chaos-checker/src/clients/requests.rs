@@ -79,7 +79,7 @@ impl Clients {
         Ok(Attempt::Succeeded)
     }
 
-    /// Adds a key to the ConfigMap of the pod's node, with the pod's token. A later write cannot hide the loss of a key.
+    /// Adds a key to the ConfigMap of the pod's node, so that a later write cannot hide the loss of an earlier one.
     async fn write_to_api(&self, pod: &Pod, namespace: &Path, address: SocketAddr) -> io::Result<Attempt> {
         let token = pod.read(&format!("{SERVICE_ACCOUNT}/token"))?;
         let trust = Trust::only(pod.read(&format!("{SERVICE_ACCOUNT}/ca.crt"))?.as_bytes());

@@ -1,4 +1,4 @@
-//! Faults in a node's own network configuration: a smaller MTU, and a firewall that drops forwarded packets or a port's.
+//! Faults in a node's own network configuration: a smaller MTU, and a firewall that blocks forwarding or a port.
 
 use std::fs;
 use std::path::{Path, PathBuf};
