@@ -21,8 +21,15 @@ const UNREACHABLE: [&str; 3] = ["voters", "members", "release"];
 /// The check that reports an ejected member.
 const FITNESS: &str = "fitness";
 
+/// The checks that find a node's disk broken. The first one is about the data directory, which usually has the volumes.
+const DISK_LATENCY: &str = "disk latency";
+const VOLUME_DISK: &str = "volume disk";
+
+/// The checks that fail on a node whose network link is bad. Their own steps would then mislead.
+const NEEDS_LINK: [&str; 3] = ["api", "paths", "ready"];
+
 /// The checks whose failure keeps a reachable node's pods from serving.
-const HOST_FAULTS: [&str; 4] = [VOLUME_FENCE, "disk latency", "forwarding", "paths"];
+const HOST_FAULTS: [&str; 4] = [VOLUME_FENCE, DISK_LATENCY, "forwarding", "paths"];
 
 /// The checks that fail on a node as soon as it has no quorum.
 const NEEDS_QUORUM: [&str; 3] = ["ready", VOLUME_FENCE, VOLUME_LEASE];
@@ -80,6 +87,7 @@ struct Causes<'a, 'v> {
     quorum: Option<&'a Problem>,
     /// The members that are unreachable, and then those that are ejected.
     lost_members: Vec<&'a Problem>,
+    disks: Vec<&'a Problem>,
     host_faults: Vec<&'a Problem>,
     /// The route problems that the voters have found, which name the Service.
     routes: Vec<&'a Problem>,
@@ -95,6 +103,7 @@ impl<'a, 'v> Causes<'a, 'v> {
         Self {
             quorum: named(&[QUORUM]).pop(),
             lost_members: [named(&UNREACHABLE), named(&[FITNESS])].concat(),
+            disks: [named(&[DISK_LATENCY]), named(&[VOLUME_DISK])].concat(),
             host_faults: named(&HOST_FAULTS),
             routes: named(&[ROUTES]).into_iter().filter(|problem| problem.node == CLUSTER).collect(),
             verdicts,
@@ -103,7 +112,7 @@ impl<'a, 'v> Causes<'a, 'v> {
 
     /// Returns the start of a problem's chain of causes, or `None` if the problem is one itself.
     ///
-    /// A chain ends, because each step leads to an earlier field of this type.
+    /// A chain ends, because each step leads to an earlier field of this type, or to an earlier check in a field.
     fn root_of(&self, problem: &Problem) -> Option<&'a Problem> {
         let cause = self.cause_of(problem)?;
         Some(self.root_of(cause).unwrap_or(cause))
@@ -120,7 +129,12 @@ impl<'a, 'v> Causes<'a, 'v> {
             name if NEEDS_QUORUM.contains(&name) => self.quorum.or(own_node),
             APPLICATION => self.of_workload(&problem.message),
             ROUTES => self.of_route(&problem.subject).or(own_node),
-            VOLUMES | BACKUPS => own_node.or_else(|| blamed(&self.lost_members, &problem.message)),
+            VOLUMES | BACKUPS => own_node
+                .or_else(|| blamed(&self.lost_members, &problem.message))
+                .or_else(|| blamed(&self.disks, &problem.message)),
+            VOLUME_DISK => own_node.or_else(|| {
+                self.disks.iter().copied().find(|disk| disk.name == DISK_LATENCY && disk.node == problem.node)
+            }),
             _ => own_node,
         }
     }
@@ -179,7 +193,7 @@ fn added_steps<'a>(cause: &Problem, consequence: &'a Problem) -> Vec<&'a str> {
         VOLUMES | VOLUME_FENCE | VOLUME_LEASE => steps.filter(|step| step.contains("`mesh volume ")).collect(),
         APPLICATION | BACKUPS | ROUTES => Vec::new(),
         // The other problems of an ejected member say what is broken there.
-        _ if cause.name == FITNESS => steps.collect(),
+        name if cause.name == FITNESS && !NEEDS_LINK.contains(&name) => steps.collect(),
         _ => Vec::new(),
     }
 }

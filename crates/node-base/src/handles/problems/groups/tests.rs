@@ -64,6 +64,8 @@ fn consequences_are_listed_under_their_cause() {
         (vec![on("n2", "forwarding"), on("n2", "dns"), on_n2()], "forwarding(applications) dns"),
         (vec![quorum(), dead("n2"), on_n2(), fence(VOLUME_LEASE)], "quorum(applications, volume lease, voters)"),
         (vec![dead("n2"), dead("n3"), backup("n3")], "voters voters(backups)"),
+        (vec![on("n2", VOLUME_DISK), volume("shop/a", RESTORE), backup("n2")], "volume disk(volumes, backups)"),
+        (vec![on("n2", VOLUME_DISK), on("n2", DISK_LATENCY), backup("n2")], "disk latency(volume disk, backups)"),
         // Independent problems keep their own entries.
         (vec![dead("n2"), on("n1", "dns")], "dns voters"),
         (vec![dead("n2"), backup("n22")], "voters backups"),
@@ -82,7 +84,7 @@ fn each_step_appears_once_and_the_lossless_one_is_first() {
     for (problems, expected) in [
         ([&[dead("n2"), backup("n2")], &volumes[..]].concat(), &[START, FAILOVER, RESTORE, REMOVE][..]),
         (vec![dead("n2"), backup("n2")], &[START, REMOVE]),
-        (vec![unfit(), on("n2", "forwarding")], &["repair n2", "repair forwarding"]),
+        (vec![unfit(), on("n2", "api"), on("n2", "forwarding")], &["repair n2", "repair forwarding"]),
         ([&[quorum(), dead("n2")], &volumes[..]].concat(), &["start the voters", "run `mesh recover`"]),
         (vec![quorum(), fence(VOLUME_FENCE)], &["start the voters", UNFENCE, "run `mesh recover`"]),
     ] {
