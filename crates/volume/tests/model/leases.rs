@@ -124,7 +124,7 @@ impl World {
     /// Hands the pledges of reachable witnesses to the voters, in their own time.
     pub(crate) fn record_pledges(&mut self) {
         for (key, number) in self.pledges.clone() {
-            if !self.has_quorum || !self.state.cluster.is_up(&key.machine) || self.fault(0.7) {
+            if !self.has_quorum || !self.state.cluster.is_up(&key.machine) || self.fault(0.95) {
                 continue;
             }
 
