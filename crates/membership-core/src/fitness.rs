@@ -30,15 +30,26 @@ pub enum Fault {
     ApiPort = 5,
     /// The API requests of its kubelet fail.
     ApiAccess = 6,
+    /// The only member that can test its API port cannot connect. One member's word ejects it from no duty, and only
+    /// makes other nodes the better holders of its addresses.
+    ApiPortSuspected = 7,
 }
 
 impl Fault {
     /// All faults, with causes before their likely consequences.
-    pub const ALL: [Self; 7] =
-        [Self::Link, Self::Overlay, Self::Forwarding, Self::Disk, Self::Api, Self::ApiPort, Self::ApiAccess];
+    pub const ALL: [Self; 8] = [
+        Self::Link,
+        Self::Overlay,
+        Self::Forwarding,
+        Self::Disk,
+        Self::Api,
+        Self::ApiPort,
+        Self::ApiAccess,
+        Self::ApiPortSuspected,
+    ];
 }
 
-/// A set of faults. Those of a later release affect no duty.
+/// A set of faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Faults(pub u8);
@@ -173,7 +184,7 @@ mod tests {
 
     #[test]
     fn at_most_half_of_the_members_are_ejected_from_a_duty() {
-        use Fault::{Api, Disk, Forwarding, Link};
+        use Fault::{Api, ApiPortSuspected, Disk, Forwarding, Link};
 
         // The members and those with pods, the fault of members 0 and up, and how many are ejected from pods, the API
         // and Raft.
@@ -181,6 +192,7 @@ mod tests {
             ("a lossy member", [3, 3], &[Link][..], [1, 1, 1]),
             ("a firewall", [3, 3], &[Forwarding], [1, 0, 0]),
             ("a hung disk", [3, 3], &[Disk], [0, 1, 1]),
+            ("one member's word", [3, 3], &[ApiPortSuspected], [0, 0, 0]),
             ("the only member", [1, 1], &[Forwarding], [0, 0, 0]),
             ("one of two", [2, 2], &[Forwarding], [1, 0, 0]),
             ("most firewalls", [3, 3], &[Forwarding, Forwarding], [0, 0, 0]),
@@ -210,11 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn report_keeps_its_format_and_tolerates_later_faults() {
-        let fitness: Fitness = serde_json::from_str(r#"{"failing":4,"recent":133}"#).unwrap();
+    fn report_keeps_its_format_and_tolerates_later_fields() {
+        let fitness: Fitness = serde_json::from_str(r#"{"failing":4,"recent":5,"later":1}"#).unwrap();
 
         assert_eq!(Vec::from_iter(fitness.failing.iter()), [Fault::Forwarding]);
         assert_eq!(Vec::from_iter(fitness.recent.iter()), [Fault::Link, Fault::Forwarding]);
-        assert_eq!(Fault::ALL.map(|fault| Faults::from(fault).0), [1, 2, 4, 8, 16, 32, 64]);
+        assert_eq!(Fault::ALL.map(|fault| Faults::from(fault).0), [1, 2, 4, 8, 16, 32, 64, 128]);
     }
 }

@@ -28,9 +28,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a call may take, including the test.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How many neighbours are asked to repeat a test, and how many must fail. One member's word is not enough.
+/// How many neighbours are asked to repeat a test.
 const WITNESSES: usize = 3;
-const MIN_FAILURES: usize = 2;
+
+/// The faults that these tests find.
+const PORT_FAULTS: [Fault; 2] = [Fault::ApiPort, Fault::ApiPortSuspected];
 
 declare_calls! {
     /// Tells the callee that the caller cannot connect to its API port.
@@ -95,13 +97,19 @@ impl PortTester {
             timeout(CALL_TIMEOUT, TEST_API_PORT.call(&self.endpoint, witness.id, &())).await.ok()?.ok()?
         };
 
+        // After a restart of this actor, an earlier finding must be checked again.
+        let mut found = PORT_FAULTS.into_iter().find(|fault| fitness.found.borrow().contains(*fault));
         loop {
-            if !fitness.found.borrow().contains(Fault::ApiPort) {
+            if found.is_none() {
                 fitness.api_port_doubted.notified().await;
             }
 
             let results = join_all(self.neighbours(WITNESSES).into_iter().map(test)).await;
-            fitness.set_fault(Fault::ApiPort, is_blocked(&results));
+            found = fault_of(&results);
+
+            for fault in PORT_FAULTS {
+                fitness.set_fault(fault, found == Some(fault));
+            }
             sleep(RETEST_PAUSE).await;
         }
     }
@@ -144,10 +152,17 @@ async fn connects(address: SocketAddr) -> bool {
     true
 }
 
-/// Returns whether the witnesses' results show that the port is blocked for everyone.
-fn is_blocked(results: &[Option<bool>]) -> bool {
-    let failures = results.iter().filter(|result| **result == Some(false)).count();
-    failures >= MIN_FAILURES && !results.contains(&Some(true))
+/// Returns the fault that the witnesses' results show.
+fn fault_of(results: &[Option<bool>]) -> Option<Fault> {
+    if results.contains(&Some(true)) {
+        return None;
+    }
+
+    match results.iter().flatten().count() {
+        0 => None,
+        1 => Some(Fault::ApiPortSuspected),
+        _ => Some(Fault::ApiPort),
+    }
 }
 
 #[cfg(test)]
@@ -159,9 +174,17 @@ mod tests {
         let connected = Some(true);
         let failed = Some(false);
 
-        assert!(is_blocked(&[failed, failed]) && is_blocked(&[failed, None, failed]));
-        for results in [&[failed][..], &[failed, None], &[failed, connected], &[failed, failed, connected], &[]] {
-            assert!(!is_blocked(results), "{results:?}");
+        for (results, expected) in [
+            (&[failed, failed][..], Some(Fault::ApiPort)),
+            (&[failed, None, failed], Some(Fault::ApiPort)),
+            (&[failed], Some(Fault::ApiPortSuspected)),
+            (&[failed, None], Some(Fault::ApiPortSuspected)),
+            (&[failed, connected], None),
+            (&[failed, failed, connected], None),
+            (&[None], None),
+            (&[], None),
+        ] {
+            assert_eq!(fault_of(results), expected, "{results:?}");
         }
     }
 }

@@ -43,10 +43,12 @@ pub struct FitnessView {
 }
 
 impl FitnessView {
-    /// Returns the duties from which a member is ejected, or `None` if it reports no fitness.
+    /// Returns the duties for which a member is a worse holder of addresses, or `None` if it reports no fitness.
     pub(crate) fn ejected_from(&self, member: NodeId) -> Option<Duties> {
         let is_ejected = |duty| self.ejections.from(duty).contains(&member);
-        self.reports.contains_key(&member).then(|| Duties { pods: is_ejected(Duty::Pods), api: is_ejected(Duty::Api) })
+        let is_suspected = self.reports.get(&member)?.recent.contains(Fault::ApiPortSuspected);
+
+        Some(Duties { pods: is_ejected(Duty::Pods), api: is_ejected(Duty::Api) || is_suspected })
     }
 }
 
@@ -186,6 +188,16 @@ mod tests {
             let view = Tracker::default().evaluate(observation, control_silence);
             assert_eq!(view.ejected_from(ME), Some(Duties { pods: false, api }), "{is_control_connected} {seconds}");
         }
+    }
+
+    #[test]
+    fn suspected_api_port_moves_addresses_and_ejects_nobody() {
+        let suspected = Faults::from(Fault::ApiPortSuspected);
+        let observation = Observation { control: Fitness { failing: suspected, recent: suspected }, ..healthy() };
+
+        let view = Tracker::default().evaluate(observation, Duration::ZERO);
+        assert_eq!(view.ejected_from(ME), Some(Duties { pods: false, api: true }));
+        assert_eq!(view.ejections, Ejections::default());
     }
 
     #[test]

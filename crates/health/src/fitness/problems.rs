@@ -31,12 +31,21 @@ fn of_member(cluster: &ClusterFitness, member: &Member) -> Option<Problem> {
         return Some(Problem::fail("api", format!("{name} cannot use the API"), fix));
     }
 
-    if has(Fault::ApiPort) {
+    if has(Fault::ApiPort) || has(Fault::ApiPortSuspected) {
         let port = member.api_addresses.first()?.port();
-        let message = format!("other members cannot connect to the API port of {name}, so API clients avoid it");
-        return Some(
-            Problem::fail("api", message, format!("allow TCP port {port} in the firewall of {name}")).about("port"),
-        );
+        let fix = format!("allow TCP port {port} in the firewall of {name}");
+
+        let problem = if has(Fault::ApiPort) {
+            let message = format!("other members cannot connect to the API port of {name}, so API clients avoid it");
+            Problem::fail("api", message, fix)
+        } else {
+            Problem::warn(
+                "api",
+                format!("the only other member in the site of {name} cannot connect to its API port"),
+                fix,
+            )
+        };
+        return Some(problem.about("port"));
     }
 
     let is_recovering = cluster.is_ejected(member.id, Duty::Pods) && !Duty::Pods.faults().iter().copied().any(has);
