@@ -191,7 +191,14 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn plan(&mut self, kind: Kind, impact: Impact) -> Planned {
+    fn plan(&mut self, mut kind: Kind, impact: Impact) -> Planned {
+        // Shaping the traffic towards a node behind a NAT would affect its whole site.
+        if let Kind::Delay { cut, .. } | Kind::Bandwidth { cut, .. } = &mut kind
+            && self.topology.behind_nat.contains(self.node)
+        {
+            cut.direction = Direction::Out;
+        }
+
         Ok(Plan {
             duration: Duration::from_secs(self.seconds(&kind, &impact)),
             scope: scope(&kind),
