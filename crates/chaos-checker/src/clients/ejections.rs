@@ -61,7 +61,7 @@ impl Clients {
         }
 
         let node = &event["object"];
-        node["metadata"]["resourceVersion"].as_str().unwrap_or_default().clone_into(version);
+        advance(version, node["metadata"]["resourceVersion"].as_str().unwrap_or_default());
 
         // A bookmark has no name.
         if let Some(name) = node["metadata"]["name"].as_str().filter(|name| !name.is_empty()) {
@@ -69,5 +69,28 @@ impl Clients {
             self.recorder.record_fitness(name, taints.any(|taint| taint["key"] == UNFIT_TAINT));
         }
         Ok(())
+    }
+}
+
+/// Keeps the higher version. A watch without a version starts with the Nodes in the order of their names, and resuming
+/// at an older one would replay past ejections.
+fn advance(version: &mut String, received: &str) {
+    if received.parse::<u64>().ok() > version.parse().ok() {
+        received.clone_into(version);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watch_resumes_at_the_highest_version() {
+        let mut version = String::new();
+        for received in ["9", "120", "31", ""] {
+            advance(&mut version, received);
+        }
+
+        assert_eq!(version, "120");
     }
 }
