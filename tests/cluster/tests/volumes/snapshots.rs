@@ -70,6 +70,8 @@ fn snapshots_and_backups_outlive_their_volumes() {
         create_snapshot(&site, "other", json!({ "volumeSnapshotContentName": content }))?;
         clone(&site, "other")?;
         site.becomes("-n other get events --field-selector reason=VolumeRestoreFailed", &["is not ready"])?;
+        // The event can come before the claim is bound, and a restore needs its volume.
+        site.becomes("-n other get pvc data-clone-0", &["Bound"])?;
         let deleted =
             site.volumes()?.into_iter().find(|volume| volume["node"].is_null()).context("no deleted volume")?;
         let restore = format!(
