@@ -90,6 +90,8 @@ impl OutlierDetector {
             }
 
             let mut request = match index {
+                // A thin link shows only under load, and a neighbour's path may be the only idle one.
+                ..PANEL if needs_comparison && path.pace == Pace::Local => Scrutiny::PaddedTrains,
                 ..PANEL if needs_comparison => path.reading.suspicion.max(Scrutiny::Trains),
                 ..PANEL => path.reading.suspicion,
                 // The padding of all other members would fill a thin link.

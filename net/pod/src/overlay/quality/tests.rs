@@ -158,6 +158,18 @@ fn sick_node_ejects_itself_until_it_is_repaired() {
 }
 
 #[test]
+fn thin_link_is_found_if_only_one_of_its_paths_is_in_use() {
+    let network = |from, to, second| {
+        let is_thin = (from == 0 || to == 0) && second >= FAULT_AT;
+        let load_millis = if is_thin && to == 1 { 80 } else { 0 };
+        Line { bits_per_second: is_thin.then_some(128_000), load_millis, ..Line::default() }
+    };
+
+    let outcome = run(3, Pace::Local, FAULT_AT + 13, 0, &network);
+    assert_eq!(Vec::from_iter(outcome.outliers.keys()), [&0], "{outcome:?}");
+}
+
+#[test]
 fn network_that_is_bad_for_everyone_ejects_nobody() {
     let busy = Line { stall_millis: 300, ..Line::default() };
     let thin = Line { bits_per_second: Some(128_000), load_millis: 80, ..Line::default() };
