@@ -105,7 +105,7 @@ impl OutlierDetector {
             evaluation.feedback.insert(path.peer, Feedback { request, reference: best_other.unwrap_or_default() });
         }
 
-        evaluation.quality.is_outlier = panel.len() >= MIN_PANEL && panel.iter().all(|path| bad.contains(&path.peer));
+        evaluation.quality.is_outlier = is_own_fault(panel, &bad);
         evaluation.quality.impaired = self.hold_down(&bad, now);
         evaluation
     }
@@ -123,6 +123,18 @@ impl OutlierDetector {
         });
         held
     }
+}
+
+/// Returns whether so many paths of the panel are bad that this node's link must be the cause.
+fn is_own_fault(panel: &[&Path], bad: &BTreeSet<NodeId>) -> bool {
+    let is_bad = |path: &&&Path| bad.contains(&path.peer);
+    let bad_count = panel.iter().filter(is_bad).count();
+
+    // Paths to other sites tolerate more, so they lag behind. Most of them suffice if all neighbours agree.
+    let mut local = panel.iter().filter(|path| path.pace == Pace::Local).peekable();
+    let neighbours_agree = local.peek().is_some() && local.all(|path| is_bad(&path));
+
+    bad_count >= MIN_PANEL && (bad_count == panel.len() || (neighbours_agree && bad_count * 2 > panel.len()))
 }
 
 /// Returns whether a path is much worse than the best other path of either end. A bad one stays so until it is twice

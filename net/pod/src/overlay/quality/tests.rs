@@ -207,16 +207,13 @@ fn bad_path_is_avoided_by_its_ends_and_ejects_neither() {
     }
 }
 
+fn reading(score: u8, peer_reference: u8) -> meter::Reading {
+    let suspicion = heartbeat::Scrutiny::Idle;
+    meter::Reading { score, peer_reference, suspicion, peer_fitness: Fitness::default(), age: Duration::ZERO }
+}
+
 #[test]
 fn one_peer_cannot_make_a_node_eject_itself() {
-    let reading = |score, peer_reference| meter::Reading {
-        score,
-        peer_reference,
-        suspicion: heartbeat::Scrutiny::Idle,
-        peer_fitness: Fitness::default(),
-        age: Duration::ZERO,
-    };
-
     // Peer 1 claims that everything from this node is lost, and that its other paths are perfect.
     for honest in [None, Some(reading(0, 0)), Some(reading(20, 20))] {
         let readings = (1..).zip([reading(100, 0)].into_iter().chain(honest));
@@ -228,6 +225,27 @@ fn one_peer_cannot_make_a_node_eject_itself() {
             let quality = detector.evaluate(NodeId(0), &paths, Duration::from_secs(second)).quality;
             assert!(!quality.is_outlier, "{honest:?}");
         }
+    }
+}
+
+#[test]
+fn neighbours_and_most_distant_peers_suffice() {
+    // One letter for each path: local or distant, and a capital if it is bad.
+    for (panel, expected) in
+        [("LDDd", true), ("LDdd", false), ("lDDD", false), ("LLl", false), ("DDd", false), ("DD", true), ("Ld", false)]
+    {
+        let path = |(peer, letter): (u64, char)| Path {
+            peer: NodeId(peer),
+            pace: if letter.eq_ignore_ascii_case(&'l') { Pace::Local } else { Pace::Distant },
+            is_up: true,
+            reading: reading(if letter.is_uppercase() { 100 } else { 0 }, 0),
+        };
+        let paths: Vec<Path> = (1..).zip(panel.chars()).map(path).collect();
+
+        let mut detector = OutlierDetector::default();
+        let mut is_outlier =
+            |second| detector.evaluate(NodeId(0), &paths, Duration::from_secs(second)).quality.is_outlier;
+        assert_eq!((0..10).any(&mut is_outlier), expected, "{panel}");
     }
 }
 
