@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use membership_core::Member;
 use membership_core::fitness::Fault;
-use net_cluster::router::Via;
+use net_cluster::router::{Path, Via};
 use net_cluster::rpc::{Bincode, Handlers, Nothing};
 use net_cluster::{Dial, Endpoint, NodeId, Pace, declare_calls};
 use node_base::handles::Members;
@@ -106,12 +106,38 @@ impl PortTester {
 
             let results = join_all(self.neighbours(WITNESSES).into_iter().map(test)).await;
             found = fault_of(&results);
+            if found == Some(Fault::ApiPortSuspected) && self.is_witness_at_fault().await {
+                found = None;
+            }
 
             for fault in PORT_FAULTS {
                 fitness.set_fault(fault, found == Some(fault));
             }
             sleep(RETEST_PAUSE).await;
         }
+    }
+
+    /// Returns whether the only witness is the one with a blocked port. If a firewall blocks the port in both directions,
+    /// two neighbours accuse each other, and only the healthy one can connect to another site.
+    async fn is_witness_at_fault(&self) -> bool {
+        let Some(witness) = self.neighbours(1).pop() else { return false };
+        let elsewhere = join_all(self.distant_ports().into_iter().map(connects));
+
+        let (reaches_witness, elsewhere) = tokio::join!(connects(witness.api), elsewhere);
+        !reaches_witness && elsewhere.contains(&true)
+    }
+
+    /// Returns the API ports of a few members at other sites that are not behind a NAT.
+    fn distant_ports(&self) -> Vec<SocketAddr> {
+        let Some(feed) = self.members.feed.get() else { return Vec::new() };
+
+        let port = |(id, path): (NodeId, Path)| {
+            let member = feed.member(id).filter(|member| !member.is_closed())?;
+            let Via::Direct(address) = path.via else { return None };
+            let api = SocketAddr::new(address.ip().to_canonical(), member.api_addresses.first()?.port());
+            (self.endpoint.pace(id) == Pace::Distant).then_some(api)
+        };
+        self.endpoint.router().paths().into_iter().filter_map(port).take(WITNESSES).collect()
     }
 
     /// Returns up to `count` neighbours, starting after this node's ID.
@@ -130,11 +156,13 @@ impl PortTester {
             return None;
         }
 
-        // Only an address that cluster traffic has verified is tested. Across a NAT, that is the one of a direct path.
+        // Two homes in one zone can use the same subnet, so behind a NAT only a direct path verifies an address. An idle
+        // link has no path, and then a measured site is evidence enough.
         let router = self.endpoint.router();
         let verified: Vec<SocketAddr> = match router.separates(id).then(|| router.paths().get(&id).map(|path| path.via))
         {
             None => member.addresses.clone(),
+            Some(None) if member.zone.is_empty() => member.addresses.clone(),
             Some(Some(Via::Direct(address))) => vec![address],
             Some(_) => return None,
         };
