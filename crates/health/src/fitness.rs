@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use imbl::ordmap::DiffItem;
 use membership_core::fitness::{ClusterSize, Damper, Ejections, Fault, Fitness};
+use membership_core::reachability::Layout;
 use net_cluster::NodeId;
 use net_cluster::gossip::Records;
 use node_base::handles::fitness::ClusterFitness;
@@ -63,7 +64,8 @@ pub async fn follow(Handles { health, store, api }: Handles) {
         let mut failing = *found.borrow_and_update();
         let is_unready = !failing.contains(Fault::Disk) && readiness::why_not_ready(&store, members, &api).is_some();
         unready_since = is_unready.then(|| unready_since.unwrap_or(now));
-        failing.set(Fault::Api, unready_since.is_some_and(|since| now >= since + UNREADY_GRACE));
+        let is_serving = unready_since.is_none_or(|since| now < since + UNREADY_GRACE);
+        failing.set(Fault::Api, !is_serving || (failing.contains(Fault::Overlay) && is_api_on_overlay(members)));
 
         let control = damper.update(failing, now - started);
         handle.control.send_replace(control);
@@ -83,7 +85,7 @@ pub async fn follow(Handles { health, store, api }: Handles) {
 
         let is_quiet = reports.is_empty() && !is_unready;
         let size = if reports.is_empty() { ClusterSize { members: 0, with_pods: 0 } } else { size(members) };
-        publish(members, tracker.evaluate(reports, size, !failing.contains(Fault::Api), now));
+        publish(members, tracker.evaluate(reports, size, is_serving, now));
 
         // The handles keep all senders alive.
         tokio::select! {
@@ -93,6 +95,11 @@ pub async fn follow(Handles { health, store, api }: Handles) {
             () = clock::tick(if is_quiet { IDLE_PERIOD } else { BUSY_PERIOD }) => {}
         }
     }
+}
+
+/// Returns whether other nodes reach this one's API through the overlay, as they do in a cluster with NATs.
+fn is_api_on_overlay(members: &Members) -> bool {
+    members.feed.get().is_some_and(|feed| feed.layout() != Layout::Flat)
 }
 
 /// Returns whether the gossiped report of another member still counts.

@@ -26,7 +26,8 @@ pub(super) fn explains(problem: &Problem, client: &Client) -> bool {
             "quorum" | "backups" | "volumes" | "volume fence" | "volume lease" | "disk space" | HUNG_DISK_CHECK,
             Target::Volume,
         ) => true,
-        ("paths" | "containerd", Target::Api | Target::ClusterDns | Target::UpstreamDns) => false,
+        // `paths` can explain the API, which pods reach through the overlay if the cluster has NATs.
+        ("paths" | "containerd", Target::ClusterDns | Target::UpstreamDns) | ("containerd", Target::Api) => false,
         (
             "members" | "fitness" | "voters" | "ready" | "node" | "dataplane" | "paths" | "containerd"
             | FORWARDING_CHECK,
