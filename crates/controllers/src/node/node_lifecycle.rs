@@ -16,10 +16,10 @@ use api::kinds::lease::LEASE;
 use api::kinds::node::{MEMBER_ID, NODE};
 use api::meta;
 use api_json::json;
-use api_views::Node;
+use api_views::{Node, Taint};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::node::reachability::MEMBER_GRACE;
+use crate::node::reachability::{MEMBER_GRACE, UNFIT, unfit_taint};
 use crate::resource_ext::ResourceExt;
 use crate::view::Outage;
 use crate::workload::PendingEvent;
@@ -86,7 +86,9 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     } else if let Some(desired) = taints::desired(&node, member, site_grace_end.is_none(), taint_time(outage, now)) {
         // Two writes to one object would conflict. Write the conditions first, and the taints in the run that this
         // triggers.
-        actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } }))));
+        let event = ejection_event(&node, &desired);
+        let patch = patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } })));
+        actions.push(event.into_iter().fold(patch, Action::then));
     }
 
     let is_lost = is_down && !has_data_plane;
@@ -142,6 +144,20 @@ fn patched(node: &Node, part: &'static str, patch: Patch) -> Action {
 fn not_ready_event(node: &Node) -> Action {
     let message = format!("Node {} status is now: NodeNotReady", node.name());
     PendingEvent::normal("NodeNotReady", message).record(node, "node-controller")
+}
+
+/// Returns the event for new taints that eject a node or end its ejection.
+fn ejection_event(node: &Node, taints: &[Taint]) -> Option<Action> {
+    let name = node.name();
+    let event = match (unfit_taint(node).is_some(), taints.iter().any(|taint| taint.key() == UNFIT)) {
+        (false, true) => PendingEvent::warning(
+            "NodeEjected",
+            format!("Traffic and pods avoid node {name}, because its network is broken. `mesh status` names the fault"),
+        ),
+        (true, false) => PendingEvent::normal("NodeReturned", format!("Node {name} gets traffic and pods again")),
+        _ => return None,
+    };
+    Some(event.record(node, "node-controller"))
 }
 
 #[cfg(test)]

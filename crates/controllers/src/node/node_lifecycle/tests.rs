@@ -48,12 +48,15 @@ fn ejected_member_is_tainted_until_it_returns() {
     let mut ejected = member(None);
     ejected.ejection.from_pods = true;
     let world = World::default().member(ejected).with(&NODE, "", "a", node("True"));
-    check(&world, &[r#"patch nodes a {"spec":{"taints":[{"effect":"NoSchedule","key":"mesh.dev/unfit","#]);
+    check(
+        &world,
+        &[r#"patch nodes a {"spec":{"taints":[{"effect":"NoSchedule","key":"mesh.dev/unfit","#, "event NodeEjected"],
+    );
 
     let mut tainted = node("True");
     tainted["spec"] = json!({ "taints": [{ "key": "mesh.dev/unfit", "effect": "NoSchedule" }] });
     let world = World::default().member(member(None)).with(&NODE, "", "a", tainted);
-    check(&world, &[r#"patch nodes a {"spec":{"taints":[]}}"#]);
+    check(&world, &[r#"patch nodes a {"spec":{"taints":[]}}"#, "event NodeReturned"]);
 }
 
 #[test]
