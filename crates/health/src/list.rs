@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use membership::removal::NO_QUORUM_FIX;
+use membership_core::fitness::Fault;
 use membership_core::{Member, NodeId, Role};
 use net_cluster::gossip;
 use net_cluster::outdated::{self, PREVIOUS_RELEASE};
@@ -31,6 +32,8 @@ pub(crate) struct MemberHealth {
     pub(super) contact: Contact,
     /// Whether it is unreachable because its release is too old.
     pub(super) is_outdated: bool,
+    /// Whether its data plane reports that its control process serves no clients.
+    pub(super) lacks_control: bool,
     /// `None` if the member's record has not arrived.
     pub(super) summary: Option<Summary>,
     /// The problems that the member has found in the replicated state.
@@ -45,6 +48,7 @@ impl MemberHealth {
         let live = health.members.liveness.live().borrow().clone();
         let expected = health.problems.expected_members.borrow().clone();
         let outdated = health.problems.outdated_members.lock().clone();
+        let fitness = health.members.liveness.fitness.cluster.borrow().clone();
 
         let health_of = |member: &Arc<Member>| {
             let is_local = member.id == health.members.local_id;
@@ -62,6 +66,7 @@ impl MemberHealth {
                 member: member.clone(),
                 contact,
                 is_outdated,
+                lacks_control: fitness.failing_since(member.id, Fault::Api).is_some(),
                 summary: record.and_then(|record| record.section(OWN_SECTION)),
                 cluster_problems: record.and_then(|record| record.section(CLUSTER_SECTION)).unwrap_or_default(),
             }
@@ -203,12 +208,19 @@ fn unreachable(health: &MemberHealth, has_quorum: bool) -> Option<Problem> {
     }
 
     let port = health.member.addresses.first().map(|address| format!(" {}", address.port())).unwrap_or_default();
+    let check = if health.is_voter() { "voters" } else { "members" };
+    if health.lacks_control {
+        let message = format!("{name} is unreachable, but its pods still get traffic");
+        let fix = format!(
+            "start mesh on {name} if it is stopped, or open its UDP port{port} (a hung process is replaced within 90 s)"
+        );
+        return Some(Problem::warn(check, message, fix).on(name));
+    }
+
     let mut fix = format!("start {name} with `mesh up`, or repair the network to its UDP port{port}");
     if has_quorum {
         fix += &format!("; if it is permanently lost, run `mesh remove {name}`");
     }
-
-    let check = if health.is_voter() { "voters" } else { "members" };
     Some(Problem::warn(check, format!("{name} is unreachable"), fix).on(name))
 }
 

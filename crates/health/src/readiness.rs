@@ -70,8 +70,8 @@ pub(crate) async fn check_port(node: &LocalNode, members: &Members) -> Option<Pr
     };
 
     let fix = format!(
-        "allow TCP port {} in the firewall of {}, or restart mesh there; until then, use another node's context in \
-         the kubeconfig",
+        "allow TCP port {} in the firewall of {}, or restart mesh there (until then, use another node's context in \
+         the kubeconfig)",
         address.port(),
         node.name
     );

@@ -32,6 +32,7 @@ pub(crate) fn cluster(letters: &str) -> Vec<MemberHealth> {
                 _ => Contact::Reachable,
             },
             is_outdated: letter == 'O',
+            lacks_control: letter == 'C',
             summary: Some(Summary { has_started: true, overlay: OverlayState::Up, ..Summary::default() }),
             cluster_problems: Vec::new(),
         }
@@ -82,6 +83,14 @@ fn derives_lost_members_quorum_and_relays() {
         let impossible = if expected.contains("quorum") { "mesh remove" } else { "mesh recover" };
         assert!(!fixes.contains(impossible), "{fixes}");
     }
+}
+
+#[test]
+fn member_with_a_live_data_plane_is_not_to_be_removed() {
+    let problems = combine(&cluster("vvC"));
+
+    assert_eq!(names(&problems), "n2 voters");
+    assert!(!problems[0].suggested_fix.contains("mesh remove"), "{problems:?}");
 }
 
 #[test]

@@ -67,8 +67,8 @@ impl ApiFailure {
     fn to_problem(&self, prober: &str) -> Problem {
         let Self { name, error } = self;
         let fix = format!(
-            "open the API's TCP port on {name} and the voters, and run `mesh check` on {name}; until then, use another \
-             node's context in the kubeconfig"
+            "open the API's TCP port on {name} and the voters, and run `mesh check` on {name} (until then, use another \
+             node's context in the kubeconfig)"
         );
         Problem::fail("api", format!("API requests from {prober} are failing: {name} ({error})"), fix).on(name)
     }

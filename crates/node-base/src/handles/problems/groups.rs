@@ -21,12 +21,16 @@ const UNREACHABLE: [&str; 3] = ["voters", "members", "release"];
 /// The check that reports an ejected member.
 const FITNESS: &str = "fitness";
 
+/// The check of a node's API, and the subject of its problem if the cause is a blocked port.
+const API: &str = "api";
+const PORT: &str = "port";
+
 /// The checks that find a node's disk broken. The first one is about the data directory, which usually has the volumes.
 const DISK_LATENCY: &str = "disk latency";
 const VOLUME_DISK: &str = "volume disk";
 
 /// The checks that fail on a node whose network link is bad. Their own steps would then mislead.
-const NEEDS_LINK: [&str; 3] = ["api", "paths", "ready"];
+const NEEDS_LINK: [&str; 3] = [API, "paths", "ready"];
 
 /// The checks whose failure keeps a reachable node's pods from serving.
 const HOST_FAULTS: [&str; 4] = [VOLUME_FENCE, DISK_LATENCY, "forwarding", "paths"];
@@ -87,6 +91,7 @@ struct Causes<'a, 'v> {
     quorum: Option<&'a Problem>,
     /// The members that are unreachable, and then those that are ejected.
     lost_members: Vec<&'a Problem>,
+    blocked_ports: Vec<&'a Problem>,
     disks: Vec<&'a Problem>,
     host_faults: Vec<&'a Problem>,
     /// The route problems that the voters have found, which name the Service.
@@ -103,6 +108,7 @@ impl<'a, 'v> Causes<'a, 'v> {
         Self {
             quorum: named(&[QUORUM]).pop(),
             lost_members: [named(&UNREACHABLE), named(&[FITNESS])].concat(),
+            blocked_ports: named(&[API]).into_iter().filter(|problem| problem.subject == PORT).collect(),
             disks: [named(&[DISK_LATENCY]), named(&[VOLUME_DISK])].concat(),
             host_faults: named(&HOST_FAULTS),
             routes: named(&[ROUTES]).into_iter().filter(|problem| problem.node == CLUSTER).collect(),
@@ -127,6 +133,7 @@ impl<'a, 'v> Causes<'a, 'v> {
             name if UNREACHABLE.contains(&name) => self.quorum,
             FITNESS => own_node.filter(|lost| lost.name != FITNESS),
             name if NEEDS_QUORUM.contains(&name) => self.quorum.or(own_node),
+            API if problem.subject != PORT => own_node.or_else(|| self.of_api_failure(problem)),
             APPLICATION => self.of_workload(&problem.message),
             ROUTES => self.of_route(&problem.subject).or(own_node),
             VOLUMES | BACKUPS => own_node
@@ -137,6 +144,14 @@ impl<'a, 'v> Causes<'a, 'v> {
             }),
             _ => own_node,
         }
+    }
+
+    /// Returns the fault at either end of failed API requests. A sick node finds every other node's API broken.
+    fn of_api_failure(&self, problem: &Problem) -> Option<&'a Problem> {
+        let is_at_an_end = |cause: &&Problem| {
+            cause.node == problem.node || problem.message.starts_with(&format!("API requests from {} ", cause.node))
+        };
+        self.lost_members.iter().chain(&self.blocked_ports).copied().find(is_at_an_end)
     }
 
     fn of_workload(&self, message: &str) -> Option<&'a Problem> {
@@ -171,7 +186,7 @@ fn next_steps<'a>(cause: &'a Problem, consequences: &[&'a Problem]) -> Vec<&'a s
     // `mesh volume restore --node` rejects a volume whose replica is newer, so the failovers come before it.
     added.sort_by_key(|step| step.contains("mesh volume restore"));
 
-    let mut own = cause.suggested_fix.split("; ");
+    let mut own = steps_of(cause);
     let repair = own.next();
 
     let mut steps = Vec::new();
@@ -183,9 +198,19 @@ fn next_steps<'a>(cause: &'a Problem, consequences: &[&'a Problem]) -> Vec<&'a s
     steps
 }
 
+/// Splits a suggested fix at each semicolon that is not part of a command in backticks.
+fn steps_of(problem: &Problem) -> impl Iterator<Item = &str> {
+    let mut is_in_command = false;
+    let ends_step = move |character: char| {
+        is_in_command ^= character == '`';
+        character == ';' && !is_in_command
+    };
+    problem.suggested_fix.split(ends_step).map(str::trim_start)
+}
+
 /// Returns the steps of a consequence that the repair of its cause does not cover.
 fn added_steps<'a>(cause: &Problem, consequence: &'a Problem) -> Vec<&'a str> {
-    let steps = consequence.suggested_fix.split("; ");
+    let steps = steps_of(consequence);
 
     match consequence.name.as_str() {
         // No command about a volume works without a quorum, except `mesh volume unfence`.

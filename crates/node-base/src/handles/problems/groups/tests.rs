@@ -39,6 +39,10 @@ fn fence(check: &str) -> Problem {
     Problem::fail(check, "the pods stop", format!("reconnect n1; {UNFENCE}")).on("n1")
 }
 
+fn requests(from: &str, to: &str) -> Problem {
+    Problem::fail(API, format!("API requests from {from} are failing: {to} (timeout)"), "open the port").on(to)
+}
+
 fn on(node: &str, check: &str) -> Problem {
     Problem::fail(check, "broken in a failover from node n2", format!("repair {check}")).on(node)
 }
@@ -66,7 +70,10 @@ fn consequences_are_listed_under_their_cause() {
         (vec![dead("n2"), dead("n3"), backup("n3")], "voters voters(backups)"),
         (vec![on("n2", VOLUME_DISK), volume("shop/a", RESTORE), backup("n2")], "volume disk(volumes, backups)"),
         (vec![on("n2", VOLUME_DISK), on("n2", DISK_LATENCY), backup("n2")], "disk latency(volume disk, backups)"),
+        (vec![requests("n2", "n1"), unfit()], "fitness(api)"),
+        (vec![requests("n1", "n2"), requests("n2", "n3"), on("n2", API).about(PORT)], "api(api, api)"),
         // Independent problems keep their own entries.
+        (vec![requests("n1", "n3"), unfit()], "api fitness"),
         (vec![dead("n2"), on("n1", "dns")], "dns voters"),
         (vec![dead("n2"), backup("n22")], "voters backups"),
         (vec![dead("n2"), workload("pod n2 keeps crashing")], "applications voters"),
@@ -84,6 +91,7 @@ fn each_step_appears_once_and_the_lossless_one_is_first() {
     for (problems, expected) in [
         ([&[dead("n2"), backup("n2")], &volumes[..]].concat(), &[START, FAILOVER, RESTORE, REMOVE][..]),
         (vec![dead("n2"), backup("n2")], &[START, REMOVE]),
+        (vec![Problem::fail("paths", "", "run `a; b`; wait").on("n2"), workload("on n2")], &["run `a; b`", "wait"]),
         (vec![unfit(), on("n2", "api"), on("n2", "forwarding")], &["repair n2", "repair forwarding"]),
         ([&[quorum(), dead("n2")], &volumes[..]].concat(), &["start the voters", "run `mesh recover`"]),
         (vec![quorum(), fence(VOLUME_FENCE)], &["start the voters", UNFENCE, "run `mesh recover`"]),
