@@ -347,7 +347,8 @@ fn problem_must_fit_the_target_and_name_a_node_on_the_path() {
         (Target::Service(victim()), problem("quorum", "node-1", ""), false),
         (Target::Ingress(victim()), problem("routes", "", ""), true),
         (Target::Api, problem("quorum", "node-3", ""), true),
-        (Target::Api, problem("paths", "node-1", ""), false),
+        (Target::Api, problem("paths", "node-1", ""), true),
+        (Target::Api, problem("containerd", "node-1", ""), false),
         (Target::UpstreamDns, problem("dns upstreams", "node-1", ""), true),
         (Target::ClusterDns, problem("dns upstreams", "node-1", ""), false),
     ];
