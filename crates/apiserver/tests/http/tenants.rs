@@ -80,6 +80,7 @@ async fn eviction_moves_only_a_volume_that_is_bound_to_the_claim() {
     let moves = json!({ "metadata": { "annotations": { LOCAL_MOVE_ON_DRAIN: "true" } } });
     check(&mut admin, patch("/apis/storage.k8s.io/v1/storageclasses/local", &moves), 200, "").await;
     check(&mut admin, post("/api/v1/nodes", "n1", &json!({ "unschedulable": true })), 201, "").await;
+    check(&mut admin, post("/api/v1/nodes", "n2", &json!({})), 201, "").await;
 
     let volume = json!({
         "storageClassName": "local", "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Mi" },
@@ -119,4 +120,57 @@ async fn eviction_moves_only_a_volume_that_is_bound_to_the_claim() {
     let stays = json!({ "metadata": { "annotations": { LOCAL_MOVE_ON_DRAIN: "false" } } });
     check(&mut admin, patch("/apis/storage.k8s.io/v1/storageclasses/local", &stays), 200, "").await;
     assert!(check(&mut admin, evict(), 201, "").await.header("warning").contains("stays on n1"));
+}
+
+/// Starts a cluster whose only node `n1` is cordoned. Its pod `db` runs with a volume that should fail over, but has no
+/// replica.
+async fn cluster_with_drained_volume() -> Cluster {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    check(&mut admin, post("/api/v1/nodes", "n1", &json!({ "unschedulable": true })), 201, "").await;
+
+    let fails_over = json!({ "metadata": { "annotations": { "local.mesh.dev/failover-after": "90s" } } });
+    check(&mut admin, patch("/apis/storage.k8s.io/v1/storageclasses/local", &fails_over), 200, "").await;
+
+    let mut claim = claim_spec("local", "1Mi");
+    claim["volumeName"] = "data".into();
+    let claim = check(&mut admin, post(CLAIMS, "data", &claim), 201, "").await.json();
+
+    let volume = json!({
+        "storageClassName": "local", "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Mi" },
+        "csi": { "driver": LOCAL, "volumeHandle": "data" },
+        "claimRef": { "namespace": api::meta::namespace(&claim), "name": "data", "uid": api::meta::uid(&claim) },
+        "nodeAffinity": { "required": { "nodeSelectorTerms": [{
+            "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"] }],
+        }] } },
+    });
+    check(&mut admin, post("/api/v1/persistentvolumes", "data", &volume), 201, "").await;
+
+    check(&mut admin, post(PODS, "db", &pod_with_volume("n1")), 201, "").await;
+    check(&mut admin, patch(&format!("{PODS}/db/status"), &json!({ "status": { "phase": "Running" } })), 200, "").await;
+    cluster
+}
+
+fn pod_with_volume(node: &str) -> api_json::Value {
+    json!({
+        "nodeName": node, "containers": [{ "name": "c", "image": "i" }],
+        "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "data" } }],
+    })
+}
+
+#[tokio::test]
+async fn eviction_waits_for_a_failover_volume_without_a_replica_unless_the_node_is_alone() {
+    let cluster = cluster_with_drained_volume().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "db" } });
+    let evict = || http_request(&format!("POST {PODS}/db/eviction?dryRun=All")).json(&eviction);
+
+    assert!(check(&mut admin, evict(), 201, "").await.header("warning").contains("stays on n1"));
+
+    check(&mut admin, post("/api/v1/nodes", "n2", &json!({ "unschedulable": true })), 201, "").await;
+    check(&mut admin, evict(), 429, "is copied to another node").await;
+
+    let never = json!({ "metadata": { "annotations": { "local.mesh.dev/failover-after": "never" } } });
+    check(&mut admin, patch("/apis/storage.k8s.io/v1/storageclasses/local", &never), 200, "").await;
+    check(&mut admin, evict(), 201, "").await;
 }

@@ -1,4 +1,4 @@
-//! Makes a drain wait while a pod's local volumes are copied, if they have a replica or their class requests that.
+//! Makes a drain wait while a pod's local volumes are copied, if their class requests a failover or a move.
 //!
 //! The eviction is rejected with 429, which `kubectl drain` retries. Once the copy is ready, the eviction passes,
 //! and the leader keeps the stopped pod until the last changes have moved too.
@@ -21,6 +21,9 @@ use store::{Command, Guard, Op, RequestId, View};
 use crate::object;
 use crate::state::ServerState;
 use crate::status::ApiError;
+
+/// The parameter or annotation of a class whose volumes fail over, unless its value is `never`.
+const FAILOVER_AFTER: &str = "local.mesh.dev/failover-after";
 
 /// Requests a move of the pod's volumes if the eviction must wait for one. Otherwise returns a warning for each
 /// volume that stays on the drained node.
@@ -118,13 +121,22 @@ fn on_drained_node(view: &View, pod: &Value) -> Vec<Value> {
     bound
 }
 
+/// Returns whether a drain waits for a volume. The class counts even without a usable replica, because whatever keeps the
+/// volume from moving usually takes its replica away too.
 fn moves_on_drain(view: &View, volume: &Value) -> bool {
-    let moves = |class: Value| {
-        let value =
-            meta::annotation(&class, LOCAL_MOVE_ON_DRAIN).or_else(|| class["parameters"][LOCAL_MOVE_ON_DRAIN].as_str());
-        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    };
+    if meta::annotation(volume, LOCAL_REPLICA).is_some() {
+        return true;
+    }
+    let Some(class) = get(view, &STORAGE_CLASS, "", text(volume, "/spec/storageClassName")) else { return false };
 
-    let has_replica = meta::annotation(volume, LOCAL_REPLICA).is_some();
-    has_replica || get(view, &STORAGE_CLASS, "", text(volume, "/spec/storageClassName")).is_some_and(moves)
+    let setting = |key: &str| {
+        let values = [meta::annotation(&class, key), class["parameters"][key].as_str()];
+        values.into_iter().flatten().map(str::trim).find(|value| !value.is_empty())
+    };
+    let moves = setting(LOCAL_MOVE_ON_DRAIN).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let fails_over = setting(FAILOVER_AFTER).is_some_and(|value| !value.eq_ignore_ascii_case("never"));
+
+    // The only node of a cluster could otherwise never be drained.
+    let has_other_node = view.range(&object::prefix(&NODE, ""), None).nth(1).is_some();
+    (moves || fails_over) && has_other_node
 }
