@@ -43,3 +43,4 @@ pub use config::{Config, ConfigError};
 pub use credentials::secrets::{FrontProxy, Secrets, SniCertificate};
 pub use server::{ApiServer, StartError};
 pub use status::ApiError;
+pub use verbs::eviction::VOLUME_MOVE_FINALIZER;

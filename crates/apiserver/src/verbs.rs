@@ -17,7 +17,7 @@ pub mod commit;
 mod component_status;
 mod create;
 mod delete;
-mod eviction;
+pub(crate) mod eviction;
 mod get;
 mod k3s_compat;
 mod lifecycle;

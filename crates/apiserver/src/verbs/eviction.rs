@@ -12,6 +12,7 @@ use api_json::Value;
 use store::{Freshness, Guard, View};
 
 use self::budget::{Budget, Verdict};
+pub use self::volumes::VOLUME_MOVE_FINALIZER;
 use super::binding::success;
 use super::commit::{self, Step};
 use super::delete;

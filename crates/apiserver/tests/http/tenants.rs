@@ -1,6 +1,8 @@
 //! A user of one namespace cannot make Mesh change cluster-wide objects.
 
-use api::kinds::storage_class::{LOCAL, LOCAL_DRAIN_OBSTACLE, LOCAL_DRAINING, LOCAL_MOVE_ON_DRAIN};
+use api::kinds::storage_class::{
+    HOLD_MOVING, LOCAL, LOCAL_DRAIN_OBSTACLE, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, LOCAL_NODE,
+};
 use api_json::{Value, json};
 
 use crate::authorization::grant;
@@ -122,6 +124,8 @@ async fn eviction_moves_only_a_volume_that_is_bound_to_the_claim() {
     assert!(check(&mut admin, evict(), 201, "").await.header("warning").contains("stays on n1"));
 }
 
+const DRAINED_VOLUME: &str = "/api/v1/persistentvolumes/data";
+
 /// Starts a cluster whose only node `n1` is cordoned. Its pod `db` runs with a volume that should fail over, but has no
 /// replica.
 async fn cluster_with_drained_volume() -> Cluster {
@@ -172,5 +176,35 @@ async fn eviction_waits_for_a_failover_volume_without_a_replica_unless_the_node_
 
     let never = json!({ "metadata": { "annotations": { "local.mesh.dev/failover-after": "never" } } });
     check(&mut admin, patch("/apis/storage.k8s.io/v1/storageclasses/local", &never), 200, "").await;
+    check(&mut admin, evict(), 201, "").await;
+}
+
+#[tokio::test]
+async fn eviction_of_a_terminating_pod_and_of_its_replacement_waits_for_the_whole_move() {
+    let cluster = cluster_with_drained_volume().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    check(&mut admin, post("/api/v1/nodes", "n2", &json!({})), 201, "").await;
+
+    let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "db" } });
+    let evict = || http_request(&format!("POST {PODS}/db/eviction")).json(&eviction);
+    let dry_run = || http_request(&format!("POST {PODS}/db/eviction?dryRun=All")).json(&eviction);
+    let annotate = |annotations| patch(DRAINED_VOLUME, &json!({ "metadata": { "annotations": annotations } }));
+
+    check(&mut admin, http_request(&format!("DELETE {PODS}/db")), 200, "").await;
+    check(&mut admin, evict(), 429, "").await;
+    assert!(has_annotation(&mut admin, DRAINED_VOLUME, LOCAL_DRAINING).await);
+
+    check(&mut admin, annotate(json!({ LOCAL_HOLD: HOLD_MOVING })), 200, "").await;
+    check(&mut admin, evict(), 429, "").await;
+
+    check(&mut admin, http_request(&format!("DELETE {PODS}/db?gracePeriodSeconds=0")), 200, "").await;
+    check(&mut admin, post(PODS, "db", &pod_with_volume("")), 201, "").await;
+    check(&mut admin, evict(), 429, "").await;
+
+    // The pod was deleted in order to leave a volume that cannot move.
+    check(&mut admin, annotate(json!({ LOCAL_HOLD: null, LOCAL_DRAIN_OBSTACLE: "no room" })), 200, "").await;
+    assert!(check(&mut admin, dry_run(), 201, "").await.header("warning").contains("stays on n1"));
+
+    check(&mut admin, annotate(json!({ LOCAL_NODE: "n2", LOCAL_DRAIN_OBSTACLE: null })), 200, "").await;
     check(&mut admin, evict(), 201, "").await;
 }

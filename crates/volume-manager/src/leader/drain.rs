@@ -11,7 +11,7 @@ use api::meta;
 use api_json::json;
 use api_views::Pod;
 use apiserver::client::PatchType;
-use apiserver::{ApiError, Client, object};
+use apiserver::{ApiError, Client, VOLUME_MOVE_FINALIZER as FINALIZER, object};
 use http::StatusCode;
 use memchr::memmem;
 use store::View;
@@ -19,9 +19,6 @@ use tokio::time::Instant;
 use volume_core::{Cluster, Phase};
 
 use crate::inventory::Inventory;
-
-/// Keeps a pod of a cordoned node until its volumes have moved.
-const FINALIZER: &str = "local.mesh.dev/volume-move";
 
 /// How long the leader leaves the eviction to the drain, which retries every 5 s. If the leader evicted first, the retry
 /// could evict the replacement, because a StatefulSet gives it the same name.

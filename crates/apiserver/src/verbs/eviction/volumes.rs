@@ -1,16 +1,18 @@
 //! Makes a drain wait while a pod's local volumes are copied, if their class requests a failover or a move.
 //!
 //! The eviction is rejected with 429, which `kubectl drain` retries. Once the copy is ready, the eviction passes,
-//! and the leader keeps the stopped pod until the last changes have moved too.
+//! and the leader keeps the stopped pod until the last changes have moved too. A pod that was already terminating cannot
+//! be kept, so its eviction is rejected until the move is complete, and so is that of a replacement with its name.
 
 use api::kinds::Kind;
 use api::kinds::node::NODE;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
-use api::kinds::pod::{POD, claim_name};
+use api::kinds::pod::{POD, claim_name, is_terminal};
 use api::kinds::read::{is_true, items, text};
 use api::kinds::storage_class::{
-    LOCAL, LOCAL_DRAIN_OBSTACLE, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, LOCAL_REPLICA, STORAGE_CLASS,
+    HOLD_MOVING, LOCAL, LOCAL_DRAIN_OBSTACLE, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, LOCAL_NODE,
+    LOCAL_REPLICA, STORAGE_CLASS,
 };
 use api::meta;
 use api::status::Status;
@@ -21,6 +23,9 @@ use store::{Command, Guard, Op, RequestId, View};
 use crate::object;
 use crate::state::ServerState;
 use crate::status::ApiError;
+
+/// Keeps a pod of a cordoned node until its volumes have moved.
+pub const VOLUME_MOVE_FINALIZER: &str = "local.mesh.dev/volume-move";
 
 /// The parameter or annotation of a class whose volumes fail over, unless its value is `never`.
 const FAILOVER_AFTER: &str = "local.mesh.dev/failover-after";
@@ -37,12 +42,17 @@ pub(super) async fn check(
     name: &str,
     dry_run: bool,
 ) -> Result<Vec<String>, ApiError> {
-    let pod = get(&view, &POD, namespace, name).filter(|pod| !super::is_exempt(pod));
-    let Some(pod) = pod else { return Ok(Vec::new()) };
-    let node = text(&pod, "/spec/nodeName");
+    let Some(pod) = get(&view, &POD, namespace, name) else { return Ok(Vec::new()) };
+    let local = local_volumes(&view, &pod);
+    let Some(node) = drained_node(&view, &pod, &local).filter(|_| !may_stop(&pod, &local)) else {
+        return Ok(Vec::new());
+    };
+    let node = node.as_str();
 
+    // Deleting the pod is the way to leave a volume that cannot move, so its replacement must not take over the wait.
+    let is_given_up = |volume: &Value| is_unscheduled(&pod) && meta::annotation(volume, LOCAL_DRAIN_OBSTACLE).is_some();
     let (volumes, staying): (Vec<Value>, Vec<Value>) =
-        on_drained_node(&view, &pod).into_iter().partition(|volume| moves_on_drain(&view, volume));
+        local.into_iter().partition(|volume| moves_on_drain(&view, volume) && !is_given_up(volume));
     let Some(first) = volumes.first() else {
         return Ok(staying.iter().map(|volume| stays_warning(volume, node)).collect());
     };
@@ -101,24 +111,45 @@ fn bound_volume(view: &View, claim: &Value) -> Option<Value> {
     (PersistentVolume::of(&volume).spec().claim_ref().uid() == meta::uid(claim)).then_some(volume)
 }
 
-/// Returns the pod's local volumes if its node is cordoned. Returns none if one of them is on hold, which means that the
-/// copy is done.
-fn on_drained_node(view: &View, pod: &Value) -> Vec<Value> {
-    if !get(view, &NODE, "", text(pod, "/spec/nodeName")).is_some_and(|node| is_true(&node, "/spec/unschedulable")) {
-        return Vec::new();
-    }
-
+fn local_volumes(view: &View, pod: &Value) -> Vec<Value> {
     // A generic ephemeral volume is deleted with its pod.
     let volumes = items(pod, "/spec/volumes").iter().filter(|volume| volume.get("ephemeral").is_none());
     let claims = volumes
         .filter_map(|volume| get(view, &PERSISTENT_VOLUME_CLAIM, meta::namespace(pod), &claim_name(pod, volume)?));
     let mut bound: Vec<Value> = claims.filter_map(|claim| bound_volume(view, &claim)).collect();
     bound.retain(|volume| text(volume, "/spec/csi/driver") == LOCAL);
-
-    if bound.iter().any(|volume| meta::annotation(volume, LOCAL_HOLD).is_some()) {
-        return Vec::new();
-    }
     bound
+}
+
+fn is_unscheduled(pod: &Value) -> bool {
+    text(pod, "/spec/nodeName").is_empty()
+}
+
+/// Returns the node of a pod with local volumes, if it is cordoned.
+///
+/// A drain retries by name, so it reaches the unscheduled replacement of a StatefulSet's pod. That counts as a pod of its
+/// volume's node.
+fn drained_node(view: &View, pod: &Value, volumes: &[Value]) -> Option<String> {
+    let volume = volumes.first()?;
+    let first_node = text(volume, "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0");
+    let volume_node = meta::annotation(volume, LOCAL_NODE).unwrap_or(first_node);
+
+    let node = if is_unscheduled(pod) { volume_node } else { text(pod, "/spec/nodeName") };
+    is_true(&get(view, &NODE, "", node)?, "/spec/unschedulable").then(|| node.to_owned())
+}
+
+/// Returns whether an eviction can pass although the pod's volumes are still on the drained node.
+fn may_stop(pod: &Value, volumes: &[Value]) -> bool {
+    let is_terminating = meta::is_being_deleted(pod);
+    if is_terminal(pod) && !is_terminating {
+        return true;
+    }
+
+    // A hold means that the copy is done. The leader has then added its finalizer to each pod that could get one.
+    let has_finalizer = meta::finalizers(pod).any(|finalizer| finalizer == VOLUME_MOVE_FINALIZER);
+    let can_be_kept = has_finalizer || !(is_terminating || is_unscheduled(pod));
+    let mut holds = volumes.iter().filter_map(|volume| meta::annotation(volume, LOCAL_HOLD));
+    holds.any(|hold| hold != HOLD_MOVING || can_be_kept)
 }
 
 /// Returns whether a drain waits for a volume. The class counts even without a usable replica, because whatever keeps the
