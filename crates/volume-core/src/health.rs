@@ -41,9 +41,9 @@ impl Cluster {
             protection.extend(self.policy(name).errors);
 
             if !self.ownership.is_drill {
-                findings.extend(lost_writes(&claim, &record.losses));
+                findings.extend(lost_writes(self, &claim, &record.losses));
                 self.check_group(name, volume, &mut protection);
-                self.check_failover(name, volume, &mut protection);
+                self.check_failover(name, volume, &mut findings);
             }
         }
 
@@ -119,7 +119,7 @@ impl Cluster {
     }
 
     /// Adds the reasons why a failover would not work.
-    fn check_failover(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+    fn check_failover(&self, name: &str, volume: &Volume, findings: &mut Vec<Finding>) {
         let record = &self.records[name];
         if !volume.is_initialized || record.operation.is_some() || self.is_lost(name) {
             return;
@@ -128,15 +128,17 @@ impl Cluster {
         if self.policy(name).failover_after.is_some()
             && let Err(why) = promotion::check(self, name)
         {
-            problems.push(format!("it has no failover: {why}"));
+            let finding = Finding::new(Topic::Protection, format!("it has no failover: {why}"));
+            findings.push(Finding { fix: recovery::failover_step(self, &why), ..finding });
         }
         if let Some(replica) = &record.replica
             && let Some(failure) = &replica.failure
         {
-            problems.push(format!("refreshing its replica on node {} failed: {failure}", replica.node));
+            let message = format!("refreshing its replica on node {} failed: {failure}", replica.node);
+            findings.push(Finding::new(Topic::Protection, message));
         }
         if let Some(failure) = record.fence.as_ref().and_then(|fence| fence.failure.as_ref()) {
-            problems.push(format!("setting up its lease failed: {failure}"));
+            findings.push(Finding::new(Topic::Protection, format!("setting up its lease failed: {failure}")));
         }
     }
 
@@ -312,12 +314,15 @@ fn command(acceptance: Acceptance, claim: &str) -> String {
     format!("`mesh volume {} {claim}`", acceptance.command())
 }
 
-fn lost_writes(claim: &str, losses: &[Loss]) -> Option<Finding> {
+fn lost_writes(cluster: &Cluster, claim: &str, losses: &[Loss]) -> Option<Finding> {
     let latest = losses.last()?;
     let message = losses.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
 
     let dismiss = format!("to dismiss this, run {}", command(Acceptance::LostWrites, claim));
     let fix = match latest.path {
+        Some(_) if cluster.node(&latest.node).is_none() => {
+            format!("{} was removed, so copy what you need from its disk before you erase it; {dismiss}", latest.node)
+        }
         Some(_) => format!("once {} is back, find the old copy with `mesh volume list`; {dismiss}", latest.node),
         None => dismiss,
     };

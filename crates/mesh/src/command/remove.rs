@@ -2,8 +2,11 @@
 
 use anyhow::Result;
 use cli_common::admin::Request;
+use cli_common::text::printable;
 use membership_core::{Member, Role, VoterPreference};
 use serde::{Deserialize, Serialize};
+use volume_core::{Action, describe};
+use volume_manager::requests::{Selector, VolumeStatus};
 
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
@@ -70,17 +73,35 @@ impl DiskContents {
 
 /// Requests the removal.
 pub(crate) async fn run(node: String, force: bool, client_args: &ClusterArgs) -> Result<()> {
-    let removed: RemovedMember = Target::select(&client_args.at).await?.call(&Request::Remove { node, force }).await?;
+    let target = Target::select(&client_args.at).await?;
+    let removed: RemovedMember = target.call(&Request::Remove { node, force }).await?;
+
+    // The removal has succeeded, and the message refers to `mesh volume list` in any case.
+    let volumes: Vec<VolumeStatus> =
+        target.call(&Request::Volumes(Selector::All, Action::List)).await.unwrap_or_default();
+
     let message = format!(
         "node {} ({}) is removed and can never use its ID and key again; its Node object is deleted now, and \
          its pods within a minute\nto add the machine again and keep its volumes, delete member.json in its \
          data directory and run `mesh join --replace`\nbefore you discard its disk, check `mesh volume list` for \
-         volumes and backups that were on it\n{}",
+         volumes and backups that were on it\n{}{}",
         removed.name,
         removed.id,
+        remaining_volumes(&removed.name, &volumes),
         removed.holds.advice()
     );
     client_args.output.print(&removed, message)
+}
+
+/// Returns a line for each volume that is still on a node, with its problems and their next steps.
+fn remaining_volumes(node: &str, volumes: &[VolumeStatus]) -> String {
+    let mut lines = String::new();
+    for volume in volumes.iter().filter(|volume| volume.node.as_deref() == Some(node)) {
+        let mut parts = vec![format!("volume {} is still on {node}", describe(&volume.name, &volume.record))];
+        parts.extend(volume.problems.iter().cloned());
+        lines += &format!("warning: {}\n", printable(&parts.join("; ")));
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -105,5 +126,18 @@ mod tests {
     fn response_of_an_older_voter_gets_a_warning() {
         let removed: RemovedMember = serde_json::from_str(r#"{"name":"n3","id":"1"}"#).unwrap();
         assert!(removed.holds.advice().contains("rotate the keys"));
+    }
+
+    #[test]
+    fn volumes_of_the_removed_node_are_named() {
+        let volume = |name: &str, node: &str| VolumeStatus {
+            name: name.into(),
+            node: Some(node.into()),
+            problems: vec!["there is no backup".into()],
+            ..VolumeStatus::default()
+        };
+
+        let lines = remaining_volumes("n2", &[volume("a", "n1"), volume("b", "n2")]);
+        assert_eq!(lines, "warning: volume b is still on n2; there is no backup\n");
     }
 }

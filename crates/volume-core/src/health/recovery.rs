@@ -1,8 +1,9 @@
-//! Says what happens to a volume whose data is unavailable, and which command recovers it.
+//! Says what happens to a volume whose data is unavailable, and which command recovers it or restores its failover.
 
 use super::{Finding, Topic};
 use crate::cluster::Cluster;
 use crate::failover::{LATE_NODE_DELAY, fence, promotion};
+use crate::rejection::Rejection;
 use crate::values::age;
 
 /// Completes the `message` about an unavailable volume. `repair` is the step that gets the current data back.
@@ -15,7 +16,10 @@ pub(super) fn finding(cluster: &Cluster, name: &str, mut message: String, repair
             message.extend(reason.map(|reason| format!("; {reason}")));
             match manual_step(cluster, name) {
                 Ok(step) => steps.push(step),
-                Err(obstacle) => message += &format!("; {obstacle}"),
+                Err(obstacle) => {
+                    message += &format!("; {obstacle}");
+                    steps.extend(step_without_backup(cluster, name));
+                }
             }
         }
     }
@@ -101,4 +105,66 @@ fn manual_step(cluster: &Cluster, name: &str) -> Result<String, Obstacle> {
         format!("{claim} --force")
     };
     Ok(format!("{condition}, run `mesh volume restore {selection}`, which loses the writes since the last backup"))
+}
+
+/// Returns the step that is left if no copy can be used now. It gives the data up only if no copy is known to exist.
+fn step_without_backup(cluster: &Cluster, name: &str) -> Option<String> {
+    let record = &cluster.records[name];
+    let volume = &cluster.volumes[name];
+
+    if let Some(replica) = record.ready_replica().filter(|replica| cluster.node(&replica.node).is_some()) {
+        return Some(format!("start {}, which has the replica", replica.node));
+    }
+    let may_have_backup = record.last_backup().is_some() || record.targets.iter().any(|target| target.needs_listing);
+    if may_have_backup || volume.claim.is_none() {
+        return None;
+    }
+
+    let kubectl = format!("kubectl -n {}", record.namespace);
+    let mut commands = vec![format!("`{kubectl} delete pvc {} --wait=false`", record.claim)];
+    if !volume.pods.is_empty() {
+        let pods: Vec<&str> = volume.pods.iter().map(|pod| pod.name.as_str()).collect();
+        commands.push(format!("`{kubectl} delete pod {}`", pods.join(" ")));
+    }
+
+    let node = &volume.node;
+    let condition =
+        if cluster.is_up(node) { "if the data is lost".to_owned() } else { format!("if {node} is permanently lost") };
+    // The pods of a dead member would stay terminating, and keep the claim.
+    if cluster.node(node).is_some() && !cluster.is_up(node) {
+        commands.insert(0, format!("`mesh remove {node}`"));
+    }
+
+    // Below an unreachable node, the list of problems shows only the steps that name `mesh volume`.
+    Some(format!(
+        "{condition} and `mesh volume list` shows no copy, run {}, which gives up all data of the volume",
+        commands.join(", then ")
+    ))
+}
+
+/// Returns the step that gives a volume its failover back, if there is one for this reason.
+pub(super) fn failover_step(cluster: &Cluster, why: &Rejection) -> Option<String> {
+    match why {
+        Rejection::TooFewVoters => {
+            Some("add nodes: run `mesh token create`, and the command that it prints on each new machine".to_owned())
+        }
+        Rejection::ReplicaUnreachable(node) => Some(format!("start {node}, which has the replica")),
+        Rejection::NoReplica => Some("wait until `mesh volume list` shows a ready replica".to_owned()),
+        Rejection::Placement(reason) => Some(placement_step(cluster, reason)),
+        _ => None,
+    }
+}
+
+/// The record keeps only the sentence of the placement, which ends with a node and its state.
+fn placement_step(cluster: &Cluster, reason: &str) -> String {
+    let node_that = |state: &str| reason.strip_suffix(state)?.rsplit(' ').next();
+
+    if let Some(node) = node_that(" is cordoned") {
+        return format!("run `kubectl uncordon {node}`");
+    }
+    match node_that(" is not ready") {
+        Some(node) if cluster.is_up(node) => format!("run `mesh check` on {node}, and repair what it finds"),
+        Some(node) => format!("start {node}"),
+        None => "let another node run its pods, or add one with `mesh token create`".to_owned(),
+    }
 }

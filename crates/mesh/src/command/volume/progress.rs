@@ -87,7 +87,8 @@ pub(super) async fn wait(
         }
     }
 
-    ensure!(failed.is_empty(), "{}", failed.join("; "));
+    // `main` adds the prefix of the first line.
+    ensure!(failed.is_empty(), "{}", failed.join("\nerror: "));
     Ok(())
 }
 
