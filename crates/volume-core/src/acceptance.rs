@@ -40,6 +40,29 @@ impl Acceptance {
         }
     }
 
+    /// Says that a volume does not have this irregularity.
+    pub(crate) fn absence(self) -> &'static str {
+        match self {
+            Self::Directory => "its node has not reported an outdated directory or another volume's",
+            Self::StartPods => "its pods are not waiting after a restore",
+            Self::LostWrites => "it has no lost writes to dismiss",
+            Self::VanishedBackups => "it has no vanished backups to dismiss",
+            Self::NearlyEmpty => "it is not reported as nearly empty",
+            Self::IncompleteBackups => "it has no incomplete backups to delete",
+        }
+    }
+
+    /// Returns the steps of `mesh volume accept` that would change a record.
+    #[must_use]
+    pub fn applicable(record: &Record) -> Vec<Self> {
+        let changes_record = |acceptance: &Self| {
+            let mut changed = record.clone();
+            acceptance.apply(&mut changed, 0);
+            changed != *record
+        };
+        Self::most_pressing(record).iter().copied().filter(changes_record).collect()
+    }
+
     /// Returns what `mesh volume accept` means for a record: an unexpected directory, else a block, else all the rest.
     /// Letting the pods start thus never gives up another copy.
     pub(crate) fn most_pressing(record: &Record) -> &'static [Self] {
@@ -91,7 +114,10 @@ pub(crate) fn accept(cluster: &Cluster, name: &str, accepted: &[Acceptance]) -> 
         acceptance.apply(record, cluster.now);
     }
     if *record == cluster.records[name] {
-        return Err(Rejection::NothingToAccept);
+        return Err(match accepted {
+            [only] => Rejection::Absent(*only),
+            _ => Rejection::NothingToAccept,
+        });
     }
 
     // A pod's volumes fail over together, and have lost the same period.
@@ -145,7 +171,7 @@ mod tests {
 
             let others: Vec<_> = ALL.into_iter().filter(|other| *other != acceptance).collect();
             assert_eq!(irregularities(&cluster.records["v"]), others);
-            assert_eq!(accept(&cluster, "v", &[acceptance]), Err(Rejection::NothingToAccept));
+            assert_eq!(accept(&cluster, "v", &[acceptance]), Err(Rejection::Absent(acceptance)));
         }
     }
 
@@ -158,5 +184,14 @@ mod tests {
             cluster.records.extend(accept(&cluster, "v", accepted).unwrap().records);
             assert_eq!(irregularities(&cluster.records["v"]), remaining);
         }
+    }
+
+    #[test]
+    fn old_form_reports_only_the_steps_that_apply() {
+        let mut record = with_every_irregularity().records["v"].clone();
+        assert_eq!(Acceptance::applicable(&record), [Directory]);
+
+        record = Record { losses: record.losses, last_full: record.last_full, ..Record::default() };
+        assert_eq!(Acceptance::applicable(&record), [LostWrites, NearlyEmpty]);
     }
 }

@@ -1,5 +1,6 @@
 //! Why a request about a volume cannot be carried out. Each message follows the volume's name.
 
+use crate::acceptance::Acceptance;
 use crate::record::Location;
 use crate::settings::{NAME, NAMESPACE};
 
@@ -98,6 +99,8 @@ pub enum Rejection {
     MayBeRunning(String),
     #[error("there is nothing to accept; `mesh volume list` shows its problems and their commands")]
     NothingToAccept,
+    #[error("{}; `mesh volume list` shows its problems and their commands", .0.absence())]
+    Absent(Acceptance),
     #[error("no volume has this directory's name; create the claim and its workload, and name the claim with --into")]
     NoClaim,
     #[error("the repository belongs to another cluster; read it with restic and that cluster's recovery key")]

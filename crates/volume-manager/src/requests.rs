@@ -11,7 +11,7 @@ use node_base::handles::WriteRejected;
 use serde::{Deserialize, Serialize};
 use store::{Freshness, Storage, View};
 use supervisor::Error;
-use volume_core::{Action, Changes, STATE};
+use volume_core::{Acceptance, Action, Changes, STATE};
 
 pub use self::status::entries::problems_by_volume;
 pub use self::status::unmanaged::ignored_request;
@@ -80,6 +80,7 @@ pub async fn handle(
         }
     }
 
+    let selected = names.clone();
     rejections.retain(|name, _| !affected.contains(name));
     affected.retain(|name| !names.contains(name));
     names.extend(affected);
@@ -87,6 +88,13 @@ pub async fn handle(
     let mut statuses = status::of_all(&load(reader).await?, &names);
     for status in &mut statuses {
         status.rejection = rejections.remove(&status.name);
+
+        if matches!(action, Action::Accept) && status.rejection.is_none() {
+            let before = inventory.cluster.records.get(&status.name);
+            status.accepted = before.map(Acceptance::applicable).unwrap_or_default();
+            // The other volumes of the same pods share only the lost writes.
+            status.accepted.retain(|step| selected.contains(&status.name) || *step == Acceptance::LostWrites);
+        }
     }
     Ok(statuses)
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tracing::debug;
 use volume_core::survey::{Item, Survey};
-use volume_core::{Cluster, Location, Record, STATE, Target, Topic, Vanished, describe};
+use volume_core::{Acceptance, Cluster, Location, Record, STATE, Target, Topic, Vanished, describe};
 
 use super::{Selector, is_voter, load, select};
 use crate::inventory::{Inventory, InventoryReader};
@@ -37,6 +37,9 @@ pub struct VolumeStatus {
     pub verify_obstacle: Option<String>,
     /// Why the action was rejected for this volume.
     pub rejection: Option<String>,
+    /// The steps that `mesh volume accept` has run for this volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<Acceptance>,
     /// For each of the record's targets, the repository as restic's `--repo` takes it.
     pub repositories: Vec<String>,
     /// The indexes of the targets that cannot be read now.
@@ -220,6 +223,7 @@ fn of(inventory: &Inventory<'_>, name: &str) -> Option<VolumeStatus> {
         obstacle: cluster.check_backup(name).err().map(|why| why.to_string()),
         verify_obstacle: cluster.check_locations(name).err().map(|why| why.to_string()),
         rejection: None,
+        accepted: Vec::new(),
         repositories: record.targets.iter().map(|target| restic_location(inventory, target)).collect(),
         unavailable: indexes().filter(|index| !cluster.reaches(&record.targets[*index])).collect(),
         inherited: indexes().filter(|index| !cluster.ownership.owns(&record.targets[*index].path)).collect(),

@@ -112,7 +112,7 @@ fn ending(action: &Action, requested: &VolumeStatus, volumes: &[VolumeStatus]) -
     match action {
         // These actions are complete once the request returns. A listing is never waited for.
         Action::List | Action::Cancel => Some(Ending::success("cancelled")),
-        Action::Accept => Some(Ending::success("accepted its current content; its pods can run")),
+        Action::Accept => Some(Ending::success(accepted_steps(&requested.accepted))),
         Action::AcceptOnly(acceptance) => Some(Ending::success(accepted(*acceptance))),
         Action::BackUp => {
             let endings = targets.map(|target| backup_ending(target, requested.record.backup_requests));
@@ -135,6 +135,12 @@ fn ending(action: &Action, requested: &VolumeStatus, volumes: &[VolumeStatus]) -
             Some(Ending { is_success: outcome.is_success, message: outcome.message.clone() })
         }
     }
+}
+
+/// Names the commands that `mesh volume accept` has run. A voter of release 0.4.0 does not report them.
+fn accepted_steps(steps: &[Acceptance]) -> String {
+    let lines: Vec<String> = steps.iter().map(|step| format!("ran {}: {}", step.command(), accepted(*step))).collect();
+    if lines.is_empty() { "accepted".to_owned() } else { lines.join("; ") }
 }
 
 fn accepted(acceptance: Acceptance) -> &'static str {
