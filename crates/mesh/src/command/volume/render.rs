@@ -126,6 +126,7 @@ pub(super) fn backups(volume: &VolumeStatus) -> String {
         let inherited = if volume.inherited.contains(&index) { ", read-only" } else { "" };
         let unavailable = if volume.unavailable.contains(&index) { ", unavailable" } else { "" };
         let verified = ago(target.verified_at);
+        let path = if target.location.peer().is_some() { peer_path(path) } else { path.clone() };
         lines.push(printable(&format!(
             "Repository on {}{inherited}{unavailable}, verified {verified}: {path}",
             target.location
@@ -134,6 +135,11 @@ pub(super) fn backups(volume: &VolumeStatus) -> String {
 
     lines.extend(volume.problems.iter().map(|problem| format!("Problem: {}", printable(problem))));
     lines.join("\n")
+}
+
+/// Replaces the start of a repository's path, because the responding voter knows only its own data directory.
+fn peer_path(path: &str) -> String {
+    path.rsplit_once("/backups/").map_or_else(|| path.to_owned(), |(_, rest)| format!("DATA_DIR/backups/{rest}"))
 }
 
 fn backup_row(target: &Target, backup: &Backup) -> Vec<String> {
@@ -180,5 +186,15 @@ mod tests {
             assert!(text.trim_end().ends_with(&format!("  {expected}")), "{text}");
             assert_eq!(text.contains("REPLICA"), fields.contains("replica"), "{text}");
         }
+    }
+
+    #[test]
+    fn repository_on_a_peer_does_not_show_the_data_directory_of_another_node() {
+        let mut volume = VolumeStatus::default();
+        volume.record.targets.push(Target { location: volume_core::Location::Peer("n3".into()), ..Target::default() });
+        volume.repositories.push("/backups/n1/backups/id/volumes/v".into());
+
+        let text = backups(&volume);
+        assert!(text.ends_with("Repository on node n3, verified never: DATA_DIR/backups/id/volumes/v"), "{text}");
     }
 }
