@@ -281,6 +281,9 @@ pub struct Report {
 }
 
 impl Report {
+    /// The error of a task that its node stopped in favor of a later one.
+    pub const REPLACED: &str = "a later task replaced this one";
+
     /// Creates the report of a task that could not run.
     #[must_use]
     pub fn failed(error: impl std::fmt::Display) -> Self {

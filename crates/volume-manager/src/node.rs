@@ -283,7 +283,7 @@ impl Worker {
             result.await.map_err(io::Error::other)?
         };
 
-        let replaced = || Err(io::Error::other("a later task replaced this one"));
+        let replaced = || Err(io::Error::other(Report::REPLACED));
         stop.run_until_cancelled(running).await.unwrap_or_else(replaced)
     }
 

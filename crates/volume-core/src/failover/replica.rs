@@ -192,6 +192,11 @@ fn choose(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Choice {
 
 /// Records the result of a refresh for each volume whose replica is still on the node `to`.
 pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, to: &str, report: &Report, changes: &mut Changes) {
+    // A refresh that gave way, for example to the cleanup after an abandoned move, says nothing about the replica.
+    if report.error.as_deref() == Some(Report::REPLACED) {
+        return;
+    }
+
     for part in &assignment.parts {
         let record = changes.edit(cluster, part.name());
         let Some(replica) = record.replica.as_mut().filter(|replica| replica.node == to) else { continue };

@@ -123,3 +123,12 @@ fn replica_does_not_alternate_between_full_disks() {
     assert_eq!(fixture.replica_node(), "b");
     assert!(fixture.record().replica.as_ref().unwrap().time.is_some(), "it continues from the complete replica");
 }
+
+#[test]
+fn refresh_that_a_later_task_replaced_is_no_failure() {
+    let mut fixture = running("failover-after=30s");
+    let before = fixture.record().replica.clone();
+
+    fixture.report(Task::Replicate { to: "b".into(), last_of: None }, &Report::failed(Report::REPLACED));
+    assert_eq!(fixture.record().replica, before);
+}

@@ -3,7 +3,7 @@
 //! Every drain tool waits for the evicted pods to disappear, and then reboots the machine. The last changes can only be
 //! sent after the pods have stopped, so a finalizer keeps the stopped pods until the move is committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::kinds::pod::POD;
@@ -30,16 +30,20 @@ struct PodName {
     name: String,
 }
 
-/// The pods that have the finalizer.
+/// The drains that are in progress.
 #[derive(Default)]
 pub(super) struct Drains {
-    /// Since when each pod has had it. `None` until this term has searched for those of an earlier leader.
+    /// Since when each pod has had the finalizer. `None` until this term has searched for those of an earlier leader.
     kept: Option<BTreeMap<PodName, Instant>>,
+    /// The volumes for which a drain has started a move since their node was last cordoned.
+    attempted: BTreeSet<String>,
 }
 
 impl Drains {
     /// Adds and removes finalizers. It must precede the hold of a volume, which lets evictions pass.
     pub(super) async fn sync(&mut self, inventory: &Inventory<'_>, client: &Client) -> Result<(), ApiError> {
+        self.forget_ended(&inventory.cluster);
+
         let kept = self.kept.get_or_insert_with(|| find_kept(&inventory.view));
         let leaving: Vec<&String> =
             inventory.volumes.keys().filter(|name| is_leaving(&inventory.cluster, name)).collect();
@@ -65,6 +69,23 @@ impl Drains {
             kept.remove(&name);
         }
         Ok(())
+    }
+
+    /// Notes that a drain has started to move a volume.
+    pub(super) fn on_start(&mut self, volume: &str) {
+        self.attempted.insert(volume.to_owned());
+    }
+
+    /// Returns whether the current drain has tried to move a volume. If not, a failed move belongs to something earlier.
+    pub(super) fn has_attempted(&self, volume: &str) -> bool {
+        self.attempted.contains(volume)
+    }
+
+    fn forget_ended(&mut self, cluster: &Cluster) {
+        self.attempted.retain(|name| {
+            let node = cluster.volumes.get(name).and_then(|volume| cluster.node(&volume.node));
+            node.is_some_and(|node| node.is_cordoned)
+        });
     }
 
     /// Returns whether the leader should not yet evict a volume's pods, because a drain is about to.
@@ -127,7 +148,7 @@ async fn patch(client: &Client, pod: &PodName, metadata: api_json::Value) -> Res
 
 #[cfg(test)]
 mod tests {
-    use volume_core::{Node, Operation, Origin, Record};
+    use volume_core::{Node, Operation, Origin, Record, Volume};
 
     use super::*;
 
@@ -151,6 +172,22 @@ mod tests {
                 ..Cluster::default()
             };
             assert_eq!(is_leaving(&cluster, "v"), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn attempt_is_forgotten_when_the_node_is_uncordoned() {
+        for is_cordoned in [true, false] {
+            let cluster = Cluster {
+                nodes: vec![Node { name: "a".into(), is_cordoned, ..Node::default() }],
+                volumes: [("v".to_owned(), Volume { node: "a".into(), ..Volume::default() })].into(),
+                ..Cluster::default()
+            };
+
+            let mut drains = Drains::default();
+            drains.on_start("v");
+            drains.forget_ended(&cluster);
+            assert_eq!(drains.has_attempted("v"), is_cordoned);
         }
     }
 

@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use volume_core::{Cluster, Event, STATE};
 
 use super::COMPONENT;
+use super::drain::Drains;
 use crate::inventory::{HOSTNAME, Inventory, node_of, storage_bytes};
 
 /// For how long a failed move counts as part of the drain that starts the next one.
@@ -203,7 +204,12 @@ impl Objects {
     }
 
     /// Starts the move that an eviction has requested, and returns whether it did. The eviction repeats its request.
-    pub(super) async fn start_drain(&self, inventory: &Inventory<'_>, name: &str) -> Result<bool, Error> {
+    pub(super) async fn start_drain(
+        &self,
+        inventory: &Inventory<'_>,
+        drains: &mut Drains,
+        name: &str,
+    ) -> Result<bool, Error> {
         let Some(volume) = inventory.volumes.get(name) else { return Ok(false) };
         let record = &inventory.cluster.records[name];
         if record.operation.is_some() {
@@ -225,7 +231,8 @@ impl Objects {
                 inventory.writer().save(&changes.records).await?;
 
                 // A move that fails is started again, so the drain would otherwise never learn the reason.
-                let failure = record.outcome.as_ref().filter(|last| !last.is_success);
+                let failure = record.outcome.as_ref().filter(|last| !last.is_success && drains.has_attempted(name));
+                drains.on_start(name);
                 let recent = failure.filter(|last| last.at.abs_diff(inventory.cluster.now) <= RECENT_FAILURE_SECONDS);
                 self.set_drain_obstacle(inventory, name, recent.map(|last| last.message.as_str())).await?;
                 Ok(true)

@@ -205,7 +205,8 @@ impl Term {
         }
 
         objects.publish(inventory, name).await?;
-        Ok(if objects.start_drain(inventory, name).await? { Progress::Reload } else { Progress::Continue })
+        let has_started = objects.start_drain(inventory, &mut self.drains, name).await?;
+        Ok(if has_started { Progress::Reload } else { Progress::Continue })
     }
 
     /// Carries out a step. Returns `None` if the volume's further steps can be planned from the same inventory.
