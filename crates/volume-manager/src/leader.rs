@@ -1,5 +1,6 @@
 //! The actor that carries out each volume's next step on the leader.
 
+mod budgets;
 mod dispatch;
 pub(crate) mod drain;
 mod monitor;

@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use volume_core::{Cluster, Event, STATE};
 
 use super::COMPONENT;
+use super::budgets;
 use super::drain::Drains;
 use crate::inventory::{HOSTNAME, Inventory, node_of, storage_bytes};
 
@@ -226,7 +227,12 @@ impl Objects {
             return Ok(false);
         }
 
-        match inventory.cluster.drain(name, inventory) {
+        let planned = inventory.cluster.drain(name, inventory).map_err(|why| why.to_string()).and_then(|changes| {
+            budgets::check(inventory, changes.records.keys()).map_err(|why| why.to_string())?;
+            Ok(changes)
+        });
+
+        match planned {
             Ok(changes) => {
                 inventory.writer().save(&changes.records).await?;
 
@@ -238,7 +244,7 @@ impl Objects {
                 Ok(true)
             }
             Err(why) => {
-                self.set_drain_obstacle(inventory, name, Some(&why.to_string())).await?;
+                self.set_drain_obstacle(inventory, name, Some(&why)).await?;
 
                 let message = format!("The drain of node {node} is waiting: {why}");
                 let event = Event { volume: name.to_owned(), is_warning: true, reason: "VolumeMoveFailed", message };
