@@ -117,4 +117,24 @@ mod tests {
 
         assert_eq!(is_dying(&fs::read("/proc/self/stat").unwrap()), Some(false));
     }
+
+    proptest::proptest! {
+        #[test]
+        fn command_name_never_changes_the_result(name: Vec<u8>, forged in "(\\) [0-9 ]{0,80}){0,3}", is_killed: bool) {
+            let pending = if is_killed { SIGKILL_BIT } else { 0 };
+            let fields = format!(") D 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 9 0 0 0 0 0 0 0 0 {pending} 0 0");
+
+            let stat = [b"7 (", name.as_slice(), forged.as_bytes(), fields.as_bytes()].concat();
+            proptest::prop_assert_eq!(is_dying(&stat), Some(is_killed));
+        }
+
+        #[test]
+        fn only_complete_input_has_a_result(start: Vec<u8>, fields in proptest::collection::vec("-?[0-9]{0,21}|[a-z]", 0..40)) {
+            let stat = [start.as_slice(), b") ", fields.join(" ").as_bytes()].concat();
+
+            // A flag in the first field that is read decides alone.
+            let needed = if is_dying(&stat) == Some(false) { PENDING_SIGNALS } else { FLAGS };
+            proptest::prop_assert!(is_dying(&stat).is_none() || fields.len() > needed);
+        }
+    }
 }
