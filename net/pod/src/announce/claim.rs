@@ -38,7 +38,7 @@ pub struct Priority {
     pub(super) is_served: bool,
     /// Whether the node is in contact with most nodes on the link, including itself.
     pub(super) has_majority: bool,
-    /// The start of the node's rank in the election.
+    /// The start of the node's rank in the election, after two zeros if the node is ejected.
     pub(super) rank: [u8; 4],
 }
 

@@ -139,7 +139,11 @@ fn claim(service: &ServiceAddress, own_name: &str, ejected_from: Duties, neighbo
 
     let lost = neighbours.iter().filter(|other| matches!(other.contact, Contact::Suspected | Contact::Dead)).count();
     let has_majority = 2 * lost < neighbours.len() + 1;
-    Some(Claim::Contested(Priority { is_served, has_majority, rank: *own_rank.first_chunk()? }))
+
+    // Neither of two neighbours has a majority, so the rank must show which one is sick.
+    let [first, second, third, fourth, ..] = own_rank;
+    let rank = if ejected_from == Duties::default() { [first, second, third, fourth] } else { [0, 0, first, second] };
+    Some(Claim::Contested(Priority { is_served, has_majority, rank }))
 }
 
 /// Returns whether a neighbour in contact is fitter than this node, or as fit and of a higher rank.
@@ -232,6 +236,21 @@ mod tests {
             let other = Candidate::fit("b", Vec::new(), contact);
             let claim = claim(&service, "a", Duties::default(), &[&other]);
             assert!(matches!(claim, Some(Claim::Contested(priority)) if priority.is_served == expected), "{contact:?}");
+        }
+    }
+
+    #[test]
+    fn fit_node_wins_the_contest_with_its_only_neighbour() {
+        for service in service_addresses(100..200, None) {
+            let priority = |name, ejected_from| {
+                let lost = Candidate::fit("other", Vec::new(), Contact::Suspected);
+                let Some(Claim::Contested(priority)) = claim(&service, name, ejected_from, &[&lost]) else { panic!() };
+                priority
+            };
+            let ejected = Duties { pods: true, api: true };
+
+            assert!(priority("a", Duties::default()) > priority("b", ejected), "{}", service.address);
+            assert_ne!(priority("a", ejected), priority("b", ejected), "{}", service.address);
         }
     }
 
