@@ -86,6 +86,10 @@ impl DiskChecker {
         problems
     }
 
+    pub(super) fn blocks_raft(&self) -> bool {
+        self.stalls.blocks_raft()
+    }
+
     pub(super) fn is_hung(&self) -> bool {
         self.stalls.hung().is_some()
     }

@@ -65,7 +65,9 @@ pub async fn follow(Handles { health, store, api }: Handles) {
         let is_unready = !failing.contains(Fault::Disk) && readiness::why_not_ready(&store, members, &api).is_some();
         unready_since = is_unready.then(|| unready_since.unwrap_or(now));
         let is_serving = unready_since.is_none_or(|since| now < since + UNREADY_GRACE);
-        failing.set(Fault::Api, !is_serving || (failing.contains(Fault::Overlay) && is_api_on_overlay(members)));
+        if !is_serving || (failing.contains(Fault::Overlay) && is_api_on_overlay(members)) {
+            failing.set(Fault::Api, true);
+        }
 
         let control = damper.update(failing, now - started);
         handle.control.send_replace(control);

@@ -130,6 +130,7 @@ impl Monitor {
         health.problems.set("disks", disks);
         let fitness = &members.liveness.fitness;
         fitness.set_fault(Fault::Disk, history.disks.is_hung());
+        fitness.set_fault(Fault::Api, history.disks.blocks_raft() && !history.disks.is_hung());
         if let Some(kubelet) = kubelet {
             kubelet.host_checks.set_hung_disk(history.disks.is_hung());
         }

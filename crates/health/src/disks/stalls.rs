@@ -54,6 +54,12 @@ impl Stalls {
         }
     }
 
+    /// Returns whether one sync of the Raft log has lasted a whole round. The disk may only be slow, but API clients
+    /// have given up by then.
+    pub(super) fn blocks_raft(&self) -> bool {
+        self.rounds.iter().any(|(wait, rounds)| matches!(wait.operation, Operation::RaftSync(_)) && *rounds > 0)
+    }
+
     /// Returns a directory whose disk hangs.
     pub(super) fn hung(&self) -> Option<&Path> {
         self.hung.as_deref()
@@ -63,6 +69,19 @@ impl Stalls {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn raft_is_blocked_before_the_disk_counts_as_hung() {
+        for (operation, expected) in [(Operation::RaftSync(1), [false, true]), (Operation::Probe(1), [false, false])] {
+            let mut stalls = Stalls::default();
+            let is_blocked = [(); 2].map(|()| {
+                stalls.update(vec![Wait { directory: "/a".into(), operation }]);
+                stalls.blocks_raft()
+            });
+
+            assert_eq!((is_blocked, stalls.hung()), (expected, None), "{operation:?}");
+        }
+    }
 
     #[test]
     fn only_an_operation_that_never_ends_is_a_hang() {
