@@ -100,7 +100,7 @@ pub async fn follow(Handles { health, store, api }: Handles) {
 }
 
 /// Returns whether other nodes reach this one's API through the overlay, as they do in a cluster with NATs.
-fn is_api_on_overlay(members: &Members) -> bool {
+pub(crate) fn is_api_on_overlay(members: &Members) -> bool {
     members.feed.get().is_some_and(|feed| feed.layout() != Layout::Flat)
 }
 

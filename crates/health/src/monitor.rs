@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::debounce::Debounce;
 use super::disks::DiskChecker;
+use super::fitness::is_api_on_overlay;
 use super::forwarding::{self, ForwardingChecker};
 pub use super::host::KubeletHandles;
 use super::list::MemberHealth;
@@ -130,7 +131,6 @@ impl Monitor {
         health.problems.set("disks", disks);
         let fitness = &members.liveness.fitness;
         fitness.set_fault(Fault::Disk, history.disks.is_hung());
-        fitness.set_fault(Fault::Api, history.disks.blocks_raft() && !history.disks.is_hung());
         if let Some(kubelet) = kubelet {
             kubelet.host_checks.set_hung_disk(history.disks.is_hung());
         }
@@ -143,6 +143,11 @@ impl Monitor {
         health.problems.set("traffic", dataplane.traffic);
 
         count_round(&mut history.dataplane_down_rounds, node.config.pods && !dataplane.is_up);
+
+        // API clients leave early, because that is cheap to undo.
+        let lacks_overlay = history.dataplane_down_rounds >= ISOLATED_ROUNDS && is_api_on_overlay(members);
+        fitness.set_fault(Fault::Api, lacks_overlay || (history.disks.blocks_raft() && !history.disks.is_hung()));
+
         if !dataplane.is_up {
             if history.dataplane_down_rounds >= DATAPLANE_DOWN_ROUNDS {
                 fitness.set_fault(Fault::Overlay, true);
