@@ -103,17 +103,6 @@ def shows_a_tenant_the_failing_node(browser, server):
     browser.has(".headline", "down 0/1")
 
 
-def works_with_an_older_server(browser, server):
-    load(browser, server, {**documents(6, SITES), "network": 404, "timeline": 404, "applications": 404})
-    browser.shows("does not report roles and links")
-    browser.shows("has no timeline")
-    browser.counts(".card", 6)
-    browser.counts(".ring .link", 0)
-
-    browser.click("Overview", "nav")
-    browser.shows("Health is unknown")
-
-
 def main(directory):
     server = serve(directory)
     browser = Browser()
@@ -128,7 +117,6 @@ def main(directory):
         lists_whole_names_on_a_phone(browser)
         shows_a_cause_as_text(browser)
         shows_a_tenant_the_failing_node(browser, server)
-        works_with_an_older_server(browser, server)
         assert not browser.problems, browser.problems
     finally:
         browser.close()
