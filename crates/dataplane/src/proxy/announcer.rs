@@ -34,6 +34,7 @@ struct Running {
     forwarder: StrayForwarder,
     claimed: Vec<String>,
     others: Vec<Candidate>,
+    direct_paths: DirectPaths,
     generation: u64,
 }
 
@@ -44,6 +45,7 @@ impl Running {
             forwarder: StrayForwarder::default(),
             claimed: Vec::new(),
             others: Vec::new(),
+            direct_paths: DirectPaths::default(),
             generation: 0,
         })
     }
@@ -96,7 +98,7 @@ impl Announcer {
         let excluded: BTreeSet<String> =
             self.state.objects(ObjectKind::Excluded, "").into_iter().map(|(node, _)| node.name).collect();
         let mut links = Link::all()?;
-        let others = self.others(&excluded, &links);
+        let others = self.others(&excluded, &links, &mut running.direct_paths);
 
         // An announcement attracts the packets of other nodes' connections, so this comes first. It does not delay a
         // failover, because suspicion changes no next hop.
@@ -144,7 +146,7 @@ impl Announcer {
     }
 
     /// Returns the other nodes that may announce on one of this node's links.
-    fn others(&self, excluded: &BTreeSet<String>, links: &[Link]) -> Vec<Candidate> {
+    fn others(&self, excluded: &BTreeSet<String>, links: &[Link], direct_paths: &mut DirectPaths) -> Vec<Candidate> {
         let fitness = self.state.fitness.borrow().clone();
         let mut pool_links: PoolLinks = pool_links::read(&self.state);
         let remote = self.state.network().remote;
@@ -159,6 +161,7 @@ impl Announcer {
 
             let is_separated = router.as_ref().is_some_and(|router| router.separates(peer.id));
             let via = if is_separated { paths.get(&peer.id).map(|path| path.via) } else { None };
+            let via = direct_paths.recall(peer.id, &peer.addresses, via);
             let mut addresses = link_addresses(&peer.addresses, via, remote.contains(&peer.id));
 
             // Another home may have a second network with the same subnet too.
@@ -178,6 +181,23 @@ impl Announcer {
     }
 }
 
+/// The last direct path to each peer. A lossy path often moves to a relay, but the peer is still on the same link.
+#[derive(Default)]
+struct DirectPaths(BTreeMap<NodeId, SocketAddr>);
+
+impl DirectPaths {
+    /// Replaces a detour with the last direct path, as long as that leads to one of the peer's recorded addresses.
+    fn recall(&mut self, peer: NodeId, recorded: &[SocketAddr], current: Option<Via>) -> Option<Via> {
+        if let Some(Via::Direct(address)) = current {
+            self.0.insert(peer, address);
+            return current;
+        }
+
+        let is_recorded = |last: &SocketAddr| recorded.iter().any(|address| address.ip() == last.ip().to_canonical());
+        self.0.get(&peer).copied().filter(is_recorded).map(Via::Direct).or(current)
+    }
+}
+
 /// Returns the addresses that show whether a peer shares a link with this node.
 ///
 /// Two homes often use the same subnet, so across NATs only the path in use is evidence. Sites are the fallback, because
@@ -193,6 +213,23 @@ fn link_addresses(recorded: &[SocketAddr], via: Option<Via>, is_remote: bool) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn neighbour_stays_on_the_link_while_it_is_relayed() {
+        let [lan, moved]: [SocketAddr; 2] = ["192.168.1.2:7444", "192.168.1.3:7444"].map(|text| text.parse().unwrap());
+        let direct = Some(Via::Direct(lan));
+        let relayed = Some(Via::Relay(NodeId(1)));
+        let mut paths = DirectPaths::default();
+
+        for (step, recorded, current, expected) in [
+            ("never reached directly", lan, relayed, relayed),
+            ("direct", lan, direct, direct),
+            ("lossy", lan, relayed, direct),
+            ("at a new address", moved, relayed, relayed),
+        ] {
+            assert_eq!(paths.recall(NodeId(2), &[recorded], current), expected, "{step}");
+        }
+    }
 
     #[test]
     fn peer_in_another_home_with_the_same_subnet_is_not_on_the_link() {
