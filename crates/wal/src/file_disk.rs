@@ -40,6 +40,10 @@ impl FileDisk {
         builder.recursive(true).mode(0o700).create(root).map_err(|error| failure("create directory", &name, error))?;
         let directory = File::open(root).map_err(|error| failure("open directory", &name, error))?;
 
+        // Synced files are lost with a directory whose own entry is not on disk. An earlier process may have created it.
+        let synced = File::open(root.join("..")).and_then(|parent| parent.sync_all());
+        synced.map_err(|error| failure("sync the parent of", &name, error))?;
+
         // The kernel releases a `flock` when the process dies, so a crash leaves no stale lock.
         let path = root.join(names::LOCK);
         let file = open_or_create(&path).map_err(|error| failure("open", &path.display().to_string(), error))?;
