@@ -174,9 +174,13 @@ fn check_feature_level(level: u32) -> Result<(), StartError> {
     if level > ours { Err(StartError::FeatureLevel { level, ours }) } else { Ok(()) }
 }
 
-/// Starts a node that is a member, unless its data directory is marked as rolled back or as a duplicate.
+/// Starts a node that is a member, unless its data directory is half recovered, or marked as rolled back or as a
+/// duplicate.
 async fn resume(resources: Resources<'_>, membership: &Membership) -> Result<Booted, StartError> {
     let Resources { config, data_dir, .. } = &resources;
+    if data_dir.has_unfinished_recovery() {
+        return Err(StartError::UnfinishedRecovery(config.data_dir.clone()));
+    }
     if data_dir.path(OUTDATED).exists() {
         return Err(StartError::RolledBack(data_dir.path(OUTDATED)));
     }

@@ -68,6 +68,9 @@ pub enum StartError {
          not rolled back, delete {}", .0.display()
     )]
     RolledBack(PathBuf),
+    /// `mesh recover` has replaced only some of the node's files.
+    #[error("the recovery of {0} was interrupted: run `mesh recover` again")]
+    UnfinishedRecovery(PathBuf),
     /// This release is too old for the cluster.
     #[error(
         "the cluster is at feature level {level} and this release supports up to {ours}: install the release \
@@ -133,7 +136,7 @@ impl StartError {
         match self {
             // The real data directory may yet be mounted.
             Self::State(error) => !matches!(error.state, MachineState::DataMissing(_) | MachineState::Foreign(_)),
-            Self::Duplicate(_) | Self::RolledBack(_) => true,
+            Self::Duplicate(_) | Self::RolledBack(_) | Self::UnfinishedRecovery(_) => true,
             _ => false,
         }
     }

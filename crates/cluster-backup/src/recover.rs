@@ -1,12 +1,16 @@
 //! Implements `mesh recover`: makes one surviving node the only voter after the other voters are permanently lost.
 //!
-//! It runs while the node is stopped. The new Raft log is written next to the old one and exchanged with it, so a
-//! crash leaves one of them intact. The old log is kept. A new incarnation distinguishes the two histories.
+//! It runs while the node is stopped. The new Raft log and `member.json` are written to a staging directory, and then
+//! moved into place by `install`. The old log is kept. A new incarnation distinguishes the two histories.
 
+mod install;
+
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apiserver::AuditAction;
+use host_fs::if_exists;
 use membership_core::recover::{Recovery, RecoveryError, from_survivor};
 use membership_core::trust::{Authorities, put_secret};
 use membership_core::{keys, member, token};
@@ -16,7 +20,8 @@ use net_cluster::seal::SealKey;
 use net_cluster::{Identity, NodeId};
 use node_base::audit;
 use node_base::data_dir::{
-    DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership, NEW_LOG, repair_log_exchange,
+    CLUSTER_KEY, DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, LOG, Membership, NEW_LOG, RECOVERING,
+    repair_log_exchange,
 };
 use node_base::handles::network::peer;
 use node_base::handles::{request_id, unix_now};
@@ -25,10 +30,9 @@ use pki::{cluster_key, recovery_key, rotation};
 use store::{Incarnation, Op, RECOVERY_JUMP, State, View};
 use wal::{FileDisk, KeyRing};
 
+use self::install::install;
+pub use self::install::resume;
 use crate::removed_nodes;
-
-/// Name prefix of the old log's directory after recovery. The new incarnation is appended.
-const OLD_LOG: &str = "raft.before-recovery-to";
 
 /// The start of 2026. A clock that shows an earlier time has not been set.
 const EARLIEST_MICROS: u64 = 1_767_225_600_000_000;
@@ -39,6 +43,9 @@ pub enum RecoverError {
     /// The directory has never held a node.
     #[error("{0} holds no member of a cluster: specify the node's data directory with --data-dir")]
     NoNode(PathBuf),
+    /// An earlier recovery must be finished with [`resume`].
+    #[error("the recovery of {0} was interrupted: run `mesh recover` again")]
+    Interrupted(PathBuf),
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
@@ -65,7 +72,10 @@ pub enum RecoverError {
     /// A certificate could not be issued.
     #[error(transparent)]
     Certificate(#[from] net_cluster::ca::CaError),
-    /// Swapping or renaming a directory failed.
+    /// The recovery failed after it had begun to replace the node's files.
+    #[error("{0}; the node cannot start until you run `mesh recover` again")]
+    Unfinished(Box<Self>),
+    /// Renaming or removing a file failed.
     #[error("{path}: {source}")]
     Move {
         /// The affected directory.
@@ -95,6 +105,8 @@ impl std::fmt::Debug for Survivor {
 /// The result of a recovery.
 #[derive(Debug)]
 pub struct Recovered {
+    /// The node's name.
+    pub name: String,
     /// The revision that the new history starts from.
     pub revision: u64,
     /// Where the old log is kept.
@@ -119,6 +131,12 @@ impl Survivor {
         let identity = Identity::load_or_create(&opened_dir.path("identity"), &mut rand::rng())?;
         let disk_key = opened_dir.key(DISK_KEY)?.ok_or_else(no_node)?;
         let media = media(&opened_dir, LOG, &disk_key)?;
+
+        // Another recovery may have ended since the caller tried to resume one. The log's lock now keeps others out.
+        if opened_dir.has_unfinished_recovery() {
+            return Err(RecoverError::Interrupted(data_dir.into()));
+        }
+
         let recorded = consensus::RecordedState::read(&media)?;
 
         let view = recorded.state.view();
@@ -176,43 +194,44 @@ impl Survivor {
     /// Makes this node the cluster's only voter. Blocks.
     ///
     /// # Errors
-    /// See [`RecoverError`]. Until the logs are exchanged, an error leaves the old log in use, although a newly
-    /// generated cluster key may already have replaced the unusable one. An error after the exchange undoes nothing:
-    /// the new log is in place, the old one may still be in `raft.new`, where another run would delete it, and
-    /// `member.json` and the saved feed may still describe the old cluster. If the exchange itself fails, either log
-    /// may be the one in place.
+    /// See [`RecoverError`]. After any error the old log still exists, and the recovery can be run again.
     pub fn recover(mut self) -> Result<Recovered, RecoverError> {
         let action = audit_action("recover", &self.recovery, self.key.is_none());
-        if self.key.is_none() {
-            self.renew_secrets()?;
-        }
+        let new_key = if self.key.is_none() { Some(self.renew_secrets()?) } else { None };
 
-        let Self { data_dir, identity, mut membership, media: old_media, recorded, recovery, .. } = self;
+        // The old log stays open until the end, so that its lock keeps a node from starting on it.
+        let Self { data_dir, identity, mut membership, media: _old_log, recorded, recovery, .. } = self;
         let disk_key = data_dir.key(DISK_KEY)?.ok_or_else(|| RecoverError::NoNode(data_dir.path("")))?;
-        let state = write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;
 
-        let old_dir = data_dir.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
-        let log = data_dir.path(LOG);
-        with_path(&log, host_fs::exchange(&data_dir.path(NEW_LOG), &log))?;
+        // An interrupted run may have left an incomplete log here.
+        let path = data_dir.path(RECOVERING);
+        with_path(&path, if_exists(fs::remove_dir_all(&path)))?;
+        let staging = DataDir::open(&path)?;
+
+        if let Some(key) = new_key {
+            staging.save_key(CLUSTER_KEY, &key.to_bytes())?;
+        }
+        let state = write(&staging, &disk_key, recorded, identity.id(), &recovery);
+        // The incomplete log would keep a full disk full.
+        let state = state.inspect_err(|_| drop(fs::remove_dir_all(&path)))?;
+
+        // The event comes first, because a run that only finishes the recovery no longer knows the details.
         audit::spool::append(&data_dir.path(""), action);
+        save_membership(&staging, &mut membership, &state, recovery.cluster.incarnation)?;
 
-        // The old log stayed open until here, so that its lock kept a node from starting on it.
-        drop(old_media);
-        with_path(&data_dir.path(NEW_LOG), std::fs::rename(data_dir.path(NEW_LOG), &old_dir))?;
-        save_membership(&data_dir, &mut membership, &state, recovery.cluster.incarnation)?;
-        Ok(Recovered { revision: state.revision().0, old: old_dir })
+        let old = install(&data_dir, &staging, &membership)?;
+        Ok(Recovered { name: membership.name, revision: state.revision().0, old })
     }
 
-    /// Generates new secrets for a cluster whose key is lost.
-    fn renew_secrets(&mut self) -> Result<(), RecoverError> {
+    /// Generates new secrets for a cluster whose key is lost, and returns the new key.
+    fn renew_secrets(&mut self) -> Result<SealKey, RecoverError> {
         let secrets = Secrets::create(&self.recovery.cluster.id, clock::system())?;
         let key = SealKey::random(&mut rand::rng());
 
         self.recovery.command.ops.extend(replace_secrets_ops(&secrets, &key, &self.recorded.state.view()));
         self.membership.certificate = certificate(&secrets, &self.recovery, &self.identity)?;
         self.membership.authority = secrets.node.certificate().to_vec();
-        cluster_key::save(&self.data_dir, &key)?;
-        Ok(())
+        Ok(key)
     }
 }
 
@@ -270,22 +289,15 @@ fn revision_jump(revision: u64, unix_micros: u64, random: u16) -> u64 {
     ahead - 1
 }
 
-/// Writes the new log and snapshot to the staging directory.
+/// Writes the new log and snapshot to a staging directory that has none.
 pub(crate) fn write(
-    data_dir: &DataDir,
+    staging: &DataDir,
     disk_key: &[u8; 32],
     mut recorded: consensus::RecordedState,
     voter: NodeId,
     recovery: &Recovery,
 ) -> Result<State, RecoverError> {
-    let path = data_dir.path(NEW_LOG);
-    // An interrupted run may have left a log here, and a new history needs an empty disk.
-    match std::fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => with_path(&path, Err(error))?,
-        _ => {}
-    }
-
-    let media = media(data_dir, NEW_LOG, disk_key)?;
+    let media = media(staging, NEW_LOG, disk_key)?;
     let incarnation = Incarnation(recovery.cluster.incarnation.into());
     let unix_micros = u64::try_from(clock::unix_millis()).unwrap_or_default().saturating_mul(1000);
     recorded.revision_jump = revision_jump(recorded.state.revision().0, unix_micros, rand::random());
@@ -293,9 +305,9 @@ pub(crate) fn write(
     Ok(consensus::start_new_history(&media, recorded, voter, &recovery.command, incarnation)?)
 }
 
-/// Updates the files that the node reads before it opens its log.
+/// Writes the `member.json` of the new history to a staging directory.
 pub(crate) fn save_membership(
-    data_dir: &DataDir,
+    staging: &DataDir,
     membership: &mut Membership,
     state: &State,
     incarnation: u64,
@@ -304,14 +316,7 @@ pub(crate) fn save_membership(
     membership.incarnation = incarnation;
     membership.members = member::members(&view).iter().map(peer).collect();
     membership.removed = membership_core::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect();
-    data_dir.save_membership(membership)?;
-
-    // The feed is rebuilt from the log.
-    let feed = data_dir.path(FEED);
-    match std::fs::remove_file(&feed) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => with_path(&feed, Err(error)),
-        _ => Ok(()),
-    }
+    Ok(staging.save_membership(membership)?)
 }
 
 /// Opens the log directory `name` in the data directory, with the key that encrypts it.
@@ -320,7 +325,7 @@ fn media(data_dir: &DataDir, name: &str, disk_key: &[u8; 32]) -> Result<consensu
     Ok(consensus::Media::new(Arc::new(FileDisk::open(&data_dir.path(name))?), keys))
 }
 
-fn with_path(path: &Path, done: std::io::Result<()>) -> Result<(), RecoverError> {
+fn with_path<T>(path: &Path, done: std::io::Result<T>) -> Result<T, RecoverError> {
     done.map_err(|source| RecoverError::Move { path: path.into(), source })
 }
 

@@ -24,6 +24,7 @@ use node_base::handles::request_id;
 use pki::recovery_key;
 use pki::secrets::{Secrets, SecretsError};
 use store::State;
+use wal::{DiskError, FileDisk};
 
 use crate::archive::{self, ArchiveError};
 use crate::backup::Header;
@@ -67,11 +68,18 @@ pub enum RestoreError {
         /// The reason.
         source: RecoveryError,
     },
-    /// The data directory is not empty.
+    /// The data directory holds a member.
     #[error(
-        "{path} is not empty (it holds {found}): choose another directory with --data-dir. To \
-         restore over a former member and keep its volumes, stop it and delete only its member.json"
+        "{0} is not empty: it holds a member of a cluster. If an earlier restore created it, that restore is complete; \
+         start the node with `mesh up`. Otherwise choose another directory with --data-dir. To restore over a former \
+         member and keep its volumes, stop it and delete only its member.json"
     )]
+    Member(PathBuf),
+    /// A node is running on the data directory, although its `member.json` is gone.
+    #[error("a node is still running on {0}: stop it first; nothing was changed")]
+    Running(PathBuf),
+    /// The data directory holds files that are not a node's.
+    #[error("{path} is not empty (it holds {found}): choose another directory with --data-dir")]
     NotEmpty {
         /// The data directory.
         path: PathBuf,
@@ -136,6 +144,9 @@ impl Restore {
         let view = state.view();
         let rejected = |source| RestoreError::Refused { path: path.into(), source };
         let cluster = member::cluster(&view).ok_or_else(|| rejected(RecoveryError::NoCluster))?;
+
+        // Reading a large backup takes long enough for a node to start.
+        check_state(into)?;
         with_path(into, former_node::archive(into))?;
 
         // The next steps may fail for lack of disk space. In that case, leave only the empty directory.
@@ -179,9 +190,10 @@ impl Restore {
             recover::audit_action("restore", &self.recovery, new_authorities).with("revision", self.header.revision);
 
         let revision = self.write(new_authorities).inspect_err(|_| discard(&into))?;
-        move_into_place(&data_dir, &into)?;
 
+        // The event comes first, so that no interruption leaves a restored node without it.
         node_base::audit::spool::append(&into, action);
+        move_into_place(&data_dir, &into)?;
         Ok(revision)
     }
 
@@ -273,7 +285,6 @@ fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> 
         (DISK_KEY, DISK_KEY),
         (recovery_key::FILE, recovery_key::FILE),
         (NEW_LOG, LOG),
-        (MEMBERSHIP, MEMBERSHIP),
     ];
     for (from, to) in moves {
         // Not every backup has a recovery key.
@@ -283,18 +294,29 @@ fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> 
         with_path(into, std::fs::rename(data_dir.path(from), into.join(to)))?;
     }
 
+    // A power cut must not leave `member.json` without the other files.
+    let sync = || with_path(into, File::open(into).and_then(|dir| dir.sync_all()));
+    sync()?;
+    with_path(into, std::fs::rename(data_dir.path(MEMBERSHIP), into.join(MEMBERSHIP)))?;
+
     with_path(into, std::fs::remove_dir(data_dir.path("")))?;
-    with_path(into, File::open(into).and_then(|dir| dir.sync_all()))
+    sync()
 }
 
-/// Rejects a data directory that holds a member, or files that are not a node's.
+/// Rejects a data directory that holds a member, a running node, or files that are not a node's.
 fn check_state(path: &Path) -> Result<(), RestoreError> {
-    let found = match MachineState::read(path)? {
-        MachineState::Member => MEMBERSHIP.to_owned(),
-        MachineState::Foreign(found) => found,
-        _ => return Ok(()),
-    };
-    Err(RestoreError::NotEmpty { path: path.into(), found })
+    match MachineState::read(path)? {
+        MachineState::Member => return Err(RestoreError::Member(path.into())),
+        MachineState::Foreign(found) => return Err(RestoreError::NotEmpty { path: path.into(), found }),
+        _ => {}
+    }
+
+    // A running node locks its log. Other errors do not count, because a log on a failed disk is a reason to restore.
+    let log = path.join(LOG);
+    if log.is_dir() && matches!(FileDisk::open(&log), Err(DiskError::Locked { .. })) {
+        return Err(RestoreError::Running(path.into()));
+    }
+    Ok(())
 }
 
 /// Deletes the staging directory. If that fails, the remains keep a node from starting, with an error that says so.

@@ -61,13 +61,20 @@ pub const IDENTITY: &str = "identity";
 /// Staging directory of a restore. The node does not start while it exists.
 pub const UNFINISHED: &str = "restoring";
 
+/// Staging directory of a recovery. Once it has a `member.json`, the node does not start until the recovery is finished.
+pub const RECOVERING: &str = "recovering";
+
 /// Marker of a machine that found another one running with its identity. The node does not start while it exists.
 pub const DUPLICATE: &str = "duplicate";
+
+/// Marker of a stopped member that a voter has told of its removal. It does not keep the node from starting.
+pub const REMOVED: &str = "removed";
 
 /// Directory of the Raft log and snapshots.
 pub const LOG: &str = "raft";
 
-/// Staging directory of the log that a recovery or a restore writes.
+/// The log that a recovery or a restore writes to its staging directory. Release 0.4.0 staged a recovered log in the
+/// data directory itself, and may have left the old log under this name there.
 pub const NEW_LOG: &str = "raft.new";
 
 /// Temporary name during a move of the log: first the new location, then the old one until it is deleted.
@@ -184,9 +191,13 @@ impl DataDir {
     /// # Errors
     /// Fails if it cannot be created.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        created.map_err(|source| DataDirError::Io { path: path.into(), source })?;
+        create_durably(path).map_err(|source| DataDirError::Io { path: path.into(), source })?;
         Ok(Self(path.into()))
+    }
+
+    /// Returns whether a recovery has begun to replace this directory's files, and has not finished.
+    pub fn has_unfinished_recovery(&self) -> bool {
+        self.path(RECOVERING).join(MEMBERSHIP).exists()
     }
 
     /// Returns the path of an entry in the directory.
@@ -258,6 +269,15 @@ impl DataDir {
         let path = self.path(name);
         atomic::write(&path, bytes, 0o600).map_err(|source| DataDirError::Io { path, source })
     }
+}
+
+/// Creates a directory and its missing parents, so that a power cut cannot take them away with the files in them.
+fn create_durably(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let missing = path.ancestors().take_while(|dir| !dir.exists()).count();
+
+    DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+    path.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 /// Ensures that [`LOG`] is in place after a crash during its replacement.

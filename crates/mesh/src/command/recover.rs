@@ -3,22 +3,43 @@
 
 use std::fmt::Write as _;
 use std::io::{BufRead, IsTerminal, Write as _};
+use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use api_json::json;
 use cli_common::legacy_json::{self as fields, with_both_names};
-use cluster_backup::recover::Survivor;
+use cluster_backup::recover::{self, Recovered, Survivor};
 
 use crate::cli::ClientArgs;
 
 /// Maximum length of the confirmation input, in bytes. Node names are shorter.
 const INPUT_MAX: u64 = 1024;
 
-/// Asks for confirmation, then recovers.
+/// Finishes a recovery that was interrupted, or starts one.
 pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
     crate::install_crypto_provider();
 
-    let mut survivor = Survivor::open(&client_args.at.data_dir)?;
+    let data_dir = &client_args.at.data_dir;
+    let Recovered { name, revision, old } = match recover::resume(data_dir)? {
+        Some(recovered) => {
+            eprintln!("Finished the recovery that was interrupted.");
+            recovered
+        }
+        None => start(data_dir, confirmed)?,
+    };
+
+    let message = format!(
+        "node {name} is now the only voter of its cluster, at revision {revision}\nstart it with `mesh up`; once the \
+         cluster is healthy, delete the old Raft log, {}",
+        old.display()
+    );
+    let json = json!({ "name": name, "revision": revision, "old": old });
+    client_args.output.print(&with_both_names(&json, fields::RECOVER)?, message)
+}
+
+/// Asks for confirmation, then recovers.
+fn start(data_dir: &Path, confirmed: bool) -> Result<Recovered> {
+    let mut survivor = Survivor::open(data_dir)?;
     eprint!("{}", warning(&survivor));
     if !confirmed {
         confirm(survivor.name())?;
@@ -26,18 +47,7 @@ pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
 
     // The other voters may still be running, and writing to the existing repositories.
     survivor.add(volume_manager::recovery::start_incarnation(survivor.recovery().cluster.incarnation, false));
-
-    let name = survivor.name().to_owned();
-    let recovered = survivor.recover()?;
-
-    let message = format!(
-        "node {name} is now the only voter of its cluster, at revision {}\nstart it with `mesh up`; once the \
-         cluster is healthy, delete the old Raft log, {}",
-        recovered.revision,
-        recovered.old.display()
-    );
-    let json = json!({ "name": name, "revision": recovered.revision, "old": recovered.old });
-    client_args.output.print(&with_both_names(&json, fields::RECOVER)?, message)
+    Ok(survivor.recover()?)
 }
 
 /// Describes the consequences of the recovery.
