@@ -6,6 +6,7 @@ pub mod build;
 pub mod databases;
 pub mod host;
 pub mod image;
+pub mod interruption;
 pub mod ledger;
 pub mod s3;
 pub mod system;

@@ -31,6 +31,7 @@ const TEST_PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "ping", package: "iputils-ping", reason: "checks a load balancer's address" },
     RequiredTool { program: "python3", package: "python3", reason: "runs test clients and servers" },
     RequiredTool { program: "restic", package: "restic", reason: "restores backups without Mesh" },
+    RequiredTool { program: "strace", package: "strace", reason: "interrupts commands at each step" },
     RequiredTool { program: "xz", package: "xz-utils", reason: "unpacks the data of earlier releases" },
 ];
 

@@ -33,6 +33,7 @@ mod images;
 mod import;
 mod ingress;
 mod ingress_classes;
+mod interruption;
 mod jobs;
 mod json;
 mod kubectl;
