@@ -1,5 +1,7 @@
 //! The command line. Doc comments on these types are the `--help` text.
 
+#[cfg(test)]
+mod dangerous;
 mod help;
 pub(crate) mod image;
 pub(crate) mod import;

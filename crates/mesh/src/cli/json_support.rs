@@ -19,7 +19,7 @@ const EXEMPT: &[(&str, &str)] = &[
 ];
 
 /// Collects the full name of each runnable command, and whether it supports `-o json`.
-fn leaves(command: &Command, prefix: &str, commands: &mut Vec<(String, bool)>) {
+pub(super) fn leaves(command: &Command, prefix: &str, commands: &mut Vec<(String, bool)>) {
     let name = format!("{prefix}{}", command.get_name());
     if !command.has_subcommands() || !command.is_subcommand_required_set() && !prefix.is_empty() {
         let output = command.get_arguments().find(|argument| argument.get_long() == Some("output"));
