@@ -7,5 +7,6 @@ pub(crate) mod ingress;
 pub(crate) mod overlay;
 pub(crate) mod policies;
 pub mod routes;
+pub(crate) mod ruleset;
 pub(crate) mod services;
 pub(crate) mod suspension;

@@ -18,6 +18,7 @@ use crate::proxy::connections;
 use crate::proxy::ingress::{self, Ingress};
 use crate::proxy::overlay::{self, Tunnels};
 use crate::proxy::policies::{self, Policies};
+use crate::proxy::ruleset::Owners;
 use crate::proxy::services::{self, Services};
 use crate::proxy::suspension::{self, Suspension};
 
@@ -40,11 +41,13 @@ pub(super) fn start(tree: &Arc<ActorSystem>, parts: Parts) {
     let mut reconcilers = Vec::new();
 
     let branch = tree.branch("proxy");
-    reconcilers.push(branch.reconciler(policies::rules(), state.clone(), Policies::new));
-    reconcilers.push(branch.reconciler(services::rules(), state.clone(), Services::new));
+    let policies = branch.reconciler(policies::rules(), state.clone(), Policies::new);
+    let services = branch.reconciler(services::rules(), state.clone(), Services::new);
+    reconcilers.extend([policies.clone(), services.clone()]);
     reconcilers.push(branch.reconciler(overlay::rules(), tunnels, identity));
     reconcilers.push(branch.reconciler(suspension::rules(), state.clone(), Suspension::new));
     reconcilers.push(branch.reconciler(ingress::rules(), ingress.clone(), identity));
+    branch.service("ruleset", Owners { state: state.clone(), policies, services }, Owners::follow);
     branch.service("connections", state.clone(), connections::follow_outages);
     branch.service("fitness", state.clone(), dataplane::proxy::fitness::follow);
     branch.service("lans", state.clone(), suspension::follow_lans);

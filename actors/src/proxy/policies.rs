@@ -2,25 +2,23 @@
 //! rules.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dataplane::state::{DataPlaneState, Follower};
 use futures::future::BoxFuture;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::policies::{Enforcer, Member, PodRules, Table};
-use net_pod::services::{Nft, NftError, ObjectKey};
+use net_pod::ruleset::Part;
+use net_pod::services::{Nft, ObjectKey};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::warn;
 
 use super::services::node_network;
 
-/// Interval for checking that the table still exists. Other software may flush all rules.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Supervision settings for [`Policies`].
 pub(crate) fn rules() -> Rules<()> {
-    Rules { name: "policies", deadline: Duration::from_secs(120), resync: Some((CHECK_INTERVAL, vec![()])) }
+    Rules { name: "policies", deadline: Duration::from_secs(120), resync: None }
 }
 
 /// The actor that enforces network policies.
@@ -32,21 +30,6 @@ pub(crate) struct Policies {
 struct Enforcing {
     node: DataplaneNode,
     enforcer: Enforcer,
-    last_check: Instant,
-}
-
-impl Enforcing {
-    /// Writes the table's changes to the kernel.
-    async fn apply(&mut self) -> Result<(), NftError> {
-        // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
-        if self.last_check.elapsed() >= CHECK_INTERVAL / 2 {
-            self.last_check = Instant::now();
-            self.enforcer.verify().await?;
-        }
-
-        self.enforcer.sync().await?;
-        Ok(())
-    }
 }
 
 impl Policies {
@@ -67,12 +50,16 @@ impl Policies {
             // The new table is empty, so it needs every object and not only the pending changes.
             self.state.mark_all_changed(Follower::Policies);
             let enforcer = Enforcer::new(Table::new(node_network(&node)), Nft::default());
-            *enforcing = Some(Enforcing { node, enforcer, last_check: Instant::now() });
+            *enforcing = Some(Enforcing { node, enforcer });
         }
         let Some(enforcing) = enforcing.as_mut() else { return Ok(Next::Done) };
 
         self.update_table(&mut enforcing.enforcer.table);
-        let outcome = enforcing.apply().await;
+        if self.state.take_suspect(Part::Policies) {
+            enforcing.enforcer.invalidate();
+        }
+
+        let outcome = enforcing.enforcer.sync().await;
         self.state.set_error("policies", outcome.as_ref().err().map(|error| node_base::errors::error_chain(error)));
         outcome?;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Once};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dataplane::proxy::announcer::Announcer;
 use dataplane::proxy::health_check::HealthChecks;
@@ -14,6 +14,7 @@ use ingress_core::ingress::PORTS;
 use ipnet::IpNet;
 use net_pod::announce::ServiceAddress;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
+use net_pod::ruleset::Part;
 use net_pod::services::conntrack::{self, Conntrack};
 use net_pod::services::{
     HostPorts, Nft, NftError, NodeNetwork, ObjectKey, Pools, Proxy, Service, Slice, Table, Topology,
@@ -26,20 +27,18 @@ use super::connections::endpoint_ranges;
 use super::overlay::overlay_addresses;
 use crate::proxy::routes::ExcludedNodes;
 
-/// Interval for checking that the table still exists. Other software may flush all rules.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which the announcer reads the links again, and the health checks learn that this actor still runs.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Supervision settings for [`Services`].
 pub(crate) fn rules() -> Rules<()> {
-    Rules { name: "services", deadline: Duration::from_secs(120), resync: Some((CHECK_INTERVAL, vec![()])) }
+    Rules { name: "services", deadline: Duration::from_secs(120), resync: Some((RESYNC_INTERVAL, vec![()])) }
 }
 
 /// The actor that programs Services into nftables.
 pub(crate) struct Services {
     state: Arc<DataPlaneState>,
     proxy: Mutex<Option<Serving>>,
-    /// When the table was last checked in the kernel.
-    last_check: parking_lot::Mutex<Option<Instant>>,
     /// The nodes from which connection attempts were redirected.
     redirected: parking_lot::Mutex<BTreeSet<String>>,
     health: HealthChecks,
@@ -61,7 +60,6 @@ impl Services {
             announcer: Announcer::new(state.clone()),
             state,
             proxy: Mutex::default(),
-            last_check: Default::default(),
             redirected: Default::default(),
             health: HealthChecks::default(),
             conntrack_configured: Once::new(),
@@ -185,11 +183,11 @@ impl Services {
     }
 
     async fn apply(&self, proxy: &mut Proxy) -> Result<usize, NftError> {
-        // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
-        let due = self.last_check.lock().is_none_or(|at| at.elapsed() >= CHECK_INTERVAL / 2);
-        if due {
-            proxy.verify().await?;
-            *self.last_check.lock() = Some(Instant::now());
+        if self.state.take_suspect(Part::Services) {
+            proxy.invalidate();
+        }
+        if self.state.take_suspect(Part::Docker) {
+            proxy.admit_through_docker().await;
         }
 
         proxy.sync().await

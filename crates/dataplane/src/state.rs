@@ -18,6 +18,7 @@ use net_pod::announce::HeldAddresses;
 use net_pod::dataplane::wire::{DataplanePeer, LocalPod, Network, ObjectRef};
 use net_pod::dataplane::{DataplaneNode, ObjectKind, PersistedState, Status};
 use net_pod::overlay::{FitnessExchange, PathState, SharedFences};
+use net_pod::ruleset::Part;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -126,6 +127,8 @@ pub struct DataPlaneState {
     pub announced: Mutex<HeldAddresses>,
     /// Ingress ports that could not be bound, with the reason.
     pub ports: watch::Sender<Vec<(u16, String)>>,
+    /// The nftables rules that another program may have changed. Their owner removes the entry when it checks them.
+    pub suspect_rules: Mutex<BTreeSet<Part>>,
     errors: Mutex<BTreeMap<&'static str, String>>,
     started: Instant,
 }
@@ -164,6 +167,7 @@ impl DataPlaneState {
             table_size: Mutex::default(),
             announced: Mutex::default(),
             ports: watch::Sender::default(),
+            suspect_rules: Mutex::default(),
             errors: Mutex::default(),
             started: Instant::now(),
         }
@@ -384,6 +388,11 @@ impl DataPlaneState {
             Some(message) => drop(errors.insert(part, message)),
             None => drop(errors.remove(part)),
         }
+    }
+
+    /// Returns whether another program may have changed these rules since the last call.
+    pub fn take_suspect(&self, part: Part) -> bool {
+        self.suspect_rules.lock().remove(&part)
     }
 
     /// Counts a connected control process until the guard is dropped.

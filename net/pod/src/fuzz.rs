@@ -21,3 +21,8 @@ pub fn note_of(voters: Vec<std::net::SocketAddr>) -> Vec<u8> {
 pub fn neighbour_message(bytes: &[u8]) {
     crate::announce::frames::parse_all(bytes);
 }
+
+/// Returns how many changes in a datagram of nftables notifications concern Mesh.
+pub fn ruleset_changes(bytes: &[u8]) -> usize {
+    crate::ruleset::notification::parse(bytes).count()
+}

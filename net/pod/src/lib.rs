@@ -17,6 +17,7 @@ mod netns;
 pub mod overlay;
 pub mod pod;
 pub mod policies;
+pub mod ruleset;
 pub mod services;
 pub mod suspend;
 #[cfg(test)]

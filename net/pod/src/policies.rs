@@ -13,7 +13,7 @@ mod chain;
 mod enforcer;
 mod objects;
 mod ref_counts;
-mod skeleton;
+pub(crate) mod skeleton;
 mod table;
 #[cfg(test)]
 mod tests;

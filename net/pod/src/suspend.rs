@@ -14,14 +14,18 @@ use crate::services::{Nft, NftError};
 /// The only chain of the Services table while the pod network is suspended.
 pub(crate) const CHAIN: &str = "suspended";
 
+/// The number of rules in that chain.
+const RULES: usize = 2;
+
 /// Replaces the Services table with one that forwards nothing for pods. Otherwise their packets for other pods would
 /// reach the LAN's machines, unencrypted.
 ///
 /// # Errors
 /// The kernel is unchanged after an [`NftError`].
 pub async fn isolate_pods() -> Result<(), NftError> {
-    let mut nft = Nft::default();
-    if nft.has_chain(TABLE, CHAIN).await? {
+    let nft = Nft::default();
+    let listing = nft.list_chain(&format!("{TABLE} {CHAIN}")).await?.unwrap_or_default();
+    if listing.matches(" drop # handle ").count() == RULES {
         return Ok(());
     }
 
@@ -87,6 +91,22 @@ mod tests {
         let output = Command::new("ip").args(arguments.split(' ')).output().unwrap();
         assert!(output.status.success(), "{arguments}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[test]
+    fn isolation_is_rewritten_only_if_it_is_damaged_as_root() {
+        let machine = Machine::new();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let isolate = || {
+            machine.run(|| runtime.block_on(isolate_pods()).unwrap());
+            machine.shell("nft --handle list ruleset")
+        };
+
+        // A new table would have another handle.
+        assert_eq!(isolate(), isolate());
+
+        machine.shell("nft flush table inet mesh");
+        assert_eq!(isolate().matches("drop").count(), RULES);
     }
 
     #[test]

@@ -44,6 +44,7 @@ pub const TARGETS: &[Target] = &[
     nodes::NOTES,
     nodes::SOCKET_ROW,
     nodes::NEIGHBOUR_MESSAGE,
+    nodes::RULESET_NOTIFICATION,
     nodes::ANNOUNCEMENT,
     nodes::GOSSIP_RECORD,
     nodes::GOSSIP_FRAME,

@@ -17,6 +17,7 @@ use net_pod::announce::{
 };
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::overlay::PathState;
+use net_pod::ruleset::Part;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
@@ -100,6 +101,10 @@ impl Announcer {
         let mut links = Link::all()?;
         let others = self.others(&excluded, &links, &mut running.direct_paths);
 
+        if self.state.take_suspect(Part::Strays) {
+            running.forwarder.verify().await;
+        }
+
         // An announcement attracts the packets of other nodes' connections, so this comes first. It does not delay a
         // failover, because suspicion changes no next hop.
         running.forward_strays(next_hops(requested, &links, &others)).await;
@@ -121,7 +126,6 @@ impl Announcer {
 
         running.responder.set_assignments(Assignments { links, addresses, generation: running.generation });
         *self.state.announced.lock() = running.responder.held();
-        running.forwarder.verify().await;
         Ok(())
     }
 

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::time::{Duration, Instant};
 
 use super::election::{Location, rank};
 use super::{Assignment, Candidate, Contact, Link, ServiceAddress};
@@ -17,7 +16,7 @@ use crate::services::chain::header;
 use crate::services::skeleton::STRAY_MARK;
 use crate::services::{Family, Nft, NftError};
 
-const TABLE: &str = "mesh_strays";
+pub(crate) const TABLE: &str = "mesh_strays";
 const CHAIN: &str = "strays";
 
 /// The first node lowers a stray packet's TTL to this value, which is below that of any client's packets.
@@ -26,8 +25,8 @@ const FIRST_TTL: u8 = 12;
 /// A packet is forwarded at most twice: to the holder, and on to its stand-in. It then reaches an endpoint.
 const LAST_TTL: u8 = FIRST_TTL - 2;
 
-/// Minimum interval between checks of the kernel, which run `nft` if any Service has changed.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of rules that come before those for the next hops.
+const FIXED_RULES: usize = 3;
 
 /// The neighbour that gets the stray packets for each address.
 type NextHops = BTreeMap<Assignment, IpAddr>;
@@ -79,7 +78,6 @@ pub struct StrayForwarder {
     nft: Nft,
     /// `None` if the kernel's state is unknown.
     installed: Option<NextHops>,
-    last_check: Option<Instant>,
 }
 
 impl StrayForwarder {
@@ -96,16 +94,19 @@ impl StrayForwarder {
         Ok(())
     }
 
-    /// Makes the next [`Self::sync`] restore the rules if other software has flushed them.
+    /// Makes the next [`Self::sync`] restore the rules if another program has changed them.
     pub async fn verify(&mut self) {
-        let Some(hop) = self.installed.as_ref().and_then(|hops| hops.values().next()) else { return };
-        if self.last_check.is_some_and(|time| time.elapsed() < CHECK_INTERVAL) {
-            return;
-        }
+        let Some(hops) = &self.installed else { return };
 
-        self.last_check = Some(Instant::now());
-        if !self.nft.has_chain(&table(Family::of(hop)), CHAIN).await.unwrap_or_default() {
-            self.installed = None;
+        for family in Family::ALL {
+            let forwards = hops.values().filter(|hop| Family::of(hop) == family).count();
+            let expected = (forwards > 0).then_some(FIXED_RULES + forwards);
+
+            let listed = self.nft.listed(&table(family)).await;
+            if !listed.is_ok_and(|table| table.and_then(|table| table.chains.get(CHAIN).copied()) == expected) {
+                self.installed = None;
+                return;
+            }
         }
     }
 }
@@ -151,6 +152,22 @@ fn rules(hops: &NextHops) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rules_are_rewritten_only_if_they_are_damaged_as_root() {
+        let machine = crate::testing::lab::Machine::new();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let hop = (Assignment { link: 1, address: [10, 0, 0, 240].into() }, IpAddr::from([10, 0, 0, 2]));
+        let mut forwarder = StrayForwarder::default();
+
+        for (command, is_intact) in [("nft add table ip other", true), ("nft flush table ip mesh_strays", false)] {
+            machine.run(|| runtime.block_on(forwarder.sync([hop].into())).unwrap());
+            machine.shell(command);
+
+            machine.run(|| runtime.block_on(forwarder.verify()));
+            assert_eq!(forwarder.installed.is_some(), is_intact, "{command}");
+        }
+    }
 
     #[test]
     fn strays_go_to_the_best_other_node_until_it_is_dead() {

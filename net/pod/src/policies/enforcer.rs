@@ -5,8 +5,9 @@ use std::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::batch::{Batch, REMOVE};
-use super::skeleton::{TABLE, version_chain};
+use super::skeleton::{self, TABLE, version_chain};
 use super::table::Table;
+use crate::services::listing::{KernelTable, RuleCounts, declared_chains};
 use crate::services::nft::{Nft, NftError};
 
 /// Applies the policy table to the kernel.
@@ -44,6 +45,7 @@ impl Enforcer {
         let kernel_state = std::mem::replace(&mut self.kernel, KernelState::Unknown);
         let changed = match (self.table.is_enabled(), kernel_state) {
             (false, KernelState::NoTable) => 0,
+            (false, KernelState::Unknown) if matches!(self.nft.listed(TABLE).await, Ok(None)) => 0,
             (false, _) => {
                 self.nft.run(REMOVE).await?;
                 // Removing the table counts as one change, if it was known to exist.
@@ -67,45 +69,30 @@ impl Enforcer {
         Ok(batch.len())
     }
 
-    /// Reconciles the kernel's table with the desired state. Recreates it if its skeleton version differs.
+    /// Reconciles the kernel's table with the desired state. Recreates it if it is damaged or from another version.
     async fn install(&self) -> Result<usize, NftError> {
         let desired = self.table.everything();
-        let version = version_chain(self.table.node_network());
-        let Some(present) = self.nft.listed(TABLE).await?.filter(|present| present.chains.contains(&version)) else {
-            self.nft.run(&desired.rebuild_text(self.table.node_network())).await?;
-            info!(isolated = self.table.isolated(), "created the network policy table");
-            return Ok(desired.len());
-        };
+        let mut fixed = declared_chains(&skeleton::text(self.table.node_network()));
+        fixed.insert(version_chain(self.table.node_network()), 0);
+        let on_demand: RuleCounts = desired.chains.iter().map(|(name, rules)| (name.clone(), rules.len())).collect();
 
-        // The skeleton's sets and chains are not in `desired`, and must stay.
-        let is_dynamic =
-            |name: &&String| ["peers", "ports", "ingress_", "egress_"].iter().any(|prefix| name.starts_with(prefix));
-        let gone_sets = present.sets.iter().filter(is_dynamic).filter(|name| !desired.sets.contains_key(*name));
-        let gone_chains = present.chains.iter().filter(is_dynamic).filter(|name| !desired.chains.contains_key(*name));
+        if let Some(present) = self.nft.listed(TABLE).await?.filter(|present| present.is_intact(&fixed, &on_demand)) {
+            match self.apply(&difference(&present, &desired, &fixed)).await {
+                // The table is damaged in another way, for example by the loss of a set.
+                Err(NftError::Failed(error)) => warn!(%error, "cannot update the network policy table; replacing it"),
+                outcome => return outcome,
+            }
+        }
 
-        let batch = Batch {
-            gone_sets: gone_sets.cloned().collect(),
-            gone_chains: gone_chains.cloned().collect(),
-            delete: present.elements.difference(&desired.add).cloned().collect(),
-            add: desired.add.difference(&present.elements).cloned().collect(),
-            sets: desired.sets.into_iter().filter(|(name, _)| !present.sets.contains(name)).collect(),
-            chains: desired.chains.into_iter().filter(|(name, _)| !present.chains.contains(name)).collect(),
-        };
-        self.apply(&batch).await
+        self.nft.run(&desired.rebuild_text(self.table.node_network())).await?;
+        info!(isolated = self.table.isolated(), "created the network policy table");
+        Ok(desired.len())
     }
 
-    /// Checks that the table still exists, because other software may flush the ruleset. The next [`Enforcer::sync`]
-    /// restores it.
-    ///
-    /// # Errors
-    /// See [`NftError`].
-    pub async fn verify(&mut self) -> Result<(), NftError> {
-        let version = version_chain(self.table.node_network());
-        if self.kernel == KernelState::Table && !self.nft.has_chain(TABLE, &version).await? {
-            warn!("the network policy table was removed from the kernel; restoring it");
-            self.kernel = KernelState::Unknown;
-        }
-        Ok(())
+    /// Makes the next [`Enforcer::sync`] compare the whole table with the kernel's, which another program may have
+    /// changed.
+    pub fn invalidate(&mut self) {
+        self.kernel = KernelState::Unknown;
     }
 
     /// Removes the table, which ends all enforcement.
@@ -115,4 +102,23 @@ impl Enforcer {
     pub async fn remove(nft: &Nft) -> Result<(), NftError> {
         nft.run(REMOVE).await.map(drop)
     }
+}
+
+/// Returns the batch that turns `present` into `desired`. The skeleton's sets and its `fixed` chains stay.
+fn difference(present: &KernelTable, desired: &Batch, fixed: &RuleCounts) -> Batch {
+    let is_dynamic = |name: &&String| ["peers", "ports"].iter().any(|prefix| name.starts_with(prefix));
+    let gone_sets = present.sets.iter().filter(is_dynamic).filter(|name| !desired.sets.contains_key(*name));
+    let is_unused = |name: &&String| !fixed.contains_key(*name) && !desired.chains.contains_key(*name);
+
+    let mut batch = Batch {
+        gone_sets: gone_sets.cloned().collect(),
+        gone_chains: present.chains.keys().filter(is_unused).cloned().collect(),
+        delete: present.elements.difference(&desired.add).cloned().collect(),
+        add: desired.add.difference(&present.elements).cloned().collect(),
+        sets: desired.sets.clone(),
+        chains: desired.chains.clone(),
+    };
+    batch.sets.retain(|name, _| !present.sets.contains(name));
+    batch.chains.retain(|name, _| !present.chains.contains_key(name));
+    batch
 }

@@ -14,7 +14,7 @@ use crate::services::skeleton::ranges;
 use crate::services::{Family, NodeNetwork};
 
 /// The table, in the node's own network namespace.
-pub(super) const TABLE: &str = "inet mesh_policies";
+pub(crate) const TABLE: &str = "inet mesh_policies";
 
 /// Accepts packets of connections that were already allowed.
 const ESTABLISHED: &str = "ct state established,related accept";

@@ -103,12 +103,7 @@ impl Pods {
         change(&mut self.enforcer.table);
         let enforcer = &mut self.enforcer;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        self.lab.node.run(|| {
-            runtime.block_on(async {
-                enforcer.verify().await.unwrap();
-                enforcer.sync().await.unwrap()
-            })
-        })
+        self.lab.node.run(|| runtime.block_on(enforcer.sync()).unwrap())
     }
 
     /// Simulates a restarted process whose table `fill` populates.
@@ -127,6 +122,34 @@ fn open(table: &mut Table, name: &str, ip: IpAddr) {
 fn is_dropped<T: std::fmt::Debug>(result: std::io::Result<T>) {
     let kind = result.unwrap_err().kind();
     assert!([ErrorKind::TimedOut, ErrorKind::WouldBlock].contains(&kind), "{kind:?}");
+}
+
+#[test]
+fn restores_whatever_another_program_deletes_as_root() {
+    let mut pods = Pods::start();
+    pods.change(|table| {
+        table.set_rules(key("a"), rules("10.42.0.2", &from_set("ab"), &Value::Null));
+        table.set_member(key("b"), member("10.42.0.3", &["ab"], &json!([])));
+    });
+    let list = "nft list table inet mesh_policies";
+    let complete = pods.lab.node.shell(list);
+
+    for damage in [
+        "nft flush ruleset",
+        "nft flush table inet mesh_policies",
+        "nft delete chain inet mesh_policies forwarded",
+        "nft flush chain inet mesh_policies of_ingress4",
+        "nft flush chain inet mesh_policies $(nft list chains | grep -o 'ingress_[^ ]*' | head -n 1)",
+        "nft flush map inet mesh_policies ingress4",
+    ] {
+        pods.lab.node.shell(damage);
+        pods.enforcer.invalidate();
+        pods.change(|_| {});
+        assert_eq!(pods.lab.node.shell(list), complete, "{damage}");
+
+        pods.enforcer.invalidate();
+        assert_eq!(pods.change(|_| {}), 0, "{damage}");
+    }
 }
 
 #[test]

@@ -15,6 +15,8 @@ pub struct Batch {
     pub(super) chains: BTreeSet<Chain>,
     pub(super) delete: BTreeSet<Element>,
     pub(super) add: BTreeSet<Element>,
+    /// The names of the chains that no element leads to any more.
+    pub(super) gone_chains: BTreeSet<String>,
     pub(super) withdrawn: Vec<Withdrawn>,
 }
 
@@ -44,7 +46,7 @@ impl Batch {
 
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
-        self.chains.is_empty() && self.delete.is_empty() && self.add.is_empty() && self.withdrawn.is_empty()
+        self.chains.is_empty() && self.gone_chains.is_empty() && self.len() == 0 && self.withdrawn.is_empty()
     }
 
     /// Returns the number of changed elements.
@@ -78,6 +80,20 @@ impl Batch {
         }
     }
 
+    /// Records a chain's first user. This cancels the chain's deletion in the same batch.
+    pub(super) fn add_chain(&mut self, chain: Chain) {
+        if !self.gone_chains.remove(&chain.name()) {
+            self.chains.insert(chain);
+        }
+    }
+
+    /// Records that a chain has lost its last user. This cancels the chain's creation in the same batch.
+    pub(super) fn delete_chain(&mut self, chain: &Chain) {
+        if !self.chains.remove(chain) {
+            self.gone_chains.insert(chain.name());
+        }
+    }
+
     /// Renders the input for `nft -f -`.
     pub fn text(&self) -> String {
         let mut out = String::new();
@@ -92,6 +108,10 @@ impl Batch {
 
         write_elements(&mut out, TABLE, "delete", &self.delete);
         write_elements(&mut out, TABLE, "add", &self.add);
+
+        for name in &self.gone_chains {
+            let _ = writeln!(out, "delete chain {TABLE} {name}");
+        }
         out
     }
 

@@ -7,6 +7,18 @@ use super::chain::header;
 use super::frontend::Family;
 use super::nft::{Nft, NftError};
 
+/// The table in which iptables keeps the chains of Docker and ufw.
+const TABLE: &str = "filter";
+
+const DOCKER_CHAIN: &str = "DOCKER-USER";
+const UFW_CHAIN_V4: &str = "ufw-user-forward";
+const UFW_CHAIN_V6: &str = "ufw6-user-forward";
+
+/// Returns whether a change to this chain can call for other rules in Docker's.
+pub(crate) fn depends_on(table: &str, chain: &str) -> bool {
+    table == TABLE && [DOCKER_CHAIN, UFW_CHAIN_V4, UFW_CHAIN_V6].contains(&chain)
+}
+
 /// Docker's chain in the family of one pod range.
 struct DockerChain {
     family: &'static str,
@@ -18,7 +30,7 @@ impl DockerChain {
     /// Returns `None` on a host without Docker.
     async fn read(nft: &Nft, pods: &IpNet) -> Result<Option<Self>, NftError> {
         let family = header(Family::of(&pods.addr()));
-        let listing = nft.list_chain(&format!("{family} filter DOCKER-USER")).await?;
+        let listing = nft.list_chain(&format!("{family} {TABLE} {DOCKER_CHAIN}")).await?;
         Ok(listing.map(|listing| Self { family, pods: pods.trunc(), listing }))
     }
 
@@ -30,7 +42,7 @@ impl DockerChain {
 
     /// Adds or deletes the rule that accepts packets whose `saddr` or `daddr` is a pod's.
     async fn set_rule(&self, nft: &Nft, side: &str, is_wanted: bool) -> Result<(), NftError> {
-        let chain = format!("{} filter DOCKER-USER", self.family);
+        let chain = format!("{} {TABLE} {DOCKER_CHAIN}", self.family);
         // With a counter and no set, iptables can also display the rule.
         let rule = format!("{} {side} {} counter", self.family, self.pods);
 
@@ -56,8 +68,8 @@ impl Nft {
 
             // Docker's chain runs before ufw's, so accepting packets to pods here would open every Service. ufw has
             // this chain only while it is enabled, and accepts replies itself.
-            let ufw = if pods.addr().is_ipv4() { "ip filter ufw-user-forward" } else { "ip6 filter ufw6-user-forward" };
-            let has_ufw = self.list_chain(ufw).await?.is_some();
+            let ufw = if pods.addr().is_ipv4() { UFW_CHAIN_V4 } else { UFW_CHAIN_V6 };
+            let has_ufw = self.list_chain(&format!("{} {TABLE} {ufw}", chain.family)).await?.is_some();
             chain.set_rule(self, "daddr", !has_ufw).await?;
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Parses the kernel's table from the output of `nft -j -nn list table` (libnftables-json(5)). Does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -15,11 +15,26 @@ const DYNAMIC_MAP_PREFIX: &str = "affinity";
 #[error("cannot parse the table listing from nft")]
 pub struct UnreadableListing(#[source] serde_json::Error);
 
+/// The number of rules in each chain of a table, by the chain's name.
+pub(crate) type RuleCounts = BTreeMap<String, usize>;
+
+/// Returns the chains that a table's static part declares. `text` has one command per line.
+pub(crate) fn declared_chains(text: &str) -> RuleCounts {
+    let mut chains = RuleCounts::new();
+    for line in text.lines() {
+        match line.split(' ').collect::<Vec<_>>()[..] {
+            ["chain", _family, _table, chain, ..] => _ = chains.entry(chain.to_owned()).or_default(),
+            ["add" | "insert", "rule", _family, _table, chain, ..] => *chains.entry(chain.to_owned()).or_default() += 1,
+            _ => {}
+        }
+    }
+    chains
+}
+
 /// Chains and elements in the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct KernelTable {
-    /// Chain names.
-    pub(crate) chains: BTreeSet<String>,
+    pub(crate) chains: RuleCounts,
     /// Set names.
     pub(crate) sets: BTreeSet<String>,
     /// The elements of all sets and maps that mesh fills.
@@ -34,6 +49,7 @@ struct Listing {
 #[derive(Deserialize)]
 struct Entry {
     chain: Option<Named>,
+    rule: Option<Rule>,
     map: Option<Filled>,
     set: Option<Filled>,
 }
@@ -41,6 +57,11 @@ struct Entry {
 #[derive(Deserialize)]
 struct Named {
     name: String,
+}
+
+#[derive(Deserialize)]
+struct Rule {
+    chain: String,
 }
 
 #[derive(Deserialize)]
@@ -57,7 +78,12 @@ impl KernelTable {
 
         let mut present = Self::default();
         for entry in listing.nftables {
-            present.chains.extend(entry.chain.map(|chain| chain.name));
+            if let Some(chain) = entry.chain {
+                present.chains.entry(chain.name).or_default();
+            }
+            if let Some(rule) = entry.rule {
+                *present.chains.entry(rule.chain).or_default() += 1;
+            }
 
             if let Some(map) = entry.map.filter(|map| !map.name.starts_with(DYNAMIC_MAP_PREFIX)) {
                 let pairs = map.elem.iter().filter_map(Value::as_array);
@@ -71,6 +97,13 @@ impl KernelTable {
             }
         }
         Ok(present)
+    }
+
+    /// Returns whether adding and deleting whole chains and elements can bring the table up to date. It must have all
+    /// `fixed` chains, and no chain may have lost or gained a rule.
+    pub(crate) fn is_intact(&self, fixed: &RuleCounts, on_demand: &RuleCounts) -> bool {
+        fixed.iter().all(|(chain, rules)| self.chains.get(chain) == Some(rules))
+            && on_demand.iter().all(|(chain, rules)| self.chains.get(chain).is_none_or(|present| present == rules))
     }
 
     fn extend(&mut self, set: &str, elements: impl Iterator<Item = (String, String)>) {
@@ -109,7 +142,8 @@ mod tests {
             {"map": {"name": "services4", "elem": [[{"concat": ["10.43.0.5", 6, 80]}, {"goto": {"target": "serve4_3"}}]]}},
             {"map": {"name": "refused4", "elem": [[{"concat": ["10.43.0.6", 6, 80]}, {"drop": null}]]}},
             {"map": {"name": "affinity4", "elem": [[{"concat": ["1.2.3.4"]}, 5]]}}, {"map": {"name": "ids4"}},
-            {"set": {"name": "addresses4", "elem": ["10.43.0.5"]}}, {"chain": {"name": "serve4_3"}}]}"#;
+            {"set": {"name": "addresses4", "elem": ["10.43.0.5"]}}, {"chain": {"name": "serve4_3"}},
+            {"rule": {"chain": "serve4_3", "expr": []}}]}"#;
 
         let present = KernelTable::read(json).unwrap();
         let texts = present.elements.iter().map(|one| format!("{} {} : {}", one.set, one.key, one.data));
@@ -122,7 +156,7 @@ mod tests {
                 "slots4 10.43.0.5 . 17 . 53 . 3 : 10.42.0.7 . 53",
             ]
         );
-        assert_eq!(present.chains, BTreeSet::from(["serve4_3".to_owned()]));
+        assert_eq!(present.chains, RuleCounts::from([("serve4_3".to_owned(), 1)]));
         assert!(KernelTable::read(b"{}").is_err());
     }
 }

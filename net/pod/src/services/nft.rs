@@ -2,7 +2,7 @@
 //! namespace.
 //!
 //! At startup only the differences from the kernel's table are applied, so that a restart breaks no connection. A table
-//! from another version is replaced in one transaction.
+//! from another version, or one whose rules another program has changed, is replaced in one transaction.
 
 use std::io;
 use std::process::Stdio;
@@ -11,12 +11,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::timeout;
+use tracing::warn;
 
 use super::batch::Batch;
-use super::generation::generation;
-use super::listing::{KernelTable, UnreadableListing};
-use super::skeleton::{TABLE, listener_match, version_chain};
+use super::listing::{KernelTable, RuleCounts, UnreadableListing, declared_chains};
+use super::skeleton::{self, TABLE, listener_match, version_chain};
 use super::table::Table;
+use crate::ruleset::own_writes;
 
 /// Timeout for one run. 100,000 elements take two seconds.
 const RUN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,7 +61,7 @@ pub enum NftError {
 pub enum Installed {
     /// It existed, and this many elements were changed.
     Updated(usize),
-    /// It was created, because it was missing or from another version.
+    /// It was created, because it was missing, damaged or from another version.
     Created,
 }
 
@@ -68,13 +69,11 @@ pub enum Installed {
 #[derive(Clone, Debug)]
 pub struct Nft {
     program: String,
-    /// The chain that was last found to exist, and the ruleset generation just before that check.
-    found: Option<(String, u32)>,
 }
 
 impl Default for Nft {
     fn default() -> Self {
-        Self { program: "nft".into(), found: None }
+        Self { program: "nft".into() }
     }
 }
 
@@ -85,17 +84,25 @@ impl Nft {
     /// The kernel is unchanged after an [`NftError`].
     pub async fn install(&self, table: &Table) -> Result<Installed, NftError> {
         let (chains, elements) = table.everything();
-        let version = version_chain(table.node_network());
+        let mut fixed = declared_chains(&skeleton::text(table.node_network()));
+        fixed.insert(version_chain(table.node_network()), 0);
+        let on_demand: RuleCounts = chains.iter().map(|chain| (chain.name(), chain.rules().len())).collect();
 
-        if let Some(present) = self.listed(TABLE).await?.filter(|present| present.chains.contains(&version)) {
+        if let Some(present) = self.listed(TABLE).await?.filter(|present| present.is_intact(&fixed, &on_demand)) {
+            let is_unused = |name: &&String| !fixed.contains_key(*name) && !on_demand.contains_key(*name);
             let batch = Batch {
                 delete: present.elements.difference(&elements).cloned().collect(),
                 add: elements.difference(&present.elements).cloned().collect(),
-                chains: chains.into_iter().filter(|chain| !present.chains.contains(&chain.name())).collect(),
+                chains: chains.iter().filter(|chain| !present.chains.contains_key(&chain.name())).cloned().collect(),
+                gone_chains: present.chains.keys().filter(is_unused).cloned().collect(),
                 withdrawn: Vec::new(),
             };
-            self.apply(&batch).await?;
-            return Ok(Installed::Updated(batch.len()));
+
+            match self.apply(&batch).await {
+                // The table is damaged in another way, for example by the loss of a map.
+                Err(NftError::Failed(error)) => warn!(%error, "cannot update the Services table; replacing it"),
+                outcome => return outcome.map(|()| Installed::Updated(batch.len())),
+            }
         }
 
         let batch = Batch { chains, add: elements, ..Batch::default() };
@@ -111,30 +118,6 @@ impl Nft {
     pub async fn apply(&self, batch: &Batch) -> Result<(), NftError> {
         let text = batch.text();
         if text.is_empty() { Ok(()) } else { self.run(&text).await.map(drop) }
-    }
-
-    /// Returns whether the table from [`Nft::install`] still exists, because other software may flush the ruleset.
-    /// Lists only one empty chain.
-    ///
-    /// # Errors
-    /// See [`NftError`].
-    pub async fn exists(&mut self, table: &Table) -> Result<bool, NftError> {
-        self.has_chain(TABLE, &version_chain(table.node_network())).await
-    }
-
-    /// Returns whether `table` exists and has `chain`. Runs nft only if the ruleset changed since the last check.
-    pub(crate) async fn has_chain(&mut self, table: &str, chain: &str) -> Result<bool, NftError> {
-        let chain_path = format!("{table} {chain}");
-        // The generation is read before the listing, so a change during the listing causes another check.
-        let current = generation().map(|generation| (chain_path.clone(), generation));
-        if current.is_some() && current == self.found {
-            return Ok(true);
-        }
-
-        let arguments: Vec<&str> = ["list", "chain"].into_iter().chain(chain_path.split(' ')).collect();
-        let exists = present(self.start(&arguments, "").await)?.is_some();
-        self.found = current.filter(|_| exists);
-        Ok(exists)
     }
 
     /// Returns whether the kernel can match on listening sockets. This needs a module that some kernels lack.
@@ -205,6 +188,10 @@ impl Nft {
 
         let program = self.program.clone();
         let mut child = command.spawn().map_err(|source| NftError::Program { program, source })?;
+        if let Some(pid) = child.id().filter(|_| !input.is_empty()) {
+            own_writes::record(pid);
+        }
+
         let stdin = child.stdin.take();
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();

@@ -6,7 +6,6 @@ use tracing::{debug, info, warn};
 
 use super::batch::Batch;
 use super::conntrack::Conntrack;
-use super::generation::generation;
 use super::nft::{Installed, Nft, NftError};
 use super::table::Table;
 
@@ -18,14 +17,12 @@ pub struct Proxy {
     nft: Nft,
     /// Whether the kernel is known to match the last batch.
     in_sync: bool,
-    /// The ruleset's generation when Docker's chain was last checked.
-    docker_checked: Option<u32>,
 }
 
 impl Proxy {
     /// Creates a proxy. The kernel is not changed until the first [`Proxy::sync`].
     pub fn new(table: Table, nft: Nft) -> Self {
-        Self { table, nft, in_sync: false, docker_checked: None }
+        Self { table, nft, in_sync: false }
     }
 
     /// Applies pending changes and returns the number of changed elements.
@@ -71,26 +68,13 @@ impl Proxy {
         Ok(changed)
     }
 
-    /// Checks that the table still exists, because other software may flush the ruleset. The next [`Proxy::sync`]
-    /// restores it.
-    ///
-    /// # Errors
-    /// See [`NftError`].
-    pub async fn verify(&mut self) -> Result<(), NftError> {
-        if self.in_sync && !self.nft.exists(&self.table).await? {
-            warn!("the Services table was removed from the kernel; restoring it");
-            self.in_sync = false;
-        }
-
-        // Docker or ufw may have started or stopped.
-        if self.in_sync && generation() != self.docker_checked {
-            self.admit_through_docker().await;
-        }
-        Ok(())
+    /// Makes the next [`Proxy::sync`] compare the whole table with the kernel's, which another program may have changed.
+    pub fn invalidate(&mut self) {
+        self.in_sync = false;
     }
 
-    async fn admit_through_docker(&mut self) {
-        self.docker_checked = generation();
+    /// Allows pod traffic in Docker's firewall rules, if the host has them. A failure is only logged.
+    pub async fn admit_through_docker(&self) {
         if let Err(error) = self.nft.admit_through_docker(&self.table.node_network().all_pods).await {
             warn!(%error, "cannot allow pod traffic in Docker's firewall rules");
         }

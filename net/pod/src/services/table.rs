@@ -46,7 +46,8 @@ pub struct Table {
     /// The endpoints to which the open flows of each UDP frontend may lead.
     udp_endpoints: BTreeMap<Frontend, BTreeSet<SocketAddr>>,
     shared: BTreeMap<SharedElement, usize>,
-    chains: BTreeSet<Chain>,
+    /// The number of frontends that use each chain.
+    chains: BTreeMap<Chain, usize>,
 }
 
 impl Table {
@@ -67,7 +68,7 @@ impl Table {
             installed: BTreeMap::new(),
             udp_endpoints: BTreeMap::new(),
             shared: BTreeMap::new(),
-            chains: BTreeSet::new(),
+            chains: BTreeMap::new(),
         }
     }
 
@@ -266,7 +267,7 @@ impl Table {
     pub(super) fn everything(&self) -> (BTreeSet<Chain>, BTreeSet<Element>) {
         let owned = self.installed.iter().flat_map(|(frontend, state)| state.elements(frontend));
         let shared = self.shared.keys().map(SharedElement::element);
-        (self.chains.clone(), owned.chain(shared).collect())
+        (self.chains.keys().cloned().collect(), owned.chain(shared).collect())
     }
 
     /// Recomputes an owner's frontends and returns those that may have changed.
@@ -383,12 +384,8 @@ impl Table {
         batch.replace(elements(&before), elements(&after));
 
         self.share(&frontend, before.as_ref(), after.as_ref(), batch);
+        self.share_chains(&frontend, before.as_ref(), after.as_ref(), batch);
 
-        for chain in after.iter().flat_map(|state| state.chains(&frontend)) {
-            if self.chains.insert(chain.clone()) {
-                batch.chains.insert(chain);
-            }
-        }
         if let Some(after) = after {
             self.installed.insert(frontend, after);
         }
@@ -436,6 +433,32 @@ impl Table {
         let is_balancer = service.balancer_ips.contains(address) && !service.cluster_ips.contains(address);
         let applies = is_balancer && !service.balancer_clients.is_empty();
         applies.then(|| source_fence(family, &service.balancer_clients))
+    }
+
+    /// Updates the reference counts of chains.
+    fn share_chains(
+        &mut self,
+        frontend: &Frontend,
+        before: Option<&FrontendState>,
+        after: Option<&FrontendState>,
+        batch: &mut Batch,
+    ) {
+        for chain in after.into_iter().flat_map(|state| state.chains(frontend)) {
+            let users = self.chains.entry(chain.clone()).or_default();
+            *users += 1;
+            if *users == 1 {
+                batch.add_chain(chain);
+            }
+        }
+
+        for chain in before.into_iter().flat_map(|state| state.chains(frontend)) {
+            let Some(users) = self.chains.get_mut(&chain) else { continue };
+            *users -= 1;
+            if *users == 0 {
+                self.chains.remove(&chain);
+                batch.delete_chain(&chain);
+            }
+        }
     }
 
     /// Updates the reference counts of shared elements.

@@ -116,6 +116,7 @@ fn removing_endpoint_changes_only_its_elements() {
             "delete element inet mesh slots4 { 10.43.0.5 . 6 . 80 . 1296367616, 10.43.0.5 . 6 . 80 . 1296367618 }",
             "add element inet mesh services4 { 10.43.0.5 . 6 . 80 : goto serve4_2 }",
             "add element inet mesh slots4 { 10.43.0.5 . 6 . 80 . 1296367616 : 10.42.0.4 . 8080 }",
+            "delete chain inet mesh serve4_3",
         ],
     );
 }
@@ -137,10 +138,23 @@ fn last_endpoint_removal_rejects_and_service_removal_cleans_up() {
          . 80 . 1296367618 }",
     ];
     let refused = ["add element inet mesh refused4 { 10.43.0.5 . 6 . 80 : goto refuse }"];
-    check(|table| table.set_slice(key("web-1"), None), &[&gone[..], &refused].concat());
+    let chain = ["delete chain inet mesh serve4_3"];
+    check(|table| table.set_slice(key("web-1"), None), &[&gone[..], &refused, &chain].concat());
     let address = ["delete element inet mesh addresses4 { 10.43.0.5 }"];
-    check(|table| table.set_service(key("web"), None), &[&address[..], &gone].concat());
-    check(|table| table.retain(&BTreeSet::new(), &BTreeSet::new()), &[&address[..], &gone].concat());
+    check(|table| table.set_service(key("web"), None), &[&address[..], &gone, &chain].concat());
+    check(|table| table.retain(&BTreeSet::new(), &BTreeSet::new()), &[&address[..], &gone, &chain].concat());
+}
+
+#[test]
+fn chain_that_passes_to_another_service_stays() {
+    let mut table = table();
+    table.batch();
+
+    table.set_service(key("web"), None);
+    table.set_service(key("next"), service("10.43.0.6", &json!({})));
+    table.set_slice(key("next-1"), slice("next", "TCP", 8080, &pods(&[5, 6, 7])));
+    let text = table.batch().text();
+    assert!(text.contains("goto serve4_3") && !text.contains(" chain "), "{text}");
 }
 
 #[test]
@@ -165,7 +179,8 @@ fn endpoints_on_a_dead_node_are_withdrawn_and_restored() {
     let text = table.batch().text();
     assert!(text.contains("services4 { 10.43.0.5 . 6 . 80 : goto serve4_1 }"), "{text}");
     let end = "slots4 { 10.43.0.5 . 6 . 80 . 1296367617 }\n\
-               add element inet mesh services4 { 10.43.0.5 . 6 . 80 : goto serve4_1 }\n";
+               add element inet mesh services4 { 10.43.0.5 . 6 . 80 : goto serve4_1 }\n\
+               delete chain inet mesh serve4_2\n";
     assert!(text.ends_with(end), "{text}");
     table.set_dead(BTreeSet::new());
     let text = table.batch().text();

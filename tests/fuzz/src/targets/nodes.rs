@@ -88,6 +88,17 @@ pub(super) const NEIGHBOUR_MESSAGE: Target = Target {
     },
 };
 
+/// The kernel's reports of nftables changes, whose names come from other programs.
+pub(super) const RULESET_NOTIFICATION: Target = Target {
+    name: "nftables notifications",
+    run: |bytes| _ = net_pod::fuzz::ruleset_changes(bytes),
+    seeds: || {
+        let header = [&[48, 0, 0, 0, 8, 10][..], &[0; 10], &[2, 0, 0, 0]].concat();
+        let deleted_rule = [&header[..], b"\x0b\0\x01\0filter\0\0", b"\x10\0\x02\0DOCKER-USER\0"].concat();
+        vec![deleted_rule.repeat(2)]
+    },
+};
+
 /// Subnet announcements, which any host on the subnet can send to the control port.
 pub(super) const ANNOUNCEMENT: Target = Target {
     name: "subnet announcement",

@@ -75,7 +75,6 @@ fn a_client_with_one_socket_follows_the_redirect_as_root() {
     assert_eq!(socket.query().unwrap(), "10053", "after the server has changed its port");
 
     lab.node.shell("nft flush ruleset");
-    lab.verify();
-    lab.change(|_| {});
+    lab.repair();
     assert_eq!(socket.query().unwrap(), "10053", "after the table was restored");
 }

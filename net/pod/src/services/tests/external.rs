@@ -273,7 +273,7 @@ fn rules_in_dockers_chain_bypass_neither_ufw_nor_the_administrator() {
         ("flush chain ip filter DOCKER-USER; add rule ip filter DOCKER-USER tcp dport 8080 drop", false),
     ] {
         lab.node.run(|| assert!(Command::new("nft").arg(change).status().unwrap().success()));
-        lab.verify();
+        lab.node.run(|| super::lab::block_on(lab.proxy.admit_through_docker()));
         assert_eq!(query(&lab.neighbour, &format!("{NODE}:30080")).is_ok(), is_open, "{change}");
     }
 }

@@ -229,22 +229,57 @@ fn established_connections_survive_changes_and_restarts() {
 }
 
 #[test]
-fn restores_externally_deleted_table() {
+fn restores_whatever_another_program_deletes() {
     let mut lab = Lab::start();
     let (client, _) = lab.pod("client");
-    lab.change(|table| table.set_service(key("web"), service("10.43.0.5", &json!({}))));
+    let (a, a_ip) = lab.pod("a");
+    serve(&a, "a", 8080);
+    lab.change(|table| {
+        table.set_service(key("web"), service("10.43.0.5", &json!({})));
+        table.set_slice(key("web"), slice("web", "TCP", 8080, &[(a_ip.to_string(), "n1")]));
+    });
+    let complete = lab.listing();
 
-    let nft = |arguments: &[&str]| {
-        lab.node.run(|| assert!(std::process::Command::new("nft").args(arguments).status().unwrap().success()));
-    };
+    for damage in [
+        "nft flush ruleset",
+        "nft delete table inet mesh",
+        "nft flush table inet mesh",
+        "nft delete chain inet mesh incoming_services",
+        "nft flush chain inet mesh serve4_1",
+        "nft delete rule inet mesh refuse $(nft -a list chain inet mesh refuse | grep -o 'reset # .*' | cut -d '#' -f 2)",
+        "nft insert rule inet mesh services drop",
+        "nft flush map inet mesh services4",
+        "nft add chain inet mesh serve4_9",
+    ] {
+        lab.node.shell(damage);
+        lab.repair();
+        assert_eq!(lab.listing(), complete, "{damage}");
+        assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("a "), "{damage}");
 
-    nft(&["flush", "ruleset"]);
-    lab.verify();
-    assert!(lab.change(|_| {}) > 0, "the table is restored");
+        // Any write would replace a handle or count as a change.
+        let handles = lab.node.shell("nft -a list ruleset");
+        assert_eq!(lab.repair(), 0, "{damage}");
+        assert_eq!(lab.node.shell("nft -a list ruleset"), handles, "{damage}");
+    }
+}
 
-    lab.verify();
-    assert_eq!(lab.change(|_| {}), 0, "once");
-    refused_at_once(&client, "10.43.0.5:80");
+#[test]
+fn unused_chains_are_deleted() {
+    let mut lab = Lab::start();
+    lab.change(|_| {});
+    let empty = lab.listing();
+
+    for count in [1, 2, 3, 2] {
+        let endpoints: Vec<_> = (0..count).map(|host| (format!("10.42.1.{}", host + 2), "n2")).collect();
+        lab.change(|table| {
+            table.set_service(key("web"), service("10.43.0.5", &json!({})));
+            table.set_slice(key("web"), slice("web", "TCP", 8080, &endpoints));
+        });
+        assert_eq!(lab.listing().matches("chain serve4_").count(), 1);
+    }
+
+    lab.change(|table| table.set_service(key("web"), None));
+    assert_eq!(lab.listing(), empty);
 }
 
 #[test]

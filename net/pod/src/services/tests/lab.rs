@@ -68,10 +68,10 @@ impl Lab {
         self.node.run(|| block_on(proxy.sync()).unwrap())
     }
 
-    /// Makes the proxy check that its table exists.
-    pub(crate) fn verify(&mut self) {
-        let proxy = &mut self.proxy;
-        self.node.run(|| block_on(proxy.verify()).unwrap());
+    /// Makes the proxy compare its table with the kernel's, as after a notification.
+    pub(crate) fn repair(&mut self) -> usize {
+        self.proxy.invalidate();
+        self.change(|_| {})
     }
 
     /// Simulates a restarted process with no state.
