@@ -164,7 +164,7 @@ impl Parser {
         for option in plugin.options() {
             match option.words()[..] {
                 ["except", ref zones @ ..] => {
-                    except = zones.iter().map(|text| zone(option, text)).collect::<Parsed<_>>()?
+                    except.extend(zones.iter().map(|text| zone(option, text)).collect::<Parsed<Vec<_>>>()?);
                 }
                 ["max_concurrent" | "max_fails" | "expire" | "health_check" | "prefer_udp", ..]
                 | ["policy", "sequential"] => {}

@@ -36,6 +36,7 @@ template ANY AAAA v4.test {
 }
 forward . 192.0.2.1 {
     except direct.test
+    except second.test
 }";
 
 fn parse(files: &[(&str, &str)]) -> Result<(Custom, Vec<String>), (String, String)> {
@@ -56,6 +57,7 @@ fn plugins_apply_in_the_order_of_coredns() {
         ("x.lab.test", Kind::A, "Foreign None [192.0.2.53:53, [2001:db8::53]:5353]"),
         ("xlab.test", Kind::A, "Foreign None [192.0.2.1:53]"),
         ("direct.test", Kind::A, "Foreign None []"),
+        ("second.test", Kind::A, "Foreign None []"),
         ("x.apps.test", Kind::A, "Address(192.0.2.80)"),
         ("x.apps.test", Kind::Aaaa, "NoData"),
         ("x.v4.test", Kind::Aaaa, "NoName"),
