@@ -186,10 +186,7 @@ impl BackendRequest<'_> {
             head.headers.insert(header::UPGRADE, protocol);
         }
 
-        // hyper would otherwise drop the body of a GET.
-        if body.size_hint().exact().is_none() && !transport.protocol.is_http2() {
-            head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-        }
+        declare_chunked(&mut head, &body, transport.protocol);
 
         let repeatable = (body.is_end_stream() && IDEMPOTENT.contains(&head.method)).then(|| head.clone());
         let mut request = Box::new(Request::from_parts(head, body));
@@ -279,6 +276,13 @@ fn prepare_head(head: &mut Parts, host: &HeaderValue, protocol: BackendProtocol,
     Some(())
 }
 
+/// Marks a body of unknown size as chunked. hyper would otherwise drop the body of a GET.
+fn declare_chunked(head: &mut Parts, body: &Body, protocol: BackendProtocol) {
+    if body.size_hint().exact().is_none() && !protocol.is_http2() {
+        head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+}
+
 /// HTTP/2 may split the Cookie header, but HTTP/1.1 may not (RFC 9113, section 8.2.3).
 fn join_cookies(headers: &mut HeaderMap) {
     if headers.get_all(header::COOKIE).iter().nth(1).is_none() {
@@ -311,6 +315,11 @@ pub(super) fn mirror(state: &Arc<State>, backend: &Backend, mut head: Parts, bod
     let backend = Backend { speaks: upstream.protocol.unwrap_or(backend.speaks), ..Backend::default() };
     if prepare_head(&mut head, host, backend.speaks, false).is_none() {
         return;
+    }
+
+    // A copy does not know its size, even if the request has declared one.
+    if !head.headers.contains_key(header::CONTENT_LENGTH) {
+        declare_chunked(&mut head, &body, backend.speaks);
     }
 
     tokio::spawn(async move {

@@ -135,6 +135,13 @@ async fn mirror_gets_copy_and_backend_filter_redirects() {
     for copies in [&mut copies, &mut others] {
         assert_eq!(copies.recv().await.unwrap(), "POST /echo?x=1 s hello");
     }
+
+    let chunked = Request::get("/echo").header("host", "a.test").header("transfer-encoding", "chunked");
+    assert_eq!(send_request(port, chunked.body(Full::from("query")).unwrap()).await.2, "query");
+    for copies in [&mut copies, &mut others] {
+        assert_eq!(copies.recv().await.unwrap(), "GET /echo s query");
+    }
+
     let (status, headers, _) = send_request(port, get("/old/x")).await;
     assert_eq!((status.as_u16(), headers["location"].to_str().unwrap()), (302, &*format!("http://a.test:{port}/new")));
     assert!(copies.try_recv().is_err(), "the other rule has no mirror");
