@@ -147,6 +147,7 @@ fn the_effect_of_an_annotation_depends_on_the_class() {
     // One letter each for mesh, nginx and traefik: Served, Warned, blocked Paths or blocked Hosts.
     for (annotations, service, expect) in [
         ("hsts=true|ingress.kubernetes.io/rewrite-target=/", "web", "WWW"),
+        ("hsts=false", "web", "WWW"),
         ("nginx.example.com/authors=ann|enable-modsecurity=false", "web", "SSS"),
         ("atuh-url=http://a", "web", "PPP"),
         ("white_list_source_range=::1", "web", "PPP"),

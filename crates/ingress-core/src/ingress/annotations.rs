@@ -262,6 +262,12 @@ struct Assessment {
 
 /// Returns `None` if it makes no difference that no reader took the annotation.
 fn assess_unread(annotation: &str, value: &str) -> Option<Assessment> {
+    // These are settings of the whole controller. HSTS is on by default, so `false` is not met either.
+    if annotation.strip_prefix(NGINX_PREFIX).is_some_and(|name| name.starts_with("hsts")) {
+        let advice = "set hsts in ConfigMap kube-system/mesh-ingress, or send the header from the application";
+        return Some(Assessment { impact: Impact::Harmless, advice: advice.to_owned() });
+    }
+
     let is_off = value.is_empty() || value.eq_ignore_ascii_case("false");
     let Some(entry) = catalog::find(annotation) else {
         return if is_off || value == "none" { None } else { unknown::assess(annotation) };
