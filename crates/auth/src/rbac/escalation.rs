@@ -40,7 +40,8 @@ pub enum EscalationError {
     },
 }
 
-/// Checks that `user` may write this Role or ClusterRole. `old` is the previous object.
+/// Checks that `user` may write this Role or ClusterRole. `old` is the previous object. `name` is the one in the
+/// request's path, so a permission to escalate that names roles does not apply to a POST.
 ///
 /// # Errors
 /// [`EscalationError::Forbidden`] if it grants more than the user holds and the user lacks the `escalate` permission.
@@ -48,22 +49,16 @@ pub fn check_role(
     index: &RbacIndex,
     authorizer: &dyn Authorizer,
     user: &User,
+    name: &str,
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), EscalationError> {
-    let is_unchanged =
-        |key: &str| old.is_some_and(|old| empty_is_absent(old.get(key)) == empty_is_absent(new.get(key)));
-    let is_cluster_role = meta::kind(new) == "ClusterRole";
-    // A ClusterRole's labels decide which aggregated roles receive its rules, so changing them can grant those rules.
-    let is_relabeled = is_cluster_role && old.is_some_and(|old| !meta::labels(old).eq(meta::labels(new)));
-    let grants_the_same = is_unchanged("rules") && is_unchanged("aggregationRule") && !is_relabeled;
-    if grants_the_same || user.is_in(MASTERS) {
+    if is_garbage_collection(new, old) || user.is_in(MASTERS) {
         return Ok(());
     }
 
     let namespace = meta::namespace(new);
-    let name = meta::name(new);
-    let resource = if is_cluster_role { "clusterroles" } else { "roles" };
+    let resource = if meta::kind(new) == "ClusterRole" { "clusterroles" } else { "roles" };
     if authorizer.authorize(&Attributes::resource(user, "escalate", GROUP, resource, namespace, name)).is_allowed() {
         return Ok(());
     }
@@ -91,11 +86,10 @@ pub fn check_binding(
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), EscalationError> {
-    let is_unchanged =
-        |key: &str| old.is_some_and(|old| empty_is_absent(old.get(key)) == empty_is_absent(new.get(key)));
-    if is_unchanged("roleRef") && is_unchanged("subjects") || user.is_in(MASTERS) {
+    if is_garbage_collection(new, old) || user.is_in(MASTERS) {
         return Ok(());
     }
+
     let role_ref = RoleBinding::of(new).role_ref();
     let kind = role_ref.kind();
     let name = role_ref.name();
@@ -108,6 +102,18 @@ pub fn check_binding(
         Some(rules) => confirm_held(index, user, namespace, rules),
         None => Err(EscalationError::NoRole { kind: kind.to_owned(), name: name.to_owned() }),
     }
+}
+
+/// Returns whether an update changes at most the owners and finalizers, as the garbage collector does. Labels and
+/// annotations count, because they decide which roles aggregate a role and whether it is reconciled.
+fn is_garbage_collection(new: &Value, old: Option<&Value>) -> bool {
+    let Some(old) = old else { return false };
+    let is_unchanged = |key: &&str| empty_is_absent(old.get(*key)) == empty_is_absent(new.get(*key));
+
+    ["rules", "aggregationRule", "roleRef", "subjects"].iter().all(is_unchanged)
+        && meta::labels(old).eq(meta::labels(new))
+        && meta::annotations(old).eq(meta::annotations(new))
+        && meta::text(old, "generateName") == meta::text(new, "generateName")
 }
 
 /// Treats null and an empty list as an absent field.

@@ -112,7 +112,7 @@ fn aggregation_is_transitive() {
 fn prevents_privilege_escalation() {
     let index = reader();
     let ann = User::new("ann", &["g"]);
-    let write = |rules: Value| check_role(&index, &index, &ann, &role("Role", "a", "r", rules), None);
+    let write = |rules: Value| check_role(&index, &index, &ann, "", &role("Role", "a", "r", rules), None);
     assert_eq!(write(json!([{ "verbs": ["get"], "apiGroups": [""], "resources": ["pods"] }])), Ok(()));
     let refused = write(json!([{ "verbs": ["get", "delete", "watch"], "apiGroups": [""], "resources": ["pods"] }]));
     let message = "user \"ann\" (groups=[\"g\"]) is attempting to grant RBAC permissions not currently held:\n\
@@ -143,6 +143,7 @@ fn aggregation_cannot_grant_more_than_the_user_holds() {
         role
     };
     let labeled = |role: &Value| with_metadata(role, "labels", json!({ "to-view": "true" }));
+    let annotated = |role: &Value| with_metadata(role, "annotations", json!({ "a": "b" }));
     let finalized = |role: &Value| with_metadata(role, "finalizers", json!(["orphan"]));
 
     let mut index = reader();
@@ -158,11 +159,12 @@ fn aggregation_cannot_grant_more_than_the_user_holds() {
         ("label an aggregated role", &aggregated, labeled(&aggregated), false),
         ("label permissions that are not held", &not_held, labeled(&not_held), false),
         ("label permissions that are held", &held, labeled(&held), true),
+        ("annotate permissions that are not held", &not_held, annotated(&not_held), false),
         ("finalize an aggregated role", &aggregated, finalized(&aggregated), true),
         ("finalize permissions that are not held", &not_held, finalized(&not_held), true),
     ];
     for (case, old, new, is_allowed) in cases {
-        let may_write = |user: &str| check_role(&index, &index, &User::new(user, &[]), &new, Some(old)).is_ok();
+        let may_write = |user: &str| check_role(&index, &index, &User::new(user, &[]), "r", &new, Some(old)).is_ok();
         assert_eq!(may_write("ann"), is_allowed, "{case}");
         assert!(may_write("eve"), "{case}");
     }
@@ -207,6 +209,6 @@ fn role_expansion_is_limited() {
     let rule = json!({ "verbs": names, "apiGroups": names, "resources": names, "resourceNames": names });
     let index = reader();
     let large = role("Role", "a", "large", json!([rule]));
-    let error = escalation::check_role(&index, &index, &User::new("ann", &[]), &large, None).unwrap_err();
+    let error = escalation::check_role(&index, &index, &User::new("ann", &[]), "", &large, None).unwrap_err();
     assert!(error.to_string().starts_with("the role grants 1000000000000 combinations"), "{error}");
 }

@@ -23,7 +23,9 @@ pub(super) fn escalation(
     }
 
     let checked = shared.authorizers.with(|index, authorizer| match kind.kind {
-        "Role" | "ClusterRole" => auth::rbac::check_role(index, authorizer, &request.user, new, old),
+        "Role" | "ClusterRole" => {
+            auth::rbac::check_role(index, authorizer, &request.user, &request.target.name, new, old)
+        }
         _ => auth::rbac::check_binding(index, authorizer, &request.user, new, old),
     });
 
