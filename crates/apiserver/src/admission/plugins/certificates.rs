@@ -1,6 +1,6 @@
 //! Admission for CertificateSigningRequests: CertificateSubjectRestriction, CertificateApproval and CertificateSigning.
 
-use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST, has_condition, read};
+use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST, read};
 use api_json::{Value, json};
 use api_views::CertificateSigningRequest;
 use auth::Attributes;
@@ -53,7 +53,7 @@ pub(crate) fn update(
     new: &CertificateSigningRequest,
 ) -> Result<(), ApiError> {
     let signs = old.status().certificate() != new.status().certificate()
-        || has_condition(new.as_value(), "Failed") != has_condition(old.as_value(), "Failed");
+        || old.status().conditions() != new.status().conditions();
     let verb = match request.target.sub.map(|sub| sub.name) {
         Some(APPROVAL) => "approve",
         Some("status") if signs => "sign",
