@@ -78,6 +78,7 @@ pub(crate) async fn authorize(shared: &ServerState, attrs: &Attributes<'_>) -> A
 
 /// Evaluates a request from one of Mesh's own components.
 pub(crate) async fn authorize_internal(shared: &ServerState, attrs: &Attributes<'_>) -> AuthzResult {
+    let attrs = &auth::node::for_built_in_kubelet(attrs);
     check_with_retry(shared, attrs.user, |rules| granted(rules.authorize(attrs))).await.unwrap_or_else(|denied| denied)
 }
 

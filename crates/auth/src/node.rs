@@ -8,7 +8,7 @@ pub mod index;
 pub mod restriction;
 
 pub use index::{NodeIndex, refers_to_secrets};
-pub use restriction::{Operation, RestrictionError, Write, restrict};
+pub use restriction::{Operation, RestrictionError, Write, restrict, restrict_submitted};
 
 use crate::bootstrap::render::split_list;
 use crate::bootstrap::roles::NODE_RULES;
@@ -39,6 +39,22 @@ pub fn static_rules() -> Vec<Rule> {
     NODE_RULES.iter().map(rule).collect()
 }
 
+/// Returns the attributes by which to authorize a request from a member's built-in kubelet.
+///
+/// That kubelet watches a claim or a volume by name where upstream's polls it, which shows it no more than a get.
+#[must_use]
+pub fn for_built_in_kubelet<'a>(request: &Attributes<'a>) -> Attributes<'a> {
+    let is_volume =
+        request.group.is_empty() && matches!(request.resource, "persistentvolumeclaims" | "persistentvolumes");
+    let is_named_watch = matches!(request.verb, "list" | "watch") && !request.name.is_empty();
+
+    if is_volume && is_named_watch && request.user.node_name().is_some() {
+        Attributes { verb: "get", ..*request }
+    } else {
+        *request
+    }
+}
+
 impl Authorizer for NodeAuthorizer<'_> {
     fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         let Some(node) = request.user.node_name() else { return AuthzResult::no_opinion("") };
@@ -48,16 +64,16 @@ impl Authorizer for NodeAuthorizer<'_> {
 
         match (request.group, request.resource) {
             ("", "persistentvolumeclaims") if request.subresource == "status" => self.claim_status(node, request),
-            ("", "secrets" | "configmaps" | "persistentvolumeclaims") => self.read_referenced(node, request),
-            ("", "persistentvolumes") => self.volume(node, request),
+            ("", "secrets" | "configmaps") => self.read_referenced(node, request),
+            ("", "persistentvolumeclaims" | "persistentvolumes")
+            | ("storage.k8s.io", "volumeattachments")
+            | ("resource.k8s.io", "resourceclaims") => self.get_related(node, request),
             ("", "serviceaccounts") => self.token(node, request),
             ("", "nodes") => own_node(node, request),
             ("", "pods") => self.pods(node, request),
             ("coordination.k8s.io", "leases") => lease(node, request),
             ("storage.k8s.io", "csinodes") => self.csi_node(node, request),
-            ("storage.k8s.io", "volumeattachments") => self.attachment(node, request),
-            ("resource.k8s.io", "resourceclaims") => self.device_claim(node, request),
-            ("resource.k8s.io", "resourceslices") => slice(node, request),
+            ("resource.k8s.io", "resourceslices") => self.slice(node, request),
             _ => self.by_rules(request),
         }
     }
@@ -75,7 +91,7 @@ impl NodeAuthorizer<'_> {
     /// Authorizes access to a claim's status, where the kubelet reports volume expansion.
     fn claim_status(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match request.verb {
-            "get" | "update" | "patch" if !request.name.is_empty() => self.allow_if_used(node, request),
+            "update" | "patch" => self.allow_if_used(node, request),
             _ => AuthzResult::no_opinion("can only get/update/patch this type"),
         }
     }
@@ -89,24 +105,19 @@ impl NodeAuthorizer<'_> {
         }
     }
 
-    fn attachment(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
-        match self.index.has_attachment(node, request.name) {
-            true => self.by_rules(request),
-            false => unrelated(node),
+    /// Authorizes getting one object that is related to the node.
+    fn get_related(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+        if request.verb != "get" {
+            return AuthzResult::no_opinion("can only get individual resources of this type");
         }
+        if !request.subresource.is_empty() {
+            return AuthzResult::no_opinion("cannot get subresource");
+        }
+
+        self.allow_if_used(node, request)
     }
 
-    /// Authorizes reading the ResourceClaim of a pod on the node.
-    fn device_claim(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
-        match (request.verb, request.subresource, request.name) {
-            ("get", "", name) if !name.is_empty() => self.allow_if_used(node, request),
-            ("get", "", _) => AuthzResult::no_opinion("cannot get all resources of this type"),
-            ("get", ..) => AuthzResult::no_opinion("cannot get subresource"),
-            _ => AuthzResult::no_opinion("can only get individual resources of this type"),
-        }
-    }
-
-    /// Authorizes reading a single Secret, ConfigMap or PersistentVolumeClaim that the node's pods need.
+    /// Authorizes reading a single Secret or ConfigMap that the node's pods need.
     fn read_referenced(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         if !matches!(request.verb, "get" | "list" | "watch") {
             return AuthzResult::no_opinion("can only read resources of this type");
@@ -118,27 +129,36 @@ impl NodeAuthorizer<'_> {
             return AuthzResult::no_opinion("can only read namespaced object of this type");
         }
 
-        // A volume's Secret can be in any namespace, and no pod refers to it directly.
-        if request.resource == "secrets" && self.index.needs_volume_secret(node, request.namespace, request.name) {
-            return AuthzResult::allow("");
-        }
         self.allow_if_used(node, request)
     }
 
-    /// Authorizes reading the PersistentVolume of a claim that a pod on the node uses.
-    fn volume(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
-        let reads = matches!(request.verb, "get" | "list" | "watch") && request.subresource.is_empty();
-        match reads && !request.name.is_empty() && self.index.uses_volume(node, request.name) {
-            true => AuthzResult::allow(""),
-            false => unrelated(node),
-        }
+    /// Allows the request if the object is related to the node.
+    fn allow_if_used(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+        let Attributes { resource, namespace, name, .. } = *request;
+        let is_related = match resource {
+            "persistentvolumes" => self.index.uses_volume(node, name),
+            "volumeattachments" => self.index.has_attachment(node, name),
+            "resourceslices" => self.index.has_slice(node, name),
+            // A volume's Secret can be in any namespace, and no pod refers to it directly.
+            "secrets" if self.index.needs_volume_secret(node, namespace, name) => true,
+            _ => self.index.uses(node, resource, namespace, name),
+        };
+
+        if is_related { AuthzResult::allow("") } else { unrelated(node) }
     }
 
-    /// Allows the request if a pod on the node uses the object.
-    fn allow_if_used(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
-        match self.index.uses(node, request.resource, request.namespace, request.name) {
-            true => AuthzResult::allow(""),
-            false => unrelated(node),
+    /// Authorizes access to ResourceSlices. NodeRestriction checks that a new slice belongs to the node.
+    fn slice(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+        match (request.subresource, request.verb) {
+            ("", "create") => AuthzResult::allow(""),
+            ("", "get" | "update" | "patch" | "delete") => self.allow_if_used(node, request),
+            ("", "list" | "watch" | "deletecollection") if request.selected("spec.nodeName") == Some(node) => {
+                AuthzResult::allow("")
+            }
+            ("", "list" | "watch" | "deletecollection") => AuthzResult::no_opinion(
+                "can only list/watch/deletecollection resourceslices with nodeName field selector",
+            ),
+            _ => AuthzResult::no_opinion(""),
         }
     }
 
@@ -179,20 +199,6 @@ fn own_node(node: &str, request: &Attributes<'_>) -> AuthzResult {
         }
         ("", "get" | "list" | "watch", other) => {
             AuthzResult::no_opinion(format!("node '{node}' cannot read '{other}', only its own Node object"))
-        }
-        _ => AuthzResult::no_opinion(""),
-    }
-}
-
-/// Authorizes access to ResourceSlices. NodeRestriction checks that a written slice belongs to the node.
-fn slice(node: &str, request: &Attributes<'_>) -> AuthzResult {
-    match (request.subresource, request.verb) {
-        ("", "create" | "update" | "patch" | "delete") => AuthzResult::allow(""),
-        ("", "list" | "watch" | "deletecollection") if request.selected("spec.nodeName") == Some(node) => {
-            AuthzResult::allow("")
-        }
-        ("", "list" | "watch" | "deletecollection") => {
-            AuthzResult::no_opinion("can only list/watch/deletecollection resourceslices with nodeName field selector")
         }
         _ => AuthzResult::no_opinion(""),
     }

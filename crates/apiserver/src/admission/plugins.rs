@@ -5,6 +5,7 @@
 //! - NamespaceLifecycle checks the namespace of a new object before any other plugin runs.
 //! - ServiceAccount waits for the `default` account of a new namespace.
 //! - NodeRestriction checks TokenRequests and PodTopologyLabels labels Bindings. Neither object is stored.
+//! - NodeRestriction also checks a request as it was sent, before any field is dropped or reset.
 //! - BackupTarget undoes a kubelet's change of its label before an update is validated.
 //! - BackupHooks authorizes a decided update or binding of a pod, which can call an authorization webhook.
 //! - Exposure marks a validated object according to its author.
@@ -169,11 +170,9 @@ pub(super) static PLUGINS: &[Plugin] = &[
     Plugin {
         name: "NodeRestriction",
         hooks: &[
-            Create(All, |cx, new| node_restriction::check_node_restriction(cx.shared, cx.request, Some(new), None)),
-            Update(All, |cx, old, new| {
-                node_restriction::check_node_restriction(cx.shared, cx.request, Some(new), Some(old))
-            }),
-            Delete(All, |cx, old| node_restriction::check_node_restriction(cx.shared, cx.request, None, Some(old))),
+            Create(All, |cx, new| node_restriction::check(cx, Some(new), None)),
+            Update(All, |cx, old, new| node_restriction::check(cx, Some(new), Some(old))),
+            Delete(All, |cx, old| node_restriction::check(cx, None, Some(old))),
         ],
     },
     // Upstream has no such plugin.

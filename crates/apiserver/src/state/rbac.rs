@@ -31,6 +31,9 @@ const VOLUMES: &str = "core/persistentvolumes/";
 /// Key prefix of VolumeAttachments.
 const ATTACHMENTS: &str = "storage.k8s.io/volumeattachments/";
 
+/// Key prefix of ResourceSlices.
+const SLICES: &str = "resource.k8s.io/resourceslices/";
+
 /// Delay before the indexes are rebuilt after a store watch ends.
 const REBUILD_DELAY: Duration = Duration::from_millis(200);
 
@@ -117,6 +120,8 @@ impl Authorizers {
             (_, true) => self.nodes.write().remove_volume(name),
             _ if key.starts_with(ATTACHMENTS) && exists => self.nodes.write().put_attachment(&object),
             _ if key.starts_with(ATTACHMENTS) => self.nodes.write().remove_attachment(name),
+            _ if key.starts_with(SLICES) && exists => self.nodes.write().put_slice(&object),
+            _ if key.starts_with(SLICES) => self.nodes.write().remove_slice(name),
             _ if exists => _ = self.index.write().put(&object),
             _ => self.index.write().remove(meta::kind(&object), namespace, name),
         }
@@ -151,7 +156,8 @@ async fn sync_until_error(shared: &ServerState) -> Result<(), ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     // The watches start at the revision of the view, so no change falls between the two.
     let watch = |prefix: &str| shared.storage.watch(Scope { prefix: prefix.into(), index: None }, view.revision());
-    let mut events = stream::select_all([watch(PREFIX)?, watch(PODS)?, watch(VOLUMES)?, watch(ATTACHMENTS)?]);
+    let watches = [PREFIX, PODS, VOLUMES, ATTACHMENTS, SLICES].into_iter().map(watch);
+    let mut events = stream::select_all(watches.collect::<Result<Vec<_>, _>>()?);
 
     let (index, nodes) = tokio::task::spawn_blocking(move || indexes(&view)).await.map_err(ApiError::internal)?;
     *rules.index.write() = index;
@@ -186,5 +192,6 @@ fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
     view.range(PODS, None).for_each(|record| nodes.put(&object::decode(record)));
     view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));
     view.range(ATTACHMENTS, None).for_each(|record| nodes.put_attachment(&object::decode(record)));
+    view.range(SLICES, None).for_each(|record| nodes.put_slice(&object::decode(record)));
     (index, nodes)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use store::Freshness;
 
 use super::{delete, list};
+use crate::admission::plugins::node_restriction;
 use crate::object;
 use crate::request::options::DeleteOptions;
 use crate::request::route::{Target, Verb};
@@ -18,6 +19,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let options = DeleteOptions::of(&request)?;
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
+    node_restriction::check_submitted(&request, None, None)?;
 
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let items = list::select(shared, target.kind, &view, &selection, 0, None, request.now).await?;

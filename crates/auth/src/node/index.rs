@@ -1,5 +1,5 @@
-//! Tracks the objects that each node uses through the pods bound to it. The index is updated as pods, PersistentVolumes
-//! and VolumeAttachments change.
+//! Tracks the objects that each node uses through the pods bound to it. The index is updated as pods, PersistentVolumes,
+//! VolumeAttachments and ResourceSlices change.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,7 +7,7 @@ use api::kinds::pod::{MIRROR, claim_name};
 use api::kinds::resource_claim::claims_of_pod;
 use api::meta;
 use api_json::Value;
-use api_views::{Container, PersistentVolume, Pod, Volume, VolumeAttachment};
+use api_views::{Container, PersistentVolume, Pod, ResourceSlice, Volume, VolumeAttachment};
 
 /// A pod's reference to an object in its namespace: the resource and the name.
 type ObjectRef = (&'static str, String);
@@ -23,6 +23,8 @@ pub struct NodeIndex {
     volumes_by_secret: HashMap<(String, String), HashSet<String>>,
     /// The node of each VolumeAttachment.
     attachments: HashMap<String, String>,
+    /// The node of each ResourceSlice. Empty for a slice that several nodes share.
+    slices: HashMap<String, String>,
 }
 
 /// A PersistentVolume that is bound to a claim.
@@ -143,6 +145,23 @@ impl NodeIndex {
         self.attachments.get(name).is_some_and(|owner| owner == node)
     }
 
+    /// Records the node of a ResourceSlice.
+    pub fn put_slice(&mut self, slice: &Value) {
+        let slice = ResourceSlice::of(slice);
+        self.slices.insert(slice.metadata().name().to_owned(), slice.spec().node_name().to_owned());
+    }
+
+    /// Removes a ResourceSlice.
+    pub fn remove_slice(&mut self, name: &str) {
+        self.slices.remove(name);
+    }
+
+    /// Whether a ResourceSlice belongs to this node.
+    #[must_use]
+    pub fn has_slice(&self, node: &str, name: &str) -> bool {
+        self.slices.get(name).is_some_and(|owner| owner == node)
+    }
+
     /// Returns whether the Secret is needed to mount a volume that a pod on the node uses.
     #[must_use]
     pub fn needs_volume_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
@@ -171,12 +190,13 @@ const RESOURCES: &[&str] =
     &["pods", "secrets", "configmaps", "serviceaccounts", "persistentvolumeclaims", "resourceclaims"];
 
 /// Returns the names of the Secrets that a volume refers to. Most are empty.
-fn secrets_of(volume: &Volume) -> [&str; 9] {
+fn secrets_of(volume: &Volume) -> [&str; 10] {
     [
         volume.secret().secret_name(),
         volume.csi().node_publish_secret_ref().name(),
         volume.flex_volume().secret_ref().name(),
         volume.cephfs().secret_ref().name(),
+        volume.cinder().secret_ref().name(),
         volume.rbd().secret_ref().name(),
         volume.iscsi().secret_ref().name(),
         volume.azure_file().secret_name(),

@@ -9,11 +9,12 @@ use api::kinds::node::BACKUP_TARGET;
 use api::kinds::pod::MIRROR;
 use api::meta;
 use api_json::Value;
-use api_views::{CertificateSigningRequest, Node, Pod, ResourceSlice, TokenRequest};
+use api_views::{CertificateSigningRequest, Node, Pod, ResourceSlice, TokenRequest, Volume};
 
 use super::index::uses;
 use super::{LEASE_NAMESPACE, NodeIndex};
 use crate::User;
+use crate::user::{NODE_PREFIX, NODES};
 
 /// The operation of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub struct Write<'a> {
     pub new: Option<&'a Value>,
     /// The existing object. `None` on create and for `token`.
     pub old: Option<&'a Value>,
+    /// The UID of the writer's Node, if it has registered one.
+    pub node_uid: Option<&'a str>,
 }
 
 /// The reason that a kubelet's write is denied with 403. The text follows `<resource> "<name>" is forbidden: `.
@@ -59,8 +62,6 @@ const KUBELET_LABELS: &[&str] = &[
     "beta.kubernetes.io/os",
     "failure-domain.beta.kubernetes.io/region",
     "failure-domain.beta.kubernetes.io/zone",
-    "failure-domain.kubernetes.io/region",
-    "failure-domain.kubernetes.io/zone",
     "kubernetes.io/arch",
     "kubernetes.io/hostname",
     "kubernetes.io/os",
@@ -82,6 +83,10 @@ type Verdict = Result<(), RestrictionError>;
 /// # Errors
 /// [`RestrictionError`] with upstream's message.
 pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
+    if user.name == NODE_PREFIX && user.is_in(NODES) {
+        return deny(format!("could not determine node from user {NODE_PREFIX:?}"));
+    }
+
     let Some(node) = user.node_name() else { return Ok(()) };
     match (write.group, write.resource, write.subresource) {
         ("", "nodes", _) => own_node(node, write),
@@ -94,9 +99,30 @@ pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
         ("", "serviceaccounts", "token") => token(node, write, index),
         ("coordination.k8s.io", "leases", _) => lease(node, write),
         ("", "persistentvolumeclaims", "status") => claim_status(node, write),
+        ("", "persistentvolumeclaims", _) => deny("may only update PVC status"),
         ("storage.k8s.io", "csinodes", _) => csi_node(node, write),
         ("resource.k8s.io", "resourceslices", _) => slice(node, write),
         ("certificates.k8s.io", "certificatesigningrequests", "") => signing_request(node, write),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a kubelet's request as it was sent: an object before the server has dropped or reset any of its fields, or a
+/// delete-collection, which has neither a name nor an object.
+///
+/// # Errors
+/// [`RestrictionError`] with upstream's message.
+pub fn restrict_submitted(user: &User, write: &Write<'_>) -> Verdict {
+    let Some(node) = user.node_name() else { return Ok(()) };
+    match (write.group, write.resource, write.subresource) {
+        ("", "nodes", _) => own_node(node, write),
+        ("", "pods", "") => match write.new {
+            Some(new) => pod_references(node, Pod::of(new)),
+            None => deny(format!("node {node:?} can only delete pods by name")),
+        },
+        ("", "persistentvolumeclaims", "status") => claim_status(node, write),
+        ("coordination.k8s.io", "leases", _) => lease(node, write),
+        ("storage.k8s.io", "csinodes", _) => csi_node(node, write),
         _ => Ok(()),
     }
 }
@@ -108,13 +134,19 @@ fn deny(why: impl Into<String>) -> Verdict {
 /// The claim status fields that a node may update: the capacity and the progress of an expansion.
 const CLAIM_STATUS_FIELDS: &[&str] = &["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
 
-/// Allows a node to change only [`CLAIM_STATUS_FIELDS`] in the status of a PersistentVolumeClaim.
+/// Allows a node to change only [`CLAIM_STATUS_FIELDS`] in a PersistentVolumeClaim. An owner reference, for example,
+/// would get the claim deleted.
 fn claim_status(node: &str, write: &Write<'_>) -> Verdict {
     let other_fields = |claim: Option<&Value>| {
-        let mut status = claim.and_then(|claim| claim["status"].as_object().cloned()).unwrap_or_default();
-        CLAIM_STATUS_FIELDS.iter().for_each(|field| _ = status.remove(field));
-        status
+        let mut claim = claim.cloned().unwrap_or_default();
+        meta::set(&mut claim, "resourceVersion", None);
+        meta::set(&mut claim, "managedFields", None);
+        if let Some(status) = claim.get_mut("status").and_then(Value::as_object_mut) {
+            status.retain(|field, _| !CLAIM_STATUS_FIELDS.contains(&field.as_str()));
+        }
+        claim
     };
+
     match other_fields(write.new) == other_fields(write.old) {
         true => Ok(()),
         false => deny(format!(
@@ -189,6 +221,9 @@ fn create_node(node: &str, new: &Value) -> Verdict {
     if !meta::owner_references(new).is_empty() {
         return deny(format!("node {node:?} is not allowed to set ownerReferences"));
     }
+    if Node::of(new).spec().config_source_opt().is_some() {
+        return deny(format!("node {node:?} is not allowed to set configSource"));
+    }
 
     let labels: Vec<&str> = meta::labels(new).map(|(key, _)| key).filter(|key| is_forbidden(key)).collect();
     if labels.is_empty() {
@@ -203,6 +238,9 @@ fn update_node(node: &str, new: &Node, old: &Node) -> Verdict {
     }
     if new.spec().taints() != old.spec().taints() {
         return deny(format!("node {node:?} is not allowed to modify taints"));
+    }
+    if new.spec().config_source_opt().is_some_and(|source| Some(source) != old.spec().config_source_opt()) {
+        return deny(format!("node {node:?} is not allowed to update configSource to a new non-nil configSource"));
     }
 
     let labels: BTreeSet<&str> =
@@ -240,7 +278,7 @@ fn is_forbidden(label: &str) -> bool {
 /// Allows a node only to create mirror pods, and to delete the pods that are bound to it.
 fn pod(node: &str, write: &Write<'_>) -> Verdict {
     match (write.operation, write.new.map(Pod::of), write.old.map(Pod::of)) {
-        (Operation::Create, Some(new), _) => create_pod(node, new),
+        (Operation::Create, Some(new), _) => create_pod(node, write.node_uid, new),
         (Operation::Delete, _, Some(old)) if old.spec().node_name() == node => Ok(()),
         (Operation::Delete, _, Some(_)) => {
             deny(format!("node {node:?} can only delete pods with spec.nodeName set to itself"))
@@ -250,7 +288,7 @@ fn pod(node: &str, write: &Write<'_>) -> Verdict {
     }
 }
 
-fn create_pod(node: &str, new: &Pod) -> Verdict {
+fn create_pod(node: &str, node_uid: Option<&str>, new: &Pod) -> Verdict {
     if meta::annotation(new.as_value(), MIRROR).is_none() {
         return deny(format!("pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods"));
     }
@@ -272,22 +310,47 @@ fn create_pod(node: &str, new: &Pod) -> Verdict {
     if owner.block_owner_deletion() {
         return deny(format!("node {node:?} must not set blockOwnerDeletion on an owner reference"));
     }
-
-    // The node authorizer lets a node read what its pods refer to, so a node must not choose those references.
-    if !new.spec().service_account_name().is_empty() {
-        return deny(format!("node {node:?} can not create pods that reference a service account"));
+    if node_uid != Some(owner.uid()) {
+        return deny(format!("node {node:?} can only create pods whose owner reference has the UID of its Node"));
     }
 
-    let uses = uses(new);
-    for resource in ["secrets", "configmaps", "persistentvolumeclaims"] {
-        if uses.iter().any(|(used, _)| *used == resource) {
-            return deny(format!("node {node:?} can not create pods that reference {resource}"));
-        }
+    pod_references(node, new)
+}
+
+/// The node authorizer lets a node read what its pods refer to, so a node must not choose those references.
+fn pod_references(node: &str, pod: &Pod) -> Verdict {
+    match referenced_resource(pod) {
+        Some(resource) => deny(format!("node {node:?} can not create pods that reference {resource}")),
+        None => Ok(()),
     }
-    if !new.spec().resource_claims().is_empty() {
-        return deny(format!("node {node:?} can not create pods that reference resourceclaims"));
+}
+
+/// Returns the resource of an API object that a pod depends on, if there is one.
+fn referenced_resource(pod: &Pod) -> Option<&'static str> {
+    if let Some(resource) = uses(pod).into_iter().map(|(resource, _)| resource).min() {
+        return Some(resource);
     }
-    Ok(())
+    if !pod.spec().resource_claims().is_empty() {
+        return Some("resourceclaims");
+    }
+
+    pod.spec().volumes().iter().find_map(resource_of_volume)
+}
+
+/// Returns the resource that a volume's type depends on, whether or not the volume names an object.
+fn resource_of_volume(volume: &Volume) -> Option<&'static str> {
+    if volume.config_map_opt().is_some() {
+        return Some("configmaps (via configmap volumes)");
+    }
+    if volume.csi_opt().is_some() {
+        return Some("csidrivers (via CSI volumes)");
+    }
+    if volume.glusterfs_opt().is_some() {
+        return Some("endpoints (via glusterFS volumes)");
+    }
+
+    let has_other_source = volume.projected().sources().iter().any(|source| source.downward_api_opt().is_none());
+    has_other_source.then_some("API objects (via projected volumes)")
 }
 
 fn pod_status(node: &str, write: &Write<'_>) -> Verdict {

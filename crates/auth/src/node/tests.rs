@@ -41,12 +41,11 @@ fn kubelet_reads_only_what_its_pods_use() {
         check("n2", "GET", &format!("/api/v1/namespaces/a/{path}"), &[], unrelated);
     }
     check("n1", "GET", "/api/v1/namespaces/a/persistentvolumeclaims/data", &[], None);
-    check("n1", "GET", "/api/v1/persistentvolumes", &[("fieldSelector", "metadata.name=pv"), ("watch", "1")], None);
+    check("n1", "GET", "/api/v1/persistentvolumes/pv", &[], None);
     check("n2", "GET", "/api/v1/persistentvolumes/pv", &[], unrelated);
-    for path in ["persistentvolumes", "persistentvolumes/other"] {
-        let expect = Some("no relationship found between node 'n1' and this object");
-        check("n1", "GET", &format!("/api/v1/{path}"), &[], expect);
-    }
+    let expect = Some("no relationship found between node 'n1' and this object");
+    check("n1", "GET", "/api/v1/persistentvolumes/other", &[], expect);
+    check("n1", "GET", "/api/v1/persistentvolumes", &[], Some("can only get individual resources of this type"));
     check("n1", "GET", "/api/v1/namespaces/drivers/secrets/stage-pv", &[], None);
     for secret in ["grow-pv", "stage-other"] {
         let expect = Some("no relationship found between node 'n1' and this object");
@@ -77,6 +76,27 @@ fn kubelet_reads_only_what_its_pods_use() {
 }
 
 #[test]
+fn only_the_built_in_kubelet_watches_the_volumes_of_its_pods() {
+    let index = index();
+    let authorizer = NodeAuthorizer { index: &index, rules: &[] };
+    let user = User::node("n1");
+
+    let cases = [
+        ("/api/v1/persistentvolumes", "metadata.name=pv", true),
+        ("/api/v1/persistentvolumes", "metadata.name=other", false),
+        ("/api/v1/persistentvolumes", "", false),
+        ("/api/v1/namespaces/a/persistentvolumeclaims", "metadata.name=data", true),
+    ];
+    for (path, selector, is_allowed) in cases {
+        let info = RequestInfo::parse("GET", path, &[("fieldSelector", selector), ("watch", "1")]);
+        let request = info.attributes(&user);
+
+        assert!(!authorizer.authorize(&request).is_allowed(), "{path} {selector}");
+        assert_eq!(authorizer.authorize(&for_built_in_kubelet(&request)).is_allowed(), is_allowed, "{path} {selector}");
+    }
+}
+
+#[test]
 fn removing_pod_removes_its_references() {
     let mut index = index();
     assert!(index.uses_volume("n1", "pv"));
@@ -90,7 +110,7 @@ fn write(group: &str, path: [&str; 4], operation: Operation, new: Value, old: Va
     let some = |value| (value != &Value::Null).then_some(value);
     let new = some(&new);
     let old = some(&old);
-    let write = Write { operation, group, resource, subresource, namespace, name, new, old };
+    let write = Write { operation, group, resource, subresource, namespace, name, new, old, node_uid: Some("u") };
     let got = restrict(&User::node("n1"), &write, &index()).err().map(|error| error.to_string());
     assert_eq!(got.as_deref(), expect, "{path:?}");
     assert_eq!(restrict(&User::new("ann", &[]), &write, &index()), Ok(()));

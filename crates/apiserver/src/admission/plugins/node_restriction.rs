@@ -1,41 +1,63 @@
 //! NodeRestriction: limits what a kubelet can modify, and which ServiceAccount tokens it can request.
 
 use api::kinds::csi_driver::CSI_DRIVER;
+use api::kinds::node::NODE;
 use api::kinds::pod::{POD, claim_name};
 use api::meta;
 use api_json::Value;
 use api_views::{Pod, TokenRequest, Volume};
 use auth::Attributes;
-use auth::node::{Operation, Write, audience, restrict};
+use auth::node::{Operation, RestrictionError, Write, audience, restrict, restrict_submitted};
 use store::{Freshness, Guard, View};
 
+use super::Context;
 use super::pod::bound_volume;
-use crate::request::Request;
+use crate::request::{Body, Request};
 use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::{authorizer, object};
 
 /// Applies NodeRestriction, which limits a kubelet beyond what RBAC allows nodes to do.
-pub(crate) fn check_node_restriction(
-    shared: &ServerState,
-    request: &Request,
-    new: Option<&Value>,
-    old: Option<&Value>,
-) -> Result<Vec<Guard>, ApiError> {
-    let write = describe_write(request, new, old);
-    let checked = shared.authorizers.with_nodes(|index| restrict(&request.user, &write, index));
+pub(super) fn check(cx: &Context<'_>, new: Option<&Value>, old: Option<&Value>) -> Result<Vec<Guard>, ApiError> {
+    let Context { shared, view, request } = *cx;
 
+    // Only a new mirror pod names the UID of its Node.
+    let creates_pod = std::ptr::eq(request.target.kind, &POD) && old.is_none();
+    let node_name = request.user.node_name().filter(|_| creates_pod);
+    let node = node_name.and_then(|name| view.get(&object::key(&NODE, "", name))).map(|record| object::decode(record));
+
+    let write = Write { node_uid: node.as_ref().map(meta::uid), ..describe_write(request, new, old) };
+    let checked = shared.authorizers.with_nodes(|index| restrict(&request.user, &write, index));
+    checked.map(|()| Vec::new()).map_err(|why| denial(request, new, why))
+}
+
+/// Rejects a client's request for a change that a kubelet may not make, even if the server would ignore it. `new` and
+/// `old` are absent in a delete-collection.
+///
+/// # Errors
+/// 403 if the request is denied.
+pub(crate) fn check_submitted(request: &Request, new: Option<&Value>, old: Option<&Value>) -> Result<(), ApiError> {
+    // A member's kubelet may leave out the parts of an object that it does not write.
+    if matches!(request.body, Body::Decoded(_)) {
+        return Ok(());
+    }
+
+    restrict_submitted(&request.user, &describe_write(request, new, old)).map_err(|why| denial(request, new, why))
+}
+
+fn denial(request: &Request, new: Option<&Value>, why: RestrictionError) -> ApiError {
     // For a create, the name is only in the object.
-    let name = if write.name.is_empty() { new.map_or("", meta::name) } else { write.name };
-    checked.map(|()| Vec::new()).map_err(|why| ApiError::forbidden(request.target.kind, name, why))
+    let target = &request.target;
+    let name = if target.name.is_empty() { new.map_or("", meta::name) } else { &target.name };
+    ApiError::forbidden(target.kind, name, why)
 }
 
 fn describe_write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<&'a Value>) -> Write<'a> {
     let target = &request.target;
     let operation = match (new, old) {
-        (_, None) => Operation::Create,
+        (Some(_), None) => Operation::Create,
         (Some(_), Some(_)) => Operation::Update,
-        (None, Some(_)) => Operation::Delete,
+        (None, _) => Operation::Delete,
     };
 
     Write {
@@ -47,6 +69,7 @@ fn describe_write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<
         name: &target.name,
         new,
         old,
+        node_uid: None,
     }
 }
 

@@ -87,8 +87,8 @@ async fn delete(api: &Api, slice: &ResourceSlice) {
 
     match api.delete(&RESOURCE_SLICE, "", name, &options).await {
         Ok(_) => info!(slice = name, "deleted the ResourceSlice of an unregistered driver"),
-        // The slice is already gone, or was replaced.
-        Err(error) if [404, 409].contains(&error.code()) => {}
+        // The slice was replaced, or is already gone. The node authorizer denies access to a missing slice.
+        Err(error) if [403, 404, 409].contains(&error.code()) => {}
         Err(error) => warn!(slice = name, %error, "cannot delete the ResourceSlice of an unregistered driver"),
     }
 }
