@@ -54,7 +54,7 @@ pub fn apply(
         entries.into_iter().partition(|entry| entry.is_of(writer, Operation::Apply));
     let previous_entry = own_entries.into_iter().next();
 
-    let applied_fields = fields_of(config, node).without_fields(writer.ignored);
+    let applied_fields = fields_of(config, node).within(writer.scope);
     let mut after = merge::merge(Some(&before), Some(config), node).unwrap_or_else(|| json!({}));
     if let Some(previous_entry) = &previous_entry {
         after = prune(&after, &previous_entry.fields, &applied_fields, &others, node);
@@ -110,7 +110,7 @@ fn resolve_conflicts(
     writer: &Writer<'_>,
     force: bool,
 ) -> Result<Vec<Entry>, Status> {
-    let changes = walk::compare(Some(before), Some(after), Node::root(ty)).without_fields(writer.ignored);
+    let changes = walk::compare(Some(before), Some(after), Node::root(ty)).within(writer.scope);
     let touched = changes.added.union(&changes.modified);
 
     if !force {

@@ -11,6 +11,7 @@ use api_json::{Value, json};
 use crate::field::Errors;
 use crate::kinds::read::{is_true, items, text};
 use crate::kinds::workload::scale;
+use crate::kinds::writable::{self, Writable};
 use crate::kinds::{
     ALL_VERBS, Column, Kind, NameRule, OWNER_INDEXES, OtherVersion, SelectableField, Storage, Subresource,
 };
@@ -155,10 +156,11 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, s
 
     let mut subresources = Vec::new();
     if has_status {
-        subresources.push(hooks::status(kind, type_name));
+        subresources.push(Subresource::status(kind, type_name, writable::STATUS_ONLY));
     }
-    if custom.scale.is_some() {
-        subresources.push(Subresource { ..scale::subresource(hooks::bump_generation) });
+    if let Some(paths) = &custom.scale {
+        let writable = Writable(leak_slice(vec![leak_str(&paths.spec)]));
+        subresources.push(Subresource { writable, ..scale::subresource(hooks::bump_generation) });
     }
 
     let other = stored.map(|kind| OtherVersion { kind, to_storage: |_| {}, from_storage: |_| {} });

@@ -11,6 +11,7 @@
 use api_json::Value;
 use jiff::Timestamp;
 
+use self::writable::Writable;
 use crate::custom::Custom;
 use crate::field::Errors;
 use crate::meta;
@@ -18,6 +19,7 @@ use crate::meta;
 pub mod columns;
 pub mod port;
 pub mod read;
+pub mod writable;
 
 pub mod access_review;
 pub mod admission_policy;
@@ -134,8 +136,29 @@ pub struct Subresource {
     pub type_name: &'static str,
     /// The supported verbs, sorted.
     pub verbs: &'static [&'static str],
-    /// `(new, old)`: resets the fields that this subresource may not change. Runs before update validation.
-    pub prepare_update: fn(&mut Value, &Value),
+    /// The fields that a write may change: an entry of [`writable`].
+    pub writable: Writable,
+    /// `(new, old)`: sets the fields that the server derives, such as the generation, after the others were reset.
+    pub complete: fn(&mut Value, &Value),
+}
+
+impl Subresource {
+    /// Creates the `status` subresource of a kind.
+    pub(crate) const fn status(kind: &'static str, type_name: &'static str, writable: Writable) -> Self {
+        let complete = |_: &mut Value, _: &Value| {};
+        Self { name: "status", group: "", version: "", kind, type_name, verbs: STATUS_VERBS, writable, complete }
+    }
+
+    /// Creates the `proxy` subresource of a kind, given the kind of its options.
+    const fn proxy(kind: &'static str) -> Self {
+        Self { name: "proxy", verbs: PROXY_VERBS, ..Self::status(kind, "", writable::NOTHING) }
+    }
+
+    /// Resets the fields that this subresource may not change. Runs before update validation.
+    pub fn prepare_update(&self, new: &mut Value, old: &Value) {
+        self.writable.restrict(new, old);
+        (self.complete)(new, old);
+    }
 }
 
 /// How objects of a kind are stored. Versions that share a prefix are views of the same objects.

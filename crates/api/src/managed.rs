@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 
 use api_json::{Map, Value, json};
 
+use crate::kinds::writable::Writable;
 use crate::meta;
 use crate::schema::Node;
 use crate::type_info::Type;
@@ -84,9 +85,17 @@ pub struct Writer<'a> {
     pub subresource: &'a str,
     /// Time of the write, as [`meta::time`] prints it.
     pub time: &'a str,
-    /// Top-level fields that this write cannot change and therefore cannot own: `status`, or everything except
-    /// `status`.
-    pub ignored: &'a [&'a str],
+    /// The fields that this write can change, and therefore own.
+    pub scope: Scope,
+}
+
+/// The fields that a write can change.
+#[derive(Clone, Copy, Debug)]
+pub enum Scope {
+    /// All except these top-level fields, for a write to the main resource.
+    Except(&'static [&'static str]),
+    /// Only these, for a write to a subresource.
+    Only(Writable),
 }
 
 /// Derives the default manager name from a User-Agent: the part before the first `/`.
@@ -184,7 +193,11 @@ impl Entry {
 ///
 /// An existing object without entries gets none until it is applied, so a client can clear them permanently.
 pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: &Writer<'_>) {
-    let mut entries = base_entries(live, new);
+    let mut entries = match live {
+        // Permission to write a subresource does not extend to the entries of other managers.
+        Some(live) if !writer.subresource.is_empty() => decode(live).unwrap_or_default(),
+        _ => base_entries(live, new),
+    };
     meta::set(new, "managedFields", None);
 
     if live.is_some() && entries.is_empty() {
@@ -193,8 +206,7 @@ pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: 
 
     // It does not matter that `live` still contains `managedFields`, because no manager owns that field.
     let nothing = Value::Object(Map::new());
-    let changes =
-        walk::compare(Some(live.unwrap_or(&nothing)), Some(new), Node::root(ty)).without_fields(writer.ignored);
+    let changes = walk::compare(Some(live.unwrap_or(&nothing)), Some(new), Node::root(ty)).within(writer.scope);
     let touched = changes.added.union(&changes.modified);
 
     let (mut own_entries, others): (Vec<Entry>, Vec<Entry>) =
@@ -249,7 +261,7 @@ fn disown(mut entry: Entry, touched: &Set, removed: &Set) -> Entry {
 /// the writer had no entry and gains nothing.
 fn updated_entry(own_entry: Option<Entry>, touched: &Set, removed: &Set, writer: &Writer<'_>) -> Option<Entry> {
     let before = own_entry.as_ref().map(|entry| entry.fields.clone()).unwrap_or_default();
-    let fields = owned(&before.difference(removed).union(touched).without_fields(writer.ignored));
+    let fields = owned(&before.difference(removed).union(touched).within(writer.scope));
 
     // Returning the entry as it is keeps its time, so that a write without effect changes nothing.
     if fields == before {

@@ -6,7 +6,13 @@ use super::*;
 use crate::type_info;
 
 const fn by(manager: &'static str) -> Writer<'static> {
-    Writer { manager, api_version: "v1", subresource: "", time: "2026-01-01T00:00:00Z", ignored: &["status"] }
+    Writer {
+        manager,
+        api_version: "v1",
+        subresource: "",
+        time: "2026-01-01T00:00:00Z",
+        scope: managed::Scope::Except(&["status"]),
+    }
 }
 
 fn ty(kind: &str) -> &'static Type {

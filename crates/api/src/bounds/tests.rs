@@ -23,8 +23,13 @@ const ITEMS: usize = 20;
 
 const SEEDS: u64 = 4;
 
-const WRITER: Writer<'static> =
-    Writer { manager: "m", api_version: "v1", subresource: "", time: "2026-01-01T00:00:00Z", ignored: &[] };
+const WRITER: Writer<'static> = Writer {
+    manager: "m",
+    api_version: "v1",
+    subresource: "",
+    time: "2026-01-01T00:00:00Z",
+    scope: managed::Scope::Except(&[]),
+};
 
 fn reads(run: impl FnOnce()) -> usize {
     let before = READS.get();
@@ -101,7 +106,7 @@ fn write(kind: &Kind, mut object: Value) {
     (kind.hooks.validate_update)(&new, &object, &mut Errors::new());
 
     for sub in kind.subresources.iter().filter(|sub| sub.type_name == kind.type_name) {
-        (sub.prepare_update)(&mut new, &object);
+        sub.prepare_update(&mut new, &object);
         kind.hooks.validate_subresource.inspect(|validate| validate(sub.name, &new, &object, &mut Errors::new()));
     }
     kind.columns.iter().for_each(|column| _ = (column.cell)(&object, ctx.now));

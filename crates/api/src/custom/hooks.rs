@@ -3,8 +3,8 @@
 use api_json::Value;
 
 use super::Custom;
+use crate::kinds::Hooks;
 use crate::kinds::read::carry_over;
-use crate::kinds::{Hooks, STATUS_VERBS, Subresource};
 use crate::meta;
 
 /// Returns the hooks for a custom kind. With a status subresource, writes to the main resource cannot change `status`.
@@ -60,36 +60,5 @@ pub(super) fn bump_generation(new: &mut Value, old: &Value) {
 
     if content(new) != content(old) {
         meta::set_generation(new, meta::generation(old) + 1);
-    }
-}
-
-/// Returns the `status` subresource, which can change only `status`.
-pub(super) fn status(kind: &'static str, type_name: &'static str) -> Subresource {
-    Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind,
-        type_name,
-        verbs: STATUS_VERBS,
-        prepare_update: only_status,
-    }
-}
-
-/// Turns `new` into the stored object with the status of the request.
-fn only_status(new: &mut Value, old: &Value) {
-    let status = new.get("status").cloned();
-    // Of the request's metadata, only the field ownership and the update's precondition are kept.
-    let managed = meta::get(new).and_then(|m| m.get("managedFields")).cloned();
-    let version = meta::resource_version(new).to_owned();
-
-    *new = old.clone();
-    meta::set(new, "managedFields", managed);
-    meta::set_resource_version(new, version);
-
-    match (status, new.as_object_mut()) {
-        (Some(status), Some(fields)) => _ = fields.insert("status", status),
-        (None, Some(fields)) => _ = fields.remove("status"),
-        _ => {}
     }
 }

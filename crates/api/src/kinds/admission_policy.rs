@@ -6,10 +6,10 @@
 use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
-use super::read::{carry_over, child, items, text};
+use super::read::{child, items, text};
 use super::webhook_configuration::GROUP;
-use super::workload::{self, fill, number, status};
-use super::{Column, Ctx, Hooks, Kind, Storage};
+use super::workload::{self, fill, number};
+use super::{Column, Ctx, Hooks, Kind, Storage, Subresource, writable};
 use crate::meta;
 use crate::selector::Labels;
 
@@ -27,10 +27,10 @@ pub static VALIDATING_ADMISSION_POLICY: Kind = Kind {
     plural: "validatingadmissionpolicies",
     singular: "validatingadmissionpolicy",
     type_name: "io.k8s.api.admissionregistration.v1.ValidatingAdmissionPolicy",
-    subresources: &[status(
+    subresources: &[Subresource::status(
         "ValidatingAdmissionPolicy",
         "io.k8s.api.admissionregistration.v1.ValidatingAdmissionPolicy",
-        |new, old| carry_over(new, old, "spec"),
+        writable::STATUS,
     )],
     storage: Some(Storage { prefix: "admissionregistration.k8s.io/validatingadmissionpolicies", other: None }),
     columns: &[

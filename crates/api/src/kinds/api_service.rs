@@ -7,8 +7,8 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::port::check_number;
 use super::read::{carry_over, is_true, items, text};
-use super::workload::{STATUS, count, status};
-use super::{Column, Ctx, Hooks, Kind, NameRule, Storage};
+use super::workload::{STATUS, count};
+use super::{Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::{condition, meta, names};
 
@@ -22,12 +22,10 @@ pub static API_SERVICE: Kind = Kind {
     categories: &["api-extensions"],
     type_name: "io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.APIService",
     name_rule: NameRule::PathSegment,
-    subresources: &[status(
+    subresources: &[Subresource::status(
         "APIService",
         "io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.APIService",
-        |new, old| {
-            carry_over(new, old, "spec");
-        },
+        writable::API_SERVICE_STATUS,
     )],
     storage: Some(Storage { prefix: "apiregistration.k8s.io/apiservices", other: None }),
     columns: &[

@@ -5,9 +5,8 @@
 use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE, human_duration};
-use super::read::{carry_over, child, indexed, items, text};
-use super::workload::status;
-use super::{Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource};
+use super::read::{carry_over, indexed, items, text};
+use super::{Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource, writable};
 use crate::meta;
 
 mod request;
@@ -19,7 +18,7 @@ pub use request::{Request, read};
 /// CertificateSigningRequest of certificates.k8s.io/v1.
 pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
     group: "certificates.k8s.io",
-    kind: "CertificateSigningRequest",
+    kind: KIND,
     list_kind: "CertificateSigningRequestList",
     plural: "certificatesigningrequests",
     singular: "certificatesigningrequest",
@@ -27,8 +26,8 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
     type_name: TYPE,
     name_rule: NameRule::PathSegment,
     subresources: &[
-        Subresource { name: APPROVAL, ..status("CertificateSigningRequest", TYPE, keep_certificate) },
-        status("CertificateSigningRequest", TYPE, |new, old| carry_over(new, old, "spec")),
+        Subresource { name: APPROVAL, ..Subresource::status(KIND, TYPE, writable::CSR_APPROVAL) },
+        Subresource { complete: keep_decision, ..Subresource::status(KIND, TYPE, writable::STATUS_AND_METADATA) },
     ],
     storage: Some(Storage { prefix: "certificates.k8s.io/certificatesigningrequests", other: None }),
     fields: &[SelectableField {
@@ -60,6 +59,8 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
     ..Kind::STORED
 };
 
+const KIND: &str = "CertificateSigningRequest";
+
 const TYPE: &str = "io.k8s.api.certificates.v1.CertificateSigningRequest";
 
 /// The subresource through which a request is approved or denied.
@@ -85,26 +86,25 @@ fn state(csr: &Value) -> String {
     states.join(",")
 }
 
-/// Prevents the approval subresource from changing the spec or the certificate.
-fn keep_certificate(new: &mut Value, old: &Value) {
-    carry_over(new, old, "spec");
-    let before = old.pointer("/status/certificate").cloned();
-    if let Some(status) = child(new, "status") {
-        match before {
-            Some(certificate) => _ = status.insert("certificate", certificate),
-            None => _ = status.remove("certificate"),
+/// Undoes changes to the approver's condition. Validation rejects adding or removing one.
+fn keep_decision(new: &mut Value, old: &Value) {
+    let stored = indexed(items(old, "/status/conditions"), "/type");
+    for condition in new.pointer_mut("/status/conditions").and_then(Value::as_array_mut).into_iter().flatten() {
+        let condition_type = text(condition, "/type");
+        if let Some(decision) = stored.get(condition_type).filter(|_| matches!(condition_type, "Approved" | "Denied")) {
+            *condition = (*decision).clone();
         }
     }
 }
 
-/// Fills in the timestamps of new conditions.
+/// Fills in the missing timestamps of conditions.
 fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
     let conditions = new.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
     let stored = indexed(items(old, "/status/conditions"), "/type");
 
     for condition in conditions.into_iter().flatten() {
         let before = stored.get(text(condition, "/type")).copied();
-        if before.is_none() && condition.get("lastUpdateTime").is_none() {
+        if condition.get("lastUpdateTime").is_none() {
             condition["lastUpdateTime"] = meta::time(ctx.now).into();
         }
         if condition.get("lastTransitionTime").is_none() {

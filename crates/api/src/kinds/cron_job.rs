@@ -5,9 +5,9 @@
 use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE, age};
-use super::read::{carry_over, is_true, items, text};
+use super::read::{is_true, items, text};
 use super::workload::{self, SPEC, fill, not_negative, number};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, job};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, job, writable};
 use crate::cron::{self, Schedule};
 use crate::field::{Errors, Kind as Fault};
 use crate::meta;
@@ -27,7 +27,7 @@ pub static CRON_JOB: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: &[workload::status("CronJob", TYPE, |new, old| carry_over(new, old, "spec"))],
+    subresources: &[Subresource::status("CronJob", TYPE, writable::STATUS_AND_METADATA)],
     type_name: TYPE,
     storage: Some(Storage { prefix: "batch/cronjobs", other: None }),
     name_rule: NameRule::DnsSubdomain,

@@ -8,7 +8,9 @@ use api_json::{Value, json};
 
 use super::api_service::name_of;
 use super::read::{child, is_true, items, owner_uids, text};
-use super::{ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, columns, workload};
+use super::{
+    ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, Subresource, columns, workload, writable,
+};
 use crate::custom::definition;
 
 /// The index of CRDs by group version, in the form of an APIService name: `v1.example.com`.
@@ -31,7 +33,10 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     verbs: ALL_VERBS,
-    subresources: &[workload::status("CustomResourceDefinition", TYPE, only_status)],
+    subresources: &[Subresource {
+        complete: refill_stored_versions,
+        ..Subresource::status("CustomResourceDefinition", TYPE, writable::STATUS_AND_METADATA)
+    }],
     type_name: TYPE,
     storage: Some(Storage { prefix: "apiextensions.k8s.io/customresourcedefinitions", other: None }),
     name_rule: NameRule::DnsSubdomain,
@@ -129,9 +134,8 @@ fn record_stored_version(new: &mut Value) {
     }
 }
 
-/// Prepares a status update: restores the spec, and refills `storedVersions` if the client left it empty.
-fn only_status(new: &mut Value, old: &Value) {
-    super::read::carry_over(new, old, "spec");
+/// Refills `storedVersions` if a status update left it empty.
+fn refill_stored_versions(new: &mut Value, _: &Value) {
     if items(new, "/status/storedVersions").is_empty() {
         record_stored_version(new);
     }

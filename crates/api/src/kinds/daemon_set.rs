@@ -3,11 +3,11 @@
 use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, pairs};
-use super::read::{carry_over, child, text};
+use super::read::{child, text};
 use super::workload::{
     self, CONTAINERS, IMAGES, SELECTOR, SPEC, SelectorMessages, count, fill, not_negative, number, percent,
 };
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::Errors;
 use crate::meta;
 
@@ -23,7 +23,10 @@ pub static DAEMON_SET: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: &[workload::status(KIND, TYPE, prepare_status)],
+    subresources: &[Subresource {
+        complete: |new, old| set_template_generation(new, template_generation(old)),
+        ..Subresource::status(KIND, TYPE, writable::STATUS_AND_METADATA)
+    }],
     type_name: TYPE,
     storage: Some(Storage { prefix: "apps/daemonsets", other: None }),
     name_rule: NameRule::DnsSubdomain,
@@ -123,11 +126,6 @@ fn prepare_update(new: &mut Value, old: &Value) {
     let template = |object: &Value| object.pointer("/spec/template").cloned();
     let changed = template(new) != template(old);
     set_template_generation(new, template_generation(old) + i64::from(changed));
-}
-
-fn prepare_status(new: &mut Value, old: &Value) {
-    carry_over(new, old, "spec");
-    set_template_generation(new, template_generation(old));
 }
 
 fn template_generation(object: &Value) -> i64 {

@@ -5,7 +5,7 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, text};
 use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, percent, scale};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::Errors;
 use crate::meta;
 
@@ -46,7 +46,7 @@ pub static DEPLOYMENT: Kind = Kind {
 const TYPE: &str = "io.k8s.api.apps.v1.Deployment";
 
 const SUBRESOURCES: &[Subresource] =
-    &[scale::subresource(prepare_update), workload::status("Deployment", TYPE, prepare_status)];
+    &[scale::subresource(prepare_update), Subresource::status("Deployment", TYPE, writable::DEPLOYMENT_STATUS)];
 
 const COLUMNS: &[Column] = &[
     NAME,
@@ -111,12 +111,6 @@ fn prepare_update(new: &mut Value, old: &Value) {
     if new.get("spec") != old.get("spec") || annotations(new) != annotations(old) {
         meta::set_generation(new, meta::generation(old) + 1);
     }
-}
-
-fn prepare_status(new: &mut Value, old: &Value) {
-    carry_over(new, old, "spec");
-    let labels = old.pointer("/metadata/labels").cloned();
-    meta::set(new, "labels", labels);
 }
 
 fn validate(object: &Value, errors: &mut Errors) {

@@ -7,8 +7,8 @@ use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE};
 use super::read::{child, text};
-use super::workload::{count, fill, prepare_update, status};
-use super::{Column, Ctx, Hooks, Kind, Storage};
+use super::workload::{count, fill, prepare_update};
+use super::{Column, Ctx, Hooks, Kind, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::{condition, meta};
 
@@ -23,7 +23,7 @@ pub static FLOW_SCHEMA: Kind = Kind {
     plural: "flowschemas",
     singular: "flowschema",
     type_name: "io.k8s.api.flowcontrol.v1.FlowSchema",
-    subresources: &[status("FlowSchema", "io.k8s.api.flowcontrol.v1.FlowSchema", keep_spec)],
+    subresources: &[Subresource::status("FlowSchema", "io.k8s.api.flowcontrol.v1.FlowSchema", writable::STATUS_ONLY)],
     storage: Some(Storage { prefix: "flowcontrol.apiserver.k8s.io/flowschemas", other: None }),
     columns: &[
         NAME,
@@ -65,10 +65,10 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
     plural: "prioritylevelconfigurations",
     singular: "prioritylevelconfiguration",
     type_name: "io.k8s.api.flowcontrol.v1.PriorityLevelConfiguration",
-    subresources: &[status(
+    subresources: &[Subresource::status(
         "PriorityLevelConfiguration",
         "io.k8s.api.flowcontrol.v1.PriorityLevelConfiguration",
-        keep_spec,
+        writable::STATUS_ONLY,
     )],
     storage: Some(Storage { prefix: "flowcontrol.apiserver.k8s.io/prioritylevelconfigurations", other: None }),
     columns: &[
@@ -121,10 +121,6 @@ pub fn level(schema: &Value) -> &str {
 
 fn number(level: &Value, pointer: &str) -> Value {
     level.pointer(pointer).cloned().unwrap_or_else(|| NONE.into())
-}
-
-fn keep_spec(new: &mut Value, old: &Value) {
-    super::read::carry_over(new, old, "spec");
 }
 
 fn prepare_create(object: &mut Value, _: &Ctx) {

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 
 use super::columns::{AGE, NAME, NONE, UNKNOWN};
 use super::read::{carry_over, child, items, plain, text};
-use super::workload::{count, fill, not_negative, status};
-use super::{Column, Ctx, Hooks, Kind, OtherVersion, Storage};
+use super::workload::{count, fill, not_negative};
+use super::{Column, Ctx, Hooks, Kind, OtherVersion, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 
 mod annotations;
@@ -19,7 +19,7 @@ mod validate;
 pub static HORIZONTAL_POD_AUTOSCALER: Kind = Kind {
     version: "v2",
     type_name: "io.k8s.api.autoscaling.v2.HorizontalPodAutoscaler",
-    subresources: &[status("HorizontalPodAutoscaler", "io.k8s.api.autoscaling.v2.HorizontalPodAutoscaler", keep_spec)],
+    subresources: &[STATUS],
     storage: Some(Storage { prefix: PREFIX, other: None }),
     columns: COLUMNS,
     hooks: HOOKS,
@@ -29,7 +29,11 @@ pub static HORIZONTAL_POD_AUTOSCALER: Kind = Kind {
 /// HorizontalPodAutoscaler of autoscaling/v1.
 pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     type_name: "io.k8s.api.autoscaling.v1.HorizontalPodAutoscaler",
-    subresources: &[status("HorizontalPodAutoscaler", "io.k8s.api.autoscaling.v1.HorizontalPodAutoscaler", keep_spec)],
+    subresources: &[Subresource {
+        type_name: "io.k8s.api.autoscaling.v1.HorizontalPodAutoscaler",
+        complete: |new, old| v1::keep_annotated(new, old, "spec"),
+        ..STATUS
+    }],
     storage: Some(Storage {
         prefix: PREFIX,
         other: Some(OtherVersion {
@@ -50,6 +54,10 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     hooks: Hooks {
         default: |autoscaler| v1::as_v2(autoscaler, default),
         prepare_create: |autoscaler, ctx| v1::as_v2(autoscaler, |autoscaler| prepare_create(autoscaler, ctx)),
+        prepare_update: |new, old| {
+            prepare_update(new, old);
+            v1::keep_annotated(new, old, "status");
+        },
         validate: |autoscaler, errors| {
             v1::as_v2(&mut autoscaler.clone(), |autoscaler| validate::autoscaler(autoscaler, errors))
         },
@@ -75,7 +83,7 @@ pub static HORIZONTAL_POD_AUTOSCALER_V2BETA2: Kind = Kind {
         ..HOOKS
     },
     type_name: "io.k8s.api.autoscaling.v2.HorizontalPodAutoscaler",
-    subresources: &[status("HorizontalPodAutoscaler", "io.k8s.api.autoscaling.v2.HorizontalPodAutoscaler", keep_spec)],
+    subresources: &[STATUS],
     columns: COLUMNS,
     ..BASE
 };
@@ -100,6 +108,12 @@ const BASE: Kind = Kind {
     namespaced: true,
     ..Kind::STORED
 };
+
+const STATUS: Subresource = Subresource::status(
+    "HorizontalPodAutoscaler",
+    "io.k8s.api.autoscaling.v2.HorizontalPodAutoscaler",
+    writable::STATUS_AND_METADATA,
+);
 
 const PREFIX: &str = "autoscaling/horizontalpodautoscalers";
 
@@ -179,10 +193,6 @@ const SOURCES: &[(&str, &str)] = &[
     ("pods", "Pods"),
     ("resource", "Resource"),
 ];
-
-fn keep_spec(new: &mut Value, old: &Value) {
-    carry_over(new, old, "spec");
-}
 
 fn default(autoscaler: &mut Value) {
     fill(autoscaler, "minReplicas", 1);

@@ -7,8 +7,8 @@ mod validate;
 use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE, addresses};
-use super::read::{carry_over, items, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, workload};
+use super::read::{items, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, workload, writable};
 use crate::meta;
 
 /// Ingress of networking.k8s.io/v1.
@@ -23,7 +23,7 @@ pub static INGRESS: Kind = Kind {
     categories: &[],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: &[workload::status("Ingress", TYPE, |new, old| carry_over(new, old, "spec"))],
+    subresources: &[Subresource::status("Ingress", TYPE, writable::STATUS_AND_METADATA)],
     type_name: TYPE,
     storage: Some(Storage { prefix: "networking.k8s.io/ingresses", other: None }),
     name_rule: NameRule::DnsSubdomain,

@@ -10,9 +10,11 @@ use jiff::Timestamp;
 
 use super::columns::{AGE, NAME, human_duration};
 use super::pod::warnings;
-use super::read::{carry_over, child, text};
+use super::read::{child, text};
 use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
+use super::{
+    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+};
 use crate::field::Errors;
 use crate::{condition, meta, names};
 
@@ -36,7 +38,7 @@ pub static JOB: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: &[workload::status("Job", TYPE, |new, old| carry_over(new, old, "spec"))],
+    subresources: &[Subresource::status("Job", TYPE, writable::STATUS_AND_METADATA)],
     type_name: TYPE,
     storage: Some(Storage { prefix: "batch/jobs", other: None }),
     name_rule: NameRule::DnsSubdomain,

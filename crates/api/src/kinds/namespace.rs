@@ -4,7 +4,7 @@ use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, items, text};
-use super::{Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, SelectableField, Storage, Subresource};
+use super::{Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::{meta, names};
 
@@ -21,7 +21,7 @@ pub static NAMESPACE: Kind = Kind {
     namespaced: false,
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
     subresources: &[FINALIZE, STATUS],
-    type_name: "io.k8s.api.core.v1.Namespace",
+    type_name: TYPE,
     storage: Some(Storage { prefix: "core/namespaces", other: None }),
     name_rule: NameRule::DnsLabel,
     fields: &[
@@ -40,24 +40,19 @@ pub static NAMESPACE: Kind = Kind {
     },
 };
 
+const TYPE: &str = "io.k8s.api.core.v1.Namespace";
+
 const FINALIZE: Subresource = Subresource {
     name: "finalize",
-    group: "",
-    version: "",
-    kind: "Namespace",
-    type_name: "io.k8s.api.core.v1.Namespace",
     verbs: &["update"],
-    prepare_update: |new, old| carry_over(new, old, "status"),
+    ..Subresource::status("Namespace", TYPE, writable::NAMESPACE_FINALIZE)
 };
 
 const STATUS: Subresource = Subresource {
-    name: "status",
-    verbs: STATUS_VERBS,
-    prepare_update: |new, old| {
-        carry_over(new, old, "spec");
+    complete: |new, _| {
         child(new, "status").map(|status| status.entry("phase").or_insert_with(|| "Active".into()));
     },
-    ..FINALIZE
+    ..Subresource::status("Namespace", TYPE, writable::STATUS_AND_METADATA)
 };
 
 const PHASE: Column =

@@ -7,8 +7,7 @@ mod validate;
 use super::columns::{AGE, NAME, NONE, UNKNOWN};
 use super::read::{carry_over, entries, is_true, items, text};
 use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, PROXY_VERBS, STATUS_VERBS, SelectableField, Storage,
-    Subresource,
+    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
 };
 use crate::{address, condition};
 
@@ -34,7 +33,7 @@ pub static NODE: Kind = Kind {
     categories: &[],
     namespaced: false,
     verbs: ALL_VERBS,
-    subresources: &[PROXY, STATUS],
+    subresources: &[Subresource::proxy("NodeProxyOptions"), STATUS],
     type_name: "io.k8s.api.core.v1.Node",
     storage: Some(Storage { prefix: "core/nodes", other: None }),
     name_rule: NameRule::DnsSubdomain,
@@ -93,26 +92,9 @@ fn warnings(node: &Value) -> Vec<String> {
 
 const KUBELET_VERSION: &str = "/status/nodeInfo/kubeletVersion";
 
-const PROXY: Subresource = Subresource {
-    name: "proxy",
-    kind: "NodeProxyOptions",
-    type_name: "",
-    verbs: PROXY_VERBS,
-    prepare_update: |_, _| {},
-    ..STATUS
-};
-
 const STATUS: Subresource = Subresource {
-    name: "status",
-    group: "",
-    version: "",
-    kind: "Node",
-    type_name: "io.k8s.api.core.v1.Node",
-    verbs: STATUS_VERBS,
-    prepare_update: |new, old| {
-        carry_over(new, old, "spec");
-        drop_config(new, old);
-    },
+    complete: drop_config,
+    ..Subresource::status("Node", "io.k8s.api.core.v1.Node", writable::STATUS_AND_METADATA)
 };
 
 /// Prefix of labels that name a role.

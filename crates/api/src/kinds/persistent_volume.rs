@@ -7,7 +7,7 @@ use modes::{FILESYSTEM, UNSET};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, workload};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
 use crate::meta;
 use crate::quantity::Quantity;
 
@@ -33,7 +33,7 @@ pub static PERSISTENT_VOLUME: Kind = Kind {
     categories: &[],
     namespaced: false,
     verbs: ALL_VERBS,
-    subresources: &[workload::status("PersistentVolume", TYPE, |new, old| carry_over(new, old, "spec"))],
+    subresources: &[Subresource::status("PersistentVolume", TYPE, writable::STATUS_AND_METADATA)],
     type_name: TYPE,
     storage: Some(Storage { prefix: "core/persistentvolumes", other: None }),
     name_rule: NameRule::DnsSubdomain,

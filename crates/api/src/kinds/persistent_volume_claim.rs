@@ -9,7 +9,7 @@ use super::persistent_volume::fit::{self, CLASS_ANNOTATION};
 use super::persistent_volume::modes::{self, FILESYSTEM};
 use super::persistent_volume::{amount, phase, text_or_unset, warnings};
 use super::read::{carry_over, child, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, workload};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
 use crate::field::Path;
 use crate::quantity::Quantity;
 
@@ -34,7 +34,7 @@ pub static PERSISTENT_VOLUME_CLAIM: Kind = Kind {
     categories: &[],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: &[workload::status("PersistentVolumeClaim", TYPE, |new, old| carry_over(new, old, "spec"))],
+    subresources: &[Subresource::status("PersistentVolumeClaim", TYPE, writable::STATUS_AND_METADATA)],
     type_name: TYPE,
     storage: Some(Storage { prefix: "core/persistentvolumeclaims", other: None }),
     name_rule: NameRule::DnsSubdomain,

@@ -6,9 +6,9 @@ use api_json::{Value, json};
 use jiff::Timestamp;
 
 use super::columns::{AGE, NAME};
-use super::read::{carry_over, plain};
+use super::read::plain;
 use super::workload::{self, SPEC, STATUS, count, not_negative, number, percent};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::Errors;
 use crate::{condition, meta, selector};
 
@@ -24,7 +24,7 @@ pub static POD_DISRUPTION_BUDGET: Kind = Kind {
     categories: &[],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: &[workload::status("PodDisruptionBudget", TYPE, |new, old| carry_over(new, old, "spec"))],
+    subresources: &[Subresource::status("PodDisruptionBudget", TYPE, writable::STATUS_AND_METADATA)],
     type_name: TYPE,
     storage: Some(Storage { prefix: "policy/poddisruptionbudgets", other: None }),
     name_rule: NameRule::DnsSubdomain,

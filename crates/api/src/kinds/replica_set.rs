@@ -3,9 +3,10 @@
 use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
-use super::read::carry_over;
 use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, number, scale};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource};
+use super::{
+    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+};
 use crate::field::Errors;
 
 /// ReplicaSet of apps/v1.
@@ -49,8 +50,10 @@ pub static REPLICA_SET: Kind = Kind {
 
 const TYPE: &str = "io.k8s.api.apps.v1.ReplicaSet";
 
-const SUBRESOURCES: &[Subresource] =
-    &[scale::subresource(workload::prepare_update), workload::status("ReplicaSet", TYPE, prepare_status)];
+const SUBRESOURCES: &[Subresource] = &[
+    scale::subresource(workload::prepare_update),
+    Subresource::status("ReplicaSet", TYPE, writable::STATUS_AND_METADATA),
+];
 
 /// The columns of ReplicaSets and ReplicationControllers.
 pub(super) const COLUMNS: &[Column] = &[
@@ -72,11 +75,6 @@ fn default(object: &mut Value) {
 /// Starts with an empty status.
 pub(super) fn prepare_create(object: &mut Value, _: &Ctx) {
     workload::prepare_create(object, json!({ "replicas": 0 }));
-}
-
-/// Resets the spec, so that only the status changes.
-pub(super) fn prepare_status(new: &mut Value, old: &Value) {
-    carry_over(new, old, "spec");
 }
 
 fn validate(object: &Value, errors: &mut Errors) {

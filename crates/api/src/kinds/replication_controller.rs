@@ -4,9 +4,9 @@
 
 use api_json::Value;
 
-use super::replica_set::{COLUMNS, prepare_create, prepare_status, validate_status};
+use super::replica_set::{COLUMNS, prepare_create, validate_status};
 use super::workload::{self, SPEC, fill, not_negative, scale};
-use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource};
+use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable};
 use crate::field::Errors;
 
 /// Core v1 ReplicationController.
@@ -51,7 +51,7 @@ const KIND: &str = "ReplicationController";
 const TYPE: &str = "io.k8s.api.core.v1.ReplicationController";
 
 const SUBRESOURCES: &[Subresource] =
-    &[scale::subresource(workload::prepare_update), workload::status(KIND, TYPE, prepare_status)];
+    &[scale::subresource(workload::prepare_update), Subresource::status(KIND, TYPE, writable::STATUS_AND_METADATA)];
 
 /// The selector and labels default to the template's labels.
 fn default(object: &mut Value) {

@@ -6,7 +6,7 @@ use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, items, owner_uids, text};
-use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, STATUS_VERBS, Storage, Subresource};
+use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::meta;
 
@@ -24,16 +24,8 @@ pub static RESOURCE_CLAIM: Kind = Kind {
     singular: "resourceclaim",
     namespaced: true,
     subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "ResourceClaim",
-        type_name: "io.k8s.api.resource.v1.ResourceClaim",
-        verbs: STATUS_VERBS,
-        prepare_update: |new, old| {
-            carry_over(new, old, "spec");
-            status::drop_devices(new, old);
-        },
+        complete: status::drop_devices,
+        ..Subresource::status("ResourceClaim", "io.k8s.api.resource.v1.ResourceClaim", writable::STATUS)
     }],
     type_name: "io.k8s.api.resource.v1.ResourceClaim",
     storage: Some(Storage { prefix: "resource.k8s.io/resourceclaims", other: None }),

@@ -9,7 +9,7 @@ use api_json::Value;
 use super::columns::{AGE, NAME};
 use super::pod::validate::resources;
 use super::read::{carry_over, entries, items, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, Storage, Subresource};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::quota::{CONFLICTING, SCOPES, Scope, scope_fits};
 
@@ -49,15 +49,7 @@ pub static RESOURCE_QUOTA: Kind = Kind {
 
 const TYPE: &str = "io.k8s.api.core.v1.ResourceQuota";
 
-const STATUS: Subresource = Subresource {
-    name: "status",
-    group: "",
-    version: "",
-    kind: "ResourceQuota",
-    type_name: TYPE,
-    verbs: STATUS_VERBS,
-    prepare_update: |new, old| carry_over(new, old, "spec"),
-};
+const STATUS: Subresource = Subresource::status("ResourceQuota", TYPE, writable::STATUS_AND_METADATA);
 
 /// Formats a usage cell: `pods: 1/3, requests.cpu: 100m/1`.
 ///

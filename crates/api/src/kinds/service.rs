@@ -3,10 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
 
-use super::read::carry_over;
-use super::{
-    ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, PROXY_VERBS, STATUS_VERBS, SelectableField, Storage, Subresource,
-};
+use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable};
 
 mod columns;
 mod default;
@@ -29,7 +26,7 @@ pub static SERVICE: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: &[PROXY, STATUS],
+    subresources: &[Subresource::proxy("ServiceProxyOptions"), STATUS],
     type_name: "io.k8s.api.core.v1.Service",
     storage: Some(Storage { prefix: "core/services", other: None }),
     // Since 1.36 a name may begin with a digit.
@@ -60,24 +57,7 @@ pub static SERVICE: Kind = Kind {
     },
 };
 
-const PROXY: Subresource = Subresource {
-    name: "proxy",
-    kind: "ServiceProxyOptions",
-    type_name: "",
-    verbs: PROXY_VERBS,
-    prepare_update: |_, _| {},
-    ..STATUS
-};
-
-const STATUS: Subresource = Subresource {
-    name: "status",
-    group: "",
-    version: "",
-    kind: "Service",
-    type_name: "io.k8s.api.core.v1.Service",
-    verbs: STATUS_VERBS,
-    prepare_update: |new, old| carry_over(new, old, "spec"),
-};
+const STATUS: Subresource = Subresource::status("Service", "io.k8s.api.core.v1.Service", writable::STATUS_AND_METADATA);
 
 #[cfg(test)]
 mod tests;

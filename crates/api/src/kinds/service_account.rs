@@ -4,7 +4,7 @@
 use api_json::Value;
 
 use super::columns::{AGE, NAME};
-use super::{ALL_VERBS, CREATE, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource};
+use super::{ALL_VERBS, CREATE, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 
 /// Core v1 ServiceAccount.
 pub static SERVICE_ACCOUNT: Kind = Kind {
@@ -39,7 +39,8 @@ const TOKEN: Subresource = Subresource {
     kind: "TokenRequest",
     type_name: "io.k8s.api.authentication.v1.TokenRequest",
     verbs: CREATE,
-    prepare_update: |_, _| {},
+    writable: writable::NOTHING,
+    complete: |_, _| {},
 };
 
 /// Reduces each entry of `secrets` to its name.

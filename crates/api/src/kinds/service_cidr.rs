@@ -7,7 +7,7 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, items};
 use super::service::fields::strings;
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, Storage, Subresource};
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::{condition, meta};
 
@@ -51,15 +51,8 @@ pub fn is_ready(object: &Value) -> bool {
     condition::holds(object, READY) && !meta::is_being_deleted(object)
 }
 
-const STATUS: Subresource = Subresource {
-    name: "status",
-    group: "",
-    version: "",
-    kind: "ServiceCIDR",
-    type_name: "io.k8s.api.networking.v1.ServiceCIDR",
-    verbs: STATUS_VERBS,
-    prepare_update: |new, old| carry_over(new, old, "spec"),
-};
+const STATUS: Subresource =
+    Subresource::status("ServiceCIDR", "io.k8s.api.networking.v1.ServiceCIDR", writable::STATUS);
 
 const CIDRS: Column = Column::text("CIDRs", "The IP ranges.", 0, |range, _| {
     items(range, "/spec/cidrs").iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",").into()

@@ -5,10 +5,11 @@
 use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
-use super::read::{carry_over, child, items, text};
+use super::read::{child, items, text};
 use super::workload::{self, CONTAINERS, IMAGES, count, fill, percent, scale};
 use super::{
     ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, persistent_volume_claim,
+    writable,
 };
 
 mod validate;
@@ -51,10 +52,8 @@ const KIND: &str = "StatefulSet";
 
 const TYPE: &str = "io.k8s.api.apps.v1.StatefulSet";
 
-const SUBRESOURCES: &[Subresource] = &[
-    scale::subresource(workload::prepare_update),
-    workload::status(KIND, TYPE, |new, old| carry_over(new, old, "spec")),
-];
+const SUBRESOURCES: &[Subresource] =
+    &[scale::subresource(workload::prepare_update), Subresource::status(KIND, TYPE, writable::STATUS_AND_METADATA)];
 
 const COLUMNS: &[Column] = &[
     NAME,

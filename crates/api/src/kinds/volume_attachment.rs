@@ -7,7 +7,7 @@ use api_json::Value;
 use super::columns::{AGE, NAME};
 use super::pod::validate::remote::driver;
 use super::read::{carry_over, entries, is_true, owner_uids, text, unchanged_fields};
-use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, STATUS_VERBS, Storage, Subresource};
+use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::names;
 
@@ -18,15 +18,11 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
     list_kind: "VolumeAttachmentList",
     plural: "volumeattachments",
     singular: "volumeattachment",
-    subresources: &[Subresource {
-        name: "status",
-        group: "",
-        version: "",
-        kind: "VolumeAttachment",
-        type_name: "io.k8s.api.storage.v1.VolumeAttachment",
-        verbs: STATUS_VERBS,
-        prepare_update: |new, old| carry_over(new, old, "spec"),
-    }],
+    subresources: &[Subresource::status(
+        "VolumeAttachment",
+        "io.k8s.api.storage.v1.VolumeAttachment",
+        writable::STATUS,
+    )],
     type_name: "io.k8s.api.storage.v1.VolumeAttachment",
     storage: Some(Storage { prefix: "storage.k8s.io/volumeattachments", other: None }),
     indexes: &[

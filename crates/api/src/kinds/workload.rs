@@ -4,10 +4,10 @@
 
 use api_json::{Value, json};
 
+use super::Column;
 use super::columns::NONE;
 use super::pod::{self, template};
 use super::read::{carry_over, child, items, text};
-use super::{Column, Subresource};
 use crate::field::{Errors, Path};
 use crate::{meta, selector};
 
@@ -77,15 +77,6 @@ fn containers(object: &Value, field: &str) -> String {
 fn selector_text(object: &Value) -> String {
     let selector = selector(object).to_string();
     if selector.is_empty() { NONE.to_owned() } else { selector }
-}
-
-/// Creates the `status` subresource of a kind.
-pub(super) const fn status(
-    kind: &'static str,
-    type_name: &'static str,
-    prepare_update: fn(&mut Value, &Value),
-) -> Subresource {
-    Subresource { name: "status", group: "", version: "", kind, type_name, verbs: super::STATUS_VERBS, prepare_update }
 }
 
 /// Sets a field of `spec` if it is absent.

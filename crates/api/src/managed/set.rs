@@ -6,6 +6,8 @@
 
 use api_json::{Map, Value};
 
+use super::Scope;
+use crate::kinds::writable::EACH_ITEM;
 use crate::memo::Fact;
 
 /// Maximum depth of parsed FieldsV1. No type nests this deep.
@@ -153,9 +155,36 @@ impl Set {
         both
     }
 
-    /// Removes these top-level fields and everything below them.
+    /// Removes the paths that are outside the scope.
     #[must_use]
-    pub fn without_fields(mut self, fields: &[&str]) -> Self {
+    pub fn within(self, scope: Scope) -> Self {
+        match scope {
+            Scope::Except(fields) => self.without_fields(fields),
+            Scope::Only(writable) => self.along(writable.0),
+        }
+    }
+
+    /// Returns the paths that lead to one of the JSON pointers, or through it.
+    fn along(&self, pointers: &[&str]) -> Self {
+        let mut selected = Self::new();
+        for (element, below) in &self.0 {
+            let segment = element.strip_prefix("f:").unwrap_or(EACH_ITEM);
+            let remainders = pointers.iter().filter_map(|pointer| pointer.strip_prefix('/')?.strip_prefix(segment));
+            let remainders: Vec<&str> = remainders.filter(|rest| rest.is_empty() || rest.starts_with('/')).collect();
+
+            if remainders.contains(&"") {
+                selected.0.insert(element, below.clone());
+            } else if !remainders.is_empty() {
+                let entry = Entry::from(below.clone());
+                selected.attach(element, Entry { member: entry.member, below: entry.below.along(&remainders) });
+            }
+        }
+
+        selected
+    }
+
+    /// Removes these top-level fields and everything below them.
+    fn without_fields(mut self, fields: &[&str]) -> Self {
         let ignored = |element: &str| element.strip_prefix("f:").is_some_and(|field| fields.contains(&field));
         if self.0.keys().any(|element| ignored(element)) {
             self.0.retain(|element, _| !ignored(element));

@@ -8,7 +8,7 @@ fn config_map() -> &'static Type {
 }
 
 const fn writer(manager: &'static str, time: &'static str) -> Writer<'static> {
-    Writer { manager, api_version: "v1", subresource: "", time, ignored: &[] }
+    Writer { manager, api_version: "v1", subresource: "", time, scope: Scope::Except(&[]) }
 }
 
 fn written(live: Option<&Value>, mut new: Value, by: &Writer<'_>) -> Value {
@@ -96,7 +96,11 @@ fn a_status_write_owns_only_status() {
     update(None, &mut live, node, &writer("creator", "t2"));
 
     let mut new = json!({"metadata": {"name": "n", "labels": {"a": "b"}}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
-    let by = Writer { subresource: "status", ignored: &["spec", "metadata"], ..writer("kubelet", "t1") };
+    let by = Writer {
+        subresource: "status",
+        scope: Scope::Only(crate::kinds::writable::STATUS_ONLY),
+        ..writer("kubelet", "t1")
+    };
     update(Some(&live), &mut new, node, &by);
 
     let key = r#"k:{"type":"Ready"}"#;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use api_json::{Map, Value};
 
-use super::Set;
 use super::set::Entry;
+use super::{Scope, Set};
 use crate::schema::{Kind, Node};
 use crate::type_info::Shape;
 
@@ -24,11 +24,14 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Removes these top-level fields and everything below them.
+    /// Removes the fields that are outside the scope.
     #[must_use]
-    pub fn without_fields(self, fields: &[&str]) -> Self {
-        let without = |set: Set| set.without_fields(fields);
-        Self { added: without(self.added), modified: without(self.modified), removed: without(self.removed) }
+    pub fn within(self, scope: Scope) -> Self {
+        Self {
+            added: self.added.within(scope),
+            modified: self.modified.within(scope),
+            removed: self.removed.within(scope),
+        }
     }
 }
 

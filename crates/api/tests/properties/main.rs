@@ -7,7 +7,7 @@ mod generate;
 
 use api::apply::apply;
 use api::kinds::{KINDS, Kind};
-use api::managed::Writer;
+use api::managed::{Scope, Writer};
 use api::protobuf;
 use api::type_info::{self, Type};
 use api_json::{Value, json};
@@ -100,7 +100,13 @@ fn apply_is_idempotent() {
                 config["metadata"]["name"] = "x".into();
 
                 let manager = MANAGERS[random.below(MANAGERS.len())];
-                let by = |time| Writer { manager, api_version: "v1", subresource: "", time, ignored: &["status"] };
+                let by = |time| Writer {
+                    manager,
+                    api_version: "v1",
+                    subresource: "",
+                    time,
+                    scope: Scope::Except(&["status"]),
+                };
                 let what = format!("{} from seed {seed}, step {step}", kind.kind);
                 let once = apply(live.as_ref(), &config, ty(kind), &by("2026-01-01T00:00:00Z"), true);
                 let once = once.unwrap_or_else(|status| panic!("{what}: {}", status.message));

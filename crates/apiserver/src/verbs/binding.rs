@@ -9,6 +9,7 @@ use api::field::Errors;
 use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::kinds::pod::binding::{bind, validate};
+use api::kinds::writable;
 use api::meta;
 use api::status::{GroupResource, Status};
 use api_json::{Value, json};
@@ -51,6 +52,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         // The pod receives the binding's annotations.
         let mut pod = unbound.clone();
         bind_to_node(view, &mut pod, binding.clone(), request.now)?;
+        writable::POD_BINDING.restrict(&mut pod, &unbound);
         let hooks = HookChange::between(&request, &unbound, &pod);
 
         let guards = vec![Guard::Unchanged(Arc::clone(&key), record.modified)];

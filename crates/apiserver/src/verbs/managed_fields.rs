@@ -4,7 +4,7 @@
 
 use api::kinds::Kind;
 use api::kinds::certificate_signing_request::CERTIFICATE_SIGNING_REQUEST;
-use api::managed::{self, Writer};
+use api::managed::{self, Scope, Writer};
 use api::meta;
 use api::type_info::Type;
 use api_json::Value;
@@ -89,18 +89,16 @@ fn with_writer<T>(
         api_version: &api_version,
         subresource,
         time: &time,
-        ignored: unwritable_fields(kind, subresource),
+        scope: request.target.sub.map_or_else(|| main_scope(kind), |sub| Scope::Only(sub.writable)),
     };
     Ok(run(ty, &writer))
 }
 
-/// Returns the top-level fields that a write to this subresource cannot change.
-fn unwritable_fields(kind: &Kind, subresource: &str) -> &'static [&'static str] {
-    match subresource {
-        // The server fills in the requester, and nothing in the spec can change afterwards.
-        "" if std::ptr::eq(kind, &CERTIFICATE_SIGNING_REQUEST) => &["spec", "status"],
-        "" if kind.subresource("status").is_some() => &["status"],
-        "status" => &["spec"],
-        _ => &[],
+/// Returns the fields that a write to the main resource can change.
+fn main_scope(kind: &Kind) -> Scope {
+    // The server fills in the requester, and nothing in the spec can change afterwards.
+    if std::ptr::eq(kind, &CERTIFICATE_SIGNING_REQUEST) {
+        return Scope::Except(&["spec", "status"]);
     }
+    Scope::Except(if kind.subresource("status").is_some() { &["status"] } else { &[] })
 }

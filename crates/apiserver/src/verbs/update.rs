@@ -181,7 +181,7 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
     kind.default(&mut new);
 
     match request.target.sub {
-        Some(sub) => (sub.prepare_update)(&mut new, old),
+        Some(sub) => sub.prepare_update(&mut new, old),
         None => (kind.hooks.prepare_update)(&mut new, old),
     }
     (kind.hooks.stamp)(&mut new, old, &Ctx { now: request.now });
@@ -198,6 +198,7 @@ fn carry_over(new: &mut Value, old: &Value) {
     if is_set(old, "deletionTimestamp") {
         keep("deletionTimestamp");
     }
+    meta::set(new, "selfLink", None);
     for field in ["uid", "deletionGracePeriodSeconds"] {
         if !is_set(new, field) {
             meta::set(new, field, meta::get(old).and_then(|metadata| metadata.get(field)).cloned());

@@ -41,11 +41,15 @@ async fn changing_a_hook_needs_exec_on_every_route() {
             .with("content-type", "application/merge-patch+json")
             .with("impersonate-user", user)
     };
-    for route in ["db", "db?dryRun=All", "db/status", "db/ephemeralcontainers"] {
+    for route in ["db", "db?dryRun=All", "db/status"] {
         check(&mut admin, annotate("ed", route, json!({ POST: route })), 403, "pods/exec").await;
         check(&mut admin, annotate("ed", route, json!({ "note": route })), 200, "").await;
         check(&mut admin, annotate("ann", route, json!({ POST: route })), 200, "").await;
     }
+
+    // This route cannot change annotations at all.
+    let ignored = check(&mut admin, annotate("ed", "db/ephemeralcontainers", json!({ POST: "id" })), 200, "").await;
+    assert_eq!(ignored.json()["metadata"]["annotations"][POST], "db/status");
 
     let binding = json!({ "metadata": { "name": "db", "annotations": { PRE: "id" } }, "target": { "name": "n1" } });
     for route in ["pods/db/binding", "bindings"] {

@@ -8,6 +8,7 @@ use crate::wire::{Connection, Protocol, check, http_request};
 
 mod dependent_fields;
 mod ownership;
+mod subresources;
 mod validation;
 
 const CORE: &str = "/api/v1/namespaces/default";

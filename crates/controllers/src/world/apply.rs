@@ -64,12 +64,13 @@ impl World {
     }
 
     fn merge(&mut self, target: &Target, part: &str, change: &Value) {
-        let whole = target.kind.hooks.prepare_update;
-        let prepare = target.kind.subresource(part).map_or(whole, |part| part.prepare_update);
         self.change(target.kind, &target.namespace, &target.name, |stored| {
             let old = stored.clone();
             patch::merge(stored, change.to_string().as_bytes()).expect("a valid patch");
-            prepare(stored, &old);
+            match target.kind.subresource(part) {
+                Some(subresource) => subresource.prepare_update(stored, &old),
+                None => (target.kind.hooks.prepare_update)(stored, &old),
+            }
         });
     }
 

@@ -103,6 +103,22 @@ pub(super) fn as_v2(autoscaler: &mut Value, act: impl FnOnce(&mut Value)) {
     from_storage(autoscaler);
 }
 
+/// Resets the annotations that carry fields of `part`, which is `spec` or `status`, for a write that may not change it.
+pub(super) fn keep_annotated(new: &mut Value, old: &Value, part: &str) {
+    for (parent, _, annotation) in Carried::ALL.map(Carried::names) {
+        let stored = meta::annotation(old, annotation);
+        if parent != part || meta::annotation(new, annotation) == stored {
+            continue;
+        }
+
+        let Some(annotations) = object(&mut new["metadata"], "annotations") else { continue };
+        match stored {
+            Some(value) => _ = annotations.insert(annotation, value.into()),
+            None => _ = annotations.remove(annotation),
+        }
+    }
+}
+
 /// Formats the Targets cell, which includes the metrics in the annotations.
 pub(super) fn targets(autoscaler: &Value) -> String {
     let mut v2 = autoscaler.clone();

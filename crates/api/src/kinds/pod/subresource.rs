@@ -2,11 +2,13 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Operations>.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use api_json::Value;
 
-use super::super::read::{carry_over, child, items, text};
-use super::super::{CREATE, PROXY_VERBS, STATUS_VERBS, Subresource};
-use super::TYPE;
+use super::super::read::{child, items, text};
+use super::super::{CREATE, Subresource, writable};
+use super::{TYPE, count_generation};
 
 /// All pod subresources, sorted by name.
 pub(super) const ALL: &[Subresource] = &[
@@ -16,10 +18,15 @@ pub(super) const ALL: &[Subresource] = &[
         kind: "Binding",
         type_name: super::binding::TYPE,
         verbs: CREATE,
-        prepare_update: |_, _| {},
+        writable: writable::POD_BINDING,
         ..BASE
     },
-    Subresource { name: "ephemeralcontainers", prepare_update: keep_ephemeral, ..BASE },
+    Subresource {
+        name: "ephemeralcontainers",
+        writable: writable::POD_EPHEMERAL_CONTAINERS,
+        complete: count_generation,
+        ..BASE
+    },
     Subresource {
         name: "eviction",
         group: "policy",
@@ -27,90 +34,44 @@ pub(super) const ALL: &[Subresource] = &[
         kind: "Eviction",
         type_name: "io.k8s.api.policy.v1.Eviction",
         verbs: CREATE,
-        prepare_update: |_, _| {},
+        ..BASE
     },
     Subresource { name: "exec", kind: "PodExecOptions", type_name: "", verbs: CONNECT, ..BASE },
     Subresource { name: "log", verbs: &["get"], ..BASE },
     Subresource { name: "portforward", kind: "PodPortForwardOptions", type_name: "", verbs: CONNECT, ..BASE },
-    Subresource { name: "proxy", kind: "PodProxyOptions", type_name: "", verbs: PROXY_VERBS, ..BASE },
-    Subresource { name: "resize", prepare_update: keep_resources, ..BASE },
-    Subresource { name: "status", prepare_update: keep_status, ..BASE },
+    Subresource::proxy("PodProxyOptions"),
+    Subresource { name: "resize", writable: writable::POD_RESIZE, complete: count_generation, ..BASE },
+    Subresource { writable: writable::POD_STATUS, complete: restore_omitted_status, ..BASE },
 ];
 
 /// Verbs of a streaming subresource.
 const CONNECT: &[&str] = &["create", "get"];
 
-const BASE: Subresource = Subresource {
-    name: "",
-    group: "",
-    version: "",
-    kind: "Pod",
-    type_name: TYPE,
-    verbs: STATUS_VERBS,
-    prepare_update: |_, _| {},
-};
+const BASE: Subresource = Subresource::status("Pod", TYPE, writable::NOTHING);
 
-/// Resets the status and all of the spec except `ephemeralContainers`.
-fn keep_ephemeral(new: &mut Value, old: &Value) {
-    let requested = new.pointer("/spec/ephemeralContainers").cloned();
-    carry_over(new, old, "spec");
-    carry_over(new, old, "status");
-    set(new, "ephemeralContainers", requested);
-    super::count_generation(new, old);
-}
+const OBSERVED_GENERATION: &str = "observedGeneration";
 
-/// Resets everything except resources and resize policies. A container list whose names have changed is kept, so that
-/// validation rejects it.
-fn keep_resources(new: &mut Value, old: &Value) {
-    let requested = new.get("spec").cloned().unwrap_or_default();
-    carry_over(new, old, "metadata");
-    carry_over(new, old, "spec");
-    carry_over(new, old, "status");
-
-    if let Some(spec) = new.get_mut("spec") {
-        carry_over(spec, &requested, "resources");
+/// Restores the QoS class and the observed generations if they are missing, because older clients drop them.
+fn restore_omitted_status(new: &mut Value, old: &Value) {
+    let Some(status) = child(new, "status") else { return };
+    for field in ["qosClass", OBSERVED_GENERATION] {
+        if let Some(stored) = old["status"].get(field) {
+            status.entry(field).or_insert_with(|| stored.clone());
+        }
     }
 
-    for list in ["containers", "initContainers"] {
-        let pointer = format!("/spec/{list}");
-        let desired = items(&requested, &format!("/{list}"));
-        let stored = items(old, &pointer);
-        if !desired
-            .iter()
-            .map(|container| text(container, "/name"))
-            .eq(stored.iter().map(|container| text(container, "/name")))
+    // A type may occur more than once. Such conditions are paired in order.
+    let mut stored: BTreeMap<&str, VecDeque<&Value>> = BTreeMap::new();
+    for condition in items(old, "/status/conditions") {
+        stored.entry(text(condition, "/type")).or_default().push_back(condition);
+    }
+
+    for condition in status.get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten() {
+        let before = stored.get_mut(text(condition, "/type")).and_then(VecDeque::pop_front);
+        if let Some(generation) = before.and_then(|before| before.get(OBSERVED_GENERATION))
+            && let Some(fields) = condition.as_object_mut()
         {
-            set(new, list, requested.get(list).cloned());
-            continue;
+            fields.entry(OBSERVED_GENERATION).or_insert_with(|| generation.clone());
         }
-
-        let containers = new.pointer_mut(&pointer).and_then(Value::as_array_mut);
-        for (container, desired) in containers.into_iter().flatten().zip(desired) {
-            carry_over(container, desired, "resources");
-            carry_over(container, desired, "resizePolicy");
-        }
-    }
-
-    super::count_generation(new, old);
-}
-
-/// Resets the spec, the deletion timestamp and the owner references.
-fn keep_status(new: &mut Value, old: &Value) {
-    carry_over(new, old, "spec");
-    for field in ["deletionTimestamp", "ownerReferences"] {
-        let stored = old["metadata"].get(field).cloned();
-        crate::meta::set(new, field, stored);
-    }
-
-    if let (Some(status), Some(class)) = (child(new, "status"), old.pointer("/status/qosClass")) {
-        status.entry("qosClass").or_insert_with(|| class.clone());
-    }
-}
-
-fn set(pod: &mut Value, field: &str, value: Option<Value>) {
-    let Some(spec) = child(pod, "spec") else { return };
-    match value {
-        Some(value) => _ = spec.insert(field, value),
-        None => _ = spec.remove(field),
     }
 }

@@ -7,7 +7,7 @@ use api_json::{Value, json};
 
 use crate::field::{Errors, Path};
 use crate::kinds::read::text;
-use crate::kinds::{Kind, STATUS_VERBS, Subresource};
+use crate::kinds::{Kind, STATUS_VERBS, Subresource, writable};
 use crate::meta;
 
 /// The name of the subresource.
@@ -28,7 +28,7 @@ pub struct ScalePaths {
 }
 
 /// Creates the `scale` subresource of a kind.
-pub(crate) const fn subresource(prepare_update: fn(&mut Value, &Value)) -> Subresource {
+pub(crate) const fn subresource(count_generation: fn(&mut Value, &Value)) -> Subresource {
     Subresource {
         name: NAME,
         group: "autoscaling",
@@ -36,7 +36,8 @@ pub(crate) const fn subresource(prepare_update: fn(&mut Value, &Value)) -> Subre
         kind: "Scale",
         type_name: TYPE,
         verbs: STATUS_VERBS,
-        prepare_update,
+        writable: writable::SCALE,
+        complete: count_generation,
     }
 }
 
