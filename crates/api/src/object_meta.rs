@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use api_json::{Map, Value};
 
 use crate::field::{Errors, Path};
-use crate::{gotext, meta, names};
+use crate::{gotext, meta, names, strict, type_info};
 
 /// Maximum total size of annotation keys and values, in bytes.
 pub const ANNOTATIONS_MAX: usize = 256 * 1024;
@@ -145,6 +145,31 @@ pub fn check_annotations(annotations: Option<&Map>, path: &Path<'_>, errors: &mu
     if bytes > ANNOTATIONS_MAX {
         errors.too_long(path, ANNOTATIONS_MAX);
     }
+}
+
+/// Decodes an annotation that holds a JSON list of the named type. If it is malformed, reports that at `path`, which is
+/// the path of the annotations, and returns an empty list.
+pub(crate) fn list_in_annotation(
+    object: &Value,
+    key: &str,
+    type_name: &str,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) -> Vec<Value> {
+    let Some(json) = meta::annotation(object, key).filter(|json| !json.is_empty()) else { return Vec::new() };
+    let mut list = match serde_json::from_str::<Option<Vec<Value>>>(json) {
+        Ok(list) => list.unwrap_or_default(),
+        Err(error) => {
+            errors.invalid(path, key, error.to_string());
+            return Vec::new();
+        }
+    };
+
+    if let Some(error) = list.iter_mut().find_map(|item| strict::conform(item, type_info::ty(type_name)).err()) {
+        errors.invalid(path, key, error.to_string());
+        return Vec::new();
+    }
+    list
 }
 
 fn check_namespace(namespace: &str, namespaced: bool, errors: &mut Errors) {

@@ -37,6 +37,7 @@ pub fn validate_ratcheted(object: &Value, errors: &mut Errors) {
         if let Some(template) = path.split('.').try_fold(object, |parent, field| parent.get(field)) {
             let path = Path::new(path);
             super::validate::ratcheted::check(template, &path.child("annotations"), &path.child("spec"), errors);
+            super::validate::profiles::check_against_fields(template, &path.child("spec"), errors);
         }
     }
 }

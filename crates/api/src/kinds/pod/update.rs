@@ -7,8 +7,8 @@ use std::collections::HashSet;
 
 use api_json::{Value, json};
 
-use super::super::read::{indexed, items, text, texts};
-use super::validate;
+use super::super::read::{entries, indexed, items, text, texts};
+use super::{app_armor, validate};
 use crate::field::{Errors, Path};
 use crate::{gotext, meta};
 
@@ -64,18 +64,25 @@ pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// Checks that the mirror pod annotation is not added, removed or changed.
+/// Checks that the mirror pod annotation and the AppArmor annotations are not added, removed or changed. Pod Security
+/// evaluates an AppArmor annotation only on a new pod, but the node reads it at each start of the container.
 fn annotations(new: &Value, old: &Value, errors: &mut Errors) {
-    let path = Path::new("metadata");
-    let path = path.child("annotations");
-    let path = path.key(validate::MIRROR);
+    let metadata = Path::new("metadata");
+    let path = metadata.child("annotations");
+    let description = |key: &str| match key {
+        validate::MIRROR => Some("mirror pod annotation"),
+        _ => key.starts_with(app_armor::ANNOTATION).then_some("AppArmor annotations"),
+    };
 
-    match (meta::annotation(old, validate::MIRROR), meta::annotation(new, validate::MIRROR)) {
-        (Some(old), new) if new != Some(old) => {
-            errors.forbidden(&path, "may not remove or update mirror pod annotation")
+    for (key, value) in entries(old, "/metadata/annotations") {
+        if let Some(what) = description(key).filter(|_| meta::annotation(new, key) != value.as_str()) {
+            errors.forbidden(&path.key(key), format!("may not remove or update {what}"));
         }
-        (None, Some(_)) => errors.forbidden(&path, "may not add mirror pod annotation"),
-        _ => {}
+    }
+    for (key, _) in entries(new, "/metadata/annotations") {
+        if let Some(what) = description(key).filter(|_| meta::annotation(old, key).is_none()) {
+            errors.forbidden(&path.key(key), format!("may not add {what}"));
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Validation of pods and pod specs, with upstream's field paths and messages.
 //!
-//! The restrictions on Windows pods and the deprecated seccomp and AppArmor annotations are not validated. See
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +16,7 @@ mod mount;
 mod os;
 pub(in crate::kinds) mod primitives;
 mod probe;
+pub(super) mod profiles;
 pub(super) mod ratcheted;
 pub(in crate::kinds) mod remote;
 pub(in crate::kinds) mod resources;
@@ -91,6 +91,7 @@ pub(super) fn new(pod: &Value, errors: &mut Errors) {
     if !text(pod, "/spec/nodeName").is_empty() && !items(pod, "/spec/schedulingGates").is_empty() {
         errors.forbidden(&path.child("nodeName"), "cannot be set until all schedulingGates have been cleared");
     }
+    profiles::check_against_fields(pod, &path, errors);
 }
 
 /// Validates the well-known annotations of a pod or template.

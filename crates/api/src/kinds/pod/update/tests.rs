@@ -331,3 +331,20 @@ fn new_pod_has_stricter_rules_than_stored_one() {
         &["spec.initContainers[0].resizePolicy[0].restartPolicy"],
     );
 }
+
+#[test]
+fn app_armor_and_mirror_annotations_are_immutable() {
+    let app_armor = "container.apparmor.security.beta.kubernetes.io/a";
+    for (key, what) in [(app_armor, "AppArmor annotations"), (super::validate::MIRROR, "mirror pod annotation")] {
+        let annotated = |value: Value| json!({ "metadata": { "annotations": { key: value } } });
+        let added = format!("metadata.annotations[{key}]: Forbidden: may not add {what}");
+        let changed = format!("metadata.annotations[{key}]: Forbidden: may not remove or update {what}");
+
+        for part in ["", "status"] {
+            check(part, annotated("runtime/default".into()), json!({}), &[]);
+            check(part, json!({}), annotated("unconfined".into()), &[&added]);
+            check(part, annotated("runtime/default".into()), annotated("unconfined".into()), &[&changed]);
+            check(part, annotated("runtime/default".into()), annotated(Value::Null), &[&changed]);
+        }
+    }
+}
