@@ -21,6 +21,7 @@ use crate::{condition, default, meta, strict, type_info};
 
 pub mod definition;
 mod deprecation;
+mod embedded;
 mod formats;
 #[doc(hidden)]
 pub mod fuzz;
@@ -344,6 +345,7 @@ impl Kind {
 
         if let Some(custom) = self.hooks.custom {
             values::check(object, old, &custom.schema, None, &values::budget(), errors);
+            errors.ratchet(|object, errors| embedded::check(object, &custom.schema, errors), object, old);
             rules::check(object, old, &custom.schema, errors);
             if let Some(paths) = &custom.scale {
                 errors.ratchet(|object, errors| scale::validate_paths(object, paths, errors), object, old);

@@ -71,14 +71,17 @@ fn check_group(definition: &Value, group: &str, errors: &mut Errors) {
         errors.invalid(&path, group, "should be a domain with at least one dot");
     }
 
-    let is_protected =
-        ["k8s.io", "kubernetes.io"].iter().any(|own| group == *own || group.ends_with(&format!(".{own}")));
-    if is_protected && meta::annotation(definition, APPROVAL).is_none_or(str::is_empty) {
+    if is_protected(group) && meta::annotation(definition, APPROVAL).is_none_or(str::is_empty) {
         let why = format!(
             "protected groups must have approval annotation {APPROVAL:?}, see https://github.com/kubernetes/enhancements/pull/1111"
         );
         errors.required(&Path::new("metadata").child("annotations").key(APPROVAL), why);
     }
+}
+
+/// Returns whether a group belongs to Kubernetes itself.
+fn is_protected(group: &str) -> bool {
+    ["k8s.io", "kubernetes.io"].iter().any(|own| group == *own || group.ends_with(&format!(".{own}")))
 }
 
 /// Validates the syntax of the names that are set.

@@ -57,6 +57,8 @@ pub(super) struct Schema {
     pub(super) validations: Option<Box<Validations>>,
     /// Whether this schema or a nested one has CEL rules.
     pub(super) has_rules: bool,
+    /// Whether this schema or a nested one is an embedded resource.
+    pub(super) has_embedded: bool,
     /// Boxed because most fields have none.
     rules: Option<Box<Constraints>>,
 }
@@ -140,6 +142,7 @@ impl Schema {
                 .then(|| Box::new(Constraints::read(raw))),
             validations: validation::read(raw).map(Box::new),
             has_rules: false,
+            has_embedded: false,
             defaulted: Box::default(),
         };
 
@@ -150,8 +153,11 @@ impl Schema {
         schema.defaulted = schema.properties.iter().enumerate().filter_map(added).collect();
 
         let below = schema.properties.iter().map(|(_, one)| one).chain(schema.additional.as_deref());
-        let below = below.chain(schema.items.as_deref()).any(|one| one.has_rules);
-        schema.has_rules = below || schema.validations.is_some();
+        let mut below = below.chain(schema.items.as_deref());
+        let has_rules = schema.validations.is_some() || below.clone().any(|one| one.has_rules);
+        let has_embedded = schema.embedded || below.any(|one| one.has_embedded);
+        schema.has_rules = has_rules;
+        schema.has_embedded = has_embedded;
         schema
     }
 }

@@ -176,3 +176,27 @@ fn rejects_non_structural_schema() {
         &["anyOf[0].properties[a].type: Forbidden: must be empty to be structural"],
     );
 }
+
+#[test]
+fn validates_embedded_resources() {
+    let resource = json!({ "type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true });
+    let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": resource } } });
+    let kind = kinds(&definition(&schema))[0];
+
+    let cases = [
+        (json!({ "apiVersion": "v1", "kind": "Pod" }), vec![]),
+        (json!({}), vec!["all[0].apiVersion", "all[0].kind"]),
+        (json!({ "apiVersion": "a/b/c", "kind": 1 }), vec!["all[0].apiVersion", "all[0].kind"]),
+        (json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": ".." } }), vec!["all[0].metadata.name"]),
+    ];
+    for (embedded, expected) in cases {
+        let object = json!({ "all": [embedded] });
+        let fields = |old: Option<&Value>| {
+            let mut errors = Errors::new();
+            kind.validate(&object, old, &mut errors);
+            errors.0.into_iter().map(|error| error.field).collect::<Vec<_>>()
+        };
+        assert_eq!(fields(None), expected, "{object}");
+        assert_eq!(fields(Some(&object)), [""; 0], "a stored object can still be updated");
+    }
+}

@@ -67,6 +67,7 @@ pub static NODE: Kind = Kind {
         prepare_create,
         prepare_update,
         validate: validate::node,
+        validate_ratcheted: validate::alpha_annotations,
         validate_update: validate::update,
         warnings,
         warns_on_update: |_, _| true,

@@ -17,7 +17,7 @@ pub mod index;
 pub(super) mod modes;
 pub(super) mod warnings;
 
-mod validate;
+pub(super) mod validate;
 
 const TYPE: &str = "io.k8s.api.core.v1.PersistentVolume";
 

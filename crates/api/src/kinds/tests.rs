@@ -368,3 +368,49 @@ fn limit_range_without_a_name_is_named_after_its_uid() {
     (limit_range::LIMIT_RANGE.hooks.prepare_create)(&mut range, &Ctx { now: Timestamp::UNIX_EPOCH });
     assert_eq!(meta::name(&range), "u");
 }
+
+#[test]
+fn rejects_invalid_annotations_and_inline_volumes() {
+    let check = |kind: &Kind, object: Value, expected: &[&str]| {
+        let mut errors = Errors::new();
+        (kind.hooks.validate_ratcheted)(&object, &mut errors);
+        assert_eq!(errors.0.iter().map(|error| error.field.as_str()).collect::<Vec<_>>(), expected, "{object}");
+    };
+    let annotated = |key: &str, value: &str| json!({ "metadata": { "annotations": { key: value } } });
+
+    let key = "scheduler.alpha.kubernetes.io/tolerations";
+    check(&pod::POD, annotated(key, r#"[{"key":"a","operator":"Exists"}]"#), &[]);
+    check(&pod::POD, annotated(key, "["), &["metadata.annotations"]);
+    check(&pod::POD, annotated(key, r#"[{"key":1}]"#), &["metadata.annotations"]);
+    check(&pod::POD, annotated(key, "[{}]"), &[&format!("metadata.annotations.{key}[0].operator")]);
+
+    let key = "scheduler.alpha.kubernetes.io/taints";
+    check(&node::NODE, annotated(key, r#"[{"key":"a","effect":"NoSchedule"}]"#), &[]);
+    check(&node::NODE, annotated(key, r#"[{"key":"a"}]"#), &[&format!("metadata.annotations.{key}[0].effect")]);
+
+    let key = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+    let avoided = r#"{"preferAvoidPods":[{"podSignature":{"podController":{"controller":true}}},{}]}"#;
+    check(&node::NODE, annotated(key, avoided), &[&format!("metadata.annotations.{key}[1].PodSignature")]);
+    check(&node::NODE, annotated(key, "[]"), &["metadata.annotations.AvoidPods"]);
+
+    let kind = &custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
+    let approved = |value: &str| {
+        let mut definition = annotated("api-approved.kubernetes.io", value);
+        definition["spec"] = json!({ "group": "a.k8s.io" });
+        definition
+    };
+    check(kind, approved("https://example.com/pull/1"), &[]);
+    check(kind, approved("unapproved, a test"), &[]);
+    check(kind, approved("yes"), &["metadata.annotations[api-approved.kubernetes.io]"]);
+
+    let kind = &volume_attachment::VOLUME_ATTACHMENT;
+    let inline = |spec: Value| json!({ "spec": { "source": { "inlineVolumeSpec": spec } } });
+    let path = |field: &str| format!("spec.source.inlineVolumeSpec.{field}");
+    let csi = json!({ "driver": "example.com", "volumeHandle": "a" });
+    check(kind, inline(json!({ "csi": csi, "accessModes": ["ReadWriteOnce"] })), &[]);
+    check(
+        kind,
+        inline(json!({ "hostPath": { "path": "/" }, "volumeMode": "Block" })),
+        &[&path("csi"), &path("hostPath"), &path("volumeMode"), &path("accessModes")],
+    );
+}

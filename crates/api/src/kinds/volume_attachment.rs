@@ -56,7 +56,7 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
         prepare_create,
         prepare_update: |new, old| carry_over(new, old, "status"),
         validate,
-        validate_ratcheted: validate_errors,
+        validate_ratcheted,
         validate_update: |new, old, errors| unchanged_fields(new, old, &["spec"], errors),
         unconditional_update: false,
         ..Hooks::NONE
@@ -113,6 +113,13 @@ fn validate(attachment: &Value, errors: &mut Errors) {
     if bytes > METADATA_MAX {
         errors.too_long(&Path::new("status").child("attachmentMetadata"), METADATA_MAX);
     }
+}
+
+fn validate_ratcheted(attachment: &Value, errors: &mut Errors) {
+    if let Some(inline) = attachment.pointer("/spec/source/inlineVolumeSpec") {
+        super::persistent_volume::validate::inline(inline, &SPEC.child("source").child("inlineVolumeSpec"), errors);
+    }
+    validate_errors(attachment, errors);
 }
 
 fn validate_errors(attachment: &Value, errors: &mut Errors) {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use api_json::Value;
 
-use super::SPEC;
+use super::{APPROVAL, SPEC, is_protected};
 use crate::field::{Errors, Path};
 use crate::kinds::read::{entries, is_true, items, text};
-use crate::{gotext, names};
+use crate::{gotext, meta, names};
 
 /// Validates the versions. As in `version`, a field that is identical in all of them is reported once.
 pub(crate) fn check(definition: &Value, errors: &mut Errors) {
@@ -43,7 +43,23 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
     }
 
     review_versions(definition, errors);
+    approval(definition, errors);
     super::check_names(&definition["status"]["acceptedNames"], &Path::new("status").child("acceptedNames"), errors);
+}
+
+/// Checks the form of the approval annotation, if the group requires one.
+fn approval(definition: &Value, errors: &mut Errors) {
+    let value = meta::annotation(definition, APPROVAL).unwrap_or_default();
+    let is_url = value.split_once("://").is_some_and(|(scheme, rest)| {
+        let host = rest.split(['/', '?']).next().unwrap_or_default();
+        [scheme, host].iter().all(|part| !part.is_empty() && !part.contains(' '))
+    });
+
+    if is_protected(text(definition, "/spec/group")) && !value.is_empty() && !value.starts_with("unapproved") && !is_url
+    {
+        let why = r#"must be the URL of the approval, or a reason that starts with "unapproved""#;
+        errors.invalid(&Path::new("metadata").child("annotations").key(APPROVAL), value, why);
+    }
 }
 
 /// Validates a version's `deprecationWarning`.

@@ -1,16 +1,16 @@
-//! Validation of Nodes and Node updates. Alpha scheduler annotations are not validated.
+//! Validation of Nodes and Node updates.
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/node-v1/>.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
-use api_json::Value;
+use api_json::{Map, Value};
 
 use crate::field::{Errors, Kind as Wrong, Path};
 use crate::kinds::pod::validate::resources;
 use crate::kinds::read::{entries, items, text};
-use crate::{address, names};
+use crate::{address, meta, names, object_meta};
 
 const METADATA: Path<'static> = Path::new("metadata");
 const SPEC: Path<'static> = Path::new("spec");
@@ -23,11 +23,12 @@ const FEATURE_MAX: usize = 253;
 
 /// Validates a Node.
 pub(super) fn node(node: &Value, errors: &mut Errors) {
-    taints(node, errors);
+    // Upstream's path is `metadata.taints`, although taints are in the spec.
+    taints(items(node, "/spec/taints"), &METADATA.child("taints"), errors);
     amounts(node, errors);
 
     // As upstream, the swap capacity is checked only in a new Node.
-    let is_new = crate::meta::resource_version(node).is_empty();
+    let is_new = meta::resource_version(node).is_empty();
     if let Some(bytes) =
         node.pointer("/status/nodeInfo/swap/capacity").and_then(Value::as_i64).filter(|n| is_new && *n <= 0)
     {
@@ -82,10 +83,28 @@ fn pod_cidr_update(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// Errors use upstream's path `metadata.taints`, although taints are in the spec.
-fn taints(node: &Value, errors: &mut Errors) {
-    let path = METADATA.child("taints");
-    let taints = items(node, "/spec/taints");
+/// Validates two annotations that no component reads any more. Stored Nodes may fail this.
+pub(super) fn alpha_annotations(node: &Value, errors: &mut Errors) {
+    const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
+    const AVOID_PODS: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+    let path = METADATA.child("annotations");
+
+    let annotated = object_meta::list_in_annotation(node, TAINTS, "io.k8s.api.core.v1.Taint", &path, errors);
+    taints(&annotated, &path.child(TAINTS), errors);
+
+    let Some(json) = meta::annotation(node, AVOID_PODS).filter(|json| !json.is_empty()) else { return };
+    let avoided = match serde_json::from_str::<Option<Map>>(json) {
+        Ok(fields) => Value::Object(fields.unwrap_or_default()),
+        Err(error) => return errors.invalid(&path.child("AvoidPods"), AVOID_PODS, error.to_string()),
+    };
+    for (index, entry) in items(&avoided, "/preferAvoidPods").iter().enumerate() {
+        if entry["podSignature"]["podController"]["controller"] != true {
+            errors.required(&path.child(AVOID_PODS).index(index).child("PodSignature"), "must point to a controller");
+        }
+    }
+}
+
+fn taints(taints: &[Value], path: &Path<'_>, errors: &mut Errors) {
     let mut seen = BTreeSet::new();
     for (index, taint) in taints.iter().enumerate() {
         let path = path.index(index);

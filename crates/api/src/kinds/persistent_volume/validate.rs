@@ -77,6 +77,34 @@ pub(super) fn whole(object: &Value, errors: &mut Errors) {
     options(object, spec, errors);
 }
 
+/// Validates the volume spec within a VolumeAttachment, which describes only a CSI source and how to mount it.
+pub(in crate::kinds) fn inline(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
+    const CONTEXT: &str = "in the context of inline volumes";
+
+    match given(spec, "csi") {
+        Some(csi) => remote::csi_volume(csi, &path.child("csi"), errors),
+        None => errors.required(&path.child("csi"), format!("has to be specified {CONTEXT}")),
+    }
+
+    let other_sources = SOURCES.iter().map(|(field, ..)| *field).filter(|field| *field != "csi");
+    let forbidden = other_sources.chain(["capacity", "claimRef", "nodeAffinity", "storageClassName"]);
+    for field in forbidden.filter(|field| spec.get(field).is_some()) {
+        errors.forbidden(&path.child(field), format!("may not be specified {CONTEXT}"));
+    }
+
+    for (field, only_value) in [("persistentVolumeReclaimPolicy", "Retain"), ("volumeMode", modes::FILESYSTEM)] {
+        if spec.get(field).is_some_and(|value| value != only_value) {
+            errors.forbidden(&path.child(field), format!("may only be {only_value} {CONTEXT}"));
+        }
+    }
+
+    if items(spec, "/accessModes").is_empty() {
+        errors.required(&path.child("accessModes"), "");
+    }
+    modes::check(spec, path, errors);
+    modes::check_class(spec, "volumeAttributesClassName", path, errors);
+}
+
 /// The mount options annotation is allowed only for sources that supported it before the field existed.
 fn options(object: &Value, spec: &Value, errors: &mut Errors) {
     const NEVER: &[&str] =
