@@ -186,6 +186,11 @@ fn finish(
     record_ownership: RecordOwnership,
 ) -> Result<Value, ApiError> {
     let kind = request.target.kind;
+    // Validation recognizes a new object by its missing resource version, and only then applies the rules for creation.
+    if options.dry_run || !has_version(&object) {
+        meta::set(&mut object, "resourceVersion", None);
+    }
+
     request.warnings.add(api::object_meta::deduplicate_owners(&mut object));
     api::gates::drop_disabled(kind, &mut object, None);
     kind.default(&mut object);
@@ -204,6 +209,11 @@ fn finish(
     Ok(object)
 }
 
+/// Returns whether the object has a resource version that a create rejects. As upstream, any other text is ignored.
+fn has_version(object: &Value) -> bool {
+    meta::resource_version(object).parse::<u64>().is_ok_and(|version| version != 0)
+}
+
 /// Decides the write, with the precondition that the name is unused. A conflict is returned inside [`Step::Skip`]
 /// instead of as an error, so that validating admission still runs first.
 fn decide(
@@ -220,7 +230,7 @@ fn decide(
     guards.extend(namespace_lifecycle::check_namespace_active(view, kind, namespace, name)?);
 
     // As upstream, a denial by validating admission is reported first.
-    if meta::resource_version(object).parse::<u64>().is_ok_and(|version| version != 0) && !options.dry_run {
+    if has_version(object) && !options.dry_run {
         let error = ApiError::bad_request("resourceVersion should not be set on objects to be created");
         return Ok(Step::Skip(object::put(kind, key, object), Err(error)));
     }

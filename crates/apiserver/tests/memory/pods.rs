@@ -380,3 +380,16 @@ async fn applied_pod_waits_for_the_default_service_account() {
     let (applied, ()) = tokio::join!(admin.apply(&POD, "new", &manifest, false), create_account_late);
     applied.unwrap();
 }
+
+#[tokio::test]
+async fn ignored_resource_version_does_not_skip_the_rules_for_a_new_pod() {
+    let (_server, admin) = cluster().await;
+    for version in ["0", "text"] {
+        let mut pod = pod("p", json!({ "ephemeralContainers": [{ "name": "e", "image": "i" }] }));
+        pod["metadata"]["resourceVersion"] = version.into();
+
+        let (code, message) = code_and_text(admin.create(&POD, "default", &pod).await);
+        assert_eq!(code, 422, "{message}");
+        assert!(message.contains("spec.ephemeralContainers: Forbidden: cannot be set on create"), "{message}");
+    }
+}
