@@ -34,6 +34,8 @@ mod structural;
 mod validation;
 mod values;
 
+pub use prune::DefaultsTooLarge;
+
 use path::JsonPath;
 use schema::{JsonType, Schema};
 
@@ -310,7 +312,8 @@ impl Kind {
         let written = stored.unwrap_or(self);
         if let Some(custom) = written.hooks.custom.filter(|custom| custom.has_changed && !is_converted) {
             written.prune(object);
-            prune::default(object, &custom.schema);
+            // A read returns the defaults that fit.
+            _ = prune::default(object, &custom.schema);
         }
 
         object["apiVersion"] = self.api_version().into();
@@ -319,10 +322,18 @@ impl Kind {
         }
     }
 
-    /// Applies schema defaults, then the defaults that depend on other fields.
+    /// Like [`Self::try_default`], for an object that is not about to be stored. Adds the defaults that fit.
     pub fn default(&self, object: &mut Value) {
+        _ = self.try_default(object);
+    }
+
+    /// Applies schema defaults, then the defaults that depend on other fields.
+    ///
+    /// # Errors
+    /// If the defaults of a custom resource exceed their limit.
+    pub fn try_default(&self, object: &mut Value) -> Result<(), DefaultsTooLarge> {
         match self.hooks.custom {
-            Some(custom) => _ = prune::default(object, &custom.schema),
+            Some(custom) => _ = prune::default(object, &custom.schema)?,
             None => _ = type_info::ty(self.type_name).map(|ty| default::apply(object, ty)),
         }
 
@@ -332,6 +343,7 @@ impl Kind {
         if let Some(spec) = spec.filter(|spec| object["spec"] == *spec) {
             object["spec"] = spec;
         }
+        Ok(())
     }
 
     /// Validates an object. `old` is the stored object on update. Common metadata is validated elsewhere.

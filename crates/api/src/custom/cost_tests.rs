@@ -16,7 +16,9 @@ fn validate(schema: &Value, spec: Value) -> (String, u64) {
     let steps = values::budget();
     let mut errors = Errors::new();
     let mut object = json!({ "spec": spec });
-    prune::default(&mut object, &schema);
+    if let Err(error) = prune::default(&mut object, &schema) {
+        return (error.to_string(), 0);
+    }
     values::check(&object, None, &schema, None, &steps, &mut errors);
     (messages(&errors), values::budget().left() - steps.left())
 }
@@ -70,7 +72,8 @@ fn products_of_schema_and_object_run_out_of_budget() {
 fn defaults_cannot_multiply_without_limit() {
     let text = json!({ "type": "string", "default": "a".repeat(100_000) });
     let schema = list(json!({ "type": "object", "properties": { "text": text } }));
-    assert_eq!(validate(&schema, vec![json!({}); 10].into()).0, "");
+    assert_eq!(validate(&schema, vec![json!({}); 15].into()).0, "");
+    assert!(validate(&schema, vec![json!({}); 16].into()).0.contains("defaults of the schema add more than"));
     assert!(validate(&schema, vec![json!({}); 10_000].into()).0.contains("defaults of the schema add more than"));
 
     let tenfold = |inner: Value| {

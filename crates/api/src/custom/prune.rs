@@ -14,8 +14,13 @@ use crate::type_info;
 const IMPLIED: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// Bytes of JSON that defaults may add to one object. A default is copied into every item of a list, also of a list that is
-/// itself a default, so a small schema could otherwise fill the memory. Validation rejects an object that was cut short.
+/// itself a default, so a small schema could otherwise fill the memory.
 pub(super) const DEFAULTS_MAX: usize = 3 << 19;
+
+/// The defaults of a CRD would add more than 1.5 MiB to one object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the defaults of the schema add more than {DEFAULTS_MAX} bytes")]
+pub struct DefaultsTooLarge;
 
 /// Prunes unknown fields from a resource and returns an `unknown field "x"` warning for each.
 ///
@@ -112,16 +117,18 @@ impl Pruning {
 /// Applies schema defaults recursively, including inside defaulted values. A null in a non-nullable field counts as
 /// absent. Idempotent.
 ///
-/// Returns the number of bytes added, and stops once it reaches [`DEFAULTS_MAX`].
-pub(super) fn default(value: &mut Value, schema: &Schema) -> usize {
+/// Returns the number of bytes added.
+///
+/// # Errors
+/// Stops at the first default that would exceed [`DEFAULTS_MAX`].
+pub(super) fn default(value: &mut Value, schema: &Schema) -> Result<usize, DefaultsTooLarge> {
     let mut added = 0;
-    add_defaults(value, schema, &mut added);
-    added
+    add_defaults(value, schema, &mut added)?;
+    Ok(added)
 }
 
-/// Removes the nulls that the schema does not allow, and fills in defaults, recursively. `added` counts the bytes of
-/// the defaults, and no more are added once it reaches [`DEFAULTS_MAX`].
-fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) {
+/// Removes the nulls that the schema does not allow, and fills in defaults, recursively. `added` counts their bytes.
+fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) -> Result<(), DefaultsTooLarge> {
     match value {
         Value::Object(fields) => {
             fields.retain(|name, value| {
@@ -129,28 +136,28 @@ fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) {
             });
 
             for (at, bytes) in &*schema.defaulted {
-                if *added >= DEFAULTS_MAX {
-                    return;
-                }
-
                 let (name, property) = &schema.properties[*at];
                 if let Some(default) = property.default.as_ref().filter(|_| !fields.contains_key(name)) {
-                    fields.insert(*name, (**default).clone());
                     *added += bytes;
+                    if *added > DEFAULTS_MAX {
+                        return Err(DefaultsTooLarge);
+                    }
+                    fields.insert(*name, (**default).clone());
                 }
             }
 
             for (name, value) in fields.iter_mut().filter(|(_, value)| value.is_object() || value.is_array()) {
                 if let Some(schema) = schema.of(name) {
-                    add_defaults(value, schema, added);
+                    add_defaults(value, schema, added)?;
                 }
             }
         }
         Value::Array(items) => {
             if let Some(schema) = &schema.items {
-                items.iter_mut().for_each(|item| add_defaults(item, schema, added));
+                items.iter_mut().try_for_each(|item| add_defaults(item, schema, added))?;
             }
         }
         _ => {}
     }
+    Ok(())
 }

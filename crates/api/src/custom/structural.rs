@@ -292,8 +292,12 @@ fn defaults(schema: &Value, parsed: Option<&Schema>, at: &Path<'_>, steps: &Step
 
     if let Some((default, parsed)) = default.zip(parsed).filter(|_| !steps.is_exhausted()) {
         let mut value = default.clone();
-        steps.spend(prune::default(&mut value, parsed) as u64);
-        values::check(&value, None, parsed, Some(&at.child("default")), steps, errors);
+        let added = prune::default(&mut value, parsed);
+        steps.spend(added.unwrap_or(prune::DEFAULTS_MAX) as u64);
+        match added {
+            Ok(_) => values::check(&value, None, parsed, Some(&at.child("default")), steps, errors),
+            Err(error) => errors.forbidden(&at.child("default"), error.to_string()),
+        }
     }
 
     for (name, property) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {

@@ -2,14 +2,12 @@
 //!
 //! Implements the parts of <https://json-schema.org/draft/2020-12/json-schema-validation> that OpenAPI 3.0 includes.
 
-use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 
 use api_cel::Steps;
 use api_json::Value;
 
 use super::formats;
-use super::prune::DEFAULTS_MAX;
 use super::schema::{JsonType, Schema};
 use crate::field::{Error, Errors, Path};
 use crate::type_info::ListKind;
@@ -29,11 +27,6 @@ pub(super) fn budget() -> Steps {
     Steps::new(COST_MAX)
 }
 
-struct Progress<'a> {
-    steps: &'a Steps,
-    lacks_default: Cell<bool>,
-}
-
 /// Checks a value. `at` is `None` for the whole object. Parts that equal those of `old` are not checked, so an update is not
 /// rejected for a field that it leaves unchanged.
 pub(super) fn check(
@@ -44,14 +37,11 @@ pub(super) fn check(
     steps: &Steps,
     errors: &mut Errors,
 ) {
-    let progress = Progress { steps, lacks_default: Cell::new(false) };
-    walk(value, old, schema, at, &progress, errors);
+    walk(value, old, schema, at, steps, errors);
 
     let path = at.copied().unwrap_or(Path::new("<nil>"));
     if steps.is_exhausted() {
         errors.forbidden(&path, OVER_BUDGET);
-    } else if progress.lacks_default.get() && value.to_string().len() >= DEFAULTS_MAX {
-        errors.forbidden(&path, format!("the defaults of the schema add more than {DEFAULTS_MAX} bytes"));
     }
 }
 
@@ -79,11 +69,11 @@ fn walk(
     old: Option<&Value>,
     schema: &Schema,
     at: Option<&Path<'_>>,
-    progress: &Progress<'_>,
+    steps: &Steps,
     errors: &mut Errors,
 ) {
-    let is_skipped = (value.is_null() && schema.nullable) || errors.is_full() || progress.steps.is_exhausted();
-    if is_skipped || old == Some(value) || !progress.steps.spend(cost(value, schema)) {
+    let is_skipped = (value.is_null() && schema.nullable) || errors.is_full() || steps.is_exhausted();
+    if is_skipped || old == Some(value) || !steps.spend(cost(value, schema)) {
         return;
     }
 
@@ -101,7 +91,7 @@ fn walk(
     }
 
     if let Some(at) = at {
-        scalar(value, schema, at, progress.steps, errors);
+        scalar(value, schema, at, steps, errors);
     }
 
     match value {
@@ -109,13 +99,10 @@ fn walk(
             for name in schema.rules().required.iter().filter(|name| !fields.contains_key(name)) {
                 errors.required(&below(at, name), "");
             }
-            if schema.defaulted.iter().any(|(at, _)| !fields.contains_key(schema.properties[*at].0)) {
-                progress.lacks_default.set(true);
-            }
 
             for (name, value) in fields {
                 if let Some(schema) = schema.of(name) {
-                    walk(value, old.and_then(|old| old.get(name)), schema, Some(&below(at, name)), progress, errors);
+                    walk(value, old.and_then(|old| old.get(name)), schema, Some(&below(at, name)), steps, errors);
                 }
             }
         }
@@ -127,14 +114,14 @@ fn walk(
             let old = OldItems::new(old, &schema.list);
             for (index, item) in items.iter().enumerate() {
                 if let (Some(of_items), Some(at)) = (&schema.items, at) {
-                    walk(item, old.get(item), of_items, Some(&at.index(index)), progress, errors);
+                    walk(item, old.get(item), of_items, Some(&at.index(index)), steps, errors);
                 }
             }
         }
         _ => {}
     }
 
-    combined(value, schema, at, progress, errors);
+    combined(value, schema, at, steps, errors);
 }
 
 /// The items of a stored list of type `map`, indexed by their keys. Empty for other lists, whose items cannot be matched.
@@ -317,7 +304,7 @@ fn same(a: &Value, b: &Value) -> bool {
 }
 
 /// Checks `allOf`, `anyOf`, `oneOf` and `not`.
-fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Progress<'_>, errors: &mut Errors) {
+fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, steps: &Steps, errors: &mut Errors) {
     let rules = schema.rules();
     if rules.any_of.is_empty() && rules.one_of.is_empty() && rules.all_of.is_empty() && rules.not.is_none() {
         return;
@@ -325,14 +312,14 @@ fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Pr
 
     let errors_of = |schema: &Schema| {
         let mut branch_errors = Errors::new();
-        walk(value, None, schema, at, progress, &mut branch_errors);
+        walk(value, None, schema, at, steps, &mut branch_errors);
         // Each alternative has its own limit on errors, so building them is charged too.
         let size = |error: &Error| {
             ERROR_COST
                 + (error.field.len() + error.detail.len()) / 8
                 + 8 * error.value.as_ref().map_or(0, bounds::steps)
         };
-        progress.steps.spend(branch_errors.0.iter().map(size).sum::<usize>() as u64);
+        steps.spend(branch_errors.0.iter().map(size).sum::<usize>() as u64);
         branch_errors.0
     };
     let is_valid = |schema: &Schema| errors_of(schema).is_empty();
@@ -362,7 +349,7 @@ fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Pr
     }
 
     // Without budget every alternative seems valid.
-    if progress.steps.is_exhausted() {
+    if steps.is_exhausted() {
         return;
     }
 

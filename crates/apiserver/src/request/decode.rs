@@ -1,7 +1,7 @@
 //! Turns a request body into an object that can be stored: parsing, name and namespace checks, defaulting and
 //! validation. The rules are in [`api`]. This module runs them in order.
 
-use api::field::Errors;
+use api::field::{Errors, Path};
 use api::kinds::{Kind, NameRule, Subresource};
 use api::object_meta::{self, NameCheck};
 use api::status::Status;
@@ -311,6 +311,18 @@ pub(crate) fn check_lists(kind: &Kind, new: &Value, old: Option<&Value>) -> Resu
     let mut errors = Errors::new();
     bounds::check_lists(new, old, &mut errors);
     reject_if_invalid(kind, meta::name(new), &errors)
+}
+
+/// Applies defaults to an object that is being written.
+///
+/// # Errors
+/// 422 if they are too large.
+pub(crate) fn apply_defaults(kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
+    let mut errors = Errors::new();
+    if let Err(error) = kind.try_default(object) {
+        errors.forbidden(&Path::new(""), error.to_string());
+    }
+    reject_if_invalid(kind, meta::name(object), &errors)
 }
 
 /// Checks that an object in its final form can be read back.

@@ -132,9 +132,9 @@ pub(super) fn complete_and_decide(
             };
             meta::set_name(&mut object, name);
         }
-        kind.default(&mut object);
+        decode::apply_defaults(kind, &mut object)?;
     } else {
-        kind.default(&mut object);
+        decode::apply_defaults(kind, &mut object)?;
         // Record ownership first. Fields added by admission have no manager, so a later apply that omits them does not
         // remove them.
         record_ownership(request, options, &mut object)?;
@@ -193,14 +193,14 @@ fn finish(
 
     request.warnings.add(api::object_meta::deduplicate_owners(&mut object));
     api::gates::drop_disabled(kind, &mut object, None);
-    kind.default(&mut object);
+    decode::apply_defaults(kind, &mut object)?;
 
     // Fields that the kind adds, such as a Job's selector, have no manager.
     record_ownership(request, options, &mut object)?;
     (kind.hooks.prepare_create)(&mut object, &Ctx { now: request.now });
     if kind.hooks.custom.is_some() {
         // A status that was dropped on create may still have defaults.
-        kind.default(&mut object);
+        decode::apply_defaults(kind, &mut object)?;
     }
 
     decode::validate(kind, &object)?;

@@ -178,7 +178,7 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
     backup_target::ignore_kubelet_change(request, old, &mut new);
     request.warnings.add(api::object_meta::deduplicate_owners(&mut new));
     api::gates::drop_disabled(kind, &mut new, Some(old));
-    kind.default(&mut new);
+    decode::apply_defaults(kind, &mut new)?;
 
     match request.target.sub {
         Some(sub) => sub.prepare_update(&mut new, old),

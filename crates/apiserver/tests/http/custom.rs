@@ -113,3 +113,24 @@ async fn apply_creates_no_object_of_a_terminating_definition() {
     check(&mut admin, apply("new", "A"), 403, "is terminating").await;
     check(&mut admin, apply("old", "B"), 200, r#""a":"B""#).await;
 }
+
+#[tokio::test]
+async fn defaults_are_limited_per_write() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let text = json!({ "type": "string", "default": "a".repeat(100_000) });
+    let list = json!({ "type": "array", "items": { "type": "object", "properties": { "text": text } } });
+    define(&mut admin, json!([version("v1", true, json!({ "list": list }))])).await;
+    let notes = "/apis/example.com/v1/notes";
+    let with_items = |count: usize| note("a", "v1", &json!({ "list": vec![json!({}); count] }));
+    let too_large = "the defaults of the schema add more than 1572864 bytes";
+
+    // Defaulting runs more than once in a write, and each run must not get a limit of its own.
+    check(&mut admin, http_request(&format!("POST {notes}")).json(&with_items(16)), 422, too_large).await;
+    check(&mut admin, http_request(&format!("POST {notes}")).json(&with_items(1)), 201, "").await;
+    for media in ["application/merge-patch+json", "application/apply-patch+yaml"] {
+        let query = if media.contains("apply") { "?fieldManager=a&force=true" } else { "" };
+        let patch = http_request(&format!("PATCH {notes}/a{query}")).json(&with_items(16));
+        check(&mut admin, patch.with("content-type", media), 422, too_large).await;
+    }
+}
