@@ -1,7 +1,7 @@
 # Five Mesh nodes as containers on one machine:
 #
 #   docker compose -p mesh up --build --wait
-#   docker compose -p mesh exec -T node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig
+#   (umask 077 && docker compose -p mesh exec -T node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig)
 #   kubectl --kubeconfig kubeconfig get nodes
 #
 # Every node serves the API: node-1 at 127.0.0.1:6443, node-2 at 127.0.0.1:6444, and so on. You can kill any of them.

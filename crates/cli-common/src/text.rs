@@ -1,7 +1,10 @@
 //! Output formats, tables, colors and durations for the commands.
 
 use std::fmt::Display;
-use std::io::IsTerminal;
+use std::fs::{File, Permissions};
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -29,8 +32,23 @@ impl Output {
 
     /// Prints a kubeconfig as YAML or as JSON. kubectl reads both.
     pub fn print_kubeconfig(self, text: &str) -> Result<()> {
+        if let Err(error) = make_output_private() {
+            eprintln!("warning: other users may be able to read this kubeconfig: {error}");
+        }
         self.print(&kubeconfig_client::parse(text)?, text.trim_end())
     }
+}
+
+/// If standard output is a file that everyone can read, as a shell's `>` usually creates it, leaves it to its owner.
+fn make_output_private() -> io::Result<()> {
+    const READABLE_BY_OTHERS: u32 = 0o004;
+
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let metadata = output.metadata()?;
+    if metadata.is_file() && metadata.permissions().mode() & READABLE_BY_OTHERS != 0 {
+        output.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    Ok(())
 }
 
 /// Escapes the control characters of text that users may have written, so that a terminal shows them instead of obeying
