@@ -350,7 +350,8 @@ impl Chaos {
         let mut store = FaultStore::open(&self.target.dir())?;
         ensure!(
             store.faults.len() < FAULTS_LIMIT,
-            "{FAULTS_LIMIT} faults are already active: run `mesh chaos heal` first"
+            "{FAULTS_LIMIT} faults are already active: run {} first",
+            self.target().command("heal")
         );
 
         // Record the fault first, so that `heal` can revert it even if the next steps fail.

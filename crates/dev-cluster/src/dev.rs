@@ -9,10 +9,12 @@ mod disk;
 mod netns;
 mod network;
 mod node;
+mod private;
 pub(crate) mod processes;
 mod routers;
 pub(crate) mod sites;
 mod subnet;
+pub(crate) mod visibility;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,6 +31,9 @@ const PERSISTENT_DIR: &str = "/var/lib/mesh-dev";
 
 /// The directory for runtime state, which a reboot clears.
 const RUN: &str = "/run/mesh-dev";
+
+/// The file in a sandbox's directory that describes it.
+const RECORD: &str = "dev.json";
 
 /// Maximum number of nodes. Their addresses start at .11 in a /24.
 const MAX_NODES: u16 = 200;
@@ -96,6 +101,7 @@ impl Sandbox {
             );
 
             let grown = Self { nodes, topology, ..existing };
+            grown.make_private()?;
             grown.save()?;
             return Ok(grown);
         }
@@ -114,12 +120,37 @@ impl Sandbox {
     }
 
     fn find(name: &str) -> Result<Option<Self>> {
-        let path = Path::new(PERSISTENT_DIR).join(name).join("dev.json");
-        match fs::read(&path) {
-            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes).with_context(|| path.display().to_string())?)),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| path.display().to_string()),
+        let path = Path::new(PERSISTENT_DIR).join(name).join(RECORD);
+        let bytes = host_fs::if_exists(fs::read(&path)).with_context(|| path.display().to_string())?;
+        let Some(bytes) = bytes else { return Ok(None) };
+
+        let sandbox: Self = serde_json::from_slice(&bytes).with_context(|| path.display().to_string())?;
+        sandbox.nodes().try_for_each(|node| node.ensure_visible())?;
+        Ok(Some(sandbox))
+    }
+
+    /// Removes the sandbox with this name. Returns how many processes were killed, or `None` if it does not exist.
+    pub(crate) fn remove_named(name: &str) -> Result<Option<usize>> {
+        check_name(name)?;
+        let dir = Path::new(PERSISTENT_DIR).join(name);
+        if !dir.try_exists().with_context(|| dir.display().to_string())? {
+            return Ok(None);
         }
+
+        check_prerequisites(name)?;
+        if let Some(sandbox) = Self::find(name)? {
+            return sandbox.remove().map(Some);
+        }
+
+        // An interrupted command leaves a directory without a record, but no network.
+        let first_node = netns::namespace_path(&format!("mesh-{name}-node-1"));
+        ensure!(
+            !first_node.exists(),
+            "{} is missing, and the nodes may still run: put the file back, or reboot and repeat this command",
+            dir.join(RECORD).display()
+        );
+        mounts::remove_all(&dir)?;
+        Ok(Some(0))
     }
 
     /// Returns the names of all sandboxes on this machine.
@@ -131,15 +162,21 @@ impl Sandbox {
         Ok(names)
     }
 
-    /// Returns whether the sandbox's directory exists, even if it is incomplete.
-    pub(crate) fn exists(name: &str) -> bool {
-        Path::new(PERSISTENT_DIR).join(name).exists()
-    }
-
     fn save(&self) -> Result<()> {
         let dir = self.persistent_dir();
-        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        Ok(fs::write(dir.join("dev.json"), serde_json::to_vec_pretty(self)?)?)
+        private::ensure_dir(Path::new(PERSISTENT_DIR), private::OPEN_DIR)?;
+        private::ensure_dir(&dir, private::OPEN_DIR)?;
+
+        let path = dir.join(RECORD);
+        let saved = host_fs::atomic::write(&path, &serde_json::to_vec_pretty(self)?, 0o644);
+        saved.with_context(|| path.display().to_string())
+    }
+
+    /// Hides the files of an existing sandbox from other accounts.
+    fn make_private(&self) -> Result<()> {
+        private::restrict(&self.kubeconfig())?;
+        private::restrict(&self.config())?;
+        self.nodes().try_for_each(|node| node.make_private())
     }
 
     /// Returns the directory for persistent data.
@@ -202,6 +239,16 @@ impl Sandbox {
         self.persistent_dir().join("config.yaml")
     }
 
+    /// Copies the configuration file for all nodes, which may hold passwords.
+    pub(crate) fn set_config(&self, source: &Path) -> Result<()> {
+        private::write(&self.config(), &fs::read(source).with_context(|| source.display().to_string())?)
+    }
+
+    /// Saves the administrator's kubeconfig for the user who ran sudo.
+    pub(crate) fn save_kubeconfig(&self, text: &str) -> Result<()> {
+        private::write(&self.kubeconfig(), text.as_bytes())
+    }
+
     /// Returns the path of the kubeconfig that `mesh dev up` wrote.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.persistent_dir().join("kubeconfig")
@@ -214,7 +261,7 @@ impl Sandbox {
     }
 
     /// Removes the sandbox completely. Returns how many processes were killed.
-    pub(crate) fn remove(&self) -> Result<usize> {
+    fn remove(&self) -> Result<usize> {
         let mut killed = 0;
         for node in self.nodes() {
             killed += node.kill_all()?;
@@ -224,10 +271,21 @@ impl Sandbox {
 
         network::remove(self)?;
 
-        for dir in [self.run(), self.persistent_dir()] {
-            mounts::remove_all(&dir)?;
+        mounts::remove_all(&self.run())?;
+        if !self.has_lost_subnet() {
+            subnet::free(Path::new(RUN), self.subnet)?;
         }
-        subnet::free(Path::new(RUN), self.subnet)?;
+
+        // The record goes last, so that a second run can finish the job.
+        let dir = self.persistent_dir();
+        mounts::unmount_below(&dir)?;
+        for entry in fs::read_dir(&dir)? {
+            let path = entry?.path();
+            if !path.ends_with(RECORD) {
+                host_fs::remove_tree(&path).with_context(|| path.display().to_string())?;
+            }
+        }
+        mounts::remove_all(&dir)?;
 
         for dir in [RUN, PERSISTENT_DIR] {
             // This succeeds only after the last sandbox is removed.
@@ -235,15 +293,25 @@ impl Sandbox {
         }
         Ok(killed)
     }
+
+    /// Returns whether another sandbox has taken this one's subnet, as it may after a reboot.
+    fn has_lost_subnet(&self) -> bool {
+        subnet::holder(Path::new(RUN), self.subnet).is_some_and(|holder| holder != self.name)
+    }
 }
 
-/// Checks the name, root privileges and the required binaries.
-fn check_prerequisites(name: &str) -> Result<()> {
+fn check_name(name: &str) -> Result<()> {
     let errors = api::names::dns1123_label(name);
     ensure!(
         errors.is_empty() && name.len() <= MAX_NAME,
         "--name {name:?}: expected up to {MAX_NAME} lower case letters, digits and '-'"
     );
+    Ok(())
+}
+
+/// Checks the name, root privileges and the required binaries.
+fn check_prerequisites(name: &str) -> Result<()> {
+    check_name(name)?;
     ensure!(nix::unistd::geteuid().is_root(), "mesh dev creates network namespaces: run it as root");
 
     let missing: Vec<_> = PROGRAMS.iter().filter(|(program, _)| !is_installed(program)).collect();

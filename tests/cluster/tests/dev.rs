@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Program, Sandbox, eventually, mesh, row, step};
+use cluster::{Program, ProgramOutput, Sandbox, eventually, mesh, row, step};
 
 /// The supervisor's restart delay, as in `packaging/mesh-dataplane.service`.
 const RESTART: Duration = Duration::from_secs(1);
@@ -117,6 +117,55 @@ fn overlay_modes(sandbox: &Sandbox, node: &str) -> Result<()> {
     logs("mode=gso")
 }
 
+/// Runs a shell script in which `$MESH` is the binary, `$NAME` the sandbox and `$DIR` its directory. `as UID COMMAND`
+/// runs a command as another account.
+fn shell(sandbox: &Sandbox, script: &str) -> Result<ProgramOutput> {
+    let functions = r#"as() { id=$1; shift; setpriv --reuid "$id" --regid "$id" --clear-groups "$@"; }"#;
+    let program = Program::new(Path::new("sh"), "-ec").arg(format!("{functions}\n{script}")).limit(DETECT_LIMIT);
+    let program = program.env("MESH", mesh()).env("NAME", &sandbox.name);
+    program.env("DIR", format!("/var/lib/mesh-dev/{}", sandbox.name)).run()
+}
+
+/// Gives the files the modes of release 0.4.0, and runs `up` as sudo does for a user with a strict umask.
+fn is_private_after_up(sandbox: &Sandbox) -> Result<()> {
+    let script = r#"
+        echo '{}' > $DIR/config.yaml; chmod 644 $DIR/kubeconfig $DIR/config.yaml; chmod 755 $DIR/node-?
+        (umask 077; SUDO_UID=4242 SUDO_GID=4242 $MESH dev up --nodes 2 --name $NAME > /dev/null)
+        as 4242 grep -q client-key-data $DIR/kubeconfig
+
+        umask 022; $MESH dev kubeconfig --name $NAME > $DIR/printed
+        find $DIR /run/mesh-dev/$NAME -xdev -type f -size +0 -o -type s |
+            as 65534 xargs -d '\n' sh -c 'for f; do if [ -f "$f" -a -r "$f" -o -w "$f" ]; then echo "$f"; fi; done' sh
+    "#;
+
+    let exposed = shell(sandbox, script)?.prints(&[])?;
+    ensure!(exposed.lines().all(|path| path.ends_with("/dev.json")), "other accounts can use:\n{exposed}");
+    Ok(())
+}
+
+fn other_mounts_are_named(sandbox: &Sandbox) -> Result<()> {
+    for command in ["kill node-1", "kill node-1 --only mesh", "down"] {
+        let hide = "umount /run/netns/mesh-$NAME-node-2";
+        let script = format!("unshare --mount sh -ec '{hide}; $MESH dev {command} --name $NAME'");
+        shell(sandbox, &script)?.fails_with(&["another mount namespace", "nsenter --target"])?;
+    }
+    ensure!(sandbox.dev("status")?.matches("ready").count() == 2, "a node was stopped");
+
+    let script = "unshare --mount sh -ec 'umount --lazy /sys/fs/cgroup; $MESH dev up --nodes 2 --name $NAME'";
+    shell(sandbox, script)?.fails_with(&["no cgroups are mounted"]).map(drop)
+}
+
+/// A file that cannot be deleted interrupts the command.
+fn second_down_finishes(sandbox: &Sandbox) -> Result<()> {
+    let script = "touch $DIR/node-2/stuck; chattr +i $DIR/node-2/stuck; trap 'chattr -i $DIR/node-2/stuck' EXIT
+                  $MESH dev down --name $NAME";
+    shell(sandbox, script)?.fails_with(&["node-2", "not permitted"])?;
+    shell(sandbox, "test -f $DIR/dev.json; $MESH dev down --name $NAME")?.prints(&["all data removed"])?;
+
+    // This is left if the command is killed between its last two steps.
+    shell(sandbox, "mkdir -p $DIR; $MESH dev down --name $NAME")?.prints(&["all data removed"]).map(drop)
+}
+
 #[test]
 fn sandbox_survives_node_failures_and_cleans_up() {
     let sandbox = Sandbox::start("dev", 2).unwrap();
@@ -126,12 +175,16 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         refused("start node-1 --name none-such", &["mesh dev up --name none-such"])?;
         refused("up --nodes 0 --name t-zero", &["--nodes 0: expected 1 to"])?;
         refused("up --name Bad_Name", &["Bad_Name", "lower case"])?;
+        refused("down --name Bad_Name", &["Bad_Name", "lower case"])?;
         refused("up --nodes 1 --name t-dev", &["t-dev has 2 nodes"])
     });
+    step("only the user who ran sudo gets the credentials", || is_private_after_up(&sandbox));
+    step("a command that lacks the nodes' mounts says so", || other_mounts_are_named(&sandbox));
     step("a killed node is shown as down, and is still a member after a restart", || {
         sandbox.dev("kill node-2")?;
         let status = sandbox.dev("status")?;
         ensure!(status.lines().any(|line| line.starts_with("node-2") && line.ends_with("down")), "{status}");
+        refused("kubeconfig node-2 --name t-dev", &["mesh dev start node-2 --name t-dev"])?;
 
         let started = sandbox.dev("start node-2")?;
         ensure!(started.contains("node-2 is ready"), "{started}");
@@ -150,7 +203,7 @@ fn sandbox_survives_node_failures_and_cleans_up() {
     step("a supervised data plane is adopted, and its supervisor restarts it", || supervised(&sandbox, "node-1"));
     step("down leaves nothing behind, even of a dead node", || {
         sandbox.dev("kill node-2")?;
-        sandbox.dev("down")?;
+        second_down_finishes(&sandbox)?;
         let left = traces(&sandbox.name)?;
         ensure!(left.is_empty(), "{left:#?}");
         ensure!(sandbox.dev("down")?.contains("no such cluster"), "a second down found leftovers");

@@ -66,7 +66,8 @@ fn run_blocking(access: &Arc<Access>, args: &RunArgs) -> Result<()> {
     checker.not_checked().iter().for_each(|clients| report.skip(clients.clone()));
     let injected = inject_all(access, &checker, args, &mut report);
 
-    let healed = access.chaos.heal(|_| true).context("a fault may still be active; run `mesh chaos heal`");
+    let advice = || format!("a fault may still be active; run {}", access.chaos.target().command("heal"));
+    let healed = access.chaos.heal(|_| true).with_context(advice);
     let cleaned = checker.finish();
     if let Err(error) = &cleaned {
         eprintln!("failed to remove the test applications, which the next run tries again: {error}");
@@ -84,8 +85,9 @@ fn wait_until_healthy(access: &Access) -> Result<()> {
         ensure!(!access.is_interrupted(), "interrupted");
         ensure!(
             started.elapsed() < RECOVERY_LIMIT,
-            "{} is unhealthy before any fault was injected: see `mesh status` and `mesh chaos status`",
-            access.chaos.target()
+            "{} is unhealthy before any fault was injected: see `mesh status` and {}",
+            access.chaos.target(),
+            access.chaos.target().command("status")
         );
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -68,6 +68,14 @@ impl Target {
         }
     }
 
+    /// Returns a `mesh chaos` command for this cluster, to quote in advice.
+    pub(crate) fn command(&self, subcommand: &str) -> String {
+        match self {
+            Self::Dev(sandbox) => format!("`mesh chaos {subcommand} --name {}`", sandbox.name),
+            Self::Compose(compose) => format!("`mesh chaos {subcommand} --compose {}`", compose.project),
+        }
+    }
+
     /// Returns the directory that stores the active faults.
     pub(super) fn dir(&self) -> PathBuf {
         match self {

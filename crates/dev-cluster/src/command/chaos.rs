@@ -65,7 +65,7 @@ async fn inject(kind: Kind, at: FaultTarget) -> Result<()> {
     let Some((period, interrupt)) = interrupt else {
         return output.print(
             &with_both_names(&fault, fields::CHAOS)?,
-            format_args!("{}: {} until `mesh chaos heal`", fault.node, fault.kind),
+            format_args!("{}: {} until {}", fault.node, fault.kind, chaos.target().command("heal")),
         );
     };
 
@@ -119,7 +119,7 @@ fn status(chaos: &Chaos, output: Output) -> Result<()> {
 
     let now = unix_now();
     let rows = faults.iter().map(|fault| {
-        let ends = fault.until.map_or("`mesh chaos heal`".into(), |until| age(until - now));
+        let ends = fault.until.map_or_else(|| chaos.target().command("heal"), |until| age(until - now));
         vec![fault.node.clone(), fault.kind.to_string(), age(now - fault.since), ends]
     });
     output.print(&with_both_names(&faults, fields::CHAOS)?, table(&["NODE", "FAULT", "AGE", "ENDS"], rows))

@@ -13,7 +13,7 @@ use cli_common::text::{Output, table};
 
 use self::flags::DevCommand;
 use crate::chaos;
-use crate::dev::{Component, Node, Sandbox};
+use crate::dev::{Component, Node, Sandbox, visibility};
 
 /// How long a node may take to become ready on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,12 +28,13 @@ const SHOWN_LINES: usize = 12;
 pub async fn run(command: DevCommand) -> Result<()> {
     match command {
         DevCommand::Up { nodes, sites, config, dual_stack, disks, name } => {
+            visibility::ensure_cgroups()?;
             let sandbox = Sandbox::make(&name.name, nodes, dual_stack, sites.into())?;
             if disks {
                 sandbox.enable_disks()?;
             }
             if let Some(config) = config {
-                fs::copy(&config, sandbox.config()).with_context(|| config.display().to_string())?;
+                sandbox.set_config(&config)?;
             }
 
             up(&sandbox, name.output).await
@@ -45,6 +46,7 @@ pub async fn run(command: DevCommand) -> Result<()> {
         DevCommand::Kill { node, only, name } => kill(Sandbox::open(&name.name)?.node(&node)?, only, name.output),
         DevCommand::Start { node, name } => {
             let sandbox = Sandbox::open(&name.name)?;
+            visibility::ensure_cgroups()?;
             start(&sandbox, sandbox.node(&node)?, name.output).await
         }
         DevCommand::Down { all, name } => down(&if all { Sandbox::all()? } else { vec![name.name] }, name.output),
@@ -87,7 +89,7 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
         print_step(&format!("{} is ready at {}{site}", node.name(), node.address()), started);
     }
 
-    fs::write(sandbox.kubeconfig(), kubeconfig(sandbox, None).await?)?;
+    sandbox.save_kubeconfig(&kubeconfig(sandbox, None).await?)?;
     let nodes = sandbox.nodes().map(describe);
     let json = json!({ "name": sandbox.name, "nodes": nodes.collect::<Vec<_>>(), "kubeconfig": sandbox.kubeconfig() });
     output.print(&json, format_args!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display()))
@@ -223,7 +225,8 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
         for issuer in std::iter::once(*node).chain(sandbox.nodes()) {
             let server = Some(format!("https://{}:6443", node.address()));
             if node.process(Component::Mesh)?.is_none() {
-                last_error = anyhow!("{} is not running: start it with `mesh dev start {}`", node.name(), node.name());
+                let command = format!("mesh dev start {} --name {}", node.name(), sandbox.name);
+                last_error = anyhow!("{} is not running: start it with `{command}`", node.name());
                 break;
             }
 
@@ -288,14 +291,12 @@ fn down(names: &[String], output: Output) -> Result<()> {
     let mut lines = Vec::new();
 
     for name in names {
-        match Sandbox::open(name) {
-            Ok(sandbox) => {
-                let killed = sandbox.remove()?;
+        match Sandbox::remove_named(name)? {
+            Some(killed) => {
                 removed.push(json!({ "name": name, "killed": killed }));
                 lines.push(format!("{name}: {killed} processes killed, all data removed"));
             }
-            Err(error) if Sandbox::exists(name) => return Err(error),
-            Err(_) => lines.push(format!("{name}: no such cluster")),
+            None => lines.push(format!("{name}: no such cluster")),
         }
     }
 

@@ -149,7 +149,7 @@ pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
 
     // Delete the link explicitly. Deleting its namespace removes it asynchronously, and it could collide with the next
     // link of the same name.
-    if nix::net::if_::if_nametoindex(sandbox.uplink().as_str()).is_ok() {
+    if !sandbox.has_lost_subnet() && nix::net::if_::if_nametoindex(sandbox.uplink().as_str()).is_ok() {
         ip(&format!("link delete {}\n", sandbox.uplink()))?;
     }
 

@@ -20,7 +20,7 @@ use super::disk::Disk;
 use super::netns::namespace_path;
 use super::processes::{self, NamespaceId, Process};
 use super::sites::{Site, SiteKind};
-use super::{Sandbox, containerd, network, routers, subnet};
+use super::{Sandbox, containerd, network, private, routers, subnet, visibility};
 
 /// How long a component may take to start on a busy machine. containerd listens after 35 ms on an idle one.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -176,7 +176,7 @@ impl Node<'_> {
         self.persistent_dir().join("data")
     }
 
-    fn state_dir(&self) -> PathBuf {
+    pub(super) fn state_dir(&self) -> PathBuf {
         self.run().join("mesh")
     }
 
@@ -184,7 +184,7 @@ impl Node<'_> {
         self.run().join("containerd")
     }
 
-    fn socket(&self) -> PathBuf {
+    pub(super) fn socket(&self) -> PathBuf {
         self.run().join("containerd.sock")
     }
 
@@ -229,9 +229,7 @@ impl Node<'_> {
         self.thaw_disk()?;
 
         // Unplug first, so that peers are not told about the closed connections, as in a power failure.
-        if namespace_path(&self.namespace()).exists() {
-            network::plug(self.sandbox, self, false)?;
-        }
+        self.unplug()?;
 
         let namespaces = self.namespaces();
         let killed = processes::kill_until_gone(|| processes::within(&namespaces))?;
@@ -247,12 +245,18 @@ impl Node<'_> {
         Ok(killed)
     }
 
+    /// Disconnects the node, unless its network has ended with the mount namespace in which it was created.
+    fn unplug(&self) -> Result<()> {
+        if visibility::is_namespace(&self.namespace_file()) {
+            network::plug(self.sandbox, self, false)?;
+        }
+        Ok(())
+    }
+
     /// Like [`Self::kill_all`], and also discards the writes that have not reached the node's disk.
     pub(crate) fn cut_power(&self) -> Result<()> {
         let disk = self.disk().context("power-cut needs a cluster that was created with `mesh dev up --disks`")?;
-        if self.namespace_file().exists() {
-            network::plug(self.sandbox, self, false)?;
-        }
+        self.unplug()?;
 
         // Copy the disk before `kill_all`. That unmounts the containers' overlays, which would flush the writes that
         // must be lost.
@@ -283,6 +287,11 @@ impl Node<'_> {
     /// Mounts the node's disk, if it has one.
     pub(super) fn mount_disk(&self) -> Result<()> {
         self.disk().map_or(Ok(()), |disk| disk.mount())
+    }
+
+    /// Creates the node's directory, and hides its logs, manifests and sockets from other accounts.
+    pub(super) fn make_private(&self) -> Result<()> {
+        private::ensure_dir(&self.persistent_dir(), private::PRIVATE_DIR)
     }
 
     /// Returns the UIDs of the pods that have a directory on this node.
@@ -317,9 +326,8 @@ impl Node<'_> {
         self.mount_disk()?;
         network::plug(self.sandbox, self, true)?;
 
-        for dir in [self.persistent_dir(), self.run()] {
-            fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        }
+        self.make_private()?;
+        fs::create_dir_all(self.run()).with_context(|| self.run().display().to_string())?;
 
         if self.process(Component::Containerd)?.is_none() {
             self.start_containerd()?;
@@ -355,7 +363,11 @@ impl Node<'_> {
         let mut command = self.inside(binary);
         match join {
             None => command.arg("up"),
-            Some(line) => command.args(line.split_whitespace().skip_while(|word| *word == "mesh")),
+            Some(line) => {
+                // Every account can read a process's arguments, but not its environment.
+                let (line, token) = line.split_once(" --token ").context("the join command has no token")?;
+                command.args(line.split_whitespace().skip_while(|word| *word == "mesh")).env("MESH_TOKEN", token.trim())
+            }
         };
 
         command.args(["--name", &self.name()]);

@@ -34,6 +34,11 @@ pub(super) fn take(run: &Path, name: &str) -> Result<u8> {
     bail!("all subnets are in use: run `mesh dev down --all` to free them")
 }
 
+/// Returns the name of the sandbox that holds a subnet.
+pub(super) fn holder(run: &Path, subnet: u8) -> Option<String> {
+    fs::read_to_string(files(run).join(subnet.to_string())).ok()
+}
+
 /// Releases a subnet.
 pub(super) fn free(run: &Path, subnet: u8) -> Result<()> {
     match fs::remove_file(files(run).join(subnet.to_string())) {
@@ -87,6 +92,7 @@ mod tests {
         free(run.path(), 1).expect("freed");
         free(run.path(), 1).expect("freeing twice succeeds");
         assert_eq!(take("c"), 1);
+        assert_eq!(holder(run.path(), 1).as_deref(), Some("c"));
         assert_eq!((gateway(7), address(7, 1)), (Ipv4Addr::new(10, 89, 7, 1), Ipv4Addr::new(10, 89, 7, 11)));
         assert_eq!(ipv6_of(address(7, 1)).to_string(), "fd00:10:89:7::b");
     }
