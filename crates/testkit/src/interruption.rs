@@ -16,8 +16,7 @@ use self::trace::{Fault, Step};
 
 /// A command, and the states before and after it.
 pub trait Scenario {
-    /// Returns the directory that has all files that the command changes. The paths below it must be the same in each
-    /// run, except for the target of a rename.
+    /// Returns the directory that has all files that the command changes.
     fn root(&self) -> &Path;
 
     /// Creates the state from before the command.
@@ -55,12 +54,10 @@ pub fn interrupt_at_every_step(scenario: &mut impl Scenario) -> Result<usize> {
     // The trace is beside the root, so that it is not among the files that a scenario checks or resets.
     let log = scenario.root().with_extension("trace");
 
-    scenario.reset()?;
-    let output = run_traced(scenario, &log, &trace::observe())?;
-    ensure!(output.status.success(), "the clean run failed: {}", describe(&output));
-    check_end(scenario).context("after the clean run")?;
-
-    let steps = trace::steps(&fs::read_to_string(&log)?, &scenario.root().to_string_lossy());
+    // strace finds a step by its path, so it cannot find those of a temporary file with a random name.
+    let mut steps = discover(scenario, &log)?;
+    let repeated = discover(scenario, &log)?;
+    steps.retain(|step| repeated.contains(step));
     ensure!(!steps.is_empty(), "the command changed nothing in {}", scenario.root().display());
 
     for step in &steps {
@@ -70,6 +67,16 @@ pub fn interrupt_at_every_step(scenario: &mut impl Scenario) -> Result<usize> {
     }
 
     Ok(steps.len())
+}
+
+/// Returns the steps of a run without faults.
+fn discover(scenario: &mut impl Scenario, log: &Path) -> Result<Vec<Step>> {
+    scenario.reset()?;
+    let output = run_traced(scenario, log, &trace::observe())?;
+    ensure!(output.status.success(), "the clean run failed: {}", describe(&output));
+    check_end(scenario).context("after the clean run")?;
+
+    Ok(trace::steps(&fs::read_to_string(log)?, &scenario.root().to_string_lossy()))
 }
 
 fn interrupt(scenario: &mut impl Scenario, log: &Path, step: &Step, fault: Fault) -> Result<()> {

@@ -8,6 +8,9 @@ const CALLS: &str = "?rename,?renameat,renameat2,?link,linkat,?symlink,symlinkat
                      ?open,openat,write,writev,pwrite64,copy_file_range,fallocate,ftruncate,fsetxattr,fsync,fdatasync,\
                      syncfs";
 
+/// The prefix of the paths through which `host_fs` deletes the files of an open directory.
+const DESCRIPTORS: &str = "/proc/self/fd/";
+
 /// How many writes to one file are steps. The first one leaves the file empty, and the second one incomplete.
 const WRITES_PER_FILE: usize = 2;
 
@@ -75,8 +78,14 @@ pub(super) fn steps(trace: &str, root: &str) -> Vec<Step> {
         let Some((call, rest)) = rest.trim_start().split_once('(') else { continue };
         let (arguments, result) = rest.rsplit_once(" = ").unwrap_or((rest, ""));
 
-        let mut paths: Vec<&str> = arguments.split(['"', '<', '>']).filter(|text| text.starts_with(root)).collect();
+        let is_watched = |text: &&str| text.starts_with(root) || text.starts_with(DESCRIPTORS);
+        let mut paths: Vec<&str> = arguments.split(['"', '<', '>']).filter(is_watched).collect();
         paths.dedup();
+        if call == "rename" {
+            // strace matches only the source of this call, but both paths of `renameat`.
+            paths.truncate(1);
+        }
+
         for path in &paths {
             *counts.entry((thread, call, *path)).or_insert(0) += 1;
         }
@@ -112,6 +121,7 @@ mod tests {
 7  rename("/r/a", "/r/b") = 0
 8  <... fsync resumed>) = 0
 7  rename("/r/b", "/r/c") = 0
+7  unlink("/proc/self/fd/3/c") = 0
 7  +++ exited with 0 +++
 "#;
 
@@ -122,7 +132,8 @@ mod tests {
             "write number 2 of /r/a",
             "fsync number 1 of /r/a",
             "rename number 1 of /r/a",
-            "rename number 2 of /r/b",
+            "rename number 1 of /r/b",
+            "unlink number 1 of /proc/self/fd/3/c",
         ];
         assert_eq!(found, expected);
     }
