@@ -119,23 +119,24 @@ find_package() {
     read -r checksum package version < "$downloads/matches"
 }
 
-# Prints nothing if the package is absent, or if its installation was interrupted.
-installed_version() {
+# Prints the package's state and version, or nothing if it is absent.
+package_status() {
     case $format in
         deb) dpkg-query --show --showformat '${db:Status-Status} ${Version}\n' mesh ;;
         rpm) rpm --query --queryformat 'installed %{VERSION}\n' mesh ;;
-    esac 2> /dev/null | sed -n 's/^installed //p'
+    esac 2> /dev/null | grep -E '^(installed|unpacked|half-|triggers-)' || true
 }
 
 download_package() {
     find_package
 
-    installed=$(installed_version)
-    case $installed in
-        '') fetch_verified "$release" "$package" "$checksum" ;;
-        "$version") echo "Mesh $version is already installed" ;;
+    status=$(package_status)
+    case $status in
+        "installed $version") echo "Mesh $version is already installed" ;;
+        # An interrupted installation is repeated.
+        '' | *" $version") fetch_verified "$release" "$package" "$checksum" ;;
         *)
-            fail "Mesh $installed is installed, and this release is $version. The installer does not change" \
+            fail "Mesh ${status#* } is installed, and this release is $version. The installer does not change" \
                 "versions, because nodes must be upgraded in order (see docs/operate/upgrade.md)"
             ;;
     esac
@@ -183,6 +184,9 @@ start_node() {
     # RPM distributions do not start a service when they install it.
     systemctl enable --quiet --now containerd
 
+    # With this, the command does not explain how to get a kubeconfig.
+    export MESH_INTERNAL_INSTALLER=1
+
     # The join command that `mesh up` prints already has the flag.
     case " $* " in
         *" --service "*) mesh "$@" ;;
@@ -201,11 +205,14 @@ write_kubeconfig() {
     umask 077
     mkdir -p "${kubeconfig%/*}"
 
-    # A node that may never vote gets no kubeconfig, and is installed all the same.
     if ! reason=$(mesh kubeconfig 2>&1 > "$kubeconfig.partial"); then
         rm -f "$kubeconfig.partial"
-        echo "Wrote no kubeconfig: ${reason#error: }"
-        return
+
+        # A node that may never vote gets no kubeconfig, and is installed all the same.
+        case $reason in
+            *"cannot administer the cluster"*) echo "Wrote no kubeconfig: ${reason#error: }" && return ;;
+            *) fail "the node is running, but $kubeconfig is missing: ${reason#error: }. Fix that, and repeat the command" ;;
+        esac
     fi
 
     mv "$kubeconfig.partial" "$kubeconfig"

@@ -105,6 +105,7 @@ def install(arguments, expected, changes=None, succeeds=True):
 
     print(output)
     assert expected in output, f"the output lacks {expected!r}"
+    assert "To set up kubectl" not in output, "the installer writes the kubeconfig itself"
     assert not os.listdir("/tmp/installer"), "downloads were left behind"
 
 
@@ -156,6 +157,19 @@ def creates():
     newer = f"{'0' * 64}  mesh_99.0.0_{ARCHITECTURE}.deb\n".encode()
     install("up", "does not change versions", {"SHA256SUMS": newer}, succeeds=False)
     assert run(state) == before
+
+    # An interrupted installation counts as its version, and a second run finishes it.
+    Path(PACKAGE).write_bytes(RELEASE[PACKAGE])
+    run(f"dpkg --unpack {PACKAGE}")
+    install("up", "does not change versions", {"SHA256SUMS": newer}, succeeds=False)
+    install("up --name first", "Installing Mesh")
+    assert run("dpkg-query --show --showformat '${db:Status-Status}' mesh") == "installed"
+
+    run("mount -t tmpfs -o size=4k full /root/.kube && head -c 4096 /dev/zero > /root/.kube/filler")
+    install("up --name first", "No space left", succeeds=False)
+    run("rm /root/.kube/filler")
+    install("up --name first", "Wrote an administrator kubeconfig")
+    run("umount /root/.kube")
 
 
 def serves():

@@ -12,6 +12,9 @@ use serde::Serialize;
 use super::is_journal;
 use crate::command::token::join_command_json;
 
+/// Set by `packaging/install.sh`, which writes a kubeconfig itself.
+const INSTALLER_VARIABLE: &str = "MESH_INTERNAL_INSTALLER";
+
 /// How the node became a member of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -94,24 +97,27 @@ impl Welcome {
 
     /// Prints the message.
     pub(super) fn print(&self, output: Output) -> Result<()> {
-        output.print(&with_both_names(self, fields::UP)?, self.text())
+        let explains_kubectl = std::env::var_os(INSTALLER_VARIABLE).is_none();
+        output.print(&with_both_names(self, fields::UP)?, self.text(explains_kubectl))
     }
 
-    fn text(&self) -> String {
+    fn text(&self, explains_kubectl: bool) -> String {
         let Self { name, data_dir_flag, .. } = self;
-        let kubectl = format!("  mesh kubeconfig{data_dir_flag} > kubeconfig && export KUBECONFIG=$PWD/kubeconfig");
+        let kubectl = |heading: &str| {
+            let command = format!("mesh kubeconfig{data_dir_flag} > kubeconfig && export KUBECONFIG=$PWD/kubeconfig");
+            if explains_kubectl { format!("\n\n{heading}:\n\n  {command}") } else { String::new() }
+        };
 
         let mut text = match self.origin {
             MemberOrigin::Bootstrapped => {
                 let line = self.join.as_deref().unwrap_or("(the command that `mesh token create` prints on this node)");
-                format!(
-                    "Node {name} created a cluster. To add a node, run this on another machine:\n\n  \
-                     {line}\n\nTo set up kubectl:\n\n{kubectl}"
-                )
+                format!("Node {name} created a cluster. To add a node, run this on another machine:\n\n  {line}")
+                    + &kubectl("To set up kubectl")
             }
-            MemberOrigin::Joined => format!(
-                "Node {name} joined the cluster.\n\nTo set up kubectl, unless this node may never vote:\n\n{kubectl}"
-            ),
+            MemberOrigin::Joined => {
+                format!("Node {name} joined the cluster.")
+                    + &kubectl("To set up kubectl, unless this node may never vote")
+            }
             MemberOrigin::Running => format!("Node {name} is already running."),
             MemberOrigin::Member => format!("Node {name} is already a member of this cluster; nothing changed."),
             MemberOrigin::Resumed | MemberOrigin::StartedMember => {
@@ -145,7 +151,8 @@ mod tests {
             end: "",
         };
 
-        let text = welcome.text();
+        assert!(!welcome.text(false).contains("kubeconfig"));
+        let text = welcome.text(true);
         for part in ["  mesh join 10.0.0.1:7443 --token T\n", "mesh kubeconfig --data-dir d >", "runs no pods"] {
             assert!(text.contains(part), "{text}");
         }
@@ -155,6 +162,6 @@ mod tests {
         assert_eq!(json["join"]["addresses"][0], "10.0.0.1:7443");
 
         let journal = Welcome { join: None, ..welcome };
-        assert!(journal.text().contains("the command that `mesh token create` prints"));
+        assert!(journal.text(true).contains("the command that `mesh token create` prints"));
     }
 }
