@@ -30,6 +30,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 
 use crate::admission::webhooks;
+use crate::authorizer;
 use crate::credentials::client_certificates::RequestLifetime;
 use crate::http::body::ReplyBody;
 pub use crate::node_client::kubelet::{
@@ -76,6 +77,16 @@ fn push(list: &mut Value, item: Value) {
         Some(items) => items.push(item),
         None => *list = json!([item]),
     }
+}
+
+/// Requires the `create` verb for `exec`, `attach` and `portforward`, whatever the HTTP method.
+async fn authorize_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
+    let is_exempt = req.target.is_proxy() || req.target.sub.is_some_and(|sub| sub.name == "log");
+    if is_exempt || req.verb == Verb::Create {
+        return Ok(());
+    }
+
+    authorizer::target(shared, &req.user, Verb::Create, &req.target, &req.head.query).await
 }
 
 /// Runs admission webhooks and policies for a CONNECT operation. Logs are exempt because they are read-only.
@@ -128,7 +139,10 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
 
 /// Handles an authorized stream request.
 pub(crate) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    // A webhook may record or act on a connection, so it sees only those that are authorized.
+    authorize_connect(shared, &req).await?;
     admit_connect(shared, &req).await?;
+
     match req.target.sub.map(|sub| sub.name) {
         Some("log") => log::handle(shared, req).await,
         Some("portforward") => port_forward::handle(shared, req).await,

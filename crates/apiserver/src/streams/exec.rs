@@ -18,19 +18,15 @@ use super::direct::UpgradedClient;
 use super::session::{self, QUEUE};
 use super::upgrade::{self, Transport};
 use super::{StreamRequest, container};
-use crate::authorizer;
 use crate::http::body::ReplyBody;
 use crate::http::query::Query;
 use crate::node_client::kubelet::{self, Command, Kubelets, PodTarget};
 use crate::request::head::Head;
-use crate::request::route::Verb;
 use crate::state::ServerState;
 use crate::status::ApiError;
 
 /// Handles an exec or attach request.
 pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    authorize_connect(shared, &req).await?;
-
     let is_exec = req.target.sub.is_some_and(|sub| sub.name == "exec");
     let command = command(&req.head.query, is_exec)?;
     let pod = container::pod(shared, &req.target).await?;
@@ -94,14 +90,6 @@ pub(super) fn spawn_session(
             () = until => {}
         }
     });
-}
-
-/// Connecting requires the `create` verb, whatever the HTTP method.
-pub(super) async fn authorize_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
-    match req.verb != Verb::Create {
-        true => authorizer::target(shared, &req.user, Verb::Create, &req.target, &req.head.query).await,
-        false => Ok(()),
-    }
 }
 
 /// Checks that the pod has been scheduled.

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tracing::debug;
 
 use super::direct::UpgradedClient;
-use super::exec::{authorize_connect, require_node};
+use super::exec::require_node;
 use super::session::Idle;
 use super::spdy::{self, Stream};
 use super::upgrade::{self, Transport, UNNAMED};
@@ -47,8 +47,6 @@ const READ_BYTES: usize = 32 << 10;
 
 /// Handles a port forward request.
 pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    authorize_connect(shared, &req).await?;
-
     let pod = container::pod(shared, &req.target).await?;
     let destination = kubelet::of_pod(&pod);
     require_node(&destination)?;

@@ -16,7 +16,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::net::TcpListener;
 
-use crate::cluster::{Cluster, TestCa};
+use crate::cluster::{ClientIdentity, Cluster, TestCa};
 use crate::custom::{define, version};
 use crate::wire::{Connection, Protocol, check, http_request};
 
@@ -51,12 +51,15 @@ async fn serve_as(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16
 }
 
 /// `/label` adds a label, `/add` adds two fields, `/image` sets a required field, `/judge` denies objects named `bad`,
-/// and `/convert` converts between versions.
+/// `/moved` redirects to `/judge`, and `/convert` converts between versions.
 async fn handle_review(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes>>, Infallible> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.unwrap().to_bytes();
     let review: Value = serde_json::from_slice(&body).unwrap();
     let review_request = &review["request"];
+    if path == "/moved" {
+        return Ok(Response::builder().status(307).header("location", "/judge").body(Full::default()).unwrap());
+    }
     if path == "/convert" {
         return Ok(Response::new(Full::new(converted(review_request).to_string().into())));
     }
@@ -340,4 +343,45 @@ async fn webhook_cannot_nest_object_too_deep() {
     let revision = json!({ "metadata": { "name": "r" }, "revision": 1, "data": { "a": {} } });
     check(&mut admin, http_request(&format!("POST {REVISIONS}")).json(&revision), 500, "more than 100 levels deep")
         .await;
+}
+
+/// CVE-2020-8561: a redirect would let a webhook's owner send the API server's requests to private servers.
+#[tokio::test]
+async fn redirect_of_a_webhook_is_not_followed() {
+    let cluster = Cluster::new().await;
+    let port = serve(&cluster.authority).await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    configure(&mut admin, "validating", "moved", webhook(&cluster, port, "/moved", &json!({}))).await;
+
+    let create = http_request(&format!("POST {MAPS}")).json(&map("good"));
+    check(&mut admin, create, 500, "the server responded with 307").await;
+}
+
+#[tokio::test]
+async fn webhook_sees_no_connect_of_a_user_without_the_create_verb() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+    let cluster = Cluster::new().await;
+    let port = serve(&cluster.authority).await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+
+    let resources = ["pods/exec", "pods/attach", "pods/portforward"];
+    let rule = json!({ "operations": ["CONNECT"], "apiGroups": [""], "apiVersions": ["v1"], "resources": resources });
+    configure(&mut admin, "validating", "connect", webhook(&cluster, port, "/judge", &json!({ "rules": [rule] })))
+        .await;
+
+    let rule = json!({ "verbs": ["get"], "apiGroups": [""], "resources": resources });
+    let role = json!({ "metadata": { "name": "get" }, "rules": [rule] });
+    let binding = json!({
+        "metadata": { "name": "get" }, "subjects": [{ "kind": "User", "name": "jane" }],
+        "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "get" },
+    });
+    check(&mut admin, http_request(&format!("POST {RBAC}/clusterroles")).json(&role), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {RBAC}/clusterrolebindings")).json(&binding), 201, "").await;
+
+    let mut jane = cluster.connect(&ClientIdentity::User(&cluster.authority, "jane"), Protocol::H1).await;
+    for subresource in ["exec", "attach", "portforward"] {
+        let connect = || http_request(&format!("GET /api/v1/namespaces/default/pods/bad/{subresource}"));
+        check(&mut admin, connect(), 403, "bad by name").await;
+        check(&mut jane, connect(), 403, "cannot create resource").await;
+    }
 }
