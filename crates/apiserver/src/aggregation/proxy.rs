@@ -44,7 +44,6 @@ pub(crate) async fn handle(
 
     let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let forwarded = ForwardedHeaders::of(&head.headers, upgrade.is_some());
-    let wants_upgrade = forwarded.upgrade.is_some();
 
     let mut request = http::Request::new(body);
     *request.method_mut() = head.method.clone();
@@ -62,10 +61,9 @@ pub(crate) async fn handle(
     let upgrades = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let headers = proxy::headers::for_client(backend_headers, upgrades, str::to_owned);
 
-    let body = match (upgrades, upgrade.filter(|_| wants_upgrade)) {
-        (true, Some(client)) => relay::join(lifetime, client, response),
-        (true, None) => return Err(dial::unreachable("the backend switched protocols without an upgrade request")),
-        (false, _) => relay::body(lifetime, response),
+    let body = match upgrade.filter(|_| upgrades) {
+        Some(client) => relay::join(lifetime, client, response),
+        None => relay::body(lifetime, response),
     };
 
     let mut client_response = Response::new(body);

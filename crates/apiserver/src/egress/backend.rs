@@ -244,8 +244,10 @@ fn backend(pod: &Value, ip: IpAddr, port: u16, tls: bool) -> Backend {
 
 /// Rejects unspecified, loopback, link-local, multicast and broadcast addresses.
 fn is_dialable(ip: &IpAddr) -> bool {
+    // An IPv4-mapped IPv6 address reaches the IPv4 address.
+    let ip = ip.to_canonical();
     let broadcast = matches!(ip, IpAddr::V4(four) if four.is_broadcast());
-    !(ip.is_unspecified() || ip.is_multicast() || broadcast || api::address::special(*ip).is_some())
+    !(ip.is_unspecified() || ip.is_multicast() || broadcast || api::address::special(ip).is_some())
 }
 
 fn unavailable(message: String) -> ApiError {
@@ -381,6 +383,7 @@ mod tests {
             ("224.0.0.9", false),
             ("255.255.255.255", false),
             ("::1", false),
+            ("::ffff:127.0.0.1", false),
         ] {
             assert_eq!(is_dialable(&address.parse().expect("an address")), may, "{address}");
         }

@@ -49,7 +49,6 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
     let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let authority = head.uri.authority().map(|authority| authority.as_str());
     let host = head.text(header::HOST).or(authority).unwrap_or_default().to_owned();
-    let wants_upgrade = headers.upgrade.is_some();
 
     let mut request = Request::new(req.body);
     *request.method_mut() = head.method.clone();
@@ -65,10 +64,9 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
     let mut response_headers = headers::for_client(backend_headers, upgrades, &link);
     let status = response.status();
 
-    let body = match (upgrades, req.upgrade.filter(|_| wants_upgrade)) {
-        (true, Some(client)) => relay::join(req.lifetime, client, response),
-        (true, None) => return Err(unreachable("the backend switched protocols without an upgrade request")),
-        (false, _) => page::rewrite(&mut response_headers, relay::body(req.lifetime, response), link),
+    let body = match req.upgrade.filter(|_| upgrades) {
+        Some(client) => relay::join(req.lifetime, client, response),
+        None => page::rewrite(&mut response_headers, relay::body(req.lifetime, response), link),
     };
 
     let mut client_response = Response::new(body);
@@ -86,7 +84,7 @@ struct ConnectionGuard {
 /// Sends a request over a dedicated connection that lives as long as the response.
 ///
 /// # Errors
-/// 503 if there is no response.
+/// 503 if there is no response. See also [`check_upgrade`].
 pub(crate) async fn send(
     shared: &ServerState,
     connection: impl Duplex + 'static,
@@ -106,10 +104,27 @@ pub(crate) async fn send(
         }
     });
 
+    let wants_upgrade = request.headers().contains_key(header::UPGRADE);
     let sent = timeout(IDLE_TIMEOUT, sender.send_request(request)).await;
     let mut response = sent.map_err(unreachable)?.map_err(|error| unreachable(root_cause(&error)))?;
+    check_upgrade(wants_upgrade, response.status())?;
+
     response.extensions_mut().insert(Arc::new(ConnectionGuard { _sender: sender, _permit: permit }));
     Ok(response)
+}
+
+/// Checks that the backend switches protocols only on request, and otherwise answers that request with an error. A
+/// redirect would make the client open its stream somewhere else, with its credentials (CVE-2020-8559).
+fn check_upgrade(wants_upgrade: bool, status: StatusCode) -> Result<(), ApiError> {
+    let upgrades = status == StatusCode::SWITCHING_PROTOCOLS;
+    if upgrades && !wants_upgrade {
+        return Err(unreachable("the backend switched protocols without an upgrade request"));
+    }
+    if wants_upgrade && !upgrades && status < StatusCode::BAD_REQUEST {
+        return Err(ApiError::internal(format!("invalid upgrade response: status code {}", status.as_u16())));
+    }
+
+    Ok(())
 }
 
 /// Returns the underlying cause, without hyper's wrapper text.

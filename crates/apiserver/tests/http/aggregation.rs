@@ -1,15 +1,15 @@
 //! An aggregated API that is served by a pod.
 
-use api_json::json;
+use api_json::{Value, json};
 
 use crate::cluster::ClientIdentity;
 use crate::proxy;
 use crate::wire::{Connection, Protocol, check, http_request};
 
-const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+pub(crate) const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
 /// Waits until the `Available` condition has `status`, and returns its message.
-async fn wait(admin: &mut Connection, name: &str, status: &str) -> String {
+pub(crate) async fn wait(admin: &mut Connection, name: &str, status: &str) -> String {
     loop {
         let one = check(admin, http_request(&format!("GET {SERVICES}/{name}")), 200, name).await.json();
         let condition = &one["status"]["conditions"][0];
@@ -20,17 +20,19 @@ async fn wait(admin: &mut Connection, name: &str, status: &str) -> String {
     }
 }
 
+/// Returns an APIService for `example.com/v1` that the Service `name` serves.
+pub(crate) fn service(name: &str) -> Value {
+    json!({
+        "metadata": { "name": "v1.example.com" },
+        "spec": { "group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10,
+            "insecureSkipTLSVerify": true, "service": { "namespace": "default", "name": name } },
+    })
+}
+
 #[tokio::test]
 async fn proxies_group_to_pod_with_user_identity() {
     let cluster = proxy::cluster().await;
     let mut admin = cluster.admin(Protocol::H1).await;
-    let service = |name: &str| {
-        json!({
-            "metadata": { "name": "v1.example.com" },
-            "spec": { "group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10,
-                "insecureSkipTLSVerify": true, "service": { "namespace": "default", "name": name } },
-        })
-    };
     check(&mut admin, http_request(&format!("POST {SERVICES}")).json(&service("none")), 201, "").await;
     assert!(wait(&mut admin, "v1.example.com", "False").await.contains("not found"));
     check(&mut admin, http_request("GET /apis/example.com/v1/widgets"), 503, "not found").await;

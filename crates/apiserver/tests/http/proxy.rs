@@ -84,7 +84,7 @@ async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full
     let mut response = Response::new(Full::default());
     let headers = response.headers_mut();
     match request.uri().path() {
-        "/away" => {
+        "/away" | "/apis/example.com/v1/away" => {
             headers.insert(header::LOCATION, "/home?x=1".parse().unwrap());
             *response.status_mut() = StatusCode::FOUND;
         }
@@ -95,6 +95,7 @@ async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full
                 "resources": [widgets] });
             *response.body_mut() = Full::from(list.to_string());
         }
+        "/denied" | "/apis/example.com/v1/denied" => *response.status_mut() = StatusCode::FORBIDDEN,
         "/page" => {
             headers.insert(header::CONTENT_TYPE, "text/html".parse().unwrap());
             *response.body_mut() =
@@ -123,7 +124,7 @@ async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full
     Ok(response)
 }
 
-/// Starts a server with a pod `p`, a Service `s` for it, and a Service `tls` for its TLS port.
+/// Starts a server with a pod `p` on a node `n`, a Service `s` for it, and a Service `tls` for its TLS port.
 pub(crate) async fn cluster() -> Cluster {
     let cluster = Cluster::new().await;
     cluster.server.set_kubelets(Arc::new(Pods(cluster.authority.roots())));
@@ -143,7 +144,10 @@ pub(crate) async fn cluster() -> Cluster {
         "endpoints": [endpoint("10.42.0.5", "p"), endpoint("10.42.0.6", "p"), endpoint("10.0.0.1", "none")] })
     };
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+    let addresses = json!([{ "type": "InternalIP", "address": "10.0.0.1" }]);
+    let node = json!({ "metadata": { "name": "n" }, "status": { "addresses": addresses } });
     for (path, object) in [
+        ("/api/v1/nodes".to_owned(), node),
         (format!("{NAMESPACE}/pods"), pod),
         (format!("{NAMESPACE}/services"), service("s", 80)),
         (format!("{NAMESPACE}/services"), service("empty", 80)),
