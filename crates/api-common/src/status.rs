@@ -8,6 +8,8 @@ use api::status::{Cause, Details, GroupResource, Status};
 use api_json::{Value, json};
 use store::{ReadError, WatchError, WriteError};
 
+mod truncate;
+
 /// The `Retry-After` value, in seconds.
 const RETRY_SECONDS: u32 = 1;
 
@@ -37,7 +39,10 @@ impl std::fmt::Display for ApiError {
 impl std::error::Error for ApiError {}
 
 impl From<Status> for ApiError {
-    fn from(status: Status) -> Self {
+    /// Every error passes through here, so this is where its size is bounded.
+    fn from(mut status: Status) -> Self {
+        truncate::status(&mut status);
+
         let retry_after = status.retry_after_seconds();
         Self { status: Box::new(status), continue_token: None, retry_after }
     }
