@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use api::meta;
 use api_json::Value;
+use store::wire::{COMMAND_BYTES, encode_command};
 use store::{Command, CommandRejection, Freshness, Guard, Op, Outcome, RequestId, Revision, View};
 
 use crate::admission::matching::Change;
@@ -217,6 +218,19 @@ fn current_revision(write: &Write) -> Option<Revision> {
     })
 }
 
+/// Fails with 413 if patches have grown an object beyond what the store takes. The store's own error would tell the
+/// client to try again.
+fn check_size(command: &Command) -> Result<(), ApiError> {
+    // Only a large write is worth encoding twice. It repeats parts of the body as labels, fields and indexes.
+    let is_large =
+        |op: &Op| matches!(op, Op::Put { body, .. } if body.head.len() + body.tail.len() > COMMAND_BYTES / 8);
+    if command.ops.iter().any(is_large) && encode_command(command).is_err() {
+        return Err(api::status::Status::request_entity_too_large(COMMAND_BYTES).into());
+    }
+
+    Ok(())
+}
+
 /// Proposes the write. Returns `None` if a precondition failed.
 async fn propose(
     shared: &Arc<ServerState>,
@@ -229,6 +243,8 @@ async fn propose(
 
     let term_guard = options.term.map(|_| write.guards.len() - 1);
     let command = Command { request: RequestId(rand::random()), guards: write.guards, ops: write.ops.clone() };
+    check_size(&command)?;
+
     match shared.storage.propose(command).await? {
         Outcome::Applied { revision } => {
             if let Some(Op::Delete(key)) = write.ops.first() {

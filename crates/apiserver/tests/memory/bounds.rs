@@ -1,8 +1,9 @@
-//! Limits of a write: depth, list items and selectors.
+//! Limits of a write: size, depth, list items and selectors.
 
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::controller_revision::CONTROLLER_REVISION as REVISION;
 use api::kinds::pod::POD;
+use api::kinds::rbac::ROLE;
 use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{Config, object};
@@ -72,4 +73,19 @@ async fn too_many_list_items_or_selector_requirements_are_rejected() {
         let listed = admin.list(&POD, "default", &[("labelSelector", &selector)]).await;
         assert_eq!(listed.map_or_else(|error| error.code(), |_| 200), code);
     }
+}
+
+#[tokio::test]
+async fn patches_cannot_grow_an_object_beyond_the_limit_of_the_store() {
+    let (_server, admin) = cluster().await;
+    let rule = json!({ "verbs": ["get"], "apiGroups": [""], "resources": ["a"] });
+    admin.create(&ROLE, "default", &json!({ "metadata": { "name": "r" }, "rules": [rule] })).await.unwrap();
+
+    let patch = json!([{ "op": "add", "path": "/rules/0/resources/-", "value": "x".repeat(3_000_000) }]);
+    let grow = async || admin.patch(&ROLE, "default", "r", "", &patch, PatchType::JsonPatch).await.map(drop);
+    grow().await.unwrap();
+    grow().await.unwrap();
+
+    let error = grow().await.unwrap_err();
+    assert_eq!((error.code(), error.to_string().as_str()), (413, "Request entity too large: limit is 8388608"));
 }
