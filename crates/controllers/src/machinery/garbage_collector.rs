@@ -123,8 +123,19 @@ fn orphan(view: &dyn View, owner: &Value) -> Vec<Action> {
     if freed.is_empty() { without_finalizer(view, owner, ORPHAN).into_iter().collect() } else { freed }
 }
 
-/// Deletes the dependents that block an owner. Removes the owner's finalizer once none remain.
+/// Deletes an owner's dependents. Removes the owner's finalizer once none of them blocks it.
 fn delete_foreground(view: &dyn View, owner: &Value) -> Vec<Action> {
+    let uid = meta::uid(owner);
+    let mut actions = unblock(view, owner);
+
+    // These come last, so that a failure to delete one does not hold up the owner.
+    let others = view.by_owner(uid).filter(|dependent| !owner::blocks(dependent, uid));
+    actions.extend(collect_all(view, others, None));
+    actions
+}
+
+/// Deletes the dependents that block an owner. Removes the owner's finalizer once none remain.
+fn unblock(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
     let mut blocking = view.by_owner(uid).filter(|dependent| owner::blocks(dependent, uid)).peekable();
     if blocking.peek().is_none() {

@@ -80,12 +80,23 @@ fn foreground_owner_waits_for_blocking_dependents() {
     let owner = || World::default().with(&CONFIG_MAP, "n", "a", dying(&[FOREGROUND, "example.com/f"]));
     let freed = "patch configmaps n/a {\"metadata\":{\"finalizers\":[\"example.com/f\"]}}";
     check(&owner(), &owner_key("a"), &[freed]);
-    check(&owner().with(&SECRET, "n", "s", owned(&[to("a", false)])), &owner_key("a"), &[freed]);
+    let deleted = "delete secrets n/s Background";
+    check(&owner().with(&SECRET, "n", "s", owned(&[to("a", false)])), &owner_key("a"), &[freed, deleted]);
     let blocked = || owner().with(&SECRET, "n", "s", owned(&[to("a", true)]));
     check(&blocked(), &owner_key("a"), &["delete secrets n/s Background"]);
     let below = reference("v1", "Secret", "s", "u-s", true);
     let deeper = blocked().with(&SECRET, "n", "t", owned(&[below]));
     check(&deeper, &owner_key("a"), &["delete secrets n/s Foreground"]);
+}
+
+#[test]
+fn foreground_deletes_other_dependents_while_one_blocks() {
+    let mut stuck = dying(&["example.com/f"]);
+    stuck["metadata"]["ownerReferences"] = json!([to("a", true)]);
+    let world =
+        secret(&[to("a", false)]).with(&SECRET, "n", "t", stuck).with(&CONFIG_MAP, "n", "a", dying(&[FOREGROUND]));
+
+    check(&world, &owner_key("a"), &["delete secrets n/s Background"]);
 }
 
 /// Returns a ConfigMap in foreground deletion that has an owner itself.
