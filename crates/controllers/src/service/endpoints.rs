@@ -128,9 +128,15 @@ fn subsets(service: &Service, pods: &[Pod], avoided_nodes: &BTreeSet<&str>) -> (
     let publishes_all = service_pods::publishes_all(service);
     let family = fields::families(service.as_value()).first().copied().unwrap_or("IPv4");
 
+    // Ready pods come first, so that truncation drops the others, as upstream.
+    let (ready, unready): (Vec<&Pod>, Vec<&Pod>) =
+        pods.iter().filter(|pod| publishes_all || !pod.is_being_deleted()).partition(|pod| {
+            publishes_all || (service_pods::is_ready(pod) && !avoided_nodes.contains(pod.spec().node_name()))
+        });
+
     let mut subsets: BTreeMap<BTreeSet<String>, Subset> = BTreeMap::new();
     let mut remaining = MAX_ADDRESSES;
-    for pod in pods.iter().filter(|pod| publishes_all || !pod.is_being_deleted()) {
+    for (index, pod) in ready.iter().chain(&unready).enumerate() {
         let Some(address) = service_pods::address(pod, family) else { continue };
         let Ok(ip) = address.parse() else { continue };
         let ports = ports(service, pod);
@@ -144,8 +150,7 @@ fn subsets(service: &Service, pods: &[Pod], avoided_nodes: &BTreeSet<&str>) -> (
         remaining -= 1;
 
         let subset = subsets.entry(ports).or_default();
-        let is_ready = service_pods::is_ready(pod) && !avoided_nodes.contains(pod.spec().node_name());
-        let side = if publishes_all || is_ready { &mut subset.ready } else { &mut subset.unready };
+        let side = if index < ready.len() { &mut subset.ready } else { &mut subset.unready };
         side.insert((ip, pod.uid().to_owned()), endpoint(service, pod, address));
     }
     (to_values(subsets), false)
@@ -270,6 +275,24 @@ mod tests {
             let tainted = json!({ "spec": { "taints": [{ "key": UNFIT, "effect": "NoSchedule" }] } });
             assert_eq!(world.enqueued(&CONTROLLER, &NODE, "", "n", Some(json!({})), Some(tainted.clone())), [key()]);
             assert_eq!(world.enqueued(&CONTROLLER, &NODE, "", "n", Some(tainted.clone()), Some(tainted)), []);
+        }
+    }
+
+    #[test]
+    fn truncation_drops_unready_addresses_first() {
+        // The unready pods sort first by name and by address.
+        for (unready, ready, expected) in [(600, 400, [600, 400]), (1000, 5, [995, 5]), (5, 1001, [0, 1000])] {
+            let mut world = world();
+            for index in 0..unready + ready {
+                let ip = format!("10.1.{}.{}", index / 256, index % 256);
+                let status = if index < unready { "False" } else { "True" };
+                world = world.with(&POD, "d", &format!("p{index:04}"), pod(&ip, status));
+            }
+
+            let object = written(&world);
+            let count = |field: &str| object["subsets"][0][field].as_array().map_or(0, |all| all.len());
+            assert_eq!([count("notReadyAddresses"), count("addresses")], expected);
+            assert_eq!(meta::annotation(&object, OVER_CAPACITY).is_some(), unready + ready > MAX_ADDRESSES);
         }
     }
 
