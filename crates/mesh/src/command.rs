@@ -48,7 +48,10 @@ use crate::cli::{BackupCommand, Cli, Command};
 /// Runs the command.
 pub(crate) fn run(cli: Cli) -> Result<()> {
     match cli.command {
-        Command::Up { service, output, node } => up::up((service, output), &node),
+        Command::Up { service, output, node } => {
+            crate::systemd::drop_in::update_if_service();
+            up::up((service, output), &node)
+        }
         Command::Join { addresses, token, token_file, replace, service, output, node } => {
             up::join(&addresses, (token.as_deref(), token_file.as_deref()), replace, (service, output), &node)
         }

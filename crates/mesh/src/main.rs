@@ -32,6 +32,7 @@ fn main() -> std::process::ExitCode {
         .or_else(import::agent_main)
         .or_else(chaos_checker::agent_main)
         .or_else(guard::guard_main)
+        .or_else(systemd::drop_in::update_main)
     {
         return code;
     }

@@ -1,5 +1,7 @@
 //! Queries and controls the units in `packaging/`.
 
+pub(crate) mod drop_in;
+
 use std::fmt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -12,6 +14,10 @@ pub(crate) const DATA_DIR: &str = "/var/lib/mesh";
 
 pub(crate) const NODE_UNIT: Unit = Unit("mesh.service");
 pub(crate) const DATAPLANE_UNIT: Unit = Unit("mesh-dataplane.service");
+pub(crate) const UNITS: [Unit; 2] = [NODE_UNIT, DATAPLANE_UNIT];
+
+/// Where a manual installation puts the units, and where drop-ins go. Packages install their units elsewhere.
+pub(crate) const UNIT_DIR: &str = "/etc/systemd/system";
 
 /// The unit's `RestartPreventExitStatus`, which is `EX_CONFIG` in sysexits.h.
 const NO_RESTART: u8 = 78;
@@ -41,21 +47,42 @@ pub(crate) fn manages(data_dir: &Path) -> bool {
     data_dir == Path::new(DATA_DIR) && Path::new("/run/systemd/system").is_dir()
 }
 
+/// Makes systemd read the units' files again.
+pub(crate) fn reload() -> Result<()> {
+    check(&["daemon-reload"]).map(drop)
+}
+
+/// Runs systemctl, and returns its standard output if it succeeds.
+fn check(arguments: &[&str]) -> Result<String> {
+    let output = systemctl(arguments)?;
+    ensure!(
+        output.status.success(),
+        "`systemctl {}` failed ({}): {}",
+        arguments.join(" "),
+        output.status,
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn systemctl(arguments: &[&str]) -> Result<Output> {
+    // A terminal sends Ctrl-C to the whole process group. A second one must not stop the undoing of a start.
+    Command::new("systemctl").args(arguments).process_group(0).output().context("cannot run systemctl")
+}
+
 /// A systemd unit, which need not be installed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unit(&'static str);
 
 impl Unit {
     /// Runs `systemctl VERB` on the unit.
     pub(crate) fn run(self, verb: &str) -> Result<()> {
-        let output = self.systemctl(verb)?;
-        ensure!(
-            output.status.success(),
-            "`systemctl {verb} {self}` failed ({}): {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-        Ok(())
+        check(&[verb, self.0]).map(drop)
+    }
+
+    /// Returns a line `NAME=VALUE` for each of these comma-separated properties.
+    fn show(self, properties: &str) -> Result<String> {
+        check(&["show", "--property", properties, self.0])
     }
 
     pub(crate) fn is_installed(self) -> bool {
@@ -73,7 +100,8 @@ impl Unit {
 
     /// Returns whether the unit is active, or is waiting for its next restart.
     pub(crate) fn is_started(self) -> bool {
-        self.systemctl("is-active").is_ok_and(|output| matches!(output.stdout.trim_ascii(), b"active" | b"activating"))
+        systemctl(&["is-active", self.0])
+            .is_ok_and(|output| matches!(output.stdout.trim_ascii(), b"active" | b"activating"))
     }
 
     /// Returns the end of the unit's log, or nothing if the journal is unavailable.
@@ -81,11 +109,6 @@ impl Unit {
         let output =
             Command::new("journalctl").args(["--unit", self.0, "--output", "cat", "--lines", LOG_LINES]).output();
         output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
-    }
-
-    fn systemctl(self, verb: &str) -> Result<Output> {
-        // A terminal sends Ctrl-C to the whole process group. A second one must not stop the undoing of a start.
-        Command::new("systemctl").args([verb, self.0]).process_group(0).output().context("cannot run systemctl")
     }
 }
 

@@ -54,6 +54,11 @@ pub(super) fn run(config: &Config, mode: &StartMode, output: Output, args: &Node
     check_machine(config, args)?;
     warn_about_variables()?;
 
+    // This must come before a start, which is when systemd would change the owners.
+    if let Err(error) = systemd::drop_in::update() {
+        eprintln!("warning: {error:#}");
+    }
+
     let change = Change {
         lock: CommandLock::acquire()?,
         transition: mode.plan(data_dir())?,
