@@ -7,6 +7,7 @@ mod backup;
 mod members;
 mod recover;
 mod restore;
+mod uninstall;
 
 use std::fs;
 use std::path::Path;

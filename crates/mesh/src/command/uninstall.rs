@@ -1,8 +1,8 @@
 //! `mesh uninstall`: removes the node from its cluster and everything it created from this machine.
 //!
-//! The node first leaves the cluster, as with `mesh leave`. Each kind of resource is then removed independently,
-//! whether or not the node is running, so that one failure does not block the rest. Volume data that exists nowhere
-//! else stays, unless the user passes `--delete-volume-data`.
+//! The node first leaves the cluster, as with `mesh leave`. Its resources are then removed, whether or not the node is
+//! running. Its directories go last and only if nothing has failed, because a second run finds the rest through them.
+//! Volume data that exists nowhere else stays, unless the user passes `--delete-volume-data`.
 
 mod machine;
 mod report;
@@ -75,9 +75,11 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
 
     let resources = NodeResources::find(&data_dir, paths);
     if state == MemberState::NotMember && !resources.any() && machine::known_units(&data_dir).is_empty() {
-        return args.output.print(&UninstallReport::default(), "there is nothing to uninstall on this machine");
+        let message = format!("there is nothing to uninstall: {} holds no node", data_dir.display());
+        return args.output.print(&UninstallReport::default(), message);
     }
     resources.check()?;
+    resources.check_containerd()?;
 
     // A node cannot leave with its volumes, and cannot move them without a drain.
     let cannot_leave = args.drain.no_drain && !args.delete_volume_data && volumes::has_volumes(&data_dir);
@@ -87,6 +89,12 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     eprint!("{}{}", warning(&state, &data_dir, keeps_member), volumes::warning(&data_dir, &disposal));
     if !args.yes {
         confirm()?;
+
+        // While the prompt waited, another node may have joined, or this one may have stopped.
+        ensure!(
+            member_state(&data_dir).await? == state,
+            "nothing was changed, because the node or its cluster has changed meanwhile: run the command again"
+        );
     }
 
     let mut report = UninstallReport::new(args.output);
@@ -111,8 +119,9 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         down::stop_dataplane(dir).await?;
     }
 
-    let failed = resources.remove(&disposal, &mut report).await;
+    // Once the data directory is gone, a second run would find nothing to do.
     machine::remove_units(&data_dir, &mut report)?;
+    let failed = resources.remove(&disposal, &mut report).await;
 
     if let MemberState::Running { name, others: 1.. } | MemberState::Stopped { name, others: 1.. } = &state
         && (keeps_member || matches!(state, MemberState::Stopped { .. }))
@@ -120,14 +129,16 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         report
             .note(format!("node {name} is still a member of the cluster: run `mesh remove {name}` on another machine"));
     }
-    if let Some(message) = machine::leftovers_note() {
+    if failed.is_empty()
+        && let Some(message) = machine::leftovers_note()
+    {
         report.note(message);
     }
 
     report.finish()?;
     ensure!(
         failed.is_empty(),
-        "failed to remove: {}; run this command again, or reboot the machine",
+        "failed to remove: {}; fix the cause or reboot the machine, and run this command again",
         failed.join("; ")
     );
     Ok(())

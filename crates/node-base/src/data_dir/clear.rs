@@ -26,11 +26,10 @@ fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
     // A pod that did not stop in time still has persistent data mounted in its directory.
     ::kubelet::volumes::cleanup::remove_all_pods(dir)?;
 
-    // In this order, an interruption leaves a former member, which can be replaced.
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     // `member.json` goes first and the disk key last. An interruption then leaves a former member, which can be
     // replaced.
-    entries.sort_by_key(|entry| (entry.file_name() != MEMBERSHIP, entry.file_name() == DISK_KEY));
+    entries.sort_by_key(|entry| entry.file_name() != MEMBERSHIP);
 
     let mut kept = Vec::new();
     let mut keys = Vec::new();
@@ -39,13 +38,15 @@ fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
 
         if name.starts_with(RECOVERY_KEY) {
             keys.push(entry.path());
-        } else if !PROTECTED.contains(&name.as_str()) {
+        } else if !PROTECTED.contains(&name.as_str()) && name != DISK_KEY && name != STARTED_MARKER {
             kept.extend(remove_entry(&entry.path())?);
         }
     }
 
     // The marker lets a new node start beside the remaining data, and lets `mesh uninstall` recognize the directory.
+    // Until it exists, the disk key serves that purpose.
     File::create(dir.join(STARTED_MARKER))?;
+    kept.extend(remove_entry(&dir.join(DISK_KEY))?);
 
     let items = vacate(&Disk(dir.to_owned()), disposal)?;
     kept.extend(items.iter().map(|item| dir.join(&item.path)));

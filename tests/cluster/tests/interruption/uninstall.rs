@@ -16,6 +16,8 @@ struct Uninstall {
     cluster: Cluster,
     /// A copy of the data directory from before the command.
     original: PathBuf,
+    /// The content of the marker beside the directory.
+    marker: Vec<u8>,
 }
 
 #[test]
@@ -29,7 +31,9 @@ fn state_is_removed_and_the_volume_is_kept() {
 
     let original = cluster.root().join("original");
     replace_with_copy(dir, &original).unwrap();
-    interrupt_at_every_step(&mut Uninstall { cluster, original }).unwrap();
+    let marker = fs::read(dir.with_extension("node")).unwrap();
+
+    interrupt_at_every_step(&mut Uninstall { cluster, original, marker }).unwrap();
 }
 
 impl Scenario for Uninstall {
@@ -38,6 +42,7 @@ impl Scenario for Uninstall {
     }
 
     fn reset(&mut self) -> Result<()> {
+        fs::write(self.root().with_extension("node"), &self.marker)?;
         replace_with_copy(&self.original, self.root())
     }
 
@@ -51,6 +56,8 @@ impl Scenario for Uninstall {
     }
 
     fn check_finished(&mut self) -> Result<()> {
+        ensure!(!self.root().with_extension("node").exists(), "the marker is left");
+
         for entry in fs::read_dir(self.root())? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             ensure!(

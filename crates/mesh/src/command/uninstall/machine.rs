@@ -3,25 +3,18 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
 use super::report::UninstallReport;
-use crate::systemd::{self, DATA_DIR, DATAPLANE_UNIT, NODE_UNIT, Unit};
-
-/// The units. A manual installation copies them to `/etc/systemd/system`; packages install theirs elsewhere.
-const UNITS: [Unit; 2] = [NODE_UNIT, DATAPLANE_UNIT];
-const DIR: &str = "/etc/systemd/system";
-
-/// The path of the binary when it was installed from a package.
-const PACKAGED: &str = "/usr/bin/mesh";
+use crate::systemd::{self, DATA_DIR, UNIT_DIR, UNITS, Unit, drop_in};
 
 /// Where a package keeps the binary while it is being purged. See `packaging/package/keeping.sh`.
 const PURGING: &str = "/var/lib/mesh-nodes";
 
-/// dpkg's file list for the package. It exists only if the Debian package is installed.
-const DPKG: &str = "/var/lib/dpkg/info/mesh.list";
+/// Where the packages and the tarball put the binary.
+const INSTALLED: &str = "/usr/bin/mesh";
 
 /// Stops and disables the units.
 pub(super) fn stop_units(data_dir: &Path, report: &mut UninstallReport) -> Result<()> {
@@ -33,19 +26,27 @@ pub(super) fn stop_units(data_dir: &Path, report: &mut UninstallReport) -> Resul
     Ok(())
 }
 
-/// Removes the units of a manual installation.
+/// Removes the units of a manual installation, and Mesh's own drop-ins.
 pub(super) fn remove_units(data_dir: &Path, report: &mut UninstallReport) -> Result<()> {
-    let mut removed = false;
-    for path in UNITS.map(|unit| Path::new(DIR).join(unit.to_string())) {
-        if data_dir == Path::new(DATA_DIR) && path.is_file() {
-            fs::remove_file(&path).with_context(|| path.display().to_string())?;
-            report.removed("unit", path.display().to_string());
-            removed = true;
-        }
+    if data_dir != Path::new(DATA_DIR) {
+        return Ok(());
     }
 
-    if removed && systemd::manages(data_dir) {
-        Command::new("systemctl").arg("daemon-reload").status().context("cannot run systemctl")?;
+    // The unit goes first, so that an old one is never left without its drop-in.
+    let paths = UNITS.into_iter().flat_map(|unit| [Path::new(UNIT_DIR).join(unit.to_string()), drop_in::path(unit)]);
+    let paths: Vec<_> = paths.filter(|path| path.is_file()).collect();
+    for path in &paths {
+        fs::remove_file(path).with_context(|| path.display().to_string())?;
+        report.removed("unit", path.display().to_string());
+    }
+
+    for unit in UNITS {
+        // This fails if the operator has drop-ins too.
+        let _ = drop_in::path(unit).parent().map(fs::remove_dir);
+    }
+
+    if !paths.is_empty() && systemd::manages(data_dir) {
+        systemd::reload()?;
     }
     Ok(())
 }
@@ -64,10 +65,34 @@ pub(super) fn leftovers_note() -> Option<String> {
     }
 
     let settings = if Path::new("/etc/mesh").exists() { "your settings in /etc/mesh, " } else { "" };
-    let command = match (program == Path::new(PACKAGED), Path::new(DPKG).exists()) {
-        (true, true) => "apt-get purge mesh".to_owned(),
-        (true, false) => "rpm -e mesh".to_owned(),
-        (false, _) => format!("rm {}", program.display()),
-    };
+    let command = removal_command(&program, |command| {
+        command.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
+    });
     Some(format!("done; not removed: {settings}the mesh binary ({command})"))
+}
+
+/// Returns how to remove a binary. `succeeds` runs a package manager's query for the package that owns it.
+fn removal_command(program: &Path, succeeds: impl Fn(&mut Command) -> bool) -> String {
+    if succeeds(Command::new("dpkg-query").arg("--search").arg(program)) {
+        "apt-get purge mesh".to_owned()
+    } else if succeeds(Command::new("rpm").args(["--query", "--file"]).arg(program)) {
+        "rpm -e mesh".to_owned()
+    } else if program == Path::new(INSTALLED) {
+        format!("rm {INSTALLED}; for the tarball's other files, see docs/install/uninstall.md")
+    } else {
+        format!("rm {}", program.display())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advises_only_the_package_manager_that_owns_the_binary() {
+        for (owner, expected) in [("dpkg-query", "apt-get purge"), ("rpm", "rpm -e"), ("", "rm /usr/bin/mesh")] {
+            let advice = removal_command(Path::new(INSTALLED), |command| command.get_program() == owner);
+            assert!(advice.starts_with(expected), "{owner}: {advice}");
+        }
+    }
 }

@@ -39,6 +39,16 @@ impl UninstallReport {
         self.removed.push(RemovedResource { what: what.to_owned(), detail });
     }
 
+    /// Records what a step has removed, if anything. Returns a message if the step has failed.
+    pub(super) fn step(&mut self, what: &str, outcome: Result<Option<String>>) -> Option<String> {
+        match outcome {
+            Ok(Some(detail)) => self.removed(what, detail),
+            Ok(None) => {}
+            Err(error) => return Some(format!("{what} ({})", crate::telemetry::chain(&error))),
+        }
+        None
+    }
+
     /// Records data that was not deleted, with a note that explains why.
     pub(super) fn kept(&mut self, paths: &[PathBuf], note: String) {
         self.kept.extend(paths.iter().map(|path| path.display().to_string()));

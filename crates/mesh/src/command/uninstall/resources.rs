@@ -1,6 +1,7 @@
 //! Removes each kind of resource that a node creates on its machine. Resources that are already gone are skipped.
 
 use std::fs;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use actors::Config;
@@ -15,7 +16,7 @@ use net_pod::dataplane::DataplaneNode;
 use net_pod::pod::ADDRESSES;
 use node_base::data_dir::marker::NodeMarker;
 use node_base::data_dir::state::MachineState;
-use node_base::data_dir::{DataDir, FEED, IDENTITY, MEMBERSHIP};
+use node_base::data_dir::{DISK_KEY, DataDir, FEED, IDENTITY, MEMBERSHIP};
 use node_base::handles::feed::Feed;
 use volume::disk::PROTECTED;
 use volume::erase::Disposal;
@@ -32,6 +33,9 @@ const NOTES: &str = "/var/lib/mesh-nodes";
 /// The subdirectory of the state directory for containers.
 const CONTAINERS: &str = "containers";
 
+/// The subdirectory of that with an entry for each container that has not been cleaned up.
+const STREAMS: &str = "io";
+
 /// The directories below `podLogs` that the kubelet creates for log collectors.
 const COLLECTED: [&str; 2] = ["containers", "pods"];
 
@@ -45,8 +49,8 @@ const SOCKETS: [&str; 2] = ["device-plugins/kubelet.sock", "pod-resources/kubele
 const VOLUMES: [&str; 2] = ["pods", "plugins/kubernetes.io/csi"];
 const DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 
-/// Every data directory that a node has used contains at least one of these.
-const DATA_MARKERS: [&str; 2] = [IDENTITY, MEMBERSHIP];
+/// Every data directory that a node has used contains at least one of these. The disk key is deleted last.
+const DATA_MARKERS: [&str; 3] = [IDENTITY, MEMBERSHIP, DISK_KEY];
 
 /// What a node creates in its state directory, besides the files whose names start with `dataplane.`.
 const STATE_ENTRIES: [&str; 8] = [
@@ -67,14 +71,14 @@ fn pod_ranges(data_dir: &Path, name: &str) -> Option<Vec<IpNet>> {
     Some(feed.members.into_iter().find(|member| member.name == name)?.pod_ranges.clone())
 }
 
-/// Returns whether a custom data directory holds only what a former node has kept, or an unfinished one has written. It
+/// Returns whether a custom data directory holds only what a former node has kept, or an unfinished command has left. It
 /// has no record of other paths, and the default ones may belong to another node.
 pub(super) fn is_only_kept_data(data_dir: &Path) -> bool {
-    use MachineState::{Creating, Joining, Left, Uninstalled};
+    use MachineState::{Creating, FormerMember, Joining, Left, Uninstalled};
 
     data_dir != Config::default().data_dir
         && HostPaths::find(data_dir).is_none()
-        && matches!(MachineState::read(data_dir), Ok(Creating | Joining | Left(_) | Uninstalled))
+        && matches!(MachineState::read(data_dir), Ok(Creating | FormerMember | Joining | Left(_) | Uninstalled))
 }
 
 /// The locations of a node's resources, read before anything is removed.
@@ -104,6 +108,11 @@ impl NodeResources {
     /// Returns the state directory. A node without pods does not use it, so its contents then belong to another node.
     pub(super) fn state_dir(&self) -> Option<&Path> {
         self.host_paths.containerd.as_ref().map(|_| self.host_paths.state_dir.as_path())
+    }
+
+    /// Returns the kubelet's directory. Like the state directory, it is not that of a node without pods.
+    fn kubelet_dir(&self) -> Option<&Path> {
+        self.host_paths.containerd.as_ref().and(self.host_paths.device_plugins.parent())
     }
 
     /// Returns whether there is anything to remove.
@@ -140,37 +149,70 @@ impl NodeResources {
         Ok(())
     }
 
+    /// Fails if containers may be running without their containerd, which alone can stop them.
+    pub(super) fn check_containerd(&self) -> Result<()> {
+        let Some(socket) = self.stopped_containerd() else { return Ok(()) };
+
+        ensure!(
+            entries(&self.host_paths.state_dir.join(CONTAINERS).join(STREAMS)).is_empty(),
+            "containerd does not listen at {}, and the node's containers may still be running: start containerd or \
+             reboot, and run this command again",
+            socket.display()
+        );
+        Ok(())
+    }
+
+    /// Returns the socket of the node's containerd, if nothing listens there.
+    fn stopped_containerd(&self) -> Option<&Path> {
+        self.host_paths.containerd.as_deref().filter(|socket| UnixStream::connect(socket).is_err())
+    }
+
     /// Removes all resources and reports each. Returns a message for each kind that could not be removed.
     pub(super) async fn remove(&self, disposal: &Disposal, report: &mut UninstallReport) -> Vec<String> {
-        let mut failed = Vec::new();
-        let mut note = |what: &str, removed: Result<Option<String>>| match removed {
-            Ok(Some(detail)) => report.removed(what, detail),
-            Ok(None) => {}
-            Err(error) => failed.push(format!("{what} ({})", chain(&error))),
-        };
-
         if !self.is_only_kept_data {
-            note("containers", self.remove_containers().await);
-            note("network", self.remove_network().await);
-            note("control groups", self.remove_cgroups());
-            note("mounts", self.remove_mounts());
-            note("logs", self.remove_logs());
-            note("sockets", self.remove_sockets());
-            note("state", self.remove_state());
+            let failed = self.remove_from_host(report).await;
+            if !failed.is_empty() {
+                return failed;
+            }
         }
 
-        if let Err(error) = self.remove_data(disposal, report) {
-            failed.push(format!("data ({})", chain(&error)));
+        let removed = self.remove_data(disposal, report);
+        Vec::from_iter(removed.err().map(|error| format!("data ({})", chain(&error))))
+    }
+
+    /// Removes everything outside the data directory. Returns a message for each kind that could not be removed.
+    async fn remove_from_host(&self, report: &mut UninstallReport) -> Vec<String> {
+        if let Some(socket) = self.stopped_containerd() {
+            report.note(format!("containerd does not listen at {}, so any images stay in it", socket.display()));
         }
-        failed
+
+        // Containers that still run need their network policies and their mounts.
+        if let Some(failure) = report.step("containers", self.remove_containers().await) {
+            return vec![failure];
+        }
+
+        // These are independent, so that one failure does not block the rest.
+        let failures = [
+            report.step("network", self.remove_network().await),
+            report.step("control groups", self.remove_cgroups()),
+            report.step("mounts", self.remove_mounts()),
+            report.step("logs", self.remove_logs()),
+            report.step("sockets", self.remove_sockets()),
+        ];
+        if failures.iter().any(Option::is_some) {
+            return failures.into_iter().flatten().collect();
+        }
+
+        Vec::from_iter(report.step("state", self.remove_state()))
     }
 
     /// Removes the node's pods and images from containerd. Like the following methods, it returns a description of what
     /// it removed, or `None` if there was nothing.
     async fn remove_containers(&self) -> Result<Option<String>> {
-        let Some(socket) = self.host_paths.containerd.as_ref().filter(|socket| socket.exists()) else {
-            return Ok(None);
-        };
+        let Some(socket) = &self.host_paths.containerd else { return Ok(None) };
+        if self.stopped_containerd().is_some() {
+            return self.check_containerd().map(|()| None);
+        }
 
         let containerd = Containerd::open(ContainerdConfig {
             socket: socket.clone(),
@@ -224,12 +266,12 @@ impl NodeResources {
     /// Returns the mounts that drivers made for pods. Excludes the kubelet directory itself, which may be a mounted
     /// disk.
     fn volume_mounts(&self) -> Result<Vec<PathBuf>> {
-        let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(Vec::new()) };
+        let Some(dir) = self.kubelet_dir() else { return Ok(Vec::new()) };
         let is_volume = |path: &PathBuf| VOLUMES.iter().any(|part| path.starts_with(dir.join(part)));
         let volumes = mounts::below(dir)?.into_iter().filter(is_volume);
 
         // Another kubelet may be using the same directory.
-        if std::os::unix::net::UnixStream::connect(dir.join(SOCKETS[0])).is_ok() {
+        if UnixStream::connect(dir.join(SOCKETS[0])).is_ok() {
             return Ok(Vec::new());
         }
         Ok(volumes.collect())
@@ -259,12 +301,12 @@ impl NodeResources {
 
     /// Removes the kubelet's sockets, and its directories if they are empty.
     fn remove_sockets(&self) -> Result<Option<String>> {
-        let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(None) };
+        let Some(dir) = self.kubelet_dir() else { return Ok(None) };
 
         let mut removed = Vec::new();
         for socket in SOCKETS.map(|name| dir.join(name)) {
             // A socket that accepts connections belongs to another kubelet.
-            if socket.exists() && std::os::unix::net::UnixStream::connect(&socket).is_err() {
+            if socket.exists() && UnixStream::connect(&socket).is_err() {
                 fs::remove_file(&socket).with_context(|| socket.display().to_string())?;
                 removed.push(socket.display().to_string());
             }
@@ -309,6 +351,10 @@ impl NodeResources {
     /// Clears the data directory, except for what `disposal` keeps, and reports both.
     fn remove_data(&self, disposal: &Disposal, report: &mut UninstallReport) -> Result<()> {
         NodeMarker::remove(&self.data_dir);
+        if let Some((path, _)) = NodeMarker::find(&self.data_dir) {
+            // It would block the next node. This repeats the removal to learn why it fails.
+            fs::remove_file(&path).with_context(|| path.display().to_string())?;
+        }
         if !self.data_dir.exists() {
             return Ok(());
         }
@@ -392,6 +438,21 @@ mod tests {
 
         uninstall(&Disposal::Everything);
         assert!(!data.exists());
+    }
+
+    #[tokio::test]
+    async fn nothing_is_removed_while_containers_may_be_running() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [data, state] = ["data", "state"].map(|name| dir.path().join(name));
+        let paths = [data.join(MEMBERSHIP), state.join("containers/io/0123")];
+        paths.iter().for_each(|path| fs::create_dir_all(path).expect("made"));
+
+        let containerd = Some(dir.path().join("stopped.sock"));
+        let resources = NodeResources::find(&data, HostPaths { state_dir: state, containerd, ..HostPaths::default() });
+        let failed = resources.remove(&Disposal::Everything, &mut UninstallReport::default()).await;
+
+        assert!(matches!(&failed[..], [failure] if failure.contains("start containerd")), "{failed:?}");
+        assert!(paths.iter().all(|path| path.exists()));
     }
 
     #[test]
