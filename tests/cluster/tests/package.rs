@@ -3,6 +3,7 @@
 
 mod installer;
 mod service;
+mod units;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
