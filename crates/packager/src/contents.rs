@@ -23,9 +23,20 @@ const FILES: &[(&str, &str)] = &[
 pub(crate) const DOC_DIR: &str = "usr/share/doc/mesh";
 
 /// The manual, and the files and directories that it links to.
-const DOCUMENTS: &[&str] = &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "SECURITY.md", "docs", "examples"];
+const DOCUMENTS: &[&str] = &[
+    "README.md",
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "LICENSE",
+    "Dockerfile",
+    "docker-compose.yml",
+    "docs",
+    "examples",
+];
 
-/// Other files there are source code, or something that a developer left behind, such as a kubeconfig.
+/// Other files in those directories are source code, or something that a developer left behind, such as a kubeconfig.
 const DOCUMENT_EXTENSIONS: &[&str] = &["md", "png", "svg", "yaml", "yml"];
 
 /// Shell completions: shell and destination.
@@ -134,7 +145,7 @@ fn documents(root: &Path, path: &Path) -> Result<Vec<File>> {
         for entry in fs::read_dir(&source)? {
             files.extend(documents(root, &path.join(entry?.file_name()))?);
         }
-    } else if DOCUMENT_EXTENSIONS.contains(&extension) {
+    } else if DOCUMENT_EXTENSIONS.contains(&extension) || DOCUMENTS.iter().any(|listed| path == Path::new(listed)) {
         files.push(File::new(format!("{DOC_DIR}/{}", path.display()), 0o644, read(&source)?));
     }
 
@@ -185,6 +196,27 @@ mod tests {
 
         assert!(paths.contains(&"usr/share/doc/mesh/docs/operate/quorum-loss.md"), "{paths:?}");
         assert!(!paths.contains(&"usr/share/doc/mesh/examples/app/Cargo.toml"));
+    }
+
+    #[test]
+    fn links_in_the_manual_lead_to_packaged_files() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let contents = Contents::gather(&root, Path::new("/bin/true"), None).expect("the contents");
+        let installed = tempfile::tempdir().expect("a directory");
+        for file in &contents.files {
+            let path = installed.path().join(&file.path);
+            fs::create_dir_all(path.parent().expect("a parent")).expect("made");
+            fs::write(path, "").expect("written");
+        }
+
+        for page in contents.files.iter().filter(|file| file.path.ends_with(".md")) {
+            let text = String::from_utf8_lossy(&page.content);
+            let links = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
+
+            for link in links.filter(|link| !link.is_empty() && !link.contains("://")) {
+                assert!(installed.path().join(&page.path).with_file_name(link).exists(), "{}: {link}", page.path);
+            }
+        }
     }
 
     #[test]
