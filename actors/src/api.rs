@@ -25,12 +25,12 @@ use net_cluster::pipe::{AcceptStream, PipeStream};
 use net_cluster::{Endpoint, KeyFingerprint, NodeId};
 use node_base::handles::{ClusterKey, LocalApi, LocalNode, Members, Serving, Store};
 use parking_lot::Mutex;
-use pki::cluster_key;
 use pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
+use pki::{cluster_key, rotation};
 use store::View;
 use supervisor::{Error, Mailbox, Next, Rules, Work};
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{debug, info};
 
 use crate::kubelet::streams::NodeStreams;
 
@@ -51,6 +51,7 @@ pub(crate) struct Handles {
     pub(crate) cluster_key: ClusterKey,
     pub(crate) key_keeper: Mailbox<cluster_key::Keeper>,
     pub(crate) backends: Backends,
+    pub(crate) api: LocalApi,
     pub(crate) api_sender: watch::Sender<Option<Serving>>,
 }
 
@@ -144,6 +145,11 @@ impl Api {
         self.start(&view, &secrets)?;
         self.audit_spooled().await;
         self.bootstrap(&view, &secrets).await?;
+
+        // A failure must not delay the next run, which may have a revocation to apply.
+        if let Err(error) = rotation::usage::save(store, &self.handles.api).await {
+            debug!(%error, "failed to record the users of the old CAs");
+        }
         Ok(Next::Done)
     }
 

@@ -375,6 +375,7 @@ fn start_api(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps, keys: &K
             members,
             endpoint,
             cluster_key,
+            api,
             api_sender,
             key_keeper: keys.key_keeper.clone(),
             backends: wiring.api_backends()

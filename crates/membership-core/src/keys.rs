@@ -22,6 +22,8 @@ pub const SECRETS: &str = "mesh/secrets/";
 
 /// The [`crate::trust::Rotation`] record, present during a CA rotation.
 pub const ROTATION: &str = "mesh/rotation";
+/// The credentials that users have presented during a CA rotation, which `pki` defines.
+pub const CREDENTIAL_USAGE: &str = "mesh/credential-usage";
 /// The [`crate::trust::Authorities`] record, present once the CAs have been replaced.
 pub const AUTHORITIES: &str = "mesh/authorities";
 /// Prefix of [`crate::trust::RevokedUser`] records.

@@ -8,18 +8,19 @@
 //!
 //! In between, an old credential can obtain a new one. [`replace_now`] has no such period, and interrupts clients instead.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+pub mod usage;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::kinds::pod::POD;
 use api::meta;
 use api_views::{ObjectMeta, Pod};
-use apiserver::credentials::client_certificates::CredentialUsage;
 use apiserver::object;
 use auth::token::Signer;
 use futures::future::join_all;
 use membership_core::trust::{Authorities, Rotation, put_secret};
-use membership_core::{NodeId, features, keys, member, token, trust};
+use membership_core::{NodeId, Role, features, keys, member, token, trust};
 use net_cluster::rpc::{Handlers, Json, Nothing};
 use net_cluster::seal::SealKey;
 use net_cluster::{Endpoint, declare_calls};
@@ -30,6 +31,7 @@ use supervisor::Error;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use self::usage::Usage;
 use crate::cluster_key::{self, SECRET};
 use crate::secrets::{NAMES, NEXT, Secrets, sealed};
 use crate::{Unavailable, token_secrets};
@@ -60,7 +62,7 @@ pub enum RotationError {
     #[error("a CA rotation is already in progress: see `mesh rotate status`")]
     InProgress,
     /// No rotation is in progress.
-    #[error("no CA rotation is in progress: start one with `mesh rotate begin`")]
+    #[error("no CA rotation is in progress, so any earlier one has finished: start one with `mesh rotate begin`")]
     NotStarted,
     /// The old CAs or keys are still in use.
     #[error("the old CAs and keys are still needed:\n{}\nresolve these first, or use --force to cut off their access", list(.0))]
@@ -171,17 +173,20 @@ fn activate(view: &View, secrets: &Secrets, key: &SealKey, since: i64) -> Vec<Op
 /// # Errors
 /// See [`RotationError`].
 pub async fn finish(handles: &Handles, force: bool) -> Result<(), RotationError> {
-    let blockers = blockers(handles).await?.ok_or(RotationError::NotStarted)?;
-    if !force && !blockers.is_empty() {
-        return Err(RotationError::StillInUse(blockers));
-    }
-
     let (view, key) = view_and_key(handles).await?;
     let next = Secrets::open(&view, &key).map_err(Error::from)?.next.ok_or(RotationError::NotStarted)?;
     let successor = SealKey::from_bytes(cluster_key::successor(&view, &key)?.ok_or(RotationError::NotStarted)?);
-    wait_for_next_key(handles, &key_hash(&successor)).await?;
+    wait_for_next_key(handles, &view, &key_hash(&successor)).await?;
 
-    // A join token may have been created during the wait.
+    // This follows the wait, during which a user may have connected or a voter may have failed.
+    if !force {
+        let blockers = blockers(handles).await?.ok_or(RotationError::NotStarted)?;
+        if !blockers.is_empty() {
+            return Err(RotationError::StillInUse(blockers));
+        }
+    }
+
+    // A join token may have been created in the meantime.
     let mut ops = activate(&handles.store.view().await?, &next.secrets, &successor, next.started);
     ops.push(Op::Delete(keys::ROTATION.into()));
     ops.extend(without_next());
@@ -193,10 +198,10 @@ pub async fn finish(handles: &Handles, force: bool) -> Result<(), RotationError>
 
 /// Waits until this voter and a majority have saved the next cluster key, which each does shortly after [`begin`]. If
 /// only a few disks held the key, losing them would lose the secrets.
-async fn wait_for_next_key(handles: &Handles, hash: &str) -> Result<(), Error> {
+async fn wait_for_next_key(handles: &Handles, view: &View, hash: &str) -> Result<(), Error> {
     let deadline = Instant::now() + KEY_TIMEOUT;
     loop {
-        let others = query_voters(&handles.members, &handles.endpoint).await;
+        let others = query_voters(handles, view).await;
         let local = VoterStatus::local(&handles.api, &handles.cluster_key);
 
         match next_key_is_durable(&local, &others, hash) {
@@ -209,7 +214,7 @@ async fn wait_for_next_key(handles: &Handles, hash: &str) -> Result<(), Error> {
 /// Succeeds if this voter and a majority of all voters have saved the key with this `hash`.
 fn next_key_is_durable(
     local: &VoterStatus,
-    others: &BTreeMap<NodeId, Option<VoterStatus>>,
+    others: &BTreeMap<String, Option<VoterStatus>>,
     hash: &str,
 ) -> Result<(), NextKeyError> {
     if !local.holds(hash) {
@@ -227,9 +232,10 @@ fn key_hash(key: &SealKey) -> String {
     auth::certificate::id(&key.to_bytes())
 }
 
-/// Returns the operations that delete the staged next secrets.
+/// Returns the operations that delete the staged next secrets, and the record of who has used them.
 pub fn without_next() -> impl Iterator<Item = Op> {
-    NAMES.into_iter().chain([SECRET]).map(|name| Op::Delete(keys::secret(&format!("{NEXT}{name}"))))
+    let secrets = NAMES.into_iter().chain([SECRET]).map(|name| keys::secret(&format!("{NEXT}{name}")));
+    secrets.chain([keys::CREDENTIAL_USAGE.into()]).map(Op::Delete)
 }
 
 /// Describes what still depends on the old CAs. Returns `None` if no rotation is in progress.
@@ -240,9 +246,12 @@ pub async fn blockers(handles: &Handles) -> Result<Option<Vec<String>>, Error> {
     let view = handles.store.view().await?;
     let Some(rotation) = trust::rotation(&view) else { return Ok(None) };
 
-    let mut statuses = query_voters(&handles.members, &handles.endpoint).await;
-    statuses.insert(handles.members.local_id, Some(VoterStatus::local(&handles.api, &handles.cluster_key)));
-    let usage_by_user = merged(statuses.values().flatten());
+    let statuses = query_voters(handles, &view).await;
+    let mut usage = Usage::stored(&view);
+    usage.merge(&Usage::local(&handles.api));
+    for status in statuses.values().flatten() {
+        usage.merge(&status.seen);
+    }
 
     let now = unix_now();
     let mut blockers = Vec::new();
@@ -251,14 +260,18 @@ pub async fn blockers(handles: &Handles) -> Result<Option<Vec<String>>, Error> {
         blockers.push(format!("the new CAs are still propagating to nodes and pods: {seconds_left} s more"));
     }
 
+    let unresponsive = statuses.iter().filter(|(_, status)| status.is_none()).map(|(name, _)| name.clone());
+    blockers.extend(named(
+        "voters do not respond, and may have clients with old credentials (start them, or `mesh remove` them)",
+        unresponsive,
+    ));
+
     let tokens = token::tokens(&view).into_iter().filter(|token| token.usable(now)).map(|token| token.id);
     blockers.extend(named("join tokens pin the old node CA (`mesh token revoke`)", tokens));
 
-    let users_of_old_credentials =
-        usage_by_user.iter().filter(|(_, usage)| usage.old > usage.new).map(|(user, _)| user.clone());
     blockers.extend(named(
         "users last connected with old credentials (`mesh kubeconfig` creates new ones)",
-        users_of_old_credentials,
+        usage.outdated_users().map(str::to_owned),
     ));
 
     blockers.extend(named(
@@ -266,7 +279,7 @@ pub async fn blockers(handles: &Handles) -> Result<Option<Vec<String>>, Error> {
         old_tokens(&handles.cluster_key, &view)?.into_iter(),
     ));
 
-    let users = usage_by_user.keys().map(String::as_str).collect();
+    let users = usage.users().collect();
     blockers.extend(named(
         "pods use the API and started before the new CA was published (`kubectl rollout restart`)",
         pods_to_restart(&view, &users, rotation.started_at).into_iter(),
@@ -350,8 +363,8 @@ struct VoterStatus {
     has_successor: bool,
     /// The hash of that key, which may still be that of a superseded rotation.
     successor_hash: Option<String>,
-    /// When each user last authenticated with old and with new credentials, in Unix seconds.
-    seen: BTreeMap<String, (i64, i64)>,
+    /// The users that have connected to its API server.
+    seen: Usage,
 }
 
 impl VoterStatus {
@@ -360,37 +373,26 @@ impl VoterStatus {
     }
 
     fn local(api: &LocalApi, cluster_key: &ClusterKey) -> Self {
-        let usages = api.borrow().as_ref().map(|serving| serving.server.credential_usage()).unwrap_or_default();
         let successor = cluster_key.get().and_then(|key| key.successor());
         Self {
             has_successor: successor.is_some(),
             successor_hash: successor.as_ref().map(key_hash),
-            seen: usages.into_iter().map(|(user, usage)| (user, (usage.old, usage.new))).collect(),
+            seen: Usage::local(api),
         }
     }
 }
 
-/// Merges the voters' records of each user's last use of old and new credentials.
-fn merged<'a>(statuses: impl Iterator<Item = &'a VoterStatus>) -> HashMap<String, CredentialUsage> {
-    let mut by_user: HashMap<String, CredentialUsage> = HashMap::new();
-    for (user, (old, new)) in statuses.flat_map(|status| &status.seen) {
-        let usage = by_user.entry(user.clone()).or_default();
-        *usage = CredentialUsage { old: usage.old.max(*old), new: usage.new.max(*new) };
-    }
-    by_user
-}
-
-/// Queries the other voters. A voter that does not respond maps to `None`.
-async fn query_voters(members: &Members, endpoint: &Endpoint) -> BTreeMap<NodeId, Option<VoterStatus>> {
-    let peers = members.peers.load();
-    let voters = peers.voters().filter(|peer| peer.id != members.local_id);
+/// Queries the other voters in `view`, and returns their statuses by name. A voter that does not respond maps to `None`.
+async fn query_voters(handles: &Handles, view: &View) -> BTreeMap<String, Option<VoterStatus>> {
+    let members = handles.members.in_view(view);
+    let voters = members.iter().filter(|member| member.role == Role::Voter && member.id != handles.members.local_id);
 
     let queries = voters.map(|voter| async {
-        let response = query_voter(endpoint, voter.id).await;
+        let response = query_voter(&handles.endpoint, voter.id).await;
         if let Err(error) = &response {
             warn!(voter = voter.name, %error, "failed to query this voter for users of the old CAs");
         }
-        (voter.id, response.ok())
+        (voter.name.clone(), response.ok())
     });
     join_all(queries).await.into_iter().collect()
 }
@@ -424,19 +426,6 @@ mod tests {
     use api_json::json;
 
     use super::*;
-
-    #[test]
-    fn user_blocks_until_new_credentials_reach_any_voter() {
-        let known = |seen: &[(&str, (i64, i64))]| VoterStatus {
-            has_successor: true,
-            successor_hash: None,
-            seen: seen.iter().map(|(user, seen)| ((*user).to_owned(), *seen)).collect(),
-        };
-        let statuses = [known(&[("ann", (10, 0)), ("bob", (10, 0))]), known(&[("ann", (0, 11))])];
-        let merged = merged(statuses.iter());
-        assert_eq!(merged["ann"], CredentialUsage { old: 10, new: 11 });
-        assert!(merged["bob"].old > merged["bob"].new);
-    }
 
     #[test]
     fn key_of_a_superseded_rotation_does_not_count() {
