@@ -161,7 +161,11 @@ fn sessions(lab: &Lab) -> Result<()> {
 }
 
 fn list(lab: &Lab) -> Result<()> {
-    lab.local("revoke anne -o json").run()?.prints(&["check the spelling", "have no owner"])?;
+    lab.local("revoke anne -o json").run()?.fails_with(&[
+        "check the spelling",
+        "have no owner",
+        "no known credential",
+    ])?;
     lab.kubectl("root").fails_with("get serviceaccount mesh-ui -n kube-system", "", &["NotFound"])?;
 
     let listed = ["still valid", " eve ", " signed ", "join-token", "session", "!kubernetes-admin"];

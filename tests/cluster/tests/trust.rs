@@ -23,6 +23,31 @@ fn cluster_controls_roles_and_credentials() {
     step("a node joins with the new CA, and all nodes restart with it", || joined(&mut cluster));
 }
 
+#[test]
+fn rotation_remembers_old_credentials_through_a_restart() {
+    let mut cluster = Cluster::start(1).unwrap();
+
+    step("a user connects with an old kubeconfig", || {
+        let ann = user(&cluster, "ann", "--user ann")?;
+        let voter = &cluster.nodes[0];
+        eventually("the feature level", PROPAGATION_LIMIT, || voter.command("rotate begin").run()?.prints(&[]))?;
+
+        eventually("the user is listed", PROPAGATION_LIMIT, || {
+            ann.prints("auth whoami", "", &["ann"])?;
+            voter.command("rotate status").run()?.prints(&[": ann"])
+        })?;
+        eventually("the voter has stored that", PROPAGATION_LIMIT, || {
+            ensure!(voter.log().contains("recorded the users"), "it has not logged it");
+            Ok(())
+        })
+    });
+    step("the user still blocks the rotation after the voter has crashed", || {
+        cluster.nodes[0].kill9()?;
+        cluster.restart(0)?;
+        cluster.nodes[0].command("rotate finish").run()?.fails_with(&[": ann"])
+    });
+}
+
 fn worker(cluster: &mut Cluster) -> Result<()> {
     let first = &cluster.nodes[0];
     eventually("the feature level", PROPAGATION_LIMIT, || {
@@ -100,6 +125,7 @@ fn revoked(cluster: &Cluster) -> Result<()> {
         .prints(&["of ann is revoked"])?;
     refused(&ann)?;
     again.prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
+    first.command("revoke anne --issued").run()?.fails_with(&["no known credential was revoked"])?;
     first.command("revoke ann").run()?.prints(&["ann", "revoked"])?;
     refused(&again)?;
     user(cluster, "ann", "--user ann --group dev")?.prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
@@ -122,6 +148,7 @@ fn begin_rotation(cluster: &mut Cluster) -> Result<()> {
     user(cluster, "new", "")?.prints("get namespaces", "", &["default"])?;
     saved_user(cluster, "ann").prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
     first.command("rotate finish").run()?.fails_with(&["still needed", "join tokens pin", "ann", "--force"])?;
+    first.command("rotate status").run()?.prints(&["voters do not respond"])?;
     first.command("rotate status").run()?.prints(&["still propagating"]).map(drop)
 }
 

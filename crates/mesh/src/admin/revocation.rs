@@ -25,9 +25,9 @@ pub(crate) struct Report {
     /// The credentials that were issued directly or indirectly, and that the revocation itself left valid.
     pub(crate) issued: Vec<IssuedCredential>,
     pub(crate) warnings: Vec<String>,
-    /// Whether no certificate of the user is on record, which often means a mistyped name.
-    #[serde(default)]
-    pub(crate) is_unknown_user: bool,
+    /// Whether the revocation matched nothing that the cluster knows, which often means a mistyped name or a wrong file.
+    #[serde(default, rename = "isUnknownUser")]
+    pub(crate) is_unknown: bool,
 }
 
 /// One entry of [`Report::issued`].
@@ -73,7 +73,7 @@ pub(super) async fn user(node: &Node, user: &str, action: Option<IssuedAction>) 
     let mut report =
         follow_up(node, user, &|all| issued::descendants(all, |issuer| issuer.user == user), action).await?;
     if !is_known(&view, user) {
-        report.is_unknown_user = true;
+        report.is_unknown = !has_other_credentials(&issued::all(&view), user, action);
         report.warnings.push(format!(
             "no certificate of {user:?} is on record: check the spelling. Certificates from 0.3.0 or earlier have no \
              record, and this command does not revoke ServiceAccount or single sign-on tokens"
@@ -95,6 +95,7 @@ pub(super) async fn certificate(node: &Node, der: &[u8], action: Option<IssuedAc
 
     let mut report = follow_up(node, user, select, action).await?;
     if !secrets.authority_ids().contains(&certificate.authority_key_id) {
+        report.is_unknown = true;
         report
             .warnings
             .push(format!("no current CA of this cluster issued the certificate of {user:?}: check the file"));
@@ -115,6 +116,12 @@ fn is_known(view: &View, user: &str) -> bool {
     all.iter().any(|credential| credential.kind == CredentialKind::Certificate && credential.user == user)
 }
 
+/// Returns whether a revocation covers anything of a user without certificates, such as a ServiceAccount.
+fn has_other_credentials(all: &[Credential], user: &str, action: Option<IssuedAction>) -> bool {
+    let revokes_issued = action == Some(IssuedAction::Revoke);
+    all.iter().any(|credential| is_held_by(credential, user) || revokes_issued && credential.issuer.user == user)
+}
+
 /// Lists or revokes what was issued, and handles the credentials of older releases.
 async fn follow_up(node: &Node, user: &str, select: &Selector<'_>, action: Option<IssuedAction>) -> Result<Report> {
     let issued = match action {
@@ -132,12 +139,7 @@ async fn follow_up(node: &Node, user: &str, select: &Selector<'_>, action: Optio
         }
     }
 
-    Ok(Report {
-        user: user.into(),
-        issued: issued.into_iter().map(Into::into).collect(),
-        warnings,
-        is_unknown_user: false,
-    })
+    Ok(Report { user: user.into(), issued: issued.into_iter().map(Into::into).collect(), warnings, is_unknown: false })
 }
 
 /// Revokes the selected credentials until none is valid, and returns them.

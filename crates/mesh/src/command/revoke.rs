@@ -41,7 +41,7 @@ pub(crate) async fn run(
     if let Some(file) = file {
         for certificate in read(file).with_context(|| file.display().to_string())? {
             let report: Report = target.call(&Request::RevokeCertificate { certificate, issued: Some(action) }).await?;
-            lines.push(format!("a certificate of {} is revoked", report.user));
+            lines.push(certificate_outcome(&report));
             reports.push(report);
         }
     }
@@ -65,17 +65,26 @@ pub(crate) async fn run(
     for warning in warnings {
         eprintln!("warning: {}", printable(warning));
     }
-    client_args.output.print(&json, printable(&lines.join("\n")))
+    client_args.output.print(&json, printable(&lines.join("\n")))?;
+
+    // A kubeconfig may also hold the certificates of other clusters.
+    ensure!(reports.iter().any(|report| !report.is_unknown), "no known credential was revoked");
+    Ok(())
 }
 
 /// Describes the revocation of a user. It goes by date, so it also covers certificates that are not on record.
 fn user_outcome(report: &Report) -> String {
     let user = &report.user;
-    if report.is_unknown_user {
+    if report.is_unknown {
         format!("no known certificate was revoked; if {user} has unrecorded ones, they are now rejected")
     } else {
         format!("all certificates issued to {user} so far are revoked")
     }
+}
+
+fn certificate_outcome(report: &Report) -> String {
+    let outcome = if report.is_unknown { "does not give access to this cluster" } else { "is revoked" };
+    format!("a certificate of {} {outcome}", report.user)
 }
 
 fn render(issued: &[&IssuedCredential], action: IssuedAction) -> String {
@@ -105,7 +114,9 @@ fn render(issued: &[&IssuedCredential], action: IssuedAction) -> String {
 fn read(file: &Path) -> Result<Vec<Vec<u8>>> {
     use std::io::Read;
     let mut text = String::new();
-    std::fs::File::open(file)?.take(FILE_LIMIT).read_to_string(&mut text)?;
+    std::fs::File::open(file)?.take(FILE_LIMIT + 1).read_to_string(&mut text)?;
+    ensure!(text.len() as u64 <= FILE_LIMIT, "the file is larger than {FILE_LIMIT} bytes");
+
     let found = certificates(&text);
     ensure!(!found.is_empty(), "no client certificate found; expected a kubeconfig or a PEM file");
     Ok(found)
