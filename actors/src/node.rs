@@ -12,6 +12,7 @@ use container_runtime::ContainerRuntime;
 use diagnosis::applications;
 use futures::future::BoxFuture;
 use membership::drain;
+use membership::removal::Remover;
 use net_cluster::Endpoint;
 use net_cluster::duplicate::Duplicate;
 use node_base::audit::Auditor;
@@ -174,6 +175,11 @@ impl Node {
     /// Returns the handles for rotating the cluster's CAs and keys.
     pub fn rotation(&self) -> rotation::Handles {
         wire!(self, rotation::Handles { store, members, endpoint, api, cluster_key })
+    }
+
+    /// Returns the handles for removing a member.
+    pub fn remover(&self) -> Remover<'_> {
+        Remover { config: &self.local.config, store: &self.store, members: &self.members, endpoint: &self.endpoint }
     }
 
     /// Returns the checks of whether this host can run a pod, or `None` if the node runs no pods.

@@ -11,16 +11,14 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use membership::ping;
+use membership::presence::{self, probe_via, responds};
 use membership_core::Role;
 use net_cluster::liveness::SMALL_CLUSTER_MAX;
-use net_cluster::rpc::{Handlers, Json};
-use net_cluster::{Dial, Endpoint, NodeId, Peers, declare_calls};
+use net_cluster::rpc::Handlers;
+use net_cluster::{Dial, Endpoint, NodeId, Peers};
 use node_base::handles::Members;
-use node_base::requests::REQUEST_MAX;
-use supervisor::Error;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use reports::Subscriptions;
 
@@ -40,27 +38,15 @@ const REPORT_GRACE: Duration = Duration::from_secs(2);
 /// Interval between scans while a watched member is unresponsive.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// Probe timeout. With [`FRESH`], a failure on a LAN is detected in under four seconds.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// Delay before also probing through the other voters, in case only this node's path to the member is broken.
 const INDIRECT_PROBE_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum concurrent probes. Other members wait for the next scan.
 const MAX_PROBES: usize = 128;
 
-declare_calls! {
-    /// Queries whether the callee can reach a member.
-    INDIRECT_PROBE = Rpc 0x181 for Voters: Json<NodeId, REQUEST_MAX> => Json<bool>;
-}
-
 /// Serves the failure detectors of other members.
 pub(crate) fn register(members: Members, endpoint: Endpoint, handlers: &Handlers) {
-    handlers.unary(
-        INDIRECT_PROBE,
-        endpoint,
-        |endpoint, _, member| async move { Ok(responds(&endpoint, member).await) },
-    );
+    presence::register(endpoint, handlers);
     reports::register(members, handlers);
 }
 
@@ -271,7 +257,7 @@ async fn probe(members: &Members, endpoint: &Endpoint, id: NodeId) -> bool {
     let direct = responds(endpoint, id);
     let indirect = async {
         sleep(INDIRECT_PROBE_DELAY).await;
-        let mut probes: FuturesUnordered<_> = voters.map(|voter| probe_via_voter(endpoint, voter.id, id)).collect();
+        let mut probes: FuturesUnordered<_> = voters.map(|voter| probe_via(endpoint, voter.id, id)).collect();
         while let Some(response) = probes.next().await {
             if matches!(response, Ok(true)) {
                 return true;
@@ -285,15 +271,6 @@ async fn probe(members: &Members, endpoint: &Endpoint, id: NodeId) -> bool {
         responds = &mut direct => responds || indirect.await,
         responds = &mut indirect => responds || direct.await,
     }
-}
-
-async fn probe_via_voter(endpoint: &Endpoint, voter: NodeId, about: NodeId) -> Result<bool, Error> {
-    Ok(timeout(PROBE_TIMEOUT * 2, INDIRECT_PROBE.call(endpoint, voter, &about)).await??)
-}
-
-/// Returns whether a member responds to this node.
-async fn responds(endpoint: &Endpoint, member: NodeId) -> bool {
-    ping::ping(endpoint, member, PROBE_TIMEOUT).await.is_ok()
 }
 
 #[cfg(test)]

@@ -6,11 +6,12 @@
 
 mod failures;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use apiserver::AuditAction;
 use futures::future::BoxFuture;
+use membership::presence;
 use membership::quorum::quorum;
 use membership_core::fitness::{Duty, Fault};
 use membership_core::voters::{Quorum, Step, plan, successor};
@@ -115,6 +116,11 @@ impl Voters {
             return Ok(Next::After(self.pause(&quorum)));
         };
 
+        let Some(step) = self.confirm(step, &members, &quorum, &dead).await else {
+            info!("postponing a change of the voter set, because too few of the new voters respond");
+            return Ok(Next::After(PERIOD));
+        };
+
         info!(?step, "changing the voter set");
         let action = audit_action(&step, &members);
         self.execute(step, &view, &members, term).await?;
@@ -123,6 +129,27 @@ impl Voters {
             self.handles.auditor.record_own(action).await;
         }
         Ok(Next::After(Duration::ZERO))
+    }
+
+    /// Returns `step`, unless it changes to voters of which no majority responds now. Then returns a change to others
+    /// that do, if there is one.
+    ///
+    /// The plan counts a member as alive until it has been unreachable for `voterFailureTimeout`, and a change to voters
+    /// that have just crashed would block all writes until they return.
+    async fn confirm(&self, step: Step, members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<Step> {
+        let Step::SetVoters(voters) = &step else { return Some(step) };
+        let Some(unresponsive) = self.missing_for_majority(voters).await else { return Some(step) };
+
+        let alternative = plan(members, quorum, &(dead | &unresponsive), self.handles.node.config.max_voters);
+        let Some(Step::SetVoters(voters)) = alternative else { return None };
+        self.missing_for_majority(&voters).await.is_none().then_some(Step::SetVoters(voters))
+    }
+
+    /// Returns the `voters` that do not respond, or `None` if a majority does.
+    async fn missing_for_majority(&self, voters: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+        let majority = voters.len() / 2 + 1;
+        let responding = presence::responding(&self.handles.endpoint, voters.clone(), majority).await;
+        (responding.len() < majority).then(|| voters - &responding)
     }
 
     /// Returns the delay until the next run when there is nothing to do.

@@ -19,19 +19,19 @@ use node_base::handles::{ClusterKey, Members, Store};
 use pki::secrets::Secrets;
 use store::View;
 use supervisor::Mailbox;
-use tokio::time::timeout;
 use tracing::warn;
 
 pub use self::admitter::Admitter;
 pub use self::admitter::DEADLINE;
 use self::admitter::{Admit, Attempt};
+use crate::presence::{self, Presence};
 
 /// Attempts before giving up when other voters' admissions keep winning the race.
 const MAX_ATTEMPTS: usize = 16;
 
-/// How long to wait for a member that is being replaced to become unreachable. Detecting a dead machine takes about two
-/// seconds. Shorter than the 15 s allowed for a decision.
-const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long one request waits for the confirmation that a member that is being replaced is down. With the last probe, it
+/// is shorter than the 15 s allowed for a decision.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Tells a joining node that the cluster is busy, and when to retry.
 const BUSY: JoinRejection = JoinRejection::Busy { retry_after_ms: 500 };
@@ -79,7 +79,7 @@ impl Admission {
     }
 
     /// Decides about a request that the joining node sent to the member `entry`. `arrival` describes that connection.
-    /// Retries after a conflict with another write, and once a member that is to be replaced has proved unreachable.
+    /// Retries after a conflict with another write, and once a member that is to be replaced has proved to be down.
     async fn decide(&self, secrets: &Secrets, request: &JoinRequest, arrival: &Arrival, entry: NodeId) -> Decision {
         let mut replaceable = None;
 
@@ -91,27 +91,17 @@ impl Admission {
                 Attempt::Admitted(member) => return self.response(secrets, request, &member, false).await,
                 Attempt::AlreadyMember(member) => return self.response(secrets, request, &member, true).await,
                 Attempt::WouldReplace(old) => {
-                    if self.is_alive(old).await {
-                        return Err(holder_is_alive(&request.name));
+                    match presence::confirm(&self.members, &self.endpoint, old, CONFIRM_TIMEOUT).await {
+                        Presence::Alive => return Err(holder_is_alive(&request.name)),
+                        // The joining node repeats its request for a minute.
+                        Presence::Unknown => return Err(BUSY),
+                        Presence::Down => replaceable = Some(old),
                     }
-                    replaceable = Some(old);
                 }
                 Attempt::Conflict => {}
             }
         }
         Err(BUSY)
-    }
-
-    /// Returns whether the member stays reachable, in which case it must not be replaced.
-    async fn is_alive(&self, holder: NodeId) -> bool {
-        let mut changes = self.members.liveness.live();
-        let unreachable = async {
-            while holder == self.members.local_id || self.members.liveness.unreachable_for(holder).is_none() {
-                // The sender lives as long as this node.
-                let _ = changes.changed().await;
-            }
-        };
-        timeout(UNREACHABLE_TIMEOUT, unreachable).await.is_err()
     }
 
     /// Decrypts the secrets that are needed to admit a node. On a member that is not a voter, the error redirects to

@@ -13,6 +13,7 @@ pub mod gossip;
 pub mod join;
 pub mod member_record;
 pub mod ping;
+pub mod presence;
 pub mod quorum;
 pub mod range_conflicts;
 pub mod reachability;

@@ -1,16 +1,17 @@
-//! Permanently removes a member, either at its own request ([`forget`]) or at an operator's ([`remove`]).
+//! Permanently removes a member, either at its own request ([`forget`]) or at an operator's ([`Remover`]).
 //!
 //! This module only marks the member record. The leader then demotes the member and deletes the record, and the
 //! controllers clean up its Node, pods and endpoints. Pods that still run on a forcibly removed machine are not handled
 //! here.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use membership_core::voters::{RemovalError, check_removable};
 use membership_core::{Member, NodeId, former, keys, member};
-use net_cluster::declare_calls;
 use net_cluster::rpc::{Empty, Handlers};
+use net_cluster::{Endpoint, declare_calls};
 use node_base::audit::CallAuditor;
 use node_base::config::Config;
 use node_base::handles::{Members, Store};
@@ -20,10 +21,14 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tracing::info;
 
+use crate::presence::{self, CONFIRM_TIMEOUT, Presence};
 use crate::quorum::quorum;
 
 /// How long [`forget`] waits for the removal, which takes a voter change and a few writes.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a node that neither leads nor knows another voter looks for its successor.
+const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The suggested fix for a cluster without a quorum. `mesh remove` is no fix, because it needs one.
 pub const NO_QUORUM_FIX: &str = "start the voters that are down, or repair the network to them (`mesh status` on a \
@@ -49,12 +54,19 @@ pub enum RemoveError {
     /// The member is this node.
     #[error("{0} is this node: use `mesh leave` there, or send the command to another node")]
     Itself(String),
-    /// The member is reachable.
+    /// The member responds.
     #[error(
         "node {0} is alive: run `mesh leave` there, which drains its pods first; or remove it with --force, \
          which stops its pods without draining"
     )]
     Alive(String),
+    /// The member is neither known to be alive nor to be down.
+    #[error(
+        "nothing was changed, because node {0} may still be running: it does not respond, but the voters cannot confirm \
+         that it is down. Check `mesh status` and try again, or remove it with --force, which stops its pods without \
+         draining"
+    )]
+    Unconfirmed(String),
     /// The remaining members could not keep a quorum.
     #[error(transparent)]
     Needed(#[from] RemovalError),
@@ -75,37 +87,81 @@ pub enum RemoveError {
     },
 }
 
-/// Removes the member with this name or ID. A reachable member requires `force`.
-///
-/// # Errors
-/// Returns a [`RemoveError`] with the reason and a suggested fix.
-pub async fn remove(
-    config: &Config,
-    store: &Store,
-    members: &Members,
-    name_or_id: &str,
-    force: bool,
-) -> Result<Member, RemoveError> {
-    let view = store.raft.read(Freshness::Linearizable).await.map_err(|error| RemoveError::NoQuorum(error.into()))?;
-    let records = member::members(&view);
+/// The handles for removing a member.
+#[derive(Clone, Copy)]
+#[expect(missing_docs, reason = "each field is a handle that its type describes")]
+pub struct Remover<'a> {
+    pub config: &'a Config,
+    pub store: &'a Store,
+    pub members: &'a Members,
+    pub endpoint: &'a Endpoint,
+}
 
-    let leaver = find(&records, name_or_id)?;
-    if leaver.id == members.local_id {
-        return Err(RemoveError::Itself(leaver.name.clone()));
+impl Remover<'_> {
+    /// Removes the member with this name or ID. Without `force`, it must be confirmed to be down.
+    ///
+    /// # Errors
+    /// Returns a [`RemoveError`] with the reason and a suggested fix.
+    pub async fn remove(self, name_or_id: &str, force: bool) -> Result<Member, RemoveError> {
+        let records = self.newest_members().await?;
+        let leaver = find(&records, name_or_id)?;
+        if leaver.id == self.members.local_id {
+            return Err(RemoveError::Itself(leaver.name.clone()));
+        }
+
+        // A member that is marked as leaving is removed in any case, and a repeated command only waits for that.
+        let must_be_down = !force && !leaver.leaving;
+        if must_be_down {
+            self.ensure_down(leaver, CONFIRM_TIMEOUT).await?;
+        }
+
+        // Each check takes time, in which the members can change and this one can return.
+        self.check_quorum_without(&self.newest_members().await?, leaver).await?;
+        if must_be_down {
+            self.ensure_down(leaver, Duration::ZERO).await?;
+        }
+
+        info!(node = leaver.name, id = %leaver.id, force, "removing a member");
+        let waiting = |source| RemoveError::Waiting { name: leaver.name.clone(), source };
+        forget(self.store, leaver.id).await.map_err(waiting)?;
+        Ok(leaver.clone())
     }
 
-    let unreachable = unreachable(members, &records);
-    if !force && !unreachable.contains(&leaver.id) {
-        return Err(RemoveError::Alive(leaver.name.clone()));
+    /// On a voter, checks that the voters that would remain without `leaver` have a quorum.
+    ///
+    /// # Errors
+    /// Names the voters that do not respond.
+    pub async fn check_quorum_without(self, records: &[Member], leaver: &Member) -> Result<(), RemovalError> {
+        let quorum = quorum(&self.store.raft.status(), self.config.voter_placement);
+
+        // Only the members with the log are asked. There can be thousands of others, and they cannot vote soon.
+        let mut replicas = &quorum.voters | &quorum.learners;
+        replicas.remove(&leaver.id);
+        let responding = presence::responding(self.endpoint, replicas.clone(), replicas.len()).await;
+
+        let is_unreachable = |id: &NodeId| {
+            if replicas.contains(id) {
+                return !responding.contains(id);
+            }
+            self.members.liveness.unreachable_for(*id).is_some()
+        };
+        let unreachable: BTreeSet<_> = records.iter().map(|member| member.id).filter(is_unreachable).collect();
+
+        check_removable(records, &quorum, &unreachable, leaver, self.config.max_voters)
     }
 
-    let quorum = quorum(&store.raft.status(), config.voter_placement);
-    check_removable(&records, &quorum, &unreachable, leaver, config.max_voters)?;
+    async fn newest_members(self) -> Result<Vec<Member>, RemoveError> {
+        let view = self.store.raft.read(Freshness::Linearizable).await;
+        Ok(member::members(&view.map_err(|error| RemoveError::NoQuorum(error.into()))?))
+    }
 
-    info!(node = leaver.name, id = %leaver.id, force, "removing a member");
-    let waiting = |source| RemoveError::Waiting { name: leaver.name.clone(), source };
-    forget(store, leaver.id).await.map_err(waiting)?;
-    Ok(leaver.clone())
+    async fn ensure_down(self, member: &Member, limit: Duration) -> Result<(), RemoveError> {
+        match presence::confirm(self.members, self.endpoint, member.id, limit).await {
+            Presence::Down => Ok(()),
+            Presence::Alive => Err(RemoveError::Alive(member.name.clone())),
+            Presence::Unknown => Err(RemoveError::Unconfirmed(member.name.clone())),
+        }
+    }
 }
 
 fn find<'a>(members: &'a [Member], name_or_id: &str) -> Result<&'a Member, RemoveError> {
@@ -120,10 +176,27 @@ fn find<'a>(members: &'a [Member], name_or_id: &str) -> Result<&'a Member, Remov
     Err(RemoveError::Unknown { requested: name_or_id.to_owned(), known: names.join(", ") })
 }
 
-/// Returns the members that are currently unreachable.
-fn unreachable(members: &Members, records: &[Member]) -> BTreeSet<NodeId> {
-    let others = records.iter().map(|member| member.id).filter(|id| *id != members.local_id);
-    others.filter(|id| members.liveness.unreachable_for(*id).is_some()).collect()
+/// Lets the successor of a former only voter tell it of its removal.
+///
+/// A node accepts that notice only from a recorded voter. The only voter can lose contact before its successor's role is
+/// recorded, and then knows the successor only from Raft's own membership.
+pub async fn trust_successor(store: &Store, members: &Members, endpoint: &Endpoint) -> Infallible {
+    let mut leadership = store.raft.leadership();
+    loop {
+        let knows_other_voter = members.peers.load().voters().any(|voter| voter.id != members.local_id);
+        if knows_other_voter || store.leading().is_some() {
+            if leadership.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+            continue;
+        }
+
+        if let Some(successor) = store.raft.status().voters.into_iter().find(|id| *id != members.local_id) {
+            endpoint.trust_successor(successor);
+        }
+        // No channel announces a change of Raft's membership.
+        clock::tick(SUCCESSOR_POLL_INTERVAL).await;
+    }
 }
 
 /// Serves [`LEAVE`].

@@ -227,7 +227,7 @@ pub(crate) enum Command {
     Remove {
         /// Name or ID of a member, as shown by `mesh status`
         node: String,
-        /// Remove the member even if it is reachable. Its pods are stopped without a drain
+        /// Remove the member even if it may still be running. Its pods are stopped without a drain
         #[arg(long)]
         force: bool,
         #[command(flatten)]

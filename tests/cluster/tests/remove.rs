@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Load, Program, Sandbox, becomes, eventually, mesh, named, row, step};
+use cluster::{Cluster, Kubectl, Launch, Load, Node, Program, Sandbox, becomes, eventually, mesh, named, row, step};
 use serde_json::Value;
 
 const PODS: &str = include_str!("remove/pods.yaml");
@@ -63,6 +63,39 @@ fn removed_machine_cannot_disrupt_after_reboot() {
     step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
+    });
+}
+
+#[test]
+fn member_is_removed_or_replaced_only_once_it_is_confirmed_down() {
+    let mut cluster = Cluster::start(1).unwrap();
+    let mut member = Node::new(cluster.root(), "n2").unwrap();
+    let twin = Node::new(&cluster.root().join("elsewhere"), "n2").unwrap();
+
+    step("a member that has just joined is alive", || {
+        member.start(Launch::Join(&cluster.join_command))?;
+        cluster.nodes[0].command("remove n2").run()?.fails_with(&["is alive"])
+    });
+    step("a voter that has never reached a member waits for it", || {
+        member.pause()?;
+        cluster.nodes[0].kill9()?;
+        cluster.restart(0)?;
+
+        std::thread::scope(|scope| {
+            let removal = scope.spawn(|| cluster.nodes[0].command("remove n2").run());
+            let replacement = scope.spawn(|| twin.program(Launch::Join(&cluster.join_command), "--replace").run());
+            eventually("the join has begun", LIMIT, || twin.command("machine-state").run()?.prints(&["joining"]))?;
+            member.resume()?;
+
+            for command in [removal, replacement] {
+                command.join().expect("the thread does not panic")?.fails_with(&["is alive"])?;
+            }
+            Ok(())
+        })
+    });
+    step("one command removes a member that has just crashed", || {
+        member.kill9()?;
+        cluster.nodes[0].command("remove n2").run()?.prints(&["is removed"])
     });
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Admit {
     pub(super) arrival: Arrival,
     /// The member that the node dialed.
     pub(super) entry: NodeId,
-    /// A member that was found to be unreachable, so that the node may take its name.
+    /// A member that was confirmed to be down, so that the node may take its name.
     pub(super) replaceable: Option<NodeId>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Admit {
 pub(super) enum Attempt {
     Admitted(Member),
     AlreadyMember(Member),
-    /// Nothing was written. The caller waits for this member to be unreachable, so that other joins continue meanwhile.
+    /// Nothing was written. The caller confirms that this member is down, so that other joins continue meanwhile.
     WouldReplace(NodeId),
     /// The state changed before the commit.
     Conflict,

@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow};
 use api_json::{Value, json};
 use cli_common::admin::{AdminResponse, Down, NodeInfo, Request};
 use cluster_backup::backup::Backup;
-use membership::{removal, upgrade};
+use membership::upgrade;
 use net_cluster::Channel;
 use pki::secrets::KubeconfigUser;
 
@@ -116,14 +116,14 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::FinishRotation { force } => credentials::finish(node, force).await,
         Request::Remove { node: member, force } => {
             voter_secrets(node).await?;
-            let removed = removal::remove(&node.local.config, &node.store, &node.members, &member, force).await?;
+            let removed = node.remover().remove(&member, force).await?;
             Ok(api_json::to_value(RemovedMember::of(&removed))?)
         }
         Request::Leave => leave(node, false).await,
         Request::LeaveDeletingVolumes => leave(node, true).await,
         Request::Evacuate { request, options } => {
             // The node must be able to leave before its volumes are moved.
-            Departure::plan(node)?;
+            Departure::plan(node).await?;
             volumes::evacuate(node, request, options).await
         }
         Request::ListVolumes => volumes::list(node).await,
@@ -136,7 +136,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::BackupKey(request) => super::backup_key::handle(node, request).await,
         Request::Drain { options } => {
             // The node must be able to leave before its pods are evicted.
-            Departure::plan(node)?;
+            Departure::plan(node).await?;
             Ok(api_json::to_value(node.drain(options).await?)?)
         }
         Request::DrainMember { node: member, options } => {

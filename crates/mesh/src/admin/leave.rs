@@ -7,8 +7,10 @@ use std::time::Duration;
 use actors::Node;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::{Value, json};
+use futures::stream::{self, StreamExt};
+use membership::presence::{self, CONCURRENCY, CONFIRM_TIMEOUT, Presence};
 use membership::removal;
-use membership_core::{Member, Role};
+use membership_core::{Member, NodeId, Role};
 use net_cluster::rpc::CallError;
 use tokio::time::timeout;
 
@@ -29,11 +31,20 @@ pub(super) struct Departure {
 
 impl Departure {
     /// Fails if the cluster could not continue without this node. Changes nothing.
-    pub(super) fn plan(node: &Node) -> Result<Self> {
+    pub(super) async fn plan(node: &Node) -> Result<Self> {
         let name = &node.local.name;
-        let feed = node.members.feed.get().context("this node does not know the members yet; see `mesh status`")?;
+        let voters = node.store.raft.status().voters;
+        let is_voter = voters.contains(&node.local.id());
 
-        let mut others = feed.members.clone();
+        // A voter's feed lags its state, so it can lack a member that has just joined.
+        let members = if is_voter {
+            node.members.in_view(&node.store.view().await.map_err(|error| anyhow!(error))?)
+        } else {
+            let feed = node.members.feed.get();
+            feed.context("this node does not know the members yet; see `mesh status`")?.members.clone()
+        };
+
+        let mut others = members.clone();
         others.retain(|member| member.id != node.local.id());
         ensure!(
             !others.is_empty(),
@@ -41,11 +52,21 @@ impl Departure {
              down`. `mesh uninstall` deletes the cluster, and keeps only its volumes, backups and recovery key"
         );
 
-        let is_last = node.store.raft.status().voters.iter().eq([&node.local.id()]);
+        let is_last = is_voter && voters.len() == 1;
         if !is_last {
+            let records: Vec<Member> = members.iter().map(|member| Member::clone(member)).collect();
+            if is_voter && let Some(local) = records.iter().find(|member| member.id == node.local.id()) {
+                node.remover().check_quorum_without(&records, local).await?;
+            }
+
             // In a cluster of two, the other member may have just taken over the vote.
             let is_pair = others.len() == 1;
             others.retain(|member| member.role == Role::Voter || is_pair);
+
+            // A request to a voter that is down would use up most of the command's time.
+            let responding =
+                presence::responding(&node.endpoint, others.iter().map(|member| member.id).collect(), 1).await;
+            others.sort_by_key(|member| !responding.contains(&member.id));
             return Ok(Self { recipients: others, is_last });
         }
 
@@ -56,20 +77,39 @@ impl Departure {
              `--voter never`. To end the cluster, run `mesh uninstall` on the other nodes first"
         );
 
-        others.retain(|member| node.members.liveness.unreachable_for(member.id).is_none());
-        ensure!(
-            !others.is_empty(),
-            "node {name} is the only voter, and reaches no member that could take over: start one of those first"
-        );
+        let successor = find_successor(node, &others).await?;
+        others.retain(|member| member.id == successor || node.members.liveness.unreachable_for(member.id).is_none());
+        others.sort_by_key(|member| member.id != successor);
         Ok(Self { recipients: others, is_last })
     }
+}
+
+/// Returns the first of `candidates` that responds.
+async fn find_successor(node: &Node, candidates: &[Arc<Member>]) -> Result<NodeId> {
+    let name = &node.local.name;
+    let ids: Vec<NodeId> = candidates.iter().map(|member| member.id).collect();
+    let confirm = |id| async move { (id, presence::confirm(&node.members, &node.endpoint, id, CONFIRM_TIMEOUT).await) };
+
+    let mut are_all_down = true;
+    let mut outcomes = stream::iter(ids).map(confirm).buffer_unordered(CONCURRENCY);
+    while let Some((id, presence)) = outcomes.next().await {
+        match presence {
+            Presence::Alive => return Ok(id),
+            Presence::Unknown => are_all_down = false,
+            Presence::Down => {}
+        }
+    }
+
+    let fix = if are_all_down { "start one of those first" } else { "check `mesh status`, and try again" };
+    bail!("node {name} is the only voter, and reaches no member that could take over: {fix}")
 }
 
 /// Asks one member after another to remove this node from the cluster. Returns the node's name once the removal is
 /// confirmed. Fails beforehand if data would be lost, unless `deletes_volumes` is set.
 pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
-    let Departure { recipients, is_last } = Departure::plan(node)?;
     volumes::prepare_leave(node, deletes_volumes).await?;
+    // This comes last, because checking the volumes can take long enough for a member to fail.
+    let Departure { recipients, is_last } = Departure::plan(node).await?;
 
     node.leaving.store(true, Ordering::Relaxed);
     let mut last_error = anyhow!("no other voter is known");
@@ -114,7 +154,7 @@ pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
     Err(last_error.context("failed to leave the cluster"))
 }
 
-async fn request_leave(node: &Node, voter: net_cluster::NodeId) -> Result<()> {
+async fn request_leave(node: &Node, voter: NodeId) -> Result<()> {
     match removal::LEAVE.call(&node.endpoint, voter, &()).await {
         Err(CallError::Closed) => bail!(
             "{voter} recorded the request, but the set of voters cannot change now; this node will be removed as \

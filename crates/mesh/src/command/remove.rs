@@ -1,5 +1,7 @@
 //! `mesh remove`: removes a permanently lost member from the cluster.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use cli_common::admin::Request;
 use cli_common::text::printable;
@@ -10,6 +12,9 @@ use volume_manager::requests::{Selector, VolumeStatus};
 
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
+
+/// Timeout for confirming that the member is down, and for the change of the voters that follows.
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The member that was removed.
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,7 +79,7 @@ impl DiskContents {
 /// Requests the removal.
 pub(crate) async fn run(node: String, force: bool, client_args: &ClusterArgs) -> Result<()> {
     let target = Target::select(&client_args.at).await?;
-    let removed: RemovedMember = target.call(&Request::Remove { node, force }).await?;
+    let removed: RemovedMember = target.call_with_timeout(&Request::Remove { node, force }, REMOVE_TIMEOUT).await?;
 
     // The removal has succeeded, and the message refers to `mesh volume list` in any case.
     let volumes: Vec<VolumeStatus> =
