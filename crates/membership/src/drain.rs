@@ -81,6 +81,13 @@ pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, Drain
 
 /// Checks all pods and cordons the node. Returns the pods that are skipped, and those to evict.
 pub async fn prepare(api: &Api, node: &str, options: Options) -> Result<(Pass, Vec<Pod>), DrainError> {
+    let checked = check(api, node, options).await?;
+    cordon(api, node).await?;
+    Ok(checked)
+}
+
+/// Like [`prepare`], but changes nothing.
+pub(crate) async fn check(api: &Api, node: &str, options: Options) -> Result<(Pass, Vec<Pod>), DrainError> {
     let pods = pods(api, node).await?;
     let mut report = Pass::default();
     let mut to_evict = Vec::new();
@@ -101,7 +108,6 @@ pub async fn prepare(api: &Api, node: &str, options: Options) -> Result<(Pass, V
         return Err(DrainError::Refused(refused));
     }
 
-    cordon(api, node).await?;
     Ok((report, to_evict))
 }
 

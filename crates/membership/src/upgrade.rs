@@ -12,16 +12,22 @@ use api_views::Node;
 use apiserver::ApiError;
 use apiserver::client::{Client, PatchType};
 use auth::User;
+use futures::stream::{self, StreamExt, TryStreamExt};
 use membership_core::Role;
-use net_cluster::Endpoint;
+use net_cluster::{Endpoint, Peer};
 use node_base::handles::{LocalApi, Members, Store};
 use serde::{Deserialize, Serialize};
 
 use crate::drain::{self, Options, Pass};
 use crate::ping;
+use crate::presence::{self, CONCURRENCY};
 
 /// Precedes the Mesh release in a kubelet's version string.
 const MARK: &str = "+mesh.";
+
+/// The field manager of an upgrade's cordon. It tells a repeated command which cordons are its own, and unlike an
+/// annotation it ends with `kubectl uncordon`. **Stable stored format.**
+const FIELD_MANAGER: &str = "mesh-upgrade";
 
 /// How long a member without a Node object may take to report its release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,6 +66,33 @@ pub struct MemberState {
     pub release: Option<String>,
     /// Whether its Node is Ready, or `None` if it has no Node object.
     pub ready: Option<bool>,
+    /// Why its Node is unschedulable, or `None` if it is schedulable. A voter of release 0.4.0 does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cordon: Option<Cordon>,
+}
+
+/// Who cordoned a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Cordon {
+    /// `mesh upgrade --drain`, which must undo it.
+    Upgrade,
+    /// Anyone else.
+    Other,
+}
+
+impl Cordon {
+    fn of(node: &Value) -> Option<Self> {
+        if node["spec"]["unschedulable"] != true {
+            return None;
+        }
+
+        let mut managers = node["metadata"]["managedFields"].as_array().into_iter().flatten();
+        let is_ours = managers.any(|entry| {
+            entry["manager"] == FIELD_MANAGER && !entry["fieldsV1"]["f:spec"]["f:unschedulable"].is_null()
+        });
+        Some(if is_ours { Self::Upgrade } else { Self::Other })
+    }
 }
 
 /// Returns all members, sorted by name.
@@ -73,34 +106,51 @@ pub async fn members(
     endpoint: &Endpoint,
 ) -> Result<Vec<MemberState>, UpgradeError> {
     let client = client(api)?;
-    let reachable = members.liveness.live().borrow().clone();
     let leader = store.raft.status().leader;
 
-    let mut states = Vec::new();
-    for peer in members.peers.load().iter() {
-        let is_reachable = peer.id == members.local_id || reachable.contains(&peer.id);
-
-        // A member that runs no pods has no Node object.
-        let node = get_node(&client, &peer.name).await?;
-        let release = match &node {
-            Some(node) => Some(release(node)),
-            None if is_reachable => ping::release(endpoint, peer.id, RELEASE_TIMEOUT).await,
-            None => None,
-        };
-
-        states.push(MemberState {
-            name: peer.name.clone(),
-            address: peer.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default(),
-            role: peer.role,
-            is_leader: leader == Some(peer.id),
-            is_reachable,
-            release,
-            ready: node.as_ref().map(|node| condition::holds(node.as_value(), "Ready")),
-        });
-    }
+    let peers: Vec<Arc<Peer>> = members.peers.load().iter().cloned().collect();
+    let describe = |peer: Arc<Peer>| {
+        let client = client.clone();
+        async move {
+            let state = member_state(&client, members, endpoint, &peer).await?;
+            Ok::<_, ApiError>(MemberState { is_leader: leader == Some(peer.id), ..state })
+        }
+    };
+    let mut states: Vec<_> = stream::iter(peers).map(describe).buffer_unordered(CONCURRENCY).try_collect().await?;
 
     states.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(states)
+}
+
+async fn member_state(
+    client: &Client,
+    members: &Members,
+    endpoint: &Endpoint,
+    peer: &Peer,
+) -> Result<MemberState, ApiError> {
+    // A restart relies on the other voters, so each is asked. The failure detector is believed only about a non-voter
+    // that it reaches.
+    let is_believed = peer.role != Role::Voter && members.liveness.unreachable_for(peer.id).is_none();
+    let is_reachable = is_believed || presence::responds_soon(endpoint, peer.id).await;
+
+    // A member that runs no pods has no Node object.
+    let node = get_node(client, &peer.name).await?;
+    let release = match &node {
+        Some(node) => Some(release(node)),
+        None if is_reachable => ping::release(endpoint, peer.id, RELEASE_TIMEOUT).await,
+        None => None,
+    };
+
+    Ok(MemberState {
+        name: peer.name.clone(),
+        address: peer.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default(),
+        role: peer.role,
+        is_leader: false,
+        is_reachable,
+        release,
+        ready: node.as_ref().map(|node| condition::holds(node.as_value(), "Ready")),
+        cordon: node.as_ref().and_then(|node| Cordon::of(node.as_value())),
+    })
 }
 
 /// Runs one drain pass for another member, with that member's identity.
@@ -108,15 +158,20 @@ pub async fn members(
 /// # Errors
 /// See [`UpgradeError`].
 pub async fn drain(api: &LocalApi, endpoint: &Endpoint, node: String, options: Options) -> Result<Pass, UpgradeError> {
-    if api.borrow().is_none() {
-        return Err(UpgradeError::NotServing);
-    }
+    let client = client(api)?;
 
     let api = api.clone();
     let local = move || api.client();
     // Do not fall back to other voters, which would treat the request as coming from this node.
     let backend = ClusterBackend::new(node.clone(), Arc::new(local), Arc::new(endpoint.clone()), Arc::new(Vec::new));
-    Ok(drain::pass(&Api::new(Arc::new(backend)), &node, options).await?)
+    let as_node = Api::new(Arc::new(backend));
+
+    // A patch that changes nothing takes no ownership. An operator's cordon therefore stays theirs, and the pass does
+    // not take over this one.
+    drain::check(&as_node, &node, options).await?;
+    set_unschedulable(&client, &node, json!(true)).await?;
+
+    Ok(drain::pass(&as_node, &node, options).await?)
 }
 
 /// Marks a node as schedulable again.
@@ -124,13 +179,21 @@ pub async fn drain(api: &LocalApi, endpoint: &Endpoint, node: String, options: O
 /// # Errors
 /// See [`UpgradeError`].
 pub async fn uncordon(api: &LocalApi, node: &str) -> Result<Value, UpgradeError> {
-    let patch = json!({ "spec": { "unschedulable": null } });
-    Ok(client(api)?.patch(&NODE, "", node, "", &patch, PatchType::MergePatch).await?)
+    Ok(set_unschedulable(&client(api)?, node, Value::Null).await?)
+}
+
+/// Returns the Node, or null if the member runs no pods and has none.
+async fn set_unschedulable(client: &Client, node: &str, value: Value) -> Result<Value, ApiError> {
+    let patch = json!({ "spec": { "unschedulable": value } });
+    match client.patch(&NODE, "", node, "", &patch, PatchType::MergePatch).await {
+        Err(error) if error.code() == 404 => Ok(Value::Null),
+        outcome => outcome,
+    }
 }
 
 fn client(api: &LocalApi) -> Result<Client, UpgradeError> {
     let client = api.client().ok_or(UpgradeError::NotServing)?;
-    Ok(client.as_user(User::new("mesh:upgrade", &["system:masters"]), "mesh"))
+    Ok(client.as_user(User::new("mesh:upgrade", &["system:masters"]), FIELD_MANAGER))
 }
 
 async fn get_node(client: &Client, name: &str) -> Result<Option<Node>, ApiError> {
