@@ -83,6 +83,36 @@ fn only_voter_leaves_only_with_a_successor() {
 }
 
 #[test]
+fn only_voter_leaves_as_soon_as_another_node_has_joined() {
+    let mut cluster = Cluster::start(1).unwrap();
+    let mut successor = Node::new(cluster.root(), "n2").unwrap();
+
+    step("the voter leaves", || {
+        successor.start(Launch::Join(&cluster.join_command))?;
+        cluster.nodes[0].command("leave").run()?.prints(&["has left the cluster"])?;
+        ensure!(std::fs::read_dir(&cluster.nodes[0].dir)?.count() == 0, "success was reported too early");
+        cluster.nodes[0].wait_for_exit()
+    });
+    step("the new member has taken over", || successor.command("token create").run()?.prints(&["mesh join"]));
+}
+
+#[test]
+fn vote_does_not_go_to_a_member_that_has_just_crashed() {
+    let mut cluster = Cluster::start(3).unwrap();
+    let leader = cluster.leader().unwrap();
+
+    // Of two equal followers, the one with the lower ID would become the only voter.
+    let mut followers: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    followers.sort_by_cached_key(|node| cluster.nodes[*node].status().unwrap()["id"].to_string());
+    cluster.nodes[followers[0]].kill9().unwrap();
+
+    step("the leader leaves, and the running member can write", || {
+        cluster.nodes[leader].command("leave").limit(FORGET_LIMIT * 4).run()?.prints(&["has left the cluster"])?;
+        cluster.nodes[followers[1]].command("token create").run()?.prints(&["mesh join"])
+    });
+}
+
+#[test]
 fn leaving_node_drains_within_disruption_budget() {
     let sandbox = Sandbox::start("leave", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
@@ -181,7 +211,10 @@ fn cannot_rejoin(cluster: &Cluster, saved_dir: &Path) -> Result<()> {
     ghost.dir = saved_dir.to_owned();
     let before = cluster.nodes[0].status()?;
     let parts = ["was removed from", "cluster permanently", "member.json", "join as a new node"];
-    ghost.program(Launch::Up, "").run()?.fails_with(&parts)?;
+    let restarted = ghost.program(Launch::Up, "").run()?;
+    ensure!(!restarted.stdout.contains("restarted as a member"), "{restarted}");
+    restarted.fails_with(&parts)?;
+    ghost.command("status").run()?.fails_with(&["was removed from", "!is stopped"])?;
     ghost.program(Launch::Join(&cluster.join_command), "").run()?.fails_with(&parts)?;
     let after = cluster.nodes[0].status()?;
     for what in ["leader", "term"] {

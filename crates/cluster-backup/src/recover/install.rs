@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use host_fs::if_exists;
 use net_cluster::seal::SealKey;
-use node_base::data_dir::{CLUSTER_KEY, DISK_KEY, DataDir, FEED, LOG, MEMBERSHIP, Membership, NEW_LOG, RECOVERING};
+use node_base::data_dir::{
+    CLUSTER_KEY, DISK_KEY, DataDir, FEED, LOG, MEMBERSHIP, Membership, NEW_LOG, RECOVERING, REMOVED,
+};
 use pki::cluster_key;
 use wal::FileDisk;
 
@@ -67,6 +69,9 @@ fn replace_files(data_dir: &DataDir, staging: &DataDir, old_log: &Path) -> Resul
 
     // The feed is rebuilt from the log.
     remove(&data_dir.path(FEED))?;
+
+    // This node now has a cluster of its own, whose state `mesh leave` must not delete.
+    remove(&data_dir.path(REMOVED))?;
 
     // An interrupted run may not have synced its last step.
     sync(&data_dir.path(""))?;

@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use net_cluster::{Token, TokenError};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use tracing::warn;
@@ -42,6 +42,15 @@ pub(super) fn take(given: Option<&str>, file: Option<&Path>) -> Result<Token> {
             bail!("no join token: pass --token-file or --token, or set {VARIABLE}; create one with `mesh token create`")
         }
     }
+}
+
+/// Fails if a token was given in place of an address, where it would be printed and sent to the DNS server.
+pub(super) fn ensure_none_in(addresses: &[String]) -> Result<()> {
+    ensure!(
+        addresses.iter().all(|address| token_in(address.as_bytes()).is_err()),
+        "a join token was given as an address: the order is `mesh join ADDRESS:PORT --token TOKEN`"
+    );
+    Ok(())
 }
 
 fn read(path: &Path) -> Result<Token> {
@@ -161,6 +170,14 @@ mod tests {
                 assert_eq!(token_in(bytes).unwrap().to_string(), TOKEN, "{bytes:?}");
             }
         }
+    }
+
+    #[test]
+    fn swapped_arguments_get_a_hint() {
+        assert!(ensure_none_in(&["mesh1.example.test:7443".into()]).is_ok());
+
+        let error = ensure_none_in(&["n1".into(), TOKEN.into()]).unwrap_err().to_string();
+        assert!(error.contains("the order is") && !error.contains("3pyx"), "{error}");
     }
 
     #[test]

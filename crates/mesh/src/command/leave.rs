@@ -3,6 +3,8 @@
 //! The flags and the order of steps follow `kubectl drain`. `membership::drain` decides what happens to each
 //! pod.
 
+mod remains;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -15,8 +17,10 @@ use membership::drain::{Options, Pass};
 use node_base::data_dir::state::MachineState;
 use tokio::time::{Instant, sleep};
 use volume_core::evacuation::Evacuation;
-use volume_manager::requests::evacuation;
+use volume_core::{Action, describe};
+use volume_manager::requests::{Selector, VolumeStatus, evacuation};
 
+use super::down;
 use crate::admin::target::Target;
 use crate::cli::{ClientArgs, DrainArgs};
 use crate::systemd::{self, NODE_UNIT};
@@ -30,23 +34,56 @@ const RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// Timeout for one drain pass, which runs several rounds of evictions with their own retries.
 const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Timeout for a list of the volumes, which is only informative.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Timeout for leaving the cluster and stopping the remaining pods.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Leaves the cluster and prints the result.
+/// Leaves the cluster, or continues where an interrupted leave has stopped, and prints the result.
 pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &ClientArgs) -> Result<()> {
     let data_dir = &client_args.at.data_dir;
-    let name = leave(args, deletes_volumes, data_dir).await?;
 
-    if systemd::manages(data_dir) && NODE_UNIT.is_enabled() {
+    let left = if client::running(data_dir).await? {
+        leave_and_wait(args, deletes_volumes, data_dir).await
+    } else {
+        remains::clear(data_dir, deletes_volumes)
+    };
+
+    // This does not depend on the outcome, because an earlier command may have been interrupted just before it.
+    let has_left = matches!(MachineState::read(data_dir), Ok(MachineState::Left(_)));
+    if has_left && systemd::manages(data_dir) && NODE_UNIT.is_enabled() {
         match NODE_UNIT.run("disable") {
             Ok(()) => eprintln!("disabled {NODE_UNIT}"),
             Err(error) => eprintln!("warning: {error:#}"),
         }
     }
 
-    let message = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
+    let name = left?;
+    let message = format!("node {name} has left the cluster, and its state in {} is deleted", data_dir.display());
     client_args.output.print(&json!({ "name": name }), message)
+}
+
+/// Like [`leave`], but also waits until the node has emptied its data directory.
+async fn leave_and_wait(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path) -> Result<String> {
+    // The process ID comes from the admin socket, which the node closes once it has left.
+    let pid = client::process(data_dir).await?;
+    let name = leave(args, deletes_volumes, data_dir).await?;
+
+    // The ID is 0 for a node in another PID namespace. With 1, this command would end together with its container.
+    let Some(pid) = pid.filter(|pid| *pid > 1) else { return Ok(name) };
+    let unfinished = || format!("node {name} has left the cluster, but {} still holds its state", data_dir.display());
+    down::wait_for_exit(pid).await.with_context(unfinished)?;
+
+    let state = MachineState::read(data_dir)?;
+    let is_cleared = !matches!(state, MachineState::Member | MachineState::FormerMember);
+    ensure!(is_cleared, "{}: see the node's log, and repeat the command", unfinished());
+
+    if deletes_volumes && matches!(state, MachineState::Left(_)) {
+        // The node may have been killed between its state and its volumes.
+        remains::delete(data_dir, true)?;
+    }
+    Ok(name)
 }
 
 /// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.
@@ -79,6 +116,8 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
     let started = Instant::now();
     let mut shown = BTreeSet::new();
 
+    let listed_before = list_volumes(data_dir).await;
+
     // The first pass changes nothing, so that a node that cannot leave is not cordoned.
     let mut request = evacuation::Request { move_since: None, hands_over: false, force: args.force };
     loop {
@@ -92,6 +131,9 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
 
         // Moving a volume evicts its pods. Without a drain, the node rejects the leave and names the volumes.
         if pass.remaining().is_empty() || args.no_drain && !pass.volumes.is_empty() {
+            for line in moves(&listed_before, &list_volumes(data_dir).await) {
+                eprintln!("{}", printable(&line));
+            }
             return Ok(());
         }
 
@@ -113,6 +155,23 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
     }
 }
 
+/// Lists the cluster's volumes for a message. A node that may not vote cannot, and gets an empty list.
+async fn list_volumes(data_dir: &Path) -> Vec<VolumeStatus> {
+    client::call_with_timeout(data_dir, &Request::Volumes(Selector::All, Action::List), LIST_TIMEOUT)
+        .await
+        .unwrap_or_default()
+}
+
+/// Returns a line for each volume whose node has changed.
+fn moves(before: &[VolumeStatus], after: &[VolumeStatus]) -> Vec<String> {
+    let line = |volume: &VolumeStatus| {
+        let from = before.iter().find(|earlier| earlier.name == volume.name)?.node.as_ref()?;
+        let to = volume.node.as_ref().filter(|node| *node != from)?;
+        Some(format!("volume {}: moved from node {from} to node {to}", describe(&volume.name, &volume.record)))
+    };
+    after.iter().filter_map(line).collect()
+}
+
 /// Drains this node, or the member `node`.
 pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>) -> Result<()> {
     let options = Options { force: args.force, delete_emptydir_data: args.delete_emptydir_data };
@@ -125,10 +184,15 @@ pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>)
         None => Request::Drain { options },
     };
 
+    let (outcome, alternative) = match node {
+        Some(_) => ("the node is not drained", "omit --drain"),
+        None => ("this node has not left the cluster", "pass --no-drain to leave anyway"),
+    };
+
     let mut progress = Progress::default();
     loop {
         let response = target.call_with_timeout(&request, PASS_TIMEOUT).await;
-        let pass: Pass = response.context("this node has not left the cluster, and its pods are still running")?;
+        let pass: Pass = response.context(format!("{outcome}, and its pods are still running"))?;
         progress.update(&pass).iter().for_each(|line| eprintln!("{line}"));
         if pass.left.is_empty() {
             return Ok(());
@@ -137,8 +201,8 @@ pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>)
         let pause = if pass.refused.is_empty() { POLL_INTERVAL } else { RETRY_PERIOD };
         if deadline.is_some_and(|deadline| Instant::now() + pause > deadline) {
             bail!(
-                "this node has not left the cluster: after {} s these pods remain: {}; the node is cordoned, \
-                 so try again, pass --no-drain to leave anyway, or run `kubectl uncordon`",
+                "{outcome}: after {} s these pods remain: {}; the node is cordoned, so try again, {alternative}, or run \
+                 `kubectl uncordon`",
                 args.timeout.unwrap_or_default(),
                 pass.left.join(", ")
             );
@@ -175,6 +239,15 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_the_new_node_of_each_moved_volume() {
+        let on =
+            |name: &str, node: &str| VolumeStatus { name: name.into(), node: Some(node.into()), ..Default::default() };
+
+        let lines = moves(&[on("a", "n1"), on("b", "n2")], &[on("a", "n3"), on("b", "n2"), on("c", "n3")]);
+        assert_eq!(lines, ["volume a: moved from node n1 to node n3"]);
+    }
 
     #[test]
     fn reports_each_pod_when_its_state_changes() {

@@ -5,21 +5,25 @@ mod resolve;
 mod service;
 mod welcome;
 
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::boot::rollback;
-use actors::{Config, Node, StartError, StartMode};
+use actors::{Config, Node, Origin, StartError, StartMode};
 use anyhow::{Context, Result, anyhow, bail};
 use cli_common::admin::status::Status;
 use cli_common::admin::{Request, SOCKET, client};
 use cli_common::text::Output;
-use membership::duplicate;
+use membership::{duplicate, presence, removal};
 use net_pod::dataplane::LinkError;
 use nix::unistd::{AccessFlags, access};
-use node_base::data_dir::state::MachineState;
+use node_base::data_dir::REMOVED;
+use node_base::data_dir::marker::NodeMarker;
+use node_base::data_dir::state::{MachineState, after_removal};
 use supervisor::ActorSystem;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
@@ -69,6 +73,7 @@ pub(crate) fn join(
         return serve(config, StartMode::Up, output, &Reporter::default());
     }
 
+    join_token::ensure_none_in(addresses)?;
     let token = join_token::take(token, file)?;
     let addresses = resolve::join_addresses(addresses, &config.data_dir)?;
     let start_mode = StartMode::Join { addresses, token, replace };
@@ -199,9 +204,6 @@ async fn run(
     record_paths(paths, &node);
     tokio::spawn(warn_about_firewall(node.clone()));
     let admin = admin::server::Server::open(&socket)?;
-    Welcome::of(&node).print(output)?;
-    reporter.send(&Outcome::Started);
-
     let serving = tokio::spawn(admin.run(node.clone()));
     // This future is polled on every heartbeat. As a task it runs on a worker thread; awaited here, it would wake the
     // main thread each time.
@@ -210,11 +212,12 @@ async fn run(
 
     let stop_reason = tokio::select! {
         broken = broken => StopReason::Broken(broken.map_or_else(Into::into, Into::into)),
+        Err(error) = announce(&node, output, reporter) => StopReason::Broken(error),
         error = removed(&node) => StopReason::Removed(error),
         error = duplicate::wait_for_rejection(&node.local, &node.duplicate) => {
             // Disconnect first, so that the other machine's pods are not reported as stopped.
             node.endpoint.close().await;
-            StopReason::Removed(error.into())
+            StopReason::Duplicate(error.into())
         }
         error = rolled_back(&node) => StopReason::Broken(error),
         _ = interrupt.recv() => StopReason::Signal,
@@ -232,13 +235,32 @@ async fn run(
     shut_down(&node, stop_reason).await
 }
 
+/// Reports that the node has started. Returns only on failure.
+///
+/// A node that restarts first tries to reach a voter, because it may have been removed while it was down.
+async fn announce(node: &Node, output: Output, reporter: &Reporter) -> Result<Infallible> {
+    if matches!(node.origin(), Origin::Resumed | Origin::AlreadyMember) {
+        let mut voters: BTreeSet<_> = node.members.peers.load().voters().map(|voter| voter.id).collect();
+        voters.remove(&node.local.id());
+
+        // A restore or a recovery can make a removed node's directory a member's again.
+        if voters.is_empty() || !presence::responding(&node.endpoint, voters, 1).await.is_empty() {
+            node.local.data_dir.discard(REMOVED)?;
+        }
+    }
+
+    Welcome::of(node).print(output)?;
+    reporter.send(&Outcome::Started);
+    std::future::pending().await
+}
+
 /// Stops the node, and also its pods and data plane if it is no longer a member. Returns the command's result.
 async fn shut_down(node: &Arc<Node>, stop_reason: StopReason) -> Result<()> {
     if matches!(stop_reason, StopReason::Signal | StopReason::Down) {
         node.leases.suspend().await;
     }
 
-    let is_permanent = matches!(stop_reason, StopReason::Removed(_) | StopReason::Left);
+    let is_permanent = matches!(stop_reason, StopReason::Removed(_) | StopReason::Duplicate(_) | StopReason::Left);
     if is_permanent || matches!(stop_reason, StopReason::Down) {
         node.close_port().await;
     }
@@ -256,12 +278,24 @@ async fn shut_down(node: &Arc<Node>, stop_reason: StopReason) -> Result<()> {
         warn!(%error, "failed to stop the data plane");
     }
 
+    // The marker lets `mesh leave` delete the state, so it must not appear while the node still uses that.
+    if matches!(stop_reason, StopReason::Removed(_) | StopReason::Left)
+        && let Err(error) = std::fs::File::create(node.local.data_dir.path(REMOVED))
+    {
+        warn!(%error, "failed to record that this node was removed");
+    }
+
     match stop_reason {
         StopReason::Broken(error) => Err(error),
-        StopReason::Removed(error) => Err(Permanent(error).into()),
+        StopReason::Removed(error) | StopReason::Duplicate(error) => Err(Permanent(error).into()),
         StopReason::Signal | StopReason::Down => Ok(()),
         // Clear the data directory last, because the node writes to it until it has stopped.
-        StopReason::Left => Ok(node.evacuator.clear_data_dir()?),
+        StopReason::Left => {
+            node.evacuator.clear_data_dir()?;
+            // On a full disk, there is space for the marker only now.
+            NodeMarker::write_left(&config.data_dir);
+            Ok(())
+        }
     }
 }
 
@@ -276,6 +310,7 @@ fn record_paths(paths: HostPaths, node: &Node) {
 enum StopReason {
     Broken(anyhow::Error),
     Removed(anyhow::Error),
+    Duplicate(anyhow::Error),
     Signal,
     Down,
     Left,
@@ -285,19 +320,21 @@ enum StopReason {
 /// rejoin with a new identity.
 async fn removed(node: &Node) -> anyhow::Error {
     let mut dismissed = node.endpoint.removed_by();
-    let by = dismissed.wait_for(Option::is_some).await.ok().and_then(|by| *by);
+    let by = tokio::select! {
+        notice = dismissed.wait_for(Option::is_some) => notice.ok().and_then(|by| *by),
+        never = removal::trust_successor(&node.store, &node.members, &node.endpoint) => match never {},
+    };
     if by.is_none() || node.leaving.load(Ordering::Relaxed) {
         std::future::pending::<()>().await;
     }
 
     let by = by.map(|id| node.members.peers.load().get(id).map_or(id.to_string(), |peer| peer.name.clone()));
     anyhow!(
-        "node {} ({}) was removed from this cluster permanently, according to {}: to join as a new node and \
-         keep the volumes, delete {} and run `mesh join --replace`",
+        "node {} ({}) was removed from this cluster permanently, according to {}: {}",
         node.local.name,
         node.local.id(),
         by.unwrap_or_default(),
-        node.local.data_dir.path(node_base::data_dir::MEMBERSHIP).display()
+        after_removal(&node.local.config.data_dir)
     )
 }
 

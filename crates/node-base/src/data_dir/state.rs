@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use volume::disk::LOST_AND_FOUND;
 
 use super::marker::NodeMarker;
-use super::{ARCHIVE, DISK_KEY, DataDirError, IDENTITY, JOINING, MEMBERSHIP, STARTED_MARKER, UNFINISHED, is_inherited};
+use super::{
+    ARCHIVE, DISK_KEY, DataDirError, IDENTITY, JOINING, MEMBERSHIP, REMOVED, STARTED_MARKER, UNFINISHED, is_inherited,
+};
 
 /// Entries that say nothing about the data in a directory. Seccomp profiles are provided by the operator.
 const IGNORED: [&str; 5] = [LOST_AND_FOUND, IDENTITY, JOINING, "member.json.new", "seccomp"];
@@ -199,6 +201,9 @@ impl MachineState {
                 data_dir.join(JOINING).display()
             ),
             Self::Restoring => format!("{dir} holds the remains of an interrupted restore: run `mesh restore` again"),
+            Self::Member if data_dir.join(REMOVED).exists() => {
+                format!("this node was removed from its cluster permanently: {}", after_removal(data_dir))
+            }
             Self::Member => format!(
                 "the node is stopped or still starting; start it with `mesh up --data-dir {dir}` and its usual flags, or \
                  with `mesh up --service` under systemd"
@@ -222,6 +227,15 @@ impl MachineState {
             ),
         }
     }
+}
+
+/// Returns the next steps for a node that was removed from its cluster.
+pub fn after_removal(data_dir: &Path) -> String {
+    format!(
+        "to join as a new node and keep the volumes, delete {} and run `mesh join --replace`. To delete its keys and \
+         state instead, run `mesh leave`",
+        data_dir.join(MEMBERSHIP).display()
+    )
 }
 
 /// Lists a directory in alphabetical order. A missing directory is empty.

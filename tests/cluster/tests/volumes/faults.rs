@@ -115,7 +115,9 @@ fn moves_lose_nothing_when_nodes_die() {
         let before = site.count("a")?;
         site.via.replace(site.others(&[&from]).remove(0));
         site.sandbox.on(&from, "leave --no-drain").run()?.fails_with(&["only copy", "default/data-a-0"])?;
-        site.sandbox.on(&from, "leave").limit(LIMIT).run()?.prints(&["has left"])?;
+        let left = site.sandbox.on(&from, "leave").limit(LIMIT).run()?;
+        ensure!(left.stderr.contains(&format!("default/data-a-0: moved from node {from} to node")), "{left}");
+        left.prints(&["has left"])?;
         site.becomes("get pod a-0 -o jsonpath={.spec.nodeName}", &["node-", &format!("!{from}")])?;
         ensure!(site.count("a")? > before);
         Ok(())
