@@ -77,7 +77,7 @@ async fn other_fields_and_their_managers_stay() {
 
             assert!(written[part].as_object_mut().unwrap().remove(field).is_some(), "{how}: {written}");
             for counter in ["resourceVersion", "generation"] {
-                written["metadata"][counter] = stored["metadata"][counter].clone();
+                api::meta::set(&mut written, counter, stored["metadata"].get(counter).cloned());
             }
             assert_eq!(written, stored, "{how} {path}");
         }
