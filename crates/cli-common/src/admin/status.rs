@@ -74,6 +74,9 @@ pub struct MemberStatus {
     /// Whether the member is reachable, according to the failure detector.
     #[serde(rename = "heard")]
     pub reachable: bool,
+    /// Whether the member will be removed as soon as the voter set can change.
+    #[serde(default)]
+    pub leaving: bool,
     /// Replication lag in log entries. Only the leader knows it.
     pub lag: Option<u64>,
     /// The member's control endpoints.

@@ -121,6 +121,10 @@ async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T> {
 /// Adds the next step to a failed request.
 pub(crate) fn explain(error: Error) -> anyhow::Error {
     match error {
+        // The client reports the TLS error only as text. A new CA has the name of the old one, and another key.
+        Error::Unreachable { .. } if error.to_string().contains("BadSignature") => anyhow!(
+            "{error} (the CAs were rotated, or the kubeconfig is for another cluster: run `mesh kubeconfig` on a node)"
+        ),
         Error::Unreachable { .. } => anyhow!("{error} (every node serves the API: choose another with --context)"),
         Error::Status { code: StatusCode::UNAUTHORIZED, .. } => {
             anyhow!("{error}: the kubeconfig's credentials are invalid, expired or revoked")

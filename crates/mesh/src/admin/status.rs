@@ -95,6 +95,7 @@ async fn collect(node: &Node) -> Result<Status> {
         id: peer.id,
         role: peer.role,
         reachable: live.contains(&peer.id),
+        leaving: record(peer.id).is_some_and(|member| member.leaving),
         lag: raft.followers.iter().find(|follower| follower.id == peer.id).map(|follower| follower.lag),
         addresses: peer.addresses.clone(),
         pod_ranges: ranges(peer.id).iter().map(ToString::to_string).collect(),

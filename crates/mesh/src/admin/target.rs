@@ -45,10 +45,8 @@ impl Target {
     /// Chooses the target from the flags, or else the local node, or else the kubeconfig that kubectl would use.
     pub(crate) async fn select(args: &TargetArgs) -> Result<Self> {
         let Some(target) = Self::find(args).await? else {
-            if let Ok(state) = MachineState::read(args.data_dir())
-                && !matches!(state, MachineState::New | MachineState::Uninstalled)
-            {
-                bail!("mesh is not running: {}", state.explain(args.data_dir()));
+            if let Some(explanation) = explain_absence(args.data_dir()) {
+                bail!(explanation);
             }
 
             // The value is not printed, because some users set it to the file's contents, which include a key.
@@ -82,7 +80,11 @@ impl Target {
             LocalNode::Inaccessible if files.is_empty() => Ok(Some(local)),
             LocalNode::Absent if files.is_empty() => Ok(None),
             LocalNode::Inaccessible | LocalNode::Absent => {
-                let remote = open_ambient(&files).await.context("cannot use the current kubeconfig context")?;
+                let remote = open_ambient(&files).await.with_context(|| match explain_absence(args.data_dir()) {
+                    // The kubeconfig of a former node usually names that node.
+                    Some(explanation) => format!("{explanation}\nthe current kubeconfig context does not work either"),
+                    None => "cannot use the current kubeconfig context".to_owned(),
+                })?;
                 Ok(Some(Self::Remote(Box::new(remote))))
             }
         }
@@ -131,6 +133,14 @@ impl Target {
 
         let text: String = self.call(&request).await?;
         Ok(Server::of(&kubeconfig_client::parse(&text)?, None)?.without_proxy())
+    }
+}
+
+/// Returns why no node is running, if the data directory has had one.
+fn explain_absence(data_dir: &Path) -> Option<String> {
+    match MachineState::read(data_dir).ok()? {
+        MachineState::New | MachineState::Uninstalled => None,
+        state => Some(format!("mesh is not running: {}", state.explain(data_dir))),
     }
 }
 

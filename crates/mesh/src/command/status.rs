@@ -75,6 +75,11 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
     let listed: Result<Vec<Problem>> = target.call(&Request::Problems).await;
     let listed = listed.unwrap_or_else(|_| vec![problems::unknown(&status.name)]);
 
+    // The probes can take seconds. A member that has failed meanwhile must not be shown as reachable above its problem.
+    if !only_here && !listed.is_empty() {
+        refresh(&target, &mut status).await;
+    }
+
     let applications = applications.as_deref();
     let overview = Overview::new(&listed, applications.unwrap_or_default());
     let output = StatusOutput {
@@ -129,6 +134,17 @@ async fn measure_paths(target: &Target, status: &mut Status) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Replaces the status with a current one, if the node still responds. Keeps the measured paths of reachable members.
+async fn refresh(target: &Target, status: &mut Status) {
+    let Ok(current) = target.call(&Request::Status { wait_seconds: None }).await else { return };
+    let earlier = std::mem::replace(status, current);
+
+    let mut paths: BTreeMap<_, _> = earlier.members.into_iter().map(|member| (member.id, member.path)).collect();
+    for member in status.members.iter_mut().filter(|member| member.reachable) {
+        member.path = paths.remove(&member.id).flatten().or(member.path.take());
+    }
 }
 
 /// Returns whether nothing is wrong at this moment. The list of problems cannot show that, because a problem enters it
@@ -207,7 +223,7 @@ fn render_members(status: &Status) -> String {
         let reachable = if member.reachable { "yes" } else { "no" };
         let address = member.addresses.first().map(ToString::to_string).unwrap_or_default();
         let pods: Vec<_> = member.pod_ranges.iter().map(ToString::to_string).collect();
-        let role = format!("{:?}", member.role).to_lowercase();
+        let role = format!("{:?}{}", member.role, if member.leaving { ",leaving" } else { "" }).to_lowercase();
 
         let mut row =
             vec![member.name.clone(), role, reachable.into(), lag, address, pods.join(","), member.id.to_string()];

@@ -336,7 +336,7 @@ fn is_rotated(lab: &mut Lab) -> Result<()> {
     lab.prints("rotate status", &["no rotation is in progress"])?;
     lab.save_kubeconfig("new", lab.node().command("kubeconfig"))?;
     lab.as_user("new", "token list").run()?.prints(&[])?;
-    lab.as_user("old", "token list").run()?.fails_with(&["certificate"])?;
+    lab.as_user("old", "token list").run()?.fails_with(&["the CAs were rotated"])?;
 
     let is_replaced = fs::read(lab.node().dir.join("cluster.key"))? != fs::read(lab.file("old-key"))?;
     ensure!(is_replaced && !has_next_key(lab), "the old cluster key is still on the disk");
@@ -427,8 +427,9 @@ fn upgrade() -> Result<Lab> {
     let client = clients()[clients().len() - 1].path.display().to_string();
 
     for (name, release) in [("n1", "99.0.0"), ("n2", "98.0.0")] {
+        // Without a label, no field has a manager, and the API server would not track any.
         let node = json!({
-            "apiVersion": "v1", "kind": "Node", "metadata": { "name": name },
+            "apiVersion": "v1", "kind": "Node", "metadata": { "name": name, "labels": { "kubernetes.io/hostname": name } },
             "status": { "conditions": [{ "type": "Ready", "status": "True" }], "nodeInfo": { "kubeletVersion": release } },
         });
         kubectl.prints("create -f -", &node.to_string(), &["created"])?;
