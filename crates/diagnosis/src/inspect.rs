@@ -65,6 +65,7 @@ pub async fn inspect(
         services: read(&services, Service::read),
         slices: read(&slices, Slice::read),
         listeners: node_services.listeners().map(|(name, pod)| (ObjectKey::new("", name), pod)).into(),
+        domain: feed.cluster.as_ref().map(|cluster| cluster.domain.clone()).unwrap_or_default(),
         members: feed.members.clone(),
         local_node: members.local_id,
         paths: paths.get().unwrap_or_default(),

@@ -45,7 +45,7 @@ pub(super) fn behind(inputs: &TraceInputs, from: &str, to: &str, mut failing: Ve
             let pod = inputs.pods.iter().find(|(_, pod)| pod.addresses.contains(&address));
             service.map(|(key, _)| key).or(pod.map(|(key, _)| key)).cloned()
         }
-        Err(_) => Some(parse_key(host, &parse_key(from, "default").namespace)),
+        Err(_) => Some(inputs.key_of(host, &parse_key(from, "default").namespace)),
     };
     let Some(target) = target else { return Vec::new() };
 

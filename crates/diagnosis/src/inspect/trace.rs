@@ -29,6 +29,8 @@ pub(super) struct TraceInputs {
     pub(super) slices: BTreeMap<ObjectKey, Slice>,
     /// The pseudo-pods for the nodes' API and ingress ports.
     pub(super) listeners: BTreeMap<ObjectKey, Pod>,
+    /// The cluster's DNS domain.
+    pub(super) domain: String,
     pub(super) members: Vec<Arc<Member>>,
     /// The node that runs the trace. `paths` says which peers it reaches.
     pub(super) local_node: NodeId,
@@ -197,6 +199,23 @@ pub(super) fn parse_key(text: &str, namespace: &str) -> ObjectKey {
 }
 
 impl TraceInputs {
+    /// Returns the object that `host` names for a pod in `namespace`. It may be a Service's DNS name.
+    pub(super) fn key_of(&self, host: &str, namespace: &str) -> ObjectKey {
+        let literal = parse_key(host, namespace);
+        if host.contains('/') {
+            return literal;
+        }
+
+        let labels: Vec<&str> = host.trim_end_matches('.').splitn(4, '.').collect();
+        match labels[..] {
+            [name, namespace, "svc"] => ObjectKey::new(namespace, name),
+            [name, namespace, "svc", domain] if domain == self.domain => ObjectKey::new(namespace, name),
+            // A pod's name can contain dots too.
+            [name, namespace] if !self.pods.contains_key(&literal) => ObjectKey::new(namespace, name),
+            _ => literal,
+        }
+    }
+
     fn pod(&self, key: &ObjectKey) -> Result<&Pod, MissingPod> {
         match self.pods.get(key) {
             Some(pod) => Ok(pod),
@@ -283,7 +302,7 @@ fn resolve(
         return Ok(vec![destinations]);
     }
 
-    let key = parse_key(host, &source.key.namespace);
+    let key = inputs.key_of(host, &source.key.namespace);
     if let Some(service) = inputs.services.get(&key) {
         let port = service.ports.iter().find(|port| port.name == target.port || port.port.to_string() == target.port);
         let port = port.ok_or_else(|| TraceError::UnknownPort(key.clone(), target.port.to_owned()))?;

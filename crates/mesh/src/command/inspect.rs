@@ -22,7 +22,10 @@ pub(crate) struct InspectArgs {
     /// The source pod. The namespace defaults to `default`
     #[arg(value_name = "NAMESPACE/POD")]
     pub(crate) pod: String,
-    /// The destination: a Service, a pod or an IP address, with a port. The namespace defaults to the source pod's
+    /// The namespace of the source pod
+    #[arg(short, long)]
+    pub(crate) namespace: Option<String>,
+    /// The destination: a Service or its DNS name, a pod or an IP address, with a port. The namespace defaults to the source pod's
     #[arg(long, value_name = "[NAMESPACE/]NAME:PORT|ADDRESS:PORT")]
     pub(crate) to: String,
     /// The protocol of the connection
@@ -34,8 +37,13 @@ pub(crate) struct InspectArgs {
 
 /// Traces the connection and prints the result.
 pub(crate) async fn run(args: InspectArgs) -> Result<()> {
-    let InspectArgs { pod, to, protocol, client_args: ClusterArgs { output, at } } = args;
-    let request = Request::Inspect { from: pod, to, protocol };
+    let InspectArgs { pod, namespace, to, protocol, client_args: ClusterArgs { output, at } } = args;
+    let from = match (pod.split_once('/'), namespace) {
+        (None, Some(namespace)) => format!("{namespace}/{pod}"),
+        (Some((own, _)), Some(namespace)) if own != namespace => bail!("{pod} is not in the namespace {namespace}"),
+        _ => pod,
+    };
+    let request = Request::Inspect { from, to, protocol };
     let trace: ConnectionTrace = Target::select(&at).await?.call_with_timeout(&request, RESPONSE_TIMEOUT).await?;
 
     output.print(&with_both_names(&trace, fields::INSPECT)?, render(&trace))?;

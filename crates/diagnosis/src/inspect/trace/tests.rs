@@ -55,6 +55,7 @@ fn inputs() -> TraceInputs {
             .map(|one| (key("front-1"), one))
             .into_iter()
             .collect(),
+        domain: "cluster.local".into(),
         members: vec![node().into()],
         ..TraceInputs::default()
     }
@@ -76,6 +77,16 @@ fn last_step_names_what_drops_packet() {
     check("a/shop", "10.43.0.5:81", false, "no port 81");
     check("a/shop", "192.0.2.1:443", true, "egress of a/shop: no policy");
     check("a/other", "10.0.0.1:22", true, "no policy applies");
+}
+
+#[test]
+fn service_is_found_by_its_dns_names() {
+    for name in ["front.a", "front.a.svc", "front.a.svc.cluster.local", "front.a.svc.cluster.local."] {
+        check("a/shop", &format!("{name}:80"), true, "allowed by only-shop");
+    }
+    for name in ["front.b", "front.a.svc.example.test"] {
+        assert!(trace(&inputs(), "a/shop", &format!("{name}:80"), "tcp").is_err(), "{name}");
+    }
 }
 
 #[test]
