@@ -79,6 +79,7 @@ pub fn evaluate(view: &dyn View, observations: &Observations, previous: &Evaluat
             tally.check_access(&context, &exposure, &id, &workload);
         }
 
+        tally.failed_run = workload.failed_run(&id);
         evaluation.verdicts.push(tally.into_verdict(id, &workload, earlier));
     }
 
@@ -121,6 +122,8 @@ struct Tally {
     causes: Vec<Cause>,
     /// Why clients cannot reach the pods that serve.
     blocker: Option<Cause>,
+    /// Why a CronJob is down, whether or not its next run has begun.
+    failed_run: Option<Cause>,
     services: BTreeSet<String>,
 }
 
@@ -216,8 +219,9 @@ impl Tally {
 
     fn into_verdict(self, id: WorkloadId, workload: &Workload, earlier: Option<&Verdict>) -> Verdict {
         let is_short = self.serving < workload.desired;
-        let is_down = self.serving == 0 || self.blocker.is_some();
+        let is_down = self.serving == 0 || self.blocker.is_some() || self.failed_run.is_some();
         let mut cause = self.blocker.or_else(|| self.causes.into_iter().min_by_key(|cause| cause.layer));
+        cause = cause.or(self.failed_run);
 
         // A failure does not end because a new attempt has begun. It ends when one succeeds.
         if let Some(earlier) = earlier

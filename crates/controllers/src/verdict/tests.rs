@@ -290,6 +290,29 @@ fn each_kind_has_one_verdict() {
 }
 
 #[test]
+fn cron_job_is_down_from_a_failed_run_until_one_succeeds() {
+    let succeeded_later = json!({ "status": { "lastSuccessfulTime": meta::time(at(9)) } });
+
+    for (cron_job, runs, expected) in [
+        (json!({}), &["Failed"][..], "Down run0"),
+        (json!({}), &["Complete", "Failed", "Failed"], "Down run2"),
+        (json!({}), &["Failed", "Running"], "Down run0"),
+        (json!({}), &["Failed", "Complete"], "Idle"),
+        (succeeded_later, &["Failed"], "Idle"),
+        (json!({ "spec": { "suspend": true } }), &["Failed"], "Idle"),
+    ] {
+        let mut world = workload(&CRON_JOB, cron_job, vec![]);
+        for (second, ending) in (0..).zip(runs) {
+            let job = merged(owned_by("CronJob", "web"), with_condition(ending, "True", "", PASSWORD));
+            let job = merged(job, json!({ "metadata": { "creationTimestamp": meta::time(at(second)) } }));
+            world = world.with(&JOB, "a", &format!("run{second}"), job);
+        }
+
+        expect(&evaluate(&world, &observations(), &Evaluation::default(), at(10)), expected);
+    }
+}
+
+#[test]
 fn rollout_raises_nothing_until_it_is_stuck() {
     let new = merged(waiting("ErrImagePull"), json!({ "metadata": { "labels": { "pod-template-hash": "2" } } }));
     let world = workload(&DEPLOYMENT, replicas(1), vec![ready_pod(), new]);

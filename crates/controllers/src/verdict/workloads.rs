@@ -8,7 +8,8 @@ use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::stateful_set::STATEFUL_SET;
 use api::{condition, meta};
 use api_json::Value;
-use api_views::{Condition, DaemonSet, Job, Pod, ReplicaSet, StatefulSet};
+use api_views::{Condition, CronJob, DaemonSet, Job, Pod, ReplicaSet, StatefulSet};
+use jiff::Timestamp;
 
 use super::types::{Cause, Layer, WorkloadId};
 use crate::View;
@@ -39,6 +40,16 @@ pub(super) struct Workload {
     pub(super) may_lack_pods: bool,
     /// The pods, except for those that have finished.
     pub(super) pods: Vec<Pod>,
+    /// For a CronJob, the newest of its Jobs that have finished.
+    last_run: Option<Run>,
+}
+
+/// A Job that has finished. Runs are ordered by their start.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Run {
+    created: Option<Timestamp>,
+    job: String,
+    has_failed: bool,
 }
 
 impl Workload {
@@ -55,6 +66,24 @@ impl Workload {
 
         let message = "the rollout is stuck: it has exceeded its progress deadline".to_owned();
         Some(Cause::new(Layer::Pod, &id.kind, &id.namespace, &id.name, message))
+    }
+
+    /// Reports a CronJob whose last run has failed, unless it is suspended.
+    pub(super) fn failed_run(&self, id: &WorkloadId) -> Option<Cause> {
+        let run = self.last_run.as_ref().filter(|run| run.has_failed)?;
+
+        // The history limits may have deleted a later Job that succeeded.
+        let last_success = self.object["status"]["lastSuccessfulTime"].as_str().and_then(meta::parse_time);
+        if CronJob::of(&self.object).spec().suspend() || last_success > run.created {
+            return None;
+        }
+
+        // The message does not name the Job, so that each further failure is not a new alert.
+        let fix = format!("run `kubectl -n {} describe job {}`", id.namespace, run.job);
+        Some(
+            Cause::new(Layer::Pod, &id.kind, &id.namespace, &id.name, "its last run has failed".to_owned())
+                .with_fix(fix),
+        )
     }
 
     pub(super) fn failed_creation(&self, id: &WorkloadId) -> Cause {
@@ -167,11 +196,21 @@ impl Groups {
     /// Adds a Job to its CronJob's workload, or as a workload by itself. A running Job should have at least one pod.
     fn add_job(&mut self, job: &Job) {
         let cron_job = self.owner_of(job.as_value()).filter(|owner| owner.kind == "CronJob");
+        let is_scheduled = cron_job.is_some();
         let workload = self.attach(job.as_value(), cron_job.unwrap_or_else(|| id_of(job.as_value())));
         workload.is_batch = true;
 
         let spec = job.spec();
         let has_ended = JOB_ENDINGS.iter().any(|ending| condition::holds(job.as_value(), ending));
+        if has_ended && is_scheduled {
+            let run = Run {
+                created: meta::parse_time(job.metadata().creation_timestamp()),
+                job: job.metadata().name().to_owned(),
+                has_failed: ["Failed", "FailureTarget"].iter().any(|ending| condition::holds(job.as_value(), ending)),
+            };
+            workload.last_run = workload.last_run.take().max(Some(run));
+        }
+
         if has_ended || spec.suspend() || spec.parallelism_opt() == Some(0) {
             return;
         }
