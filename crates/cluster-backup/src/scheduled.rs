@@ -12,7 +12,7 @@ use volume_core::settings::S3;
 use volume_data::Store;
 use volume_data::job::{self, Job};
 use volume_data::key::RecoveryKey;
-use volume_data::repository::Repository;
+use volume_data::repository::{Repository, is_damage};
 use volume_data::s3::Outage;
 use volume_data::store::Directory;
 
@@ -123,8 +123,9 @@ fn select<'a>(histories: &'a [History], id: &str) -> io::Result<(&'a Repository,
         Some((repository, backups.iter().rfind(|backup| backup.id.starts_with(id))?))
     });
     let is_ambiguous = id.is_empty() && candidates.len() > 1;
-    if !is_ambiguous && let Some(selected) = newest_match {
-        return Ok(selected);
+    if !is_ambiguous && let Some((repository, backup)) = newest_match {
+        check_choice(histories, repository, backup, id)?;
+        return Ok((repository, backup));
     }
 
     if let [History { content: Err(error), .. }] = histories {
@@ -141,6 +142,30 @@ fn select<'a>(histories: &'a [History], id: &str) -> io::Result<(&'a Repository,
 
     let choices: Vec<String> = histories.iter().map(describe).collect();
     Err(io::Error::other(format!("{problem}; choose a backup with --backup ID:\n{}", choices.join("\n"))))
+}
+
+/// Checks that the operator cannot have meant another backup than the one that was found for `id`.
+fn check_choice(histories: &[History], repository: &Repository, backup: &Backup, id: &str) -> io::Result<()> {
+    if !id.is_empty() {
+        let contents = histories.iter().filter_map(|history| history.content.as_ref().ok());
+        let mut backups = contents.flat_map(|content| &content.backups);
+        if backups.any(|other| other.id.starts_with(id) && other.id != backup.id) {
+            return Err(io::Error::other(format!("several backups have an ID that starts with {id}; pass more of it")));
+        }
+        return Ok(());
+    }
+
+    // The time of a damaged snapshot file is unknown.
+    match repository.check_snapshot_files() {
+        Err(error) if is_damage(&error) => {
+            let time = jiff::Timestamp::from_second(backup.time).unwrap_or_default();
+            Err(io::Error::other(format!(
+                "{error}, and that may be the newest backup; to restore the backup of {time}, pass --backup {:.8}",
+                backup.id
+            )))
+        }
+        checked => checked,
+    }
 }
 
 /// Returns whether a newer repository supersedes this one. Within one incarnation, the repository of a later key
@@ -164,3 +189,6 @@ fn describe(history: &History) -> String {
 
     format!("- {} ({owner}): {state}", history.name)
 }
+
+#[cfg(test)]
+mod tests;

@@ -95,6 +95,14 @@ impl Repository {
         Ok(self.snapshot_files("")?.intact.iter().map(Snapshot::of).collect())
     }
 
+    /// Checks that [`Repository::snapshots`] leaves nothing out.
+    ///
+    /// # Errors
+    /// Fails if a snapshot file is damaged, or if the store is unavailable.
+    pub fn check_snapshot_files(&self) -> io::Result<()> {
+        self.snapshot_files("")?.ensure_intact()
+    }
+
     /// Returns the latest intact snapshot whose ID starts with `prefix`.
     pub(super) fn find_snapshot(&self, prefix: &str) -> io::Result<SnapshotFile> {
         let mut files = self.snapshot_files(prefix)?;

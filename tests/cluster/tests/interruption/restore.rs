@@ -26,6 +26,22 @@ fn former_node_and_volumes_are_kept_and_the_node_leads() {
     interrupt_at_every_step(&mut Restore::prepare().unwrap()).unwrap();
 }
 
+#[test]
+fn running_node_is_not_replaced() {
+    let cluster = Cluster::start(1).unwrap();
+    let node = &cluster.nodes[0];
+    let file = cluster.root().join("cluster.backup");
+    node.command("backup").arg("--output").arg(&file).run().unwrap().prints(&[]).unwrap();
+
+    // The node would write the file again after a change of the members.
+    node.pause().unwrap();
+    fs::remove_file(node.dir.join("member.json")).unwrap();
+
+    let restore = node.command("restore --config /dev/null --advertise 127.0.0.1").arg(&file).run().unwrap();
+    restore.fails_with(&["a node is still running"]).unwrap();
+    assert!(!node.dir.join("former").exists());
+}
+
 impl Restore {
     fn prepare() -> Result<Self> {
         let mut cluster = cluster_with_object(1)?;
