@@ -5,13 +5,13 @@ mod cluster;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use api_json::json;
 use cli_common::admin::{Image, Request, client};
 use cli_common::text::table;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
-use crate::cli::image::ImageCommand;
+use crate::cli::image::{ImageCommand, ScopeArgs};
 use crate::cli::{ClientArgs, ClusterArgs, DataDirArgs};
 
 /// Timeout for importing one archive. Allows 20 GiB at 20 MiB/s.
@@ -40,21 +40,35 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
             let images: Vec<Image> = client::call(at.data_dir(), &Request::ListImages).await?;
             output.print(&images, render(&images))
         }
-        ImageCommand::Remove { references, scope } => {
-            let ClusterArgs { output, at } = &scope.reader;
-            let mut removed = Vec::new();
-            if scope.cluster {
-                removed = cluster::remove(&references, &scope).await?;
-            } else {
-                for reference in references {
-                    removed.push(client::call(at.data_dir(), &Request::RemoveImage { reference }).await?);
-                }
-            }
+        ImageCommand::Remove { references, scope } => remove(references, &scope).await,
+    }
+}
 
-            let lines: Vec<_> = removed.iter().map(|name| format!("image {name} removed")).collect();
-            output.print(&json!({ "removed": removed }), lines.join("\n"))
+/// Removes images. A failure does not stop the others, so that a second run gets past those that are already gone.
+async fn remove(references: Vec<String>, scope: &ScopeArgs) -> Result<()> {
+    let ClusterArgs { output, at } = &scope.reader;
+    let mut results = Vec::new();
+    if scope.cluster {
+        results = cluster::remove(&references, scope).await?;
+    } else {
+        for reference in references {
+            results.push(client::call(at.data_dir(), &Request::RemoveImage { reference }).await);
         }
     }
+
+    let removed: Vec<&String> = results.iter().flatten().collect();
+    if !removed.is_empty() {
+        let lines: Vec<_> = removed.iter().map(|name| format!("image {name} removed")).collect();
+        output.print(&json!({ "removed": removed }), lines.join("\n"))?;
+    }
+
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
+    let mut failures: Vec<String> = errors.map(|error| format!("{error:#}")).collect();
+    failures.dedup();
+
+    // `main` adds the prefix of the first line.
+    ensure!(failures.is_empty(), "{}", failures.join("\nerror: "));
+    Ok(())
 }
 
 /// Imports one archive. The node opens the file itself, so it needs the absolute path.

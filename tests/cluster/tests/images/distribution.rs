@@ -72,7 +72,10 @@ pub(super) fn pushed_image_survives(sandbox: &Sandbox, kubectl: &Kubectl) -> Res
     let admin = sandbox.kubeconfig("node-1");
     image(&admin, "push -n a").arg(archive(sandbox, "second")?).run()?.prints(&[PUSHED])?;
     run("replaced", "Always", "second")?;
-    image(&admin, "remove --cluster").arg(PUSHED).run()?.prints(&["removed"])?;
+    // A name that is already gone fails the command, but does not stop it.
+    let removal = image(&admin, "remove --cluster gone:1").arg(PUSHED).run()?;
+    ensure!(removal.stdout.contains(&format!("image {PUSHED} removed")), "{removal}");
+    removal.fails_with(&["gone:1", "not found"])?;
     let rows =
         [becomes("describe -n NS pod removed", &["team/app:1: not found"]), row("delete -n NS pod removed", &[])];
     create_and_check(kubectl, "b", &pod_of(PUSHED, "removed", "Always", &[]), &rows)

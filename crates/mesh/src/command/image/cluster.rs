@@ -100,16 +100,18 @@ pub(super) async fn list(scope: &ScopeArgs) -> Result<()> {
     scope.reader.output.print(&items, render(&items))
 }
 
-/// Removes pushed images and returns their full names.
-pub(super) async fn remove(references: &[String], scope: &ScopeArgs) -> Result<Vec<String>> {
+/// Removes pushed images, and returns the full name or the error for each.
+pub(super) async fn remove(references: &[String], scope: &ScopeArgs) -> Result<Vec<Result<String>>> {
     let server = server(&scope.reader).await?;
-    let mut removed = Vec::new();
-    for reference in references {
-        let name = pushed_name(reference, scope.namespace.as_deref(), &server.namespace)?;
-        server.send(Method::DELETE, &name_path(&name), 0, Full::<Bytes>::default()).await?;
-        removed.push(name.to_string());
+    let name = |reference: &String| pushed_name(reference, scope.namespace.as_deref(), &server.namespace);
+    let names = references.iter().map(name).collect::<Result<Vec<_>>>()?;
+
+    let mut results = Vec::new();
+    for name in names {
+        let response = server.send(Method::DELETE, &name_path(&name), 0, Full::<Bytes>::default()).await;
+        results.push(response.map(|_| name.to_string()).with_context(|| format!("failed to remove {name}")));
     }
-    Ok(removed)
+    Ok(results)
 }
 
 /// Opens an archive. A pipe is copied to a temporary file, because the list of layers comes last in most archives.
