@@ -27,6 +27,19 @@ pub struct Auditor {
 impl Auditor {
     /// Records an action if auditing is on. It never fails the action.
     pub async fn record(&self, action: AuditAction) {
+        // A voter acts even while its API server starts or stops. Other nodes have no audit log, and they need a voter
+        // for everything that concerns the cluster.
+        let has_cluster_key = self.cluster_key.borrow().is_some();
+        self.record_or_spool(action, has_cluster_key).await;
+    }
+
+    /// Records an action that concerns the cluster, but needs no voter. A node without an audit log keeps the event in
+    /// its [`spool`].
+    pub async fn record_on_any_node(&self, action: AuditAction) {
+        self.record_or_spool(action, true).await;
+    }
+
+    async fn record_or_spool(&self, action: AuditAction, may_spool: bool) {
         let action = action.with("node", &self.node.name);
 
         let serving = self.api.get().filter(|serving| !serving.is_draining());
@@ -34,10 +47,7 @@ impl Auditor {
             return serving.server.audit(action).await;
         }
 
-        // A voter acts even while its API server starts or stops. Other nodes have no audit log, and they need a voter
-        // for everything that concerns the cluster.
-        let has_cluster_key = self.cluster_key.borrow().is_some();
-        if has_cluster_key && !action.is_anonymous() {
+        if may_spool && !action.is_anonymous() {
             let data_dir = self.node.config.data_dir.clone();
             let _ = tokio::task::spawn_blocking(move || spool::append(&data_dir, action)).await;
         }

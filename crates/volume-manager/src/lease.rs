@@ -73,9 +73,9 @@ impl Leases {
     /// `namespace`, or a PersistentVolume.
     ///
     /// # Errors
-    /// Fails if the volume has no lease here, or is known to be on another node.
+    /// Fails if the volume has no lease here, has one that is being renewed, or is known to be on another node.
     pub async fn unfence(&self, namespace: String, name: String) -> Result<(), Error> {
-        let volume = self.table.blocking(move |table| table.unfence(&namespace, &name)).await?;
+        let volume = self.table.blocking(move |table| table.unfence(&namespace, &name, watchdog::now())).await?;
         warn!(volume, "an operator lifted the fence; another node may write to its own copy of the volume");
         Ok(())
     }

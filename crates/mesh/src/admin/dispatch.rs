@@ -54,7 +54,11 @@ pub(super) async fn execute(node: &Node, request: &Request, caller: &Caller) -> 
     let archive = archive.filter(|_| outcome.is_ok());
 
     if let Some(action) = audit::describe(request, outcome.as_ref().unwrap_or(&Value::Null), &node.local.name) {
-        node.auditor.record(caller.attribute(action).with_success(outcome.is_ok())).await;
+        let action = caller.attribute(action).with_success(outcome.is_ok());
+        match request {
+            Request::UnfenceVolume { .. } => node.auditor.record_on_any_node(action).await,
+            _ => node.auditor.record(action).await,
+        }
     }
 
     Reply { response: outcome.map_err(|error| chain(&error)), archive }

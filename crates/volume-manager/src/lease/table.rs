@@ -43,6 +43,8 @@ pub(super) enum LeaseError {
     Evicted,
     #[error("volume {0} has no lease on this node; run this command on the node that has the volume")]
     NoLease(String),
+    #[error("volume {0} is not fenced: its lease is being renewed, so nothing was changed")]
+    NotFenced(String),
     #[error("a failover of volume {0} has already begun")]
     FailingOver(String),
     #[error("the node already has other terms, with number {0}")]
@@ -371,7 +373,7 @@ impl LeaseTable {
     }
 
     /// Removes a lease's deadline on an operator's order, so that its pods may run. Returns the volume's label.
-    pub(super) fn unfence(&self, namespace: &str, name: &str) -> Result<String, LeaseError> {
+    pub(super) fn unfence(&self, namespace: &str, name: &str, now: Duration) -> Result<String, LeaseError> {
         self.update(|state| {
             // An earlier claim of the same name may have left a lease behind.
             let named = state.leases.values_mut().filter(|held| held.is_named(namespace, name));
@@ -379,6 +381,12 @@ impl LeaseTable {
             let held = newest.ok_or_else(|| LeaseError::NoLease(format!("{namespace}/{name}")))?;
             if held.is_replaced {
                 return Err(LeaseError::Replaced(held.label()));
+            }
+
+            // If the node lost its quorum before the next renewal, nothing would stop the pods.
+            let is_renewed = held.lease.deadline.is_some_and(|deadline| now < deadline) && !held.is_running_out(now);
+            if is_renewed {
+                return Err(LeaseError::NotFenced(held.label()));
             }
 
             held.lease.lift();

@@ -21,6 +21,9 @@ fn volume_has_one_writer_when_its_node_restarts_hangs_or_boots_alone() {
     let site = Site::start("fence", 3).unwrap();
     let owner = step("a counter gets a replica", || deploy(&site));
 
+    step("a node that renews its lease cannot be unfenced", || {
+        site.sandbox.on(&owner, "volume unfence data-a-0").run()?.fails_with(&["is not fenced"]).map(drop)
+    });
     step("a crash and a long clean stop of mesh stop nothing", || restart(&site, &owner));
     step("a node that hangs stops the pod before another starts it", || hang(&site, &owner));
     step("a node that boots alone starts the pod only when it is unfenced", || boot_alone(&site));

@@ -119,8 +119,8 @@ fn deadline_and_override_survive_a_restart_but_no_reboot() {
     machine.admit(29).unwrap();
     assert_eq!(machine.table.fenced(at(30)), ["shop/data"]);
 
-    assert!(matches!(machine.table.unfence("other", "data"), Err(LeaseError::NoLease(_))));
-    machine.table.unfence("shop", "data").unwrap();
+    assert!(matches!(machine.table.unfence("other", "data", at(30)), Err(LeaseError::NoLease(_))));
+    machine.table.unfence("shop", "data", at(30)).unwrap();
     machine.restart();
     machine.admit(1000).unwrap();
 
@@ -128,6 +128,20 @@ fn deadline_and_override_survive_a_restart_but_no_reboot() {
     assert!(matches!(machine.admit(1), Err(LeaseError::Fenced(_))));
     machine.renew_by_witness(1);
     machine.admit(30).unwrap();
+}
+
+#[test]
+fn lease_that_is_being_renewed_cannot_be_lifted() {
+    let machine = Machine::with_lease();
+    assert!(matches!(machine.table.unfence("shop", "data", at(1)), Err(LeaseError::NotFenced(_))));
+    assert_eq!(machine.watchdog().load()[HANDLE].deadline, Some(at(30)));
+
+    // The problem that announces the end of the lease advises the command, and a second run finds its work done.
+    assert_eq!(machine.table.running_out(at(29)), ["shop/data"]);
+    for _ in 0..2 {
+        machine.table.unfence("shop", "data", at(29)).unwrap();
+        machine.admit(1000).unwrap();
+    }
 }
 
 #[test]
@@ -181,7 +195,7 @@ fn replaced_volume_stays_fenced_until_its_directory_is_gone() {
 
     machine.renew(1, Verdict::Replaced);
     machine.renew_by_witness(2);
-    assert!(matches!(machine.table.unfence("shop", "data"), Err(LeaseError::Replaced(_))));
+    assert!(matches!(machine.table.unfence("shop", "data", at(30)), Err(LeaseError::Replaced(_))));
     assert_eq!(machine.watchdog().load()[HANDLE].deadline, Some(at(0)));
 
     fs::remove_dir(machine.path("volumes/handle")).unwrap();
@@ -222,7 +236,7 @@ fn volume_that_a_suspension_finds_replaced_stays_fenced() {
     machine.table.close();
     machine.table.apply_suspension(&rulings(Verdict::Replaced)).unwrap();
 
-    assert!(matches!(machine.table.unfence("shop", "data"), Err(LeaseError::Replaced(_))));
+    assert!(matches!(machine.table.unfence("shop", "data", at(30)), Err(LeaseError::Replaced(_))));
     assert_eq!(machine.watchdog().load()[HANDLE].deadline, Some(at(0)));
 }
 
