@@ -38,6 +38,9 @@ pub struct Record {
     pub outcome: Option<Outcome>,
     /// What nodes must still do about earlier operations, oldest first.
     pub cleanups: Vec<Cleanup>,
+    /// The nodes that have run a cleanup. They keep small files about the volume until it is deleted.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_nodes: BTreeSet<String>,
     /// The latest measurement.
     pub usage: Option<Usage>,
     /// How the disk of its directory has failed, until a measurement succeeds again.

@@ -28,6 +28,9 @@ pub const SET_ASIDE: &str = ".set-aside";
 const INCOMING: &str = "incoming";
 const OUTGOING: &str = "outgoing";
 
+/// A copy whose deletion has begun.
+const ERASING: &str = "erasing";
+
 /// A marker that the incoming copy is complete.
 const COMPLETE: &str = "complete";
 
@@ -228,6 +231,7 @@ impl VolumeDir {
 
         remove(&self.staging())?;
         remove(&self.replicated())?;
+        remove(&self.work().join(ERASING))?;
         self.finish(operation)?;
         Ok(set_aside)
     }
@@ -316,6 +320,20 @@ impl VolumeDir {
         self.path(OUTGOING, operation)
     }
 
+    /// Renames a copy in the work directory that is about to be deleted, so that an interrupted deletion leaves nothing
+    /// that passes for a complete copy. Returns the path to delete.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn withdraw(&self, copy: &Path) -> io::Result<PathBuf> {
+        let erasing = self.work().join(ERASING);
+        if copy.try_exists()? {
+            remove(&erasing)?;
+            rename(copy, &erasing)?;
+        }
+        Ok(erasing)
+    }
+
     /// Returns all detached directories.
     ///
     /// # Errors
@@ -341,6 +359,26 @@ impl VolumeDir {
 
         create_private(&self.work())?;
         fs::write(self.work().join(CLAIM), claim)
+    }
+
+    /// Removes the small files about a deleted volume, unless this node still has a copy that is live or in transit.
+    /// The name of the claim stays if a copy is set aside, because `mesh volume list` shows it for that copy.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn remove_markers(&self) -> io::Result<()> {
+        let files = list(&self.work())?;
+        if self.live().try_exists()? || files.iter().any(|path| path.is_dir()) {
+            return Ok(());
+        }
+
+        let prefix = format!("{}.", self.handle);
+        let is_copy = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&prefix));
+        if self.claim().is_none() || !list(&self.volumes.join(SET_ASIDE))?.iter().any(is_copy) {
+            return remove(&self.work());
+        }
+
+        files.iter().filter(|path| !path.ends_with(CLAIM)).try_for_each(fs::remove_file)
     }
 
     fn create_live(&self) -> io::Result<()> {
@@ -438,6 +476,12 @@ impl VolumeDir {
         rename(path, &to)?;
         Ok(Some(to))
     }
+}
+
+/// Returns the entries of a directory. A missing directory has none.
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = host_fs::if_exists(fs::read_dir(dir))?.into_iter().flatten();
+    entries.map(|entry| Ok(entry?.path())).collect()
 }
 
 /// Replaces a file in a private directory, atomically and durably.

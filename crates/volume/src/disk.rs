@@ -153,6 +153,8 @@ fn received(dir: &VolumeDir) -> io::Result<Vec<PathBuf>> {
         let operation = file_name(&path).strip_prefix("incoming-").and_then(|digits| digits.parse().ok());
         if let Some(operation) = operation
             && dir.is_complete(operation)?
+            // The copy of a finished operation is being deleted, and may lack files.
+            && !dir.is_finished(operation)?
         {
             copies.push(path);
         }

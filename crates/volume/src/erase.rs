@@ -50,14 +50,14 @@ pub fn erase(data: Data<'_>, permit: &Permit) -> io::Result<()> {
             ensure_unmounted(&path)?;
 
             info!(path = %path.display(), reason = %permit, "deleting the copy that a move left");
-            remove(&path)
+            remove(&dir.withdraw(&path)?)
         }
         Data::Replica(dir) => {
             let path = dir.replica().0;
             ensure_unmounted(&path)?;
 
             info!(path = %path.display(), reason = %permit, "deleting a replica");
-            remove(&path)
+            remove(&dir.withdraw(&path)?)
         }
         Data::Deleted(path) => {
             info!(path = %path.display(), reason = %permit, "erasing a deleted volume");

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use volume_core::deletion::Permit;
+use volume_core::deletion::{Order, Permit};
 use volume_core::{Report, Subject, VolumeRef};
 use volume_data::replica::{self, Original, Replica};
 use volume_data::volume_dir::VolumeDir;
@@ -99,8 +99,12 @@ pub(crate) fn promote(
 pub(crate) fn remove(dir: &VolumeDir, revision: u64, permit: Option<&Permit>) -> io::Result<Option<PathBuf>> {
     dir.close_replica(revision)?;
 
-    match permit {
-        Some(permit) => erase(Data::Replica(dir), permit).map(|()| None),
-        None => dir.set_replica_aside(replica::recover(&[dir.replica()]).is_ok()),
+    let Some(permit) = permit else { return dir.set_replica_aside(replica::recover(&[dir.replica()]).is_ok()) };
+    erase(Data::Replica(dir), permit)?;
+
+    // The markers reject late requests, so they stay for as long as the volume exists.
+    if *permit == Order::DeleteClaim.into() {
+        dir.remove_markers()?;
     }
+    Ok(None)
 }

@@ -19,7 +19,9 @@ pub(super) const SET_ASIDE: &str = "volumes/.set-aside";
 /// Returns the task of the first cleanup that can run now. A copy that may be the last one is deleted only after the
 /// volume's node has confirmed its own, and is set aside if there is no such node.
 pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
-    let cleanup = ready(cluster, name).find(|cleanup| cluster.may_retry(cleanup.retry_at))?;
+    let Some(cleanup) = ready(cluster, name).find(|cleanup| cluster.may_retry(cleanup.retry_at)) else {
+        return clear_former_node(cluster, name);
+    };
     let assign = |kind| {
         let task = if cleanup.is_replica { Task::RemoveReplica } else { Task::Clean(cleanup.operation, kind) };
         cluster.assign(Some(&cleanup.node), task, name, None)
@@ -40,6 +42,23 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
         None => assign(CleanupKind::SetAside),
     };
     Some(assignment.into())
+}
+
+/// Has a node that once held a deleted volume remove its remaining files, which the removal of a replica does.
+fn clear_former_node(cluster: &Cluster, name: &str) -> Option<Step> {
+    let record = &cluster.records[name];
+    // The replica and the other cleanups come first, because they may have a copy to set aside.
+    if cluster.volumes.contains_key(name) || record.replica.is_some() {
+        return None;
+    }
+    let is_idle = |node: &&String| record.cleanups.iter().all(|cleanup| cleanup.node != **node);
+    let node = record.former_nodes.iter().filter(is_idle).find(|node| cluster.is_up(node))?;
+
+    let mut changes = Changes::default();
+    let record = changes.edit(cluster, name);
+    record.former_nodes.remove(node);
+    record.push_cleanup(Cleanup::of_replica(node.clone(), CleanupKind::Discard));
+    Some(Step::Save(changes))
 }
 
 /// Returns whether a cleanup should interrupt a backup. One that keeps failing must not.
@@ -84,7 +103,13 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
 
     let Some(error) = &report.error else {
         cleanups.remove(index);
-        locate_old_copy(changes.edit(cluster, name), node, operation, report);
+
+        let record = changes.edit(cluster, name);
+        locate_old_copy(record, node, operation, report);
+        record.former_nodes.retain(|other| other != node && cluster.node(other).is_some());
+        if assignment.grounds != Some(Grounds::Ordered(Order::DeleteClaim)) {
+            record.former_nodes.insert(node.clone());
+        }
         return;
     };
     if report.is_copy_missing {
@@ -107,6 +132,10 @@ fn locate_old_copy(record: &mut Record, node: &str, operation: u64, report: &Rep
 }
 
 impl Cleanup {
+    fn of_replica(node: String, kind: CleanupKind) -> Self {
+        Self { node, operation: 0, kind, is_after_move: false, is_replica: true, fallback: None, retry_at: 0 }
+    }
+
     /// Returns whether it deletes a copy that is redundant only if the volume still exists.
     fn needs_witness(&self) -> bool {
         self.kind == CleanupKind::Moved
@@ -183,15 +212,7 @@ impl Record {
 
     fn add_replica_cleanup(&mut self, node: String, fallback: Option<Replica>) {
         let kind = if self.outage.is_some() { CleanupKind::SetAside } else { CleanupKind::Discard };
-        self.push_cleanup(Cleanup {
-            node,
-            operation: 0,
-            kind,
-            is_after_move: false,
-            is_replica: true,
-            fallback,
-            retry_at: 0,
-        });
+        self.push_cleanup(Cleanup { fallback, ..Cleanup::of_replica(node, kind) });
     }
 
     fn push_cleanup(&mut self, cleanup: Cleanup) {
