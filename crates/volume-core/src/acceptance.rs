@@ -143,7 +143,7 @@ mod tests {
             usage: Some(Usage { is_mismatched: true, ..Usage::default() }),
             block: Some(Block::Interrupted),
             losses: vec![Loss { operation: 1, from: 1, to: 2, node: "a".into(), path: None }],
-            vanished: Some(Vanished { location: Location::Peer("b".into()), count: 1, uptime: 0 }),
+            vanished: Some(Vanished { location: Location::Peer("b".into()), count: 1, ..Vanished::default() }),
             last_full: Some(Backup::default()),
             targets: vec![Target { backups, incomplete: ["b1".to_owned()].into(), ..Target::default() }],
             ..Record::default()

@@ -9,7 +9,7 @@ use crate::backups::schedule;
 use crate::cluster::{Cluster, STATE, Volume};
 use crate::failover::promotion;
 use crate::operation::selection;
-use crate::record::{Backup, Block, Loss, Search, Target, Usage};
+use crate::record::{Backup, Block, Loss, Record, Search, Target, Usage};
 use crate::rejection::Rejection;
 use crate::values::{DAY, MINUTE};
 
@@ -152,7 +152,7 @@ impl Cluster {
         }
 
         findings.extend(record.block.as_ref().map(|block| blocked(&claim, block)));
-        findings.extend(record.last_full.as_ref().map(|full| nearly_empty(&claim, full)));
+        findings.extend(record.last_full.as_ref().map(|full| nearly_empty(self, &claim, record, full)));
         findings.extend(record.usage.filter(Usage::is_over).as_ref().map(over_size));
     }
 
@@ -368,13 +368,21 @@ pub(crate) fn blocked(claim: &str, block: &Block) -> Finding {
     }
 }
 
-pub(crate) fn nearly_empty(claim: &str, full: &Backup) -> Finding {
-    let id = format!("{:.8}", full.id);
-    let confirm = command(Acceptance::NearlyEmpty, claim);
+/// `full` is the last backup from before the volume shrank.
+pub(crate) fn nearly_empty(cluster: &Cluster, claim: &str, record: &Record, full: &Backup) -> Finding {
+    let confirm = format!("if this is intended, run {}", command(Acceptance::NearlyEmpty, claim));
 
-    Finding::new(Topic::Data, format!("the volume has become nearly empty, so backup {id} is kept")).with_fix(format!(
-        "to get the data back, run `mesh volume restore {claim} --backup {id} --force`; if this is intended, run {confirm}"
-    ))
+    // That backup may have gone with its node. Every other repository retains its own last one from before.
+    let available = record.backups().filter(|(target, _)| cluster.knows(&target.location)).map(|(_, backup)| backup);
+    let earlier = available.filter(|backup| backup.order() <= full.order() && backup.bytes >= full.bytes.div_ceil(2));
+    let Some(backup) = earlier.max_by_key(|backup| backup.order()) else {
+        let message = format!("the volume has become nearly empty, and its last full backup {:.8} is gone", full.id);
+        return Finding::new(Topic::Data, message).with_fix(confirm);
+    };
+
+    let id = format!("{:.8}", backup.id);
+    Finding::new(Topic::Data, format!("the volume has become nearly empty, so backup {id} is kept"))
+        .with_fix(format!("to get the data back, run `mesh volume restore {claim} --backup {id} --force`; {confirm}"))
 }
 
 pub(crate) fn over_size(usage: &Usage) -> Finding {

@@ -224,6 +224,9 @@ fn obstacle(cluster: &Cluster, member: Member<'_>) -> Option<String> {
     if operation.is_failover && *phase < Phase::Installing && !cluster.is_lost(name) {
         return Some(format!("node {from} is back, and its copy stays current"));
     }
+    if operation.ends_on_return && *phase < Phase::Installing && cluster.is_up(from) && start::has_data(cluster, name) {
+        return Some(format!("node {from} has the volume again; to replace it anyway, pass --force"));
+    }
 
     // A move that waits for a PodDisruptionBudget would otherwise hold up the backups indefinitely.
     let takes_pods = cluster.node(from).is_some_and(|node| !node.is_cordoned && !node.is_not_ready && !node.is_ejected);
@@ -262,7 +265,11 @@ pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report,
 
     operation.failure.clone_from(&report.error);
     if report.error.is_some() {
-        operation.failures += 1;
+        // No other backup would help, and an older one must not take this one's place just because it is smaller.
+        let is_destination_at_fault =
+            matches!(done, Task::Restore(..)) && (report.is_disk_full || report.disk_fault.is_some());
+
+        operation.failures = if is_destination_at_fault { FAILURES_MAX } else { operation.failures + 1 };
         operation.retry_at = cluster.now + RETRY_DELAY * i64::from(operation.failures);
         return;
     }

@@ -146,6 +146,9 @@ pub struct Vanished {
     pub count: usize,
     /// The cluster's uptime when that was noticed.
     pub uptime: i64,
+    /// The newest backup that has vanished since the loss was last dismissed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest: Option<Backup>,
 }
 
 impl std::fmt::Display for Vanished {

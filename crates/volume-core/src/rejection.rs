@@ -62,6 +62,13 @@ pub enum Rejection {
     NoBackup,
     #[error("it has no backup {0}")]
     NoSuchBackup(String),
+    #[error("several backups have an ID that starts with {0}; pass more of the ID")]
+    AmbiguousBackup(String),
+    #[error(
+        "the newest backup of {volume} cannot be used: {cause}. To restore the backup of {time} ({bytes} bytes) \
+         instead, pass --allow-older"
+    )]
+    OnlyOlder { volume: String, cause: String, time: jiff::Timestamp, bytes: u64 },
     #[error("the backups are on {0}, which is unavailable")]
     Unavailable(Location),
     #[error("the backups on {0} cannot be listed: {1}")]

@@ -56,6 +56,8 @@ pub struct RestoreOptions {
     pub force: bool,
     /// Whether to leave the content of the pod's other volumes as it is.
     pub alone: bool,
+    /// Whether to take an older backup if the newest one cannot be used.
+    pub allow_older: bool,
 }
 
 impl Cluster {
@@ -80,7 +82,7 @@ impl Cluster {
                 changes.edit(self, name).verify_requests += 1;
             }
             Action::Move { to, force } => return start::relocate(self, name, to.as_deref(), *force, placement),
-            Action::Restore(options) => return start::restore(self, name, options, false, placement),
+            Action::Restore(options) => return start::requested_restore(self, name, options, placement),
             Action::Failover { force } => return promotion::start_requested(self, name, *force),
             Action::Cancel => return self.cancel(name),
             Action::Accept => return acceptance::accept(self, name, Acceptance::most_pressing(&self.records[name])),

@@ -256,6 +256,8 @@ pub struct Report {
     pub is_copy_missing: bool,
     /// How the disk that the task needed on its node has failed, as a phrase such as "does not respond".
     pub disk_fault: Option<String>,
+    /// Whether a restore failed because its node has no room for the copy.
+    pub is_disk_full: bool,
     /// Whether the error came from the node that receives the data, or from the connection to it.
     pub is_receiver_at_fault: bool,
     /// How long the pods were paused.

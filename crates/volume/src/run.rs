@@ -51,6 +51,8 @@ pub fn run(host: &dyn Host, request: &Request) -> Report {
     let mut report = Report::default();
     if let Err(error) = runner.execute(&mut report) {
         report.is_damaged = repository::is_damage(&error);
+        report.is_disk_full = matches!(request.task, Task::Restore(..))
+            && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         report.is_receiver_at_fault = ReceiverError::is_cause_of(&error);
         report.error = Some(error.to_string().chars().take(ERROR_CHARS_MAX).collect());
     }

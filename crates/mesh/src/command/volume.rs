@@ -136,6 +136,9 @@ pub(crate) struct RestoreArgs {
     /// ID of the backup, from `mesh volume backups` [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
+    /// If the newest backup cannot be used, restore the newest one that can
+    #[arg(long, conflicts_with = "backup")]
+    allow_older: bool,
     /// Use the backups of another claim or of a deleted volume, in the same namespace
     #[arg(long, value_name = "VOLUME")]
     from: Option<String>,
@@ -172,6 +175,7 @@ pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
                 from: args.from,
                 force: args.force,
                 alone: args.alone,
+                allow_older: args.allow_older,
             };
             return act(&args.client_args, selector, Action::Restore(options)).await;
         }

@@ -130,9 +130,9 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
     let record = changes.edit(cluster, name);
     let previous = record.newest().cloned();
 
-    let Some(vanished_count) = count_vanished(cluster, record, repository, listing) else { return };
+    let Some(missing) = find_vanished(cluster, record, repository, listing) else { return };
     let Some(target) = record.target_mut(repository) else { return };
-    if vanished_count > 0 || !is_owned {
+    if !missing.is_empty() || !is_owned {
         target.expired.clear();
     }
     target.expired.retain(|id| is_listed(id));
@@ -143,7 +143,7 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
     target.listed_at = cluster.now;
 
     // Another incarnation may still be running, and expires its own backups.
-    let has_vanished = vanished_count > 0 && (is_owned || listing.is_empty());
+    let has_vanished = !missing.is_empty() && (is_owned || listing.is_empty());
     if has_vanished {
         // This makes a new backup due.
         target.attempted_at = 0;
@@ -156,19 +156,29 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
     });
 
     let full = previous.and_then(|previous| track_size(record, &previous));
+    let nearly_empty = full.map(|full| health::nearly_empty(cluster, &cluster.describe(name), record, &full));
+
     if has_vanished {
-        let vanished =
-            Vanished { location: repository.location.clone(), count: vanished_count, uptime: cluster.uptime };
+        let count = missing.len();
+        let earlier = record.vanished.take().and_then(|vanished| vanished.newest);
+        let newest = missing.into_iter().chain(earlier).max_by_key(Backup::order);
+
+        let vanished = Vanished { location: repository.location.clone(), count, uptime: cluster.uptime, newest };
         record.vanished = Some(vanished.clone());
         changes.warn(name, "BackupVanished", vanished.to_string());
     }
-    if let Some(full) = full {
-        changes.warn(name, "VolumeNearlyEmpty", health::nearly_empty(&cluster.describe(name), &full).to_string());
+    if let Some(finding) = nearly_empty {
+        changes.warn(name, "VolumeNearlyEmpty", finding.to_string());
     }
 }
 
-/// Counts the recorded backups that a listing lacks. Returns `None` if the record does not have the repository.
-fn count_vanished(cluster: &Cluster, record: &Record, repository: &Repository, listing: &[Backup]) -> Option<usize> {
+/// Returns the recorded backups that a listing lacks, or `None` if the record does not have the repository.
+fn find_vanished(
+    cluster: &Cluster,
+    record: &Record,
+    repository: &Repository,
+    listing: &[Backup],
+) -> Option<Vec<Backup>> {
     let is_listed = |id: &str| listing.iter().any(|backup| backup.id == id);
     // A backup that another location also has was handed over, even if the result of that was lost.
     let is_elsewhere = |id: &str| {
@@ -177,7 +187,7 @@ fn count_vanished(cluster: &Cluster, record: &Record, repository: &Repository, l
 
     // A VolumeSnapshot reports the loss of its backup itself.
     let scheduled = record.target(repository)?.backups.iter().filter(|backup| backup.pin.is_none());
-    Some(scheduled.filter(|backup| !is_listed(&backup.id) && !is_elsewhere(&backup.id)).count())
+    Some(scheduled.filter(|backup| !is_listed(&backup.id) && !is_elsewhere(&backup.id)).cloned().collect())
 }
 
 /// Compares the newest backup with `previous` and those after it. Returns the last full one if the volume has shrunk.

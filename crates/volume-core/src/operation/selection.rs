@@ -1,7 +1,8 @@
-//! Selects the backups for a restore: the newest instant that is complete, from whichever locations work.
+//! Selects the backups for a restore: the newest instant that is complete, from whichever locations work. A restore
+//! that an operator has requested fails if that is not the newest one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Member, end};
 use crate::backups;
@@ -11,6 +12,7 @@ use crate::failover::promotion;
 use crate::record::{Backup, Operation, Origin, Phase, Search, Target};
 use crate::rejection::Rejection;
 use crate::step::Step;
+use crate::values::timestamp;
 
 /// A restore turns to another location after this many failures.
 const FAILURES_PER_LOCATION: u32 = 2;
@@ -20,6 +22,15 @@ const FAILURES_PER_LOCATION: u32 = 2;
 pub(crate) struct Candidate<'a> {
     target: &'a Target,
     pub(crate) backup: &'a Backup,
+}
+
+/// The repositories that a selection considers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Locations {
+    /// Those that can be read now.
+    Usable,
+    /// All that the records have.
+    All,
 }
 
 /// The backup for each searched volume.
@@ -55,11 +66,69 @@ pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Opt
         return Some(Step::Wait);
     }
 
-    match select(cluster, &searches).and_then(|selection| check_loss(cluster, &searches, selection)) {
+    let selection = select(cluster, &searches).and_then(|selection| {
+        check_newest(cluster, &searches, members, &selection)?;
+        check_loss(cluster, &searches, selection)
+    });
+
+    match selection {
         Ok(selection) => Some(Step::Save(start_copying(cluster, members, &searches, &selection))),
         // The last location gets the remaining attempts.
-        Err(_) if has_failed => None,
+        Err(why) if has_failed && !matches!(why, Rejection::OnlyOlder { .. }) => None,
         Err(why) => Some(Step::Save(end::abort(cluster, members, &why.to_string()))),
+    }
+}
+
+/// Rejects a selection that passes over a newer backup, unless the operator allows that.
+fn check_newest(
+    cluster: &Cluster,
+    searches: &[Search],
+    members: &[Member<'_>],
+    selection: &Selection<'_>,
+) -> Result<(), Rejection> {
+    if !searches.iter().all(|search| search.needs_newest) {
+        return Ok(());
+    }
+
+    // An instant that was never completed is not a backup of the application, so this leaves it out too.
+    let recorded = select_from(cluster, searches, Locations::All)?;
+
+    for search in searches {
+        let selected = selection[&search.volume].backup;
+        let newest = recorded[&search.volume];
+        let is_newer = |backup: &Backup| backup.order() > selected.order();
+        let vanished = cluster.records[&search.volume].vanished.as_ref();
+
+        let cause = if is_newer(newest.backup) && !is_usable(cluster, search, newest.target) {
+            unusable_because(cluster, search, members, newest.target)
+        } else if vanished.and_then(|vanished| vanished.newest.as_ref()).is_some_and(is_newer) {
+            "it has vanished from its repository, or is damaged".to_owned()
+        } else {
+            continue;
+        };
+
+        let volume = cluster.describe(&search.volume);
+        return Err(Rejection::OnlyOlder { volume, cause, time: timestamp(selected.time), bytes: selected.bytes });
+    }
+
+    Ok(())
+}
+
+/// Says why a search cannot use a repository.
+fn unusable_because(cluster: &Cluster, search: &Search, members: &[Member<'_>], target: &Target) -> String {
+    let location = &target.location;
+    let is_reading = |operation: &&Operation| {
+        let is_same_search = operation.search.as_ref().is_some_and(|other| other.volume == search.volume);
+        is_same_search && operation.origin.as_ref().is_some_and(|origin| target.is(&origin.repository()))
+    };
+    let reader = members.iter().map(|member| member.operation).find(is_reading);
+
+    if !cluster.has_key(target) {
+        return Rejection::LostKey.to_string();
+    }
+    match reader.and_then(|operation| operation.failure.as_ref()).or(target.listing_failure.as_ref()) {
+        Some(failure) if cluster.reaches(target) => format!("restoring from {location} failed: {failure}"),
+        _ => format!("{location} is unavailable"),
     }
 }
 
@@ -159,10 +228,18 @@ fn caveat(
 
 /// Selects a backup for each search. Volumes that were captured together get backups of one instant.
 pub(crate) fn select<'a>(cluster: &'a Cluster, searches: &[Search]) -> Result<Selection<'a>, Rejection> {
+    select_from(cluster, searches, Locations::Usable)
+}
+
+fn select_from<'a>(
+    cluster: &'a Cluster,
+    searches: &[Search],
+    locations: Locations,
+) -> Result<Selection<'a>, Rejection> {
     let mut candidates: BTreeMap<&str, Vec<Candidate<'a>>> = BTreeMap::new();
     for search in searches {
         let is_in_group = searches.len() > 1;
-        let usable = self::candidates(cluster, search, is_in_group).map_err(|why| match why {
+        let usable = self::candidates(cluster, search, is_in_group, locations).map_err(|why| match why {
             Rejection::Unavailable(_) | Rejection::NoBackup if is_in_group => {
                 Rejection::Incomplete(cluster.describe(&search.volume), why.into())
             }
@@ -216,7 +293,12 @@ fn with_companions<'a>(
 }
 
 /// Returns the usable backups, best first. There is at least one.
-fn candidates<'a>(cluster: &'a Cluster, search: &Search, is_in_group: bool) -> Result<Vec<Candidate<'a>>, Rejection> {
+fn candidates<'a>(
+    cluster: &'a Cluster,
+    search: &Search,
+    is_in_group: bool,
+    locations: Locations,
+) -> Result<Vec<Candidate<'a>>, Rejection> {
     let record = cluster.records.get(&search.volume).ok_or(Rejection::NoBackup)?;
 
     let matches = |backup: &Backup| {
@@ -228,15 +310,17 @@ fn candidates<'a>(cluster: &'a Cluster, search: &Search, is_in_group: bool) -> R
         let is_empty_dump = backup.bytes == 0 && is_dump(cluster, &search.volume, backup);
         !is_empty_dump && (backup.pin.is_none() || !is_in_group)
     };
-    let is_usable = |target: &Target| {
-        cluster.reaches(target)
-            && target.listing_failure.is_none()
-            && !search.failed.iter().any(|failed| target.is(failed))
-    };
+
+    let ids: BTreeSet<&str> =
+        record.backups().filter(|(_, backup)| matches(backup)).map(|(_, backup)| backup.id.as_str()).collect();
+    if !search.id.is_empty() && ids.len() > 1 {
+        return Err(Rejection::AmbiguousBackup(search.id.clone()));
+    }
 
     let matching =
         record.backups().filter(|(_, backup)| matches(backup)).map(|(target, backup)| Candidate { target, backup });
-    let (mut usable, unusable): (Vec<_>, Vec<_>) = matching.partition(|candidate| is_usable(candidate.target));
+    let (mut usable, unusable): (Vec<_>, Vec<_>) =
+        matching.partition(|candidate| locations == Locations::All || is_usable(cluster, search, candidate.target));
 
     // A failed verification may concern other backups, and a restore checks all data that it reads.
     usable.sort_by_key(|candidate| {
@@ -261,6 +345,10 @@ fn candidates<'a>(cluster: &'a Cluster, search: &Search, is_in_group: bool) -> R
         None if search.id.is_empty() => Rejection::NoBackup,
         None => Rejection::NoSuchBackup(search.id.clone()),
     })
+}
+
+fn is_usable(cluster: &Cluster, search: &Search, target: &Target) -> bool {
+    cluster.reaches(target) && target.listing_failure.is_none() && !search.failed.iter().any(|failed| target.is(failed))
 }
 
 fn is_dump(cluster: &Cluster, name: &str, backup: &Backup) -> bool {

@@ -96,6 +96,29 @@ pub(crate) fn promote(cluster: &Cluster, name: &str, to: &str) -> Result<Changes
     Ok(changes)
 }
 
+/// Starts a restore on an operator's order. Unlike an automatic one, it loses nothing that the operator has not accepted.
+pub(crate) fn requested_restore(
+    cluster: &Cluster,
+    name: &str,
+    options: &RestoreOptions,
+    placement: &dyn Placement,
+) -> Result<Changes, Rejection> {
+    let mut changes = restore(cluster, name, options, false, placement)?;
+
+    for (member, record) in &mut changes.records {
+        // The record of a source can have an operation of its own.
+        let Some(operation) = record.operation.as_mut().filter(|operation| operation.number == cluster.revision) else {
+            continue;
+        };
+        let Some(search) = &mut operation.search else { continue };
+
+        search.needs_newest = options.backup.is_empty() && !options.allow_older;
+        operation.ends_on_return = !options.force && cluster.volumes[member].is_initialized;
+    }
+
+    Ok(changes)
+}
+
 /// Starts restoring a volume together with those that were captured with it. If the node changes, the rest of its group
 /// moves along.
 ///
@@ -170,6 +193,7 @@ pub(crate) fn adopt(cluster: &Cluster, name: &str, node: &str, path: &str, force
         // It continues as a restore whose copy is ready. A leader of release 0.2.0 finds no such copy, and gives up.
         origin: Some(Origin::default()),
         phase: Phase::Stopping,
+        ends_on_return: !force && cluster.volumes[name].is_initialized,
         ..Operation::default()
     };
 
@@ -266,9 +290,13 @@ fn destination(
 /// Checks that replacing a volume's content loses no working data, unless `force` is set.
 fn check_replaceable(cluster: &Cluster, name: &str, force: bool) -> Result<(), Rejection> {
     let volume = existing(cluster, name)?;
-    let has_data = volume.is_initialized && volume.lost_for.is_none() && !cluster.records[name].is_unusable();
+    if has_data(cluster, name) && !force { Err(Rejection::InUse(volume.node.clone())) } else { Ok(()) }
+}
 
-    if has_data && !force { Err(Rejection::InUse(volume.node.clone())) } else { Ok(()) }
+/// Returns whether a volume has data that its pods can use.
+pub(super) fn has_data(cluster: &Cluster, name: &str) -> bool {
+    let is_present = |volume: &Volume| volume.is_initialized && volume.lost_for.is_none();
+    cluster.volumes.get(name).is_some_and(is_present) && !cluster.records[name].is_unusable()
 }
 
 /// Keeps a restore from losing more writes than a failover would.

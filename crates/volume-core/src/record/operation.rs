@@ -19,6 +19,9 @@ pub struct Operation {
     pub origin: Option<Origin>,
     /// Whether it replaces a lost volume, and ends if that volume returns.
     pub is_failover: bool,
+    /// Whether an operator started it without `--force` while the volume's data was unavailable. It ends if the data
+    /// returns before the new copy is installed.
+    pub ends_on_return: bool,
     /// Whether it is a move that ends if the volume's node takes pods again before the pods have stopped.
     pub is_drain: bool,
     /// How far it is.
@@ -57,6 +60,8 @@ pub struct Search {
     pub is_done: bool,
     /// The repositories from which the restore has failed.
     pub failed: Vec<Repository>,
+    /// Whether the restore fails, instead of taking an older backup, if the newest one cannot be used.
+    pub needs_newest: bool,
     /// For an automatic restore, the greatest age of the backup at the start of the outage, in seconds.
     pub max_loss: Option<i64>,
 }

@@ -187,7 +187,8 @@ fn compare(node: &str, survey: &Survey, before: &Cluster, after: &Cluster, volum
         let earlier = before.missing_backups(&status.name, node, survey);
         let count = after.missing_backups(&status.name, node, survey).iter().filter(|id| earlier.contains(id)).count();
         if count > 0 {
-            status.problems.push(Vanished { location: Location::Peer(node.to_owned()), count, uptime: 0 }.to_string());
+            let vanished = Vanished { location: Location::Peer(node.to_owned()), count, ..Vanished::default() };
+            status.problems.push(vanished.to_string());
         }
     }
 

@@ -26,7 +26,9 @@ impl World {
     /// Does one random thing, or nothing.
     pub(crate) fn act(&mut self) {
         let machine = *MACHINES.choose(&mut self.rng).unwrap();
-        let restore = |to| Action::Restore(RestoreOptions { to, force: true, ..RestoreOptions::default() });
+        let restore = |to: Option<String>| {
+            Action::Restore(RestoreOptions { allow_older: to.is_some(), to, force: true, ..RestoreOptions::default() })
+        };
 
         let mut action = self.rng.random_range(0..200);
         if self.favors_failovers && !OUTAGES.contains(&action) && self.rng.random_bool(0.8) {

@@ -232,7 +232,8 @@ impl World {
         }
         cluster.records.values_mut().for_each(|record| record.cleanups.clear());
 
-        let restore = Action::Restore(RestoreOptions { force: true, ..RestoreOptions::default() });
+        // One location is enough for a volume to be ok, and it need not be the one with the newest backup.
+        let restore = Action::Restore(RestoreOptions { force: true, allow_older: true, ..RestoreOptions::default() });
         let started = cluster.request(name, &restore, &Anywhere(&cluster)).expect("an ok volume cannot be restored");
         cluster.records.extend(started.records);
 
