@@ -26,6 +26,17 @@ struct Inner<S> {
     buffer: BytesMut,
     /// Set when the connection has been upgraded and is no longer driven. A flush then sends immediately.
     direct: bool,
+    shutdown: Shutdown,
+}
+
+/// What happens when a driven connection shuts the stream down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shutdown {
+    Immediate,
+    /// It is left to [`CoalescingStream::finish`].
+    Deferred,
+    /// A deferred shutdown is due. Nothing is sent until then.
+    Due,
 }
 
 impl<S> Clone for CoalescingStream<S> {
@@ -36,7 +47,31 @@ impl<S> Clone for CoalescingStream<S> {
 
 impl<S> CoalescingStream<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Inner { stream, buffer: BytesMut::new(), direct: false })))
+        Self(Arc::new(Mutex::new(Inner {
+            stream,
+            buffer: BytesMut::new(),
+            direct: false,
+            shutdown: Shutdown::Immediate,
+        })))
+    }
+
+    /// Holds back the connection's last output, so that it can be edited once the connection's outcome is known. The
+    /// caller must call [`Self::finish`].
+    pub(super) fn defer_shutdown(&self) {
+        self.0.lock().shutdown = Shutdown::Deferred;
+    }
+
+    /// Edits the output that has not been sent.
+    pub(super) fn edit_unsent(&self, edit: impl FnOnce(&mut BytesMut)) {
+        edit(&mut self.0.lock().buffer);
+    }
+}
+
+impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
+    /// Completes a deferred shutdown after [`drive`] has returned. An upgraded connection stays open.
+    pub(super) async fn finish(&self) -> io::Result<()> {
+        let is_due = self.0.lock().shutdown == Shutdown::Due;
+        if is_due { poll_fn(|context| self.0.lock().poll_closed(context)).await } else { Ok(()) }
     }
 }
 
@@ -60,6 +95,10 @@ where
         let ended = connection.as_mut().poll(context);
         let mut inner = gather.0.lock();
         inner.direct = ended.is_ready();
+        if inner.shutdown == Shutdown::Due && ended.is_ready() {
+            return ended;
+        }
+
         match (ended, inner.poll_sent(context)) {
             // The connection cannot see that a deferred write failed, so the error ends it here.
             (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
@@ -87,6 +126,12 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
         ready!(self.poll_drained(context))?;
         self.buffer = BytesMut::new();
         Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    /// Writes the whole buffer and shuts the stream down.
+    fn poll_closed(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_drained(context))?;
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 
     /// Buffers as much of `parts` as fits, and returns that number of bytes. A full buffer is written out first.
@@ -128,8 +173,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut inner = self.0.lock();
-        ready!(inner.poll_drained(context))?;
-        Pin::new(&mut inner.stream).poll_shutdown(context)
+        if inner.direct || inner.shutdown == Shutdown::Immediate {
+            return inner.poll_closed(context);
+        }
+
+        inner.shutdown = Shutdown::Due;
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -2,6 +2,7 @@
 //! panics, the client gets the `on_panic` response and the connection stays open.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -30,6 +31,7 @@ use tracing::debug;
 use super::body::ReplyBody;
 use super::coalesce::{CoalescingStream, drive};
 use super::handshake::Accepted;
+use super::oversized::{self, LongUrlFilter, MAX_HEAD_BYTES};
 
 /// Maximum concurrent streams per HTTP/2 connection. client-go multiplexes all watches over one connection.
 const MAX_STREAMS: u32 = 1000;
@@ -54,9 +56,6 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(2);
 
 /// Number of polls until [`drive`] has sent what a connection wrote. The first poll only collects writes.
 const POLLS_TO_FLUSH: usize = 2;
-
-/// Maximum size of the request headers, as in Go's `net/http`.
-const MAX_HEAD_BYTES: u32 = 1 << 20;
 
 /// A connection that has not authenticated this long after its first request takes no further requests. Upstream closes
 /// it at once, but a browser loads the dashboard's files without credentials.
@@ -187,8 +186,13 @@ async fn serve_http<H: Handler>(
 
     let builder = builder(header_timeout);
     let gather = CoalescingStream::new(stream);
-    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(gather.clone()), service));
-    let serving = pin!(async {
+    if !multiplexed {
+        gather.defer_shutdown();
+    }
+
+    let io = TokioIo::new(tokio::io::join(LongUrlFilter::new(gather.clone(), multiplexed), gather.clone()));
+    let mut connection = pin!(builder.serve_connection_with_upgrades(io, service));
+    let serving = async {
         tokio::select! {
             outcome = drive(connection.as_mut(), &gather) => return outcome,
             () = closing.cancelled() => {}
@@ -204,7 +208,8 @@ async fn serve_http<H: Handler>(
 
         connection.as_mut().graceful_shutdown();
         drive_and_notify(drive(connection.as_mut(), &gather), pending_notice).await
-    });
+    };
+    let serving = pin!(async { close(&gather, serving.await).await });
 
     tokio::select! {
         outcome = meter.drive(serving) => outcome.unwrap_or_else(|error| debug!(%error, ?address, "connection failed")),
@@ -212,6 +217,23 @@ async fn serve_http<H: Handler>(
             debug!(?address, "closing an unauthenticated connection");
         }
     }
+}
+
+/// Sends the last output of a connection that has ended with `outcome`.
+async fn close<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &CoalescingStream<S>,
+    outcome: Result<(), Box<dyn Error + Send + Sync>>,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let is_oversized = outcome.as_ref().is_err_and(|error| oversized::is_cause_of(error.as_ref()));
+    if is_oversized {
+        stream.edit_unsent(oversized::explain);
+    }
+
+    stream.finish().await?;
+    if is_oversized {
+        Box::pin(oversized::discard_rest(stream.clone())).await;
+    }
+    outcome
 }
 
 /// Waits until the connection can be closed without losing a request. HTTP/2 can send GOAWAY at any time and still
@@ -299,6 +321,10 @@ async fn handle_catching_panics<H: Handler>(
     request: Request<Incoming>,
 ) -> Response<ReplyBody> {
     let must_strip_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+    if let Some(rejection) = oversized::reject_long_url(&request) {
+        return if must_strip_body { without_body(rejection) } else { rejection };
+    }
+
     let response = AssertUnwindSafe(Arc::clone(&handler).handle(session, request));
     let response = response.catch_unwind().await.unwrap_or_else(|_| handler.on_panic());
     if must_strip_body { without_body(response) } else { response }

@@ -60,6 +60,92 @@ async fn accepts_headers_as_large_as_a_token_with_many_groups() {
     }
 }
 
+#[tokio::test]
+async fn oversized_head_gets_a_status_that_names_the_limit() {
+    let cluster = Cluster::new().await;
+    let url = |length: usize| format!("/version?{}", "a".repeat(length - "/version?".len()));
+    let head = |url: &str, headers: &str| format!("GET {url} HTTP/1.1\r\nconnection: close\r\n{headers}\r\n");
+
+    for (request, code, expected) in [
+        (head(&url(65_534), ""), 200, "gitVersion"),
+        (head(&url(65_535), ""), 414, "limit of 65534 bytes"),
+        (head(MAPS, &"x: y\r\n".repeat(99)), 200, "ConfigMapList"),
+        (head(MAPS, &"x: y\r\n".repeat(100)), 431, "100 headers"),
+        (head(MAPS, &format!("x: {}\r\n", "y".repeat(3 << 20))), 431, "1048576 bytes"),
+        (format!("GET /version HTTP/1.1\r\n\r\n{}", head(&url(70_000), "")), 414, "limit of 65534 bytes"),
+    ] {
+        let mut stream = cluster.tls(&ClientIdentity::Admin, Protocol::H1).await;
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut received = String::new();
+        stream.read_to_string(&mut received).await.unwrap();
+
+        let (_, last) = received.rsplit_once("HTTP/1.1 ").unwrap();
+        assert!(last.starts_with(&code.to_string()) && last.contains(expected), "{last}");
+        if code >= 400 {
+            let (headers, body) = last.split_once("\r\n\r\n").unwrap();
+            assert!(headers.contains(&format!("content-length: {}", body.len())), "{headers}");
+            assert_eq!(serde_json::from_str::<api::status::Status>(body).unwrap().code, code);
+        }
+    }
+}
+
+#[tokio::test]
+async fn overlong_url_gets_a_status_over_http2_and_the_connection_survives() {
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    const GET_VERSION: &[u8] = b"\0\0\x0f\x01\x05\0\0\0\x03\x82\x87\x04\x08/version\x01\x01a";
+
+    // The client library cannot send such a URL. This one has 81,000 bytes, and fills five frames.
+    let block = [&b"\x82\x87\x01\x01a\x04\x7f\xe9\xf7\x04"[..], &b"/".repeat(81_000)].concat();
+    let mut frames = PREFACE.to_vec();
+    for (part, [kind, flags]) in block.chunks(16 << 10).zip([[1, 1], [9, 0], [9, 0], [9, 0], [9, 4]]) {
+        frames.extend(&u32::try_from(part.len()).unwrap().to_be_bytes()[1..]);
+        frames.extend([kind, flags, 0, 0, 0, 1]);
+        frames.extend(part);
+    }
+
+    let cluster = Cluster::new().await;
+    let mut stream = cluster.tls(&ClientIdentity::Admin, Protocol::H2).await;
+    for (request, expected) in [(&frames[..], "limit of 65534 bytes"), (GET_VERSION, "gitVersion")] {
+        stream.write_all(request).await.unwrap();
+        stream.flush().await.unwrap();
+
+        let mut received = Vec::new();
+        while !String::from_utf8_lossy(&received).contains(expected) {
+            let read = tokio::time::timeout(TEST_TIMEOUT, stream.read_buf(&mut received)).await.expect(expected);
+            assert_ne!(read.unwrap(), 0, "{expected}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn errors_about_large_objects_are_small() {
+    const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let binding = json!({
+        "metadata": { "name": "jane" }, "subjects": [{ "kind": "User", "name": "jane" }],
+        "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "admin" },
+    });
+    let bind = http_request("POST /apis/rbac.authorization.k8s.io/v1/clusterrolebindings").json(&binding);
+    check(&mut admin, bind, 201, "").await;
+    let mut jane = cluster.connect(&ClientIdentity::User(&cluster.authority, "jane"), Protocol::H2).await;
+
+    let resources: Vec<String> = (0..10_000).map(|number| format!("r{number}")).collect();
+    let rule = json!({ "verbs": ["get"], "apiGroups": [""], "resources": resources });
+    let role = json!({ "metadata": { "name": "large" }, "rules": [rule] });
+    let finalizers: Vec<String> = (0..2_000).map(|number| format!("not valid {number}")).collect();
+
+    for (path, object, code, expected) in [
+        (ROLES, role, 403, "is attempting to grant RBAC permissions not currently held"),
+        (MAPS, json!({ "metadata": { "name": "x".repeat(1 << 20) } }), 422, "must be no more than 253"),
+        (MAPS, json!({ "metadata": { "name": "a", "finalizers": finalizers } }), 422, "not valid 0"),
+    ] {
+        let reply = check(&mut jane, http_request(&format!("POST {path}")).json(&object), code, expected).await;
+        assert!(reply.body.len() < 128 << 10, "{expected}: {} bytes", reply.body.len());
+    }
+}
+
 async fn first_line(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> String {
     let mut reply = [0; 64];
     let read = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut reply)).await.unwrap().unwrap();
