@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::Kind;
-use api::meta;
+use api::{meta, names};
 use api_common::ApiError;
 use api_common::client::PatchType;
 use api_common::request::Verb;
@@ -85,7 +85,13 @@ impl Api {
     /// # Errors
     /// See [`Api::get`].
     pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
-        self.call(Call { body: object.clone(), ..Call::new(Verb::Create, kind, namespace, "") }).await
+        // A voter that did not respond may have stored the object. With a name of its own, the next would store another.
+        let mut body = object.clone();
+        if meta::name(object).is_empty() && !meta::generate_name(object).is_empty() {
+            meta::set_name(&mut body, names::generate(meta::generate_name(object), rand::random()));
+        }
+
+        self.call(Call { body, ..Call::new(Verb::Create, kind, namespace, "") }).await
     }
 
     /// Posts to a subresource, such as `token`.
@@ -174,7 +180,7 @@ impl Api {
 fn is_retryable(verb: Verb, error: &ApiError) -> bool {
     match error.code() {
         429 | 500 | 502 | 503 => true,
-        // The outcome is unknown, and retrying a create with a generated name could create a second object.
+        // The outcome is unknown, and a repeated create could report a conflict with its own object.
         504 => verb != Verb::Create,
         _ => false,
     }
@@ -182,4 +188,40 @@ fn is_retryable(verb: Verb, error: &ApiError) -> bool {
 
 fn owned(parameters: &[(&str, &str)]) -> Vec<(String, String)> {
     parameters.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use api::kinds::config_map::CONFIG_MAP;
+    use api_json::json;
+    use futures::future::BoxFuture;
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// Records the name of each object that it is sent, and loses every response.
+    #[derive(Default)]
+    struct Unresponsive(Mutex<Vec<String>>);
+
+    impl Backend for Unresponsive {
+        fn call(&self, call: Call) -> BoxFuture<'_, Result<Value, ApiError>> {
+            self.0.lock().push(meta::name(&call.body).to_owned());
+            Box::pin(async { Err(ApiError::unavailable("no voter responded")) })
+        }
+
+        fn watch(&self, _: Call) -> BoxFuture<'_, Result<EventStream, ApiError>> {
+            Box::pin(async { Err(ApiError::method_not_allowed()) })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_attempt_of_a_create_has_the_same_generated_name() {
+        let backend = Arc::new(Unresponsive::default());
+        let object = json!({ "metadata": { "generateName": "a-" } });
+        Api::new(backend.clone()).create(&CONFIG_MAP, "default", &object).await.unwrap_err();
+
+        let names = backend.0.lock();
+        assert!(names[0].starts_with("a-"), "{names:?}");
+        assert_eq!(*names, vec![names[0].clone(); MAX_ATTEMPTS as usize]);
+    }
 }
