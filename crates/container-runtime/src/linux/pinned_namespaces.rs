@@ -186,7 +186,7 @@ fn create_and_pin(dir: &Path, spec: &SandboxSpec, holder: Option<&NamespaceHolde
         mount(Some("shm"), &shm, Some("tmpfs"), flags, Some(options.as_str()))?;
     }
 
-    sysctl::set_all(&spec.sysctls)
+    sysctl::set_all(&spec.sysctls, spec.namespaces.users.as_ref().map(|users| users.first))
 }
 
 /// Keeps this thread's namespace `name` alive by bind-mounting it to a file in `dir`.

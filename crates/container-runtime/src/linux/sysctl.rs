@@ -6,22 +6,51 @@ use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use nix::sys::prctl;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
+use rustix::process::{Uid, geteuid};
+use rustix::thread::set_thread_res_uid;
 use tracing::debug;
 
 /// Sets sysctls in this thread's namespaces. [`crate::oci::check_sysctls`] has rejected all others.
-pub(super) fn set_all(sysctls: &BTreeMap<String, String>) -> io::Result<()> {
+///
+/// `pod_root` is the host ID of the root user, if the pod has a user namespace.
+pub(super) fn set_all(sysctls: &BTreeMap<String, String>, pod_root: Option<u32>) -> io::Result<()> {
     if sysctls.is_empty() {
         return Ok(());
     }
 
     let proc = open_proc()?;
     for (name, value) in sysctls {
-        set(&proc, name, value).map_err(|error| io::Error::new(error.kind(), format!("sysctl {name}: {error}")))?;
+        // Since Linux 6.9, only the root user of the owning user namespace may write IPC sysctls. Before that, only the
+        // host's could.
+        let written = match (set(&proc, name, value), pod_root) {
+            (Err(error), Some(root)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                as_user(root, || set(&proc, name, value))
+            }
+            (written, _) => written,
+        };
+        written.map_err(|error| io::Error::new(error.kind(), format!("sysctl {name}: {error}")))?;
     }
 
     Ok(())
+}
+
+/// Runs `work` with another effective user ID. Unlike `seteuid` in libc, this affects only the calling thread.
+fn as_user(uid: u32, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let original = geteuid();
+    let was_dumpable = prctl::get_dumpable()?;
+
+    set_thread_res_uid(None, Uid::from_raw(uid), None)?;
+    let outcome = work();
+    set_thread_res_uid(None, original, None)?;
+
+    // The change has disabled core dumps for the whole process.
+    if was_dumpable {
+        prctl::set_dumpable(true)?;
+    }
+    outcome
 }
 
 /// Opens the root of a new `/proc`, or of the node's if the kernel does not permit the mount.
@@ -115,7 +144,7 @@ mod tests {
                 let proc_mounts = || mount_table().matches(" - proc ").count();
                 let proc_mounts_before = proc_mounts();
 
-                set_all(&sysctls).unwrap();
+                set_all(&sysctls, None).unwrap();
 
                 assert_eq!(read_all(), sysctls);
                 assert_eq!(proc_mounts(), proc_mounts_before);

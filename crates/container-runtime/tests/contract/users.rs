@@ -21,8 +21,8 @@ use crate::suite::{Pod, exit, sandbox_spec};
 const ROOT: u32 = 7 << 16;
 
 /// A script that checks the pod's namespaces: its ID map, hostname, sysctls and shared memory.
-const WITHIN: &str =
-    "cat /proc/self/uid_map; hostname; cat /proc/sys/net/core/somaxconn; echo x > /dev/shm/x && ls -ln /dev/shm/x";
+const WITHIN: &str = "cat /proc/self/uid_map; hostname; cd /proc/sys; \
+    cat net/core/somaxconn kernel/shm_rmid_forced fs/mqueue/msg_max; echo x > /dev/shm/x && ls -ln /dev/shm/x";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_root_is_unprivileged_on_host() {
@@ -46,6 +46,8 @@ async fn pod_root_is_unprivileged_on_host() {
 
         let mut spec = SandboxSpec { hostname: "inside".into(), ..sandbox_spec(&name) };
         spec.sysctls.insert("net.core.somaxconn".into(), "77".into());
+        spec.sysctls.insert("kernel.shm_rmid_forced".into(), "1".into());
+        spec.sysctls.insert("fs.mqueue.msg_max".into(), "23".into());
         spec.namespaces.network = Some(path("net"));
         spec.namespaces.users = Some(users);
         spec.namespaces.shared_pid = shared_pid;
@@ -96,7 +98,7 @@ async fn check_file_ownership(pod: &Pod, host: &Host, volume: PathBuf) {
     let id = pod.run(&spec).await;
 
     let within = exec_output(pod, &id, WITHIN).await;
-    assert!(within.contains(&format!("{ROOT}      65536\ninside\n77\n")), "{within}");
+    assert!(within.contains(&format!("{ROOT}      65536\ninside\n77\n1\n23\n")), "{within}");
     assert!(within.contains(" 0        0 "), "{within}");
 
     let seen =
