@@ -199,4 +199,24 @@ mod tests {
             assert!(write(dir.path(), &[file(path, "")], None).is_err(), "{path}");
         }
     }
+
+    /// CVE-2017-1002102: an update followed a container's symlinks, and deleted files of the host.
+    #[test]
+    fn update_deletes_nothing_through_symlinks() {
+        let outside = tempfile::tempdir().unwrap();
+        fs::write(outside.path().join("b"), "host").unwrap();
+
+        for replaced in ["sub", "..data/sub", DATA] {
+            let volume = tempfile::tempdir().unwrap();
+            write(volume.path(), &[file("sub/b", "1")], None).unwrap();
+            let link = volume.path().join(replaced);
+            dirs::remove_tree(&link).unwrap();
+            symlink(outside.path(), &link).unwrap();
+
+            write(volume.path(), &[file("a", "2")], None).unwrap();
+            dirs::remove_tree(volume.path()).unwrap();
+
+            assert_eq!(fs::read_to_string(outside.path().join("b")).unwrap(), "host", "{replaced}");
+        }
+    }
 }

@@ -112,6 +112,7 @@ mod tests {
 
     use super::*;
 
+    /// CVE-2017-1002101: a `subPath` that was a symlink mounted files of the host.
     #[test]
     fn creates_dirs_and_rejects_escaping_symlinks() {
         let dir = tempfile::tempdir().unwrap();

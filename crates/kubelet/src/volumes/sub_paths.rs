@@ -41,6 +41,29 @@ mod tests {
 
     use super::*;
 
+    /// CVE-2021-25741: a container swapped in a symlink between the check of a `subPath` and its mount.
+    #[test]
+    fn mounts_what_was_checked_despite_a_swap_as_root() {
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("volume");
+        let outside = dir.path().join("outside");
+        let pin = dir.path().join("pin");
+        for (parent, text) in [(root.join("sub"), "volume"), (outside.clone(), "host")] {
+            fs::create_dir_all(&parent).unwrap();
+            fs::write(parent.join("file"), text).unwrap();
+        }
+
+        let source = beneath::open_or_create(&root, Path::new("sub")).unwrap();
+        fs::rename(root.join("sub"), root.join("moved")).unwrap();
+        symlink(&outside, root.join("sub")).unwrap();
+        mounts::bind(&source, &pin).unwrap();
+
+        let seen = fs::read_to_string(pin.join("file"));
+        mounts::unbind(&pin).unwrap();
+        assert_eq!(seen.unwrap(), "volume");
+    }
+
     #[test]
     fn pin_is_unaffected_by_later_path_changes_as_root() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");

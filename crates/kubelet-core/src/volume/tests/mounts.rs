@@ -29,6 +29,7 @@ fn mounts_of(pod: &Pod) -> Result<Mounts, MountError> {
     )
 }
 
+/// Also covers CVE-2017-1002102: a ConfigMap is read-only, so a container cannot plant symlinks in it.
 #[test]
 fn targets_are_absolute_and_replace_generated_files() {
     let pod = pod_with(json!({
