@@ -309,6 +309,9 @@ impl ContainerRuntime for MemoryRuntime {
         let image = image.ok_or_else(|| RuntimeError::ImageMissing(spec.image.clone()))?;
         let command = oci::arguments(spec, &image.config)?;
 
+        // A fake image has no `/etc/passwd`, so only a numeric user resolves.
+        let user = oci::UserDatabase::default().resolve(&spec.security, &image.config.user).ok();
+
         let container = Container {
             id: id.clone(),
             sandbox: spec.sandbox.clone(),
@@ -320,7 +323,11 @@ impl ContainerRuntime for MemoryRuntime {
             repo_digest: image.digest.clone(),
             created_at: clock::now(),
             state: ContainerState::Created,
-            user: None,
+            user: user.map(|user| container_types::ProcessUser {
+                uid: user.uid,
+                gid: user.gid,
+                additional_gids: user.groups,
+            }),
             labels: spec.labels.clone(),
         };
 

@@ -147,6 +147,15 @@ fn hardened_non_root_container_can_use_file_capabilities() {
     check(&spec, "/process/user/additionalGids", json!([5, 2000]));
 }
 
+/// CVE-2023-25173: a setgid binary could shed the primary group, and so read files that deny access to that group.
+#[test]
+fn primary_group_is_also_supplemental() {
+    for strict_groups in [false, true] {
+        let security = Security { user: Some(1000), group: Some(2000), strict_groups, ..Security::default() };
+        check(&ContainerSpec { security, ..ContainerSpec::default() }, "/process/user/additionalGids", json!([2000]));
+    }
+}
+
 #[test]
 fn masks_interrupt_counts() {
     let generated = describe(&ContainerSpec::default(), &Namespaces::default()).expect("the spec is valid");

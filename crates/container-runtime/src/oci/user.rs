@@ -103,7 +103,6 @@ mod tests {
             (None, None, "web:missing", Some("33:44 [7]")),
             (None, None, "1000:1001", Some("1000:0 []")),
             (None, None, "missing", None),
-            (None, None, "4294967295", None),
             (None, Some(6), "web", Some("33:6 [7]")),
             (Some(33), None, "missing", Some("33:44 [7]")),
             (Some(5), Some(6), "web", Some("5:6 []")),
@@ -113,5 +112,16 @@ mod tests {
             let resolved = resolved.map(|user| format!("{}:{} {:?}", user.uid, user.gid, user.groups));
             assert_eq!(resolved.as_deref(), expected, "{user:?} {group:?} {image}");
         }
+    }
+
+    /// CVE-2024-40635: an ID that overflowed became root.
+    #[test]
+    fn rejects_user_ids_that_overflow() {
+        let database = UserDatabase { passwd: "wraps:x:4294967296:0::/:/bin/sh\n".into(), group: String::new() };
+
+        for image in ["2147483648", "4294967295", "4294967296", "4294967296:0", "-1", "wraps"] {
+            assert!(database.resolve(&Security::default(), image).is_err(), "{image}");
+        }
+        assert!(database.resolve(&Security { user: Some(u32::MAX), ..Security::default() }, "").is_err());
     }
 }

@@ -62,10 +62,11 @@ pub fn resolve(
     let context = container.security_context();
     let pod_context = pod.spec().security_context();
 
-    let user = context.run_as_user_opt().or(pod_context.run_as_user_opt());
+    let mut user = context.run_as_user_opt().or(pod_context.run_as_user_opt());
     let group = context.run_as_group_opt().or(pod_context.run_as_group_opt());
     if context.run_as_non_root_opt().or(pod_context.run_as_non_root_opt()) == Some(true) {
-        verify_non_root(pod, container, user, image_user)?;
+        // Pin the verified user, because the image's tag may name another image when the container is created.
+        user = Some(verify_non_root(pod, container, user, image_user)?);
     }
 
     let seccomp = if context.privileged() {
@@ -130,8 +131,13 @@ fn image_uid(image_user: &str) -> Option<u32> {
 }
 
 /// Enforces `runAsNonRoot`. `user` is the effective `runAsUser`. Without it, the image must name a non-zero numeric
-/// user.
-fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_user: &str) -> Result<(), SecurityError> {
+/// user. Returns the user's ID.
+fn verify_non_root(
+    pod: &Pod,
+    container: &Container,
+    user: Option<i64>,
+    image_user: &str,
+) -> Result<i64, SecurityError> {
     let pod = quote(&pod_name(pod));
     let container = container.name().to_owned();
 
@@ -139,7 +145,8 @@ fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_us
         (Some(0), _) => Err(SecurityError::RunAsRoot { pod, container }),
         (None, Some(0)) => Err(SecurityError::ImageIsRoot { pod, container }),
         (None, None) => Err(SecurityError::ImageUserIsName { user: user_name(image_user).to_owned(), pod, container }),
-        _ => Ok(()),
+        (Some(user), _) => Ok(user),
+        (None, Some(user)) => Ok(user.into()),
     }
 }
 
@@ -197,7 +204,6 @@ mod tests {
         let must = json!({"runAsNonRoot": true});
         check(must.clone(), json!({"runAsUser": 1}), "", Ok((Some(1), None)));
         check(must.clone(), json!({"runAsNonRoot": false}), "", Ok((None, None)));
-        check(must.clone(), json!({}), "1000:0", Ok((None, None)));
         let suffix = "(pod: \"p_n(u)\", container: c)";
         let root = format!("container's runAsUser breaks non-root policy {suffix}");
         check(must.clone(), json!({"runAsUser": 0}), "", Err(&root));
@@ -206,6 +212,20 @@ mod tests {
         check(must.clone(), json!({}), "0:5", Err(&image));
         let name = "container has runAsNonRoot and image has non-numeric user (www), cannot verify user is non-root";
         check(must, json!({}), "www:www", Err(&format!("{name} {suffix}")));
+    }
+
+    /// The runtime looks the image up again, and its tag may name a root image by then.
+    #[test]
+    fn non_root_container_runs_as_the_user_that_was_verified() {
+        check(json!({"runAsNonRoot": true}), json!({}), "1000:0", Ok((Some(1000), None)));
+    }
+
+    /// CVE-2024-40635: such an ID passed the check, and then overflowed to root.
+    #[test]
+    fn non_root_check_rejects_user_id_that_overflows() {
+        let message = "container has runAsNonRoot and image has non-numeric user (4294967296), cannot verify user is \
+                       non-root (pod: \"p_n(u)\", container: c)";
+        check(json!({"runAsNonRoot": true}), json!({}), "4294967296", Err(message));
     }
 
     #[test]
