@@ -290,7 +290,7 @@ pub(crate) fn qos_cgroups(kubelet: &KubeletContext) -> qos_cgroups::Handles {
     }
 }
 
-fn plugin_watcher(kubelet: &KubeletContext) -> plugin_watcher::Handles {
+pub(crate) fn plugin_watcher(kubelet: &KubeletContext) -> plugin_watcher::Handles {
     plugin_watcher::Handles {
         csi: kubelet.plugins.csi.clone(),
         claims: kubelet.plugins.claims.clone(),

@@ -34,6 +34,8 @@ use crate::plugins::devices::{DeviceCount, DeviceManager};
 use crate::plugins::{csi, dra, pod_resources};
 
 mod cri_socket;
+mod image_users;
+mod plugin_sockets;
 mod pressure;
 mod removed_pods;
 mod shutdown;

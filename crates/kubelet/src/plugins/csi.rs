@@ -100,6 +100,8 @@ impl std::fmt::Debug for Csi {
 #[derive(Clone, Debug)]
 struct Driver {
     socket: PluginClient,
+    /// The socket's path as the driver reported it.
+    endpoint: String,
     /// The driver's `NodeGetInfo` response.
     info: NodeGetInfoResponse,
 }
@@ -163,6 +165,14 @@ impl Csi {
         let _ = timeout(DISCOVERY_TIMEOUT, discovered.wait_for(|discovered| *discovered)).await.map(drop);
 
         self.drivers.borrow().get(name).cloned().ok_or_else(|| DriverNotFound { name: name.to_owned() })
+    }
+
+    /// Calls a registered driver, and returns the node ID that it reports.
+    #[cfg(test)]
+    pub(crate) async fn query_node_id(&self, name: &str) -> Option<String> {
+        let driver = self.driver(name).await.ok()?;
+        let info: NodeGetInfoResponse = driver.call("/csi.v1.Node/NodeGetInfo", Empty {}).await.unwrap();
+        Some(info.id)
     }
 
     /// Returns the lock that serializes operations on a volume.
@@ -246,7 +256,7 @@ fn register(handles: &plugin_watcher::Handles, info: PluginInfo) -> BoxFuture<'_
             return Err(RegistrationError::NoNodeId);
         }
 
-        let driver = Driver { socket, info: node_info };
+        let driver = Driver { socket, endpoint: info.endpoint, info: node_info };
         handles.csi.drivers.send_modify(|drivers| _ = drivers.insert(info.name, driver));
 
         // Pods may be waiting for this driver.
@@ -255,6 +265,14 @@ fn register(handles: &plugin_watcher::Handles, info: PluginInfo) -> BoxFuture<'_
     })
 }
 
-fn deregister(handles: &plugin_watcher::Handles, info: &PluginInfo) {
-    handles.csi.drivers.send_modify(|drivers| _ = drivers.remove(&info.name));
+/// Deregisters one instance of a driver. If that one was in use, `successor` takes over.
+fn deregister(handles: &plugin_watcher::Handles, info: &PluginInfo, successor: Option<&PluginInfo>) {
+    handles.csi.drivers.send_modify(|drivers| {
+        let Some(successor) = successor else { return drop(drivers.remove(&info.name)) };
+
+        if let Some(driver) = drivers.get_mut(&info.name).filter(|driver| driver.endpoint == info.endpoint) {
+            driver.socket = PluginClient::at(handles.csi.root.host_path(successor.endpoint.as_ref()));
+            driver.endpoint.clone_from(&successor.endpoint);
+        }
+    });
 }

@@ -480,7 +480,7 @@ fn register(handles: &plugin_watcher::Handles, info: PluginInfo) -> BoxFuture<'_
 }
 
 /// Deregisters one instance of a driver. If an older one is still registered, it takes over.
-fn deregister(handles: &plugin_watcher::Handles, info: &PluginInfo) {
+fn deregister(handles: &plugin_watcher::Handles, info: &PluginInfo, _: Option<&PluginInfo>) {
     handles.claims.drivers.send_modify(|drivers| {
         if let Some(instances) = drivers.get_mut(&info.name) {
             instances.retain(|driver| driver.endpoint != info.endpoint);

@@ -52,8 +52,8 @@ pub(crate) struct PluginType {
     pub(crate) kind: &'static str,
     /// Registers a plugin.
     pub(crate) register: fn(&Handles, PluginInfo) -> BoxFuture<'_, Result<(), RegistrationError>>,
-    /// Deregisters a plugin. Another with the same name may have registered already.
-    pub(crate) deregister: fn(&Handles, &PluginInfo),
+    /// Deregisters one instance of a plugin. The last argument is another instance that is still registered.
+    pub(crate) deregister: fn(&Handles, &PluginInfo, Option<&PluginInfo>),
 }
 
 /// All supported plugin types.
@@ -88,6 +88,16 @@ pub(crate) struct Handles {
 pub(crate) struct Socket {
     identity: Identity,
     state: RegistrationState,
+}
+
+impl Socket {
+    /// Returns the plugin that is registered through this socket.
+    fn plugin(&self) -> Option<&PluginInfo> {
+        match &self.state {
+            RegistrationState::Registered(info) => Some(info),
+            RegistrationState::Failed { .. } => None,
+        }
+    }
 }
 
 /// Identifies a socket file, so that a replacement counts as a new plugin.
@@ -148,13 +158,18 @@ fn deregister_removed(
     present: &BTreeMap<PathBuf, Identity>,
     sockets: &mut BTreeMap<PathBuf, Socket>,
 ) {
-    let removed = sockets.extract_if(.., |path, socket| present.get(path) != Some(&socket.identity));
-    for (_, socket) in removed {
-        if let RegistrationState::Registered(info) = socket.state
-            && let Some(plugin_type) = plugin_type(&info)
-        {
-            info!(plugin = info.name, "plugin deregistered");
-            (plugin_type.deregister)(handles, &info);
+    let removed: Vec<_> = sockets.extract_if(.., |path, socket| present.get(path) != Some(&socket.identity)).collect();
+    for info in removed.iter().filter_map(|(_, socket)| socket.plugin()) {
+        // During a rolling update, a plugin has several sockets. They may all name the same endpoint.
+        let is_same_plugin = |other: &&PluginInfo| other.kind == info.kind && other.name == info.name;
+        let others: Vec<_> = sockets.values().filter_map(Socket::plugin).filter(is_same_plugin).collect();
+        if others.iter().any(|other| other.endpoint == info.endpoint) {
+            continue;
+        }
+
+        if let Some(plugin_type) = plugin_type(info) {
+            info!(plugin = info.name, endpoint = info.endpoint, "plugin deregistered");
+            (plugin_type.deregister)(handles, info, others.last().copied());
         }
     }
 }
