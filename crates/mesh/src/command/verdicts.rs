@@ -31,7 +31,9 @@ pub(super) fn render(failing: &[Verdict]) -> String {
     for verdict in sorted.into_iter().take(ROWS_MAX) {
         let Some(cause) = &verdict.cause else { continue };
         let state = if verdict.state == State::Down { "down" } else { "degraded" };
-        let serving = format!("{}/{}", verdict.serving, verdict.desired);
+        // The pods of a workload that is down may be fine, but then its Service or Ingress brings them no client.
+        let serving = if verdict.state == State::Down { 0 } else { verdict.serving };
+        let serving = format!("{serving}/{}", verdict.desired);
 
         rows.push([state, &verdict.id.to_string(), &serving, &cause.message].map(printable).to_vec());
         rows.push(["", "", "", &format!("-> {}", cause.suggested_fix)].map(printable).to_vec());
@@ -42,4 +44,23 @@ pub(super) fn render(failing: &[Verdict]) -> String {
         text += &format!("\nand {} more; see `-o json`", failing.len() - ROWS_MAX);
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pods_that_no_client_reaches_do_not_count_as_serving() {
+        for (state, expected) in [("down", " 0/2 "), ("degraded", " 1/2 ")] {
+            let verdict = serde_json::json!({
+                "namespace": "shop", "kind": "Deployment", "name": "web",
+                "state": state, "serving": 1, "desired": 2, "services": ["web"],
+                "cause": { "layer": "route", "object": "Ingress shop/web", "message": "not served", "suggestedFix": "" },
+            });
+
+            let text = render(&[serde_json::from_value(verdict).unwrap()]);
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 }
