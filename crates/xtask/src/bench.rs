@@ -2,11 +2,16 @@
 //!
 //! This builds `tests/bench`, which defines the options, builds what the selected benchmarks need, and runs them.
 
+#[allow(dead_code, reason = "only the program that is built reads the values")]
+#[path = "../../../tests/bench/src/options.rs"]
+mod options;
+
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use clap::Parser;
 use testkit::build::build;
 use testkit::host::packages::{self, PACKAGES};
 
@@ -21,6 +26,8 @@ const TARGETS: &[&str] = &["--workspace", "--bin", "benchmarks", "--example", "d
 /// # Errors
 /// Fails if the build fails or the benchmarks cannot be started.
 pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
+    // This exits after `--help` or a mistake, neither of which should wait for the build.
+    options::Options::parse_from([&["bench".into()], arguments].concat());
     packages::install(PACKAGES)?;
 
     let built = build(&workspace::root()?, "fast", TARGETS)?;

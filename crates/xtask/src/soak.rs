@@ -3,11 +3,16 @@
 //! This builds `mesh` and `examples/soak` of `tests/bench`, which defines the options and does the work. Its checks are
 //! listed in `docs/internals/testing.md`.
 
+#[allow(dead_code, reason = "only the program that is built reads the values")]
+#[path = "../../../tests/bench/examples/soak/options.rs"]
+mod options;
+
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use clap::Parser;
 use testkit::build::build;
 use testkit::host::packages::{self, PACKAGES};
 
@@ -21,6 +26,8 @@ const TARGETS: &[&str] = &["--workspace", "--bin", "mesh", "--example", "soak"];
 /// # Errors
 /// Fails if the build fails or the test cannot be started.
 pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
+    // This exits after `--help` or a mistake, neither of which should wait for the build.
+    options::Options::parse_from([&["soak".into()], arguments].concat());
     packages::install(PACKAGES)?;
 
     let built = build(&workspace::root()?, "fast", TARGETS)?;

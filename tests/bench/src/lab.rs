@@ -68,7 +68,7 @@ pub(crate) struct Lab {
     pub(crate) websockets: u32,
     pub(crate) node_pods: u32,
     /// The parameters of the `volume-failover-` benchmarks, and their database once it has been loaded.
-    pub(crate) failover: failover::Options,
+    pub(crate) failover: crate::options::FailoverOptions,
     pub(crate) database: Option<failover::Database>,
     /// The outcomes of [`Lab::shared_run`], by name.
     shared_runs: BTreeMap<&'static str, Result<Vec<Outcome>>>,

@@ -1,10 +1,8 @@
-//! The command line.
+//! The command line. xtask includes this file to check it before the build, so it may depend only on clap.
 
 use std::path::PathBuf;
 
 use clap::{CommandFactory, Parser};
-
-use crate::volumes;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -90,7 +88,18 @@ pub(crate) struct Workload {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rolled: Option<u32>,
     #[command(flatten)]
-    pub(crate) failover: volumes::failover::Options,
+    pub(crate) failover: FailoverOptions,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct FailoverOptions {
+    /// Size of pgbench's tables in the `volume-failover-` benchmarks, in GiB
+    #[arg(long, default_value_t = 0.1)]
+    pub(crate) volume_gib: f64,
+    /// Failover delay in the `volume-failover-` benchmarks, in seconds
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(30..=300))]
+    pub(crate) failover_seconds: u32,
 }
 
 impl Workload {

@@ -21,6 +21,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use cluster::{Load, Sandbox, SeededRng, Workload, mesh, percentile};
 
+use self::faults::Fault;
 use self::options::Options;
 use self::outside::UpstreamDns;
 use self::trial::{Trial, WRITE_LIMIT};
@@ -30,6 +31,9 @@ const CLIENT_PAUSE: Duration = Duration::from_millis(100);
 
 fn main() -> Result<()> {
     let options = Options::parse();
+    let chosen = options.faults.iter().flatten().map(|name| faults::named(name).context(format!("--faults {name}")));
+    let chosen = chosen.collect::<Result<Vec<_>>>()?;
+
     // Building the binary may need the network.
     let binary = mesh();
     outside::isolate()?;
@@ -38,13 +42,13 @@ fn main() -> Result<()> {
     let sandbox = Sandbox::start_as(binary, &format!("soak{}", options.seed % 1000), &options.cluster_flags())?;
     let sandbox = Arc::new(sandbox);
 
-    soak(&sandbox, &options, logs.path()).with_context(|| {
+    soak(&sandbox, &options, &chosen, logs.path()).with_context(|| {
         save_logs(&sandbox, logs.path());
         format!("seed {} failed; the timeline and the nodes' logs are in {}", options.seed, logs.keep().display())
     })
 }
 
-fn soak(sandbox: &Arc<Sandbox>, options: &Options, logs: &Path) -> Result<()> {
+fn soak(sandbox: &Arc<Sandbox>, options: &Options, chosen: &[Fault], logs: &Path) -> Result<()> {
     let workload = sandbox.start_workload(Load { pause: CLIENT_PAUSE, seed: options.seed, ..Load::default() })?;
     machines::wait_until_ready(sandbox, &workload)?;
     if options.faults.is_none() && !options.no_faults {
@@ -65,7 +69,7 @@ fn soak(sandbox: &Arc<Sandbox>, options: &Options, logs: &Path) -> Result<()> {
         violations: Vec::new(),
     };
 
-    schedule::run(&mut trial, options);
+    schedule::run(&mut trial, options, chosen);
 
     let Trial { without_quorum, mut violations, .. } = trial;
     for stall in workload.stalls(WRITE_LIMIT, &without_quorum) {

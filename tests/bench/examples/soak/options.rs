@@ -1,6 +1,5 @@
-//! The command line of `cargo xtask soak`.
-
-use crate::faults::{self, Fault};
+//! The command line of `cargo xtask soak`. xtask includes this file to check it before the build, so it may depend
+//! only on clap.
 
 /// Inject faults into five local nodes for hours while clients write, read and watch, then check what the clients
 /// observed
@@ -27,9 +26,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "KIND:NODES")]
     pub(crate) sites: Option<String>,
     /// Inject only these faults, once each and in this order, and skip the measurements. An unknown name lists them all
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = faults::named)]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["hours", "kills", "machines"])]
-    pub(crate) faults: Option<Vec<Fault>>,
+    pub(crate) faults: Option<Vec<String>>,
     /// Inject no faults for --hours, and skip the measurements. The run fails if a node is ejected
     #[arg(long, conflicts_with_all = ["faults", "kills", "machines"])]
     pub(crate) no_faults: bool,

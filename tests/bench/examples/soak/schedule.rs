@@ -14,15 +14,16 @@ use crate::trial::{Trial, no_fault};
 /// A run of this length must inject every fault and exercise every check.
 const FULL_RUN: Duration = Duration::from_secs(3600);
 
-pub(crate) fn run(trial: &mut Trial<'_>, options: &Options) {
+/// Injects the `chosen` faults or, if there are none, all faults in rounds.
+pub(crate) fn run(trial: &mut Trial<'_>, options: &Options, chosen: &[Fault]) {
     trial.expect_healthy(RECOVERY_LIMIT);
     if !trial.violations.is_empty() {
         return;
     }
 
     let mut rng = SeededRng::new(options.seed);
-    if let Some(faults) = &options.faults {
-        for fault in faults {
+    if !chosen.is_empty() {
+        for fault in chosen {
             run_fault(trial, fault, &mut rng);
         }
         return summarize_outages(trial, false);

@@ -15,6 +15,7 @@ pub(crate) use self::database::Database;
 use self::database::unix_time;
 use super::{locate, seconds};
 use crate::lab::Lab;
+use crate::options::FailoverOptions;
 use crate::row::{Measurement, Outcome};
 use crate::sandbox::SandboxExt;
 
@@ -22,17 +23,6 @@ use crate::sandbox::SandboxExt;
 const CUT_PHASE: f64 = 0.75;
 
 const START_TIME: &str = "SELECT extract(epoch FROM pg_postmaster_start_time())";
-
-#[derive(Clone, Copy, Debug, clap::Args)]
-#[group(skip)]
-pub(crate) struct Options {
-    /// Size of pgbench's tables in the `volume-failover-` benchmarks, in GiB
-    #[arg(long, default_value_t = 0.1)]
-    volume_gib: f64,
-    /// Failover delay in the `volume-failover-` benchmarks, in seconds
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(30..=300))]
-    failover_seconds: u32,
-}
 
 /// Returns the shared database, and starts it if necessary.
 fn database(lab: &mut Lab) -> Result<&Database> {
@@ -63,7 +53,7 @@ pub(crate) fn drain(lab: &mut Lab) -> Result<Outcome> {
 
 /// Cuts the power of the database's node, and reports when PostgreSQL starts on another.
 pub(crate) fn power_cut(lab: &mut Lab) -> Result<Outcome> {
-    let Options { volume_gib, failover_seconds } = lab.failover;
+    let FailoverOptions { volume_gib, failover_seconds } = lab.failover;
     let database = database(lab)?;
     database.protect()?;
     let (owner, _) = locate(&database.sandbox)?;
