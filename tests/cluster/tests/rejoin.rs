@@ -116,5 +116,9 @@ fn start(sandbox: &Sandbox, line: &str, data: &Path) -> Result<Child> {
         run.join("mesh").display(),
         run.join("containerd.sock").display()
     );
-    join(sandbox, line, data, &more).spawn()
+
+    // By default, the node would use the host's /var/lib/kubelet and /var/log, and leave mounts there.
+    let dir = sandbox.node_dir(WIPED);
+    let program = join(sandbox, line, data, &more).env("MESH_DEVICE_PLUGINS", dir.join("kubelet/device-plugins"));
+    program.env("MESH_POD_LOGS", dir.join("var-log")).spawn()
 }
