@@ -185,7 +185,7 @@ pub(crate) async fn watch(handles: &Handles, bus: &Connection, desired: &GracePe
             terminate_pods(handles, &periods).await;
 
             let time_left = max_delay.saturating_sub(started.elapsed());
-            if timeout(time_left, handles.volume_gate.wait_for_handover()).await.is_err() {
+            if timeout(time_left, handles.volume_gate.wait_for_handover(staying(handles))).await.is_err() {
                 warn!("volumes did not move to other nodes within the shutdown grace period");
             }
 
@@ -278,6 +278,14 @@ fn suspended(handles: &Handles) -> BTreeSet<Uid> {
         .filter(|eviction| shutdown::is_suspension(eviction))
         .map(|eviction| eviction.uid.clone())
         .collect()
+}
+
+/// Returns the pods that are still on this node after the reboot.
+fn staying(handles: &Handles) -> BTreeSet<Uid> {
+    let mut uids = handles.pods.running_uids();
+    let evictions = handles.evictions.lock();
+    uids.retain(|uid| evictions.get(uid).is_none_or(shutdown::is_suspension));
+    uids
 }
 
 /// Restarts the suspended pods after a cancelled shutdown.

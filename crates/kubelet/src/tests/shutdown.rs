@@ -67,6 +67,7 @@ async fn shutdown_waits_for_pods() {
     assert_eq!(phase(bare.as_ref()), "Running");
 
     node.until("web", |_| *node.gate.handover.borrow()).await;
+    assert_eq!(*node.gate.staying.lock(), BTreeSet::from([meta::uid(&bare.unwrap()).to_owned()]));
     lock.set_nonblocking(true).unwrap();
     assert!(lock.read(&mut [0]).is_err(), "the inhibitor lock is held until the volumes have moved");
     lock.set_nonblocking(false).unwrap();

@@ -17,6 +17,8 @@ pub(super) struct FakeGate {
     rejections: Mutex<usize>,
     /// Whether a handover is in progress. The test ends it.
     pub(super) handover: watch::Sender<bool>,
+    /// The pods whose volumes the handover does not wait for.
+    pub(super) staying: Mutex<BTreeSet<Uid>>,
 }
 
 impl VolumeGate for FakeGate {
@@ -32,7 +34,8 @@ impl VolumeGate for FakeGate {
         None
     }
 
-    fn wait_for_handover(&self) -> BoxFuture<'_, ()> {
+    fn wait_for_handover(&self, staying: BTreeSet<Uid>) -> BoxFuture<'_, ()> {
+        *self.staying.lock() = staying;
         self.handover.send_replace(true);
         Box::pin(async { self.handover.subscribe().wait_for(|is_active| !is_active).await.map(drop).unwrap() })
     }

@@ -1,5 +1,6 @@
 //! The interface through which the node decides whether a pod may use its built-in local volumes.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
@@ -24,8 +25,9 @@ pub trait VolumeGate: Send + Sync {
     /// Returns the reason if a registered pod is fenced. Its processes are killed for as long as that lasts.
     fn fence(&self, uid: &str) -> Option<String>;
 
-    /// During a node shutdown, waits until the volumes that can move to another node have moved.
-    fn wait_for_handover(&self) -> BoxFuture<'_, ()>;
+    /// During a node shutdown, waits until the volumes that can move to another node have moved. Those of the
+    /// `staying` pods cannot.
+    fn wait_for_handover(&self, staying: BTreeSet<Uid>) -> BoxFuture<'_, ()>;
 }
 
 /// A pod with built-in local volumes.
