@@ -90,4 +90,5 @@ async fn gate_precedes_the_setup_and_every_restart_as_root() {
     node.until("db", |pod| status(pod)["state"].get("running").is_some()).await;
 
     crate::volumes::cleanup::remove_all_pods(node._dir.path()).unwrap();
+    crate::volumes::mounts::unshare(&node._dir.path().join("kubelet")).unwrap();
 }
