@@ -190,7 +190,9 @@ impl Upgrade {
     async fn finish(&self, name: &str, has_cordoned: bool) -> Result<()> {
         let state = self.wait_until_back(name).await?;
 
-        if has_cordoned || state.cordon == Some(Cordon::Upgrade) {
+        // A member that runs no pods has no Node, and a voter of release 0.4.0 fails to uncordon it.
+        let has_node = state.ready.is_some();
+        if has_cordoned && has_node || state.cordon == Some(Cordon::Upgrade) {
             let _: api_json::Value = self.target.call(&Request::Uncordon { node: name.to_owned() }).await?;
             eprintln!("{name}: uncordoned");
         }
