@@ -97,7 +97,7 @@ pub(super) fn alpha_annotations(node: &Value, errors: &mut Errors) {
         Ok(fields) => Value::Object(fields.unwrap_or_default()),
         Err(error) => return errors.invalid(&path.child("AvoidPods"), AVOID_PODS, error.to_string()),
     };
-    for (index, entry) in items(&avoided, "/preferAvoidPods").iter().enumerate() {
+    for (index, entry) in avoided["preferAvoidPods"].as_array().into_iter().flatten().enumerate() {
         if entry["podSignature"]["podController"]["controller"] != true {
             errors.required(&path.child(AVOID_PODS).index(index).child("PodSignature"), "must point to a controller");
         }

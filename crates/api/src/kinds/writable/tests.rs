@@ -76,7 +76,7 @@ const CASES: &[Case] = &[
         fields: "/spec/replicas",
         metadata: "",
     },
-    Case { subresources: "widgets/scale", fields: "/spec/size", metadata: "" },
+    Case { subresources: "widgets/scale", fields: "/spec/capacity", metadata: "" },
     Case {
         subresources: "nodes/proxy pods/attach pods/eviction pods/exec pods/log pods/portforward pods/proxy \
                        serviceaccounts/token services/proxy",
@@ -96,9 +96,9 @@ impl Case {
 fn widget() -> &'static Kind {
     let names = json!({ "plural": "widgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList" });
     let number = json!({ "type": "integer" });
-    let part = json!({ "type": "object", "properties": { "size": number, "replicas": number } });
+    let part = json!({ "type": "object", "properties": { "capacity": number, "replicas": number } });
     let schema = json!({ "type": "object", "properties": { "spec": part, "status": part, "extra": part } });
-    let scale = json!({ "specReplicasPath": ".spec.size", "statusReplicasPath": ".status.size" });
+    let scale = json!({ "specReplicasPath": ".spec.capacity", "statusReplicasPath": ".status.capacity" });
     let version = json!({
         "name": "v1", "served": true, "storage": true,
         "schema": { "openAPIV3Schema": schema }, "subresources": { "status": {}, "scale": scale },
