@@ -30,12 +30,7 @@ pub type NameCheck = fn(&str, bool) -> Vec<String>;
 
 /// Validates `metadata` on create, after the name has been generated.
 pub fn validate(object: &Value, namespaced: bool, name_check: NameCheck, errors: &mut Errors) {
-    let generate_name = meta::generate_name(object);
-    if !generate_name.is_empty() {
-        for message in name_check(generate_name, true) {
-            errors.invalid(&METADATA.child("generateName"), generate_name, message);
-        }
-    }
+    check_generate_name(object, name_check, errors);
 
     let name = meta::name(object);
     let path = METADATA.child("name");
@@ -58,6 +53,16 @@ pub fn validate(object: &Value, namespaced: bool, name_check: NameCheck, errors:
     check_owners(object, errors);
     check_finalizers(object, errors);
     check_managed_fields(object, errors);
+}
+
+/// Validates `metadata.generateName`, which is optional.
+pub fn check_generate_name(object: &Value, name_check: NameCheck, errors: &mut Errors) {
+    let generate_name = meta::generate_name(object);
+    if !generate_name.is_empty() {
+        for message in name_check(generate_name, true) {
+            errors.invalid(&METADATA.child("generateName"), generate_name, message);
+        }
+    }
 }
 
 /// Validates `metadata` on update, against the stored object.

@@ -17,8 +17,8 @@ use store::{Freshness, Op, Revision, View};
 use super::matching::{AdmissionRequest, Change, Operation, conditions_hold};
 use super::policies;
 use crate::object;
-use crate::request::Request;
 use crate::request::route::Verb;
+use crate::request::{Request, decode};
 use crate::state::ServerState;
 use crate::state::webhooks::Webhook;
 use crate::status::ApiError;
@@ -200,7 +200,7 @@ impl<'a> DynamicAdmission<'a> {
 
         if body_kind == kind.kind {
             kind.conform(object).map_err(ApiError::internal)?;
-            kind.default(object);
+            decode::apply_defaults(kind, object)?;
         }
         Ok(())
     }

@@ -2,6 +2,9 @@
 //! validation. The rules are in [`api`]. This module runs them in order.
 
 use api::field::{Errors, Path};
+use api::kinds::api_service::API_SERVICE;
+use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
+use api::kinds::ip_address::IP_ADDRESS;
 use api::kinds::{Kind, NameRule, Subresource};
 use api::object_meta::{self, NameCheck};
 use api::status::Status;
@@ -240,6 +243,14 @@ pub fn check_name_and_namespace(target: &Target, object: &mut Value) -> Result<(
         meta::set_name(object, target.name.as_str());
     }
 
+    check_namespace(target, object)
+}
+
+/// Sets the object's namespace from the request path.
+///
+/// # Errors
+/// 400 if the object has a different namespace.
+pub(crate) fn check_namespace(target: &Target, object: &mut Value) -> Result<(), ApiError> {
     if !target.kind.namespaced {
         // Helm charts often set a namespace on every object. Ignore it for cluster-scoped kinds.
         meta::set(object, "namespace", None);
@@ -270,7 +281,17 @@ pub(crate) fn require_name(target: &Target, object: &Value) -> Result<(), ApiErr
 }
 
 /// Groups whose objects may have finalizers with any name, like custom resources.
-const LENIENT: [&str; 3] = ["admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io"];
+const LENIENT: [&str; 6] = [
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "coordination.k8s.io",
+    "node.k8s.io",
+    "policy",
+];
+
+/// Kinds whose name has a fixed form, so that it cannot be generated.
+const FIXED_NAMES: [&Kind; 3] = [&API_SERVICE, &CUSTOM_RESOURCE_DEFINITION, &IP_ADDRESS];
 
 /// Validates a new object.
 ///
@@ -278,21 +299,38 @@ const LENIENT: [&str; 3] = ["admissionregistration.k8s.io", "apiextensions.k8s.i
 /// 422 with all validation errors.
 pub fn validate(kind: &Kind, object: &Value) -> Result<(), ApiError> {
     let mut errors = Errors::new();
-    object_meta::validate(object, kind.namespaced, name_check(kind), &mut errors);
-    if restricts_finalizer_names(kind) {
-        object_meta::check_finalizer_names(object, None, &mut errors);
-    }
+    check_metadata(kind, object, &mut errors);
     kind.validate(object, None, &mut errors);
     reject_if_invalid(kind, meta::name(object), &errors)
 }
 
+/// Validates the metadata of a new object, or of a kind's Scale.
+pub(crate) fn check_metadata(kind: &Kind, object: &Value, errors: &mut Errors) {
+    object_meta::validate(object, kind.namespaced, name_check(kind), errors);
+    check_fixed_name(kind, object, errors);
+    if restricts_finalizer_names(kind) {
+        object_meta::check_finalizer_names(object, None, errors);
+    }
+}
+
+fn check_fixed_name(kind: &Kind, object: &Value, errors: &mut Errors) {
+    let prefix = meta::generate_name(object);
+    if !prefix.is_empty() && FIXED_NAMES.iter().any(|fixed| std::ptr::eq(*fixed, kind)) {
+        errors.invalid(&Path::new("metadata").child("generateName"), prefix, "a name of this kind cannot be generated");
+    }
+}
+
 fn restricts_finalizer_names(kind: &Kind) -> bool {
-    kind.hooks.custom.is_none() && !LENIENT.contains(&kind.group)
+    kind.hooks.custom.is_none() && !LENIENT.contains(&kind.group) && (kind.group, kind.kind) != ("", "Event")
 }
 
 /// Validates an update. `part` is the subresource, or empty.
 pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     object_meta::validate_update(new, old, errors);
+    if meta::generate_name(new) != meta::generate_name(old) {
+        object_meta::check_generate_name(new, name_check(kind), errors);
+        check_fixed_name(kind, new, errors);
+    }
     if restricts_finalizer_names(kind) {
         object_meta::check_finalizer_names(new, Some(old), errors);
     }

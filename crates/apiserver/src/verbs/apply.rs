@@ -52,5 +52,7 @@ fn new_object(request: &Request, options: &WriteOptions, config: &Value, uid: &s
     let entries = meta::get(&new).and_then(|metadata| metadata.get("managedFields")).cloned();
     let mut new = create::prepare(request, new, uid)?;
     meta::set(&mut new, "managedFields", entries);
+    // A manifest that was exported from a cluster can still have its resource version.
+    meta::set(&mut new, "resourceVersion", None);
     Ok(new)
 }

@@ -15,7 +15,7 @@ use crate::state::ServerState;
 use crate::status::ApiError;
 
 /// The patch types that custom resources support.
-const PATCHES_OF_CUSTOM: &[&str] =
+pub(super) const PATCHES_OF_CUSTOM: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
 
 /// Handles a patch request.

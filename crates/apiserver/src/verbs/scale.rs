@@ -10,6 +10,7 @@ use api::kinds::workload::scale;
 use api::{meta, type_info};
 use api_json::{Value, json};
 
+use super::patch::PATCHES_OF_CUSTOM;
 use super::{get, managed_fields, update};
 use crate::request::options::WriteOptions;
 use crate::request::route::Verb;
@@ -39,7 +40,7 @@ async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, 
     let options = WriteOptions::of(request, "UpdateOptions")?;
     let mut desired = decode::object(request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut desired)?;
-    validate_scale(&desired, &request.target.name)?;
+    validate_scale(request, &desired)?;
     let change = |old: &Value| Ok(with_scale(request.target.kind, old, &desired));
     update::change(shared, request, &options, change, managed_fields::record_update).await
 }
@@ -53,7 +54,7 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
 
     let change = |old: &Value| {
         let desired = patched_scale(request, &options, old)?;
-        validate_scale(&desired, &request.target.name)?;
+        validate_scale(request, &desired)?;
         match takes_ownership {
             // Ownership is recorded on the object, so this applies the one field that the Scale stands for.
             true => managed_fields::applied(request, &options, Some(old), &with_scale(kind, &json!({}), &desired)),
@@ -71,12 +72,18 @@ fn patched_scale(request: &Request, options: &WriteOptions, old: &Value) -> Resu
     let mut desired = scale::of(kind, old);
     match request.body_type {
         BodyType::JsonPatch => api::patch::json(&mut desired, &request.body.to_bytes())?,
+        BodyType::StrategicPatch if kind.hooks.custom.is_some() => {
+            return Err(ApiError::unsupported_media(PATCHES_OF_CUSTOM));
+        }
         BodyType::StrategicPatch => {
             let ty = type_info::ty(scale::TYPE).ok_or_else(|| ApiError::internal("Scale has no schema"))?;
             api::patch::strategic(&mut desired, &request.body.to_bytes(), ty)?;
         }
         BodyType::Apply => {
             let given = decode::parse(request)?;
+            if !meta::managed_fields(&given).is_empty() {
+                return Err(ApiError::bad_request("metadata.managedFields must be nil"));
+            }
             api::patch::merge(&mut desired, given.to_string().as_bytes())?;
         }
         _ => api::patch::merge(&mut desired, &request.body.to_bytes())?,
@@ -94,9 +101,17 @@ fn with_scale(kind: &Kind, old: &Value, desired: &Value) -> Value {
     new
 }
 
-fn validate_scale(desired: &Value, name: &str) -> Result<(), ApiError> {
+fn validate_scale(request: &Request, desired: &Value) -> Result<(), ApiError> {
+    let kind = request.target.kind;
     let mut errors = Errors::new();
+    if kind.hooks.custom.is_none() {
+        decode::check_metadata(kind, desired, &mut errors);
+    }
     scale::validate(desired, &mut errors);
-    let named = Some(meta::name(desired)).filter(|name| !name.is_empty()).unwrap_or(name);
-    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("autoscaling", "Scale", named, &errors)) }
+
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(ApiError::invalid("autoscaling", "Scale", &request.target.name, &errors))
+    }
 }

@@ -29,7 +29,7 @@ const DEFAULT_SECONDS: i64 = 3600;
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let mut token_request = decode::object(&request, options.validation)?;
-    meta::set_namespace(&mut token_request, request.target.namespace.as_str());
+    decode::check_namespace(&request.target, &mut token_request)?;
     if token_request["spec"]["expirationSeconds"].is_null() {
         token_request["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }

@@ -268,6 +268,7 @@ async fn token_requests_are_completed_before_policies_run() {
         (for_vault(json!({ "uid": account["metadata"]["uid"] })), 201, "vault"),
         (for_vault(json!({ "uid": "old" })), 409, "requested for UID old"),
         (for_vault(json!({ "name": "b" })), 422, "must match the service account name"),
+        (for_vault(json!({ "namespace": "other" })), 400, "does not match the namespace"),
     ];
     for (body, code, text) in cases {
         check(&mut admin, http_request(&format!("POST {ACCOUNTS}/a/token")).json(&body), code, text).await;

@@ -201,6 +201,10 @@ fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
 
     node_affinity(spec, before, errors);
 
+    if spec.pointer("/affinity/nodeAffinity") == before.pointer("/affinity/nodeAffinity") {
+        return;
+    }
+
     let new_affinity = spec.get("affinity").cloned();
     let old_affinity = before.get("affinity");
     let mut affinity = new_affinity.unwrap_or_else(|| json!({}));
