@@ -5,7 +5,7 @@
 //! - NamespaceLifecycle checks the namespace of a new object before any other plugin runs.
 //! - ServiceAccount waits for the `default` account of a new namespace.
 //! - NodeRestriction checks TokenRequests and PodTopologyLabels labels Bindings. Neither object is stored.
-//! - NodeRestriction also checks a request as it was sent, before any field is dropped or reset.
+//! - NodeRestriction and RBACEscalation also check a request as it was sent, before any field is dropped or reset.
 //! - BackupTarget undoes a kubelet's change of its label before an update is validated.
 //! - BackupHooks authorizes a decided update or binding of a pod, which can call an authorization webhook.
 //! - Exposure marks a validated object according to its author.
@@ -31,8 +31,9 @@ mod pod;
 mod pod_resize;
 pub mod pod_security;
 pub(crate) mod pod_topology_labels;
+mod policy_parameters;
 mod priority;
-mod rbac_escalation;
+pub(crate) mod rbac_escalation;
 pub mod resource_quota;
 mod runtime_class;
 pub mod service_account;
@@ -135,6 +136,14 @@ pub(super) static PLUGINS: &[Plugin] = &[
         hooks: &[
             Create(All, |cx, new| unguarded(rbac_escalation::escalation(cx.shared, cx.request, new, None))),
             Update(All, |cx, old, new| unguarded(rbac_escalation::escalation(cx.shared, cx.request, new, Some(old)))),
+        ],
+    },
+    // Upstream does this in the storage of policies and bindings.
+    Plugin {
+        name: "PolicyParameters",
+        hooks: &[
+            Create(All, |cx, new| policy_parameters::check(cx, new, None)),
+            Update(All, |cx, old, new| policy_parameters::check(cx, new, Some(old))),
         ],
     },
     Plugin {

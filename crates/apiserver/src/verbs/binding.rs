@@ -18,6 +18,7 @@ use store::{Guard, View};
 
 use super::commit::{self, Step, Write};
 use crate::admission::plugins::backup_hooks::HookChange;
+use crate::admission::plugins::node_restriction;
 use crate::admission::plugins::pod_topology_labels::inherit_topology;
 use crate::admission::webhooks;
 use crate::object;
@@ -31,6 +32,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let mut binding = decode::object(&request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut binding)?;
+    node_restriction::check_submitted(&request, Some(&binding), None)?;
 
     let unstored = webhooks::Unstored { connects: false, dry_run: options.dry_run };
     let binding = webhooks::admit_unstored(shared, &request, unstored, binding).await?;

@@ -168,6 +168,7 @@ pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Re
 pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
     decode::check_name_and_namespace(&request.target, &mut object)?;
     decode::check_lists(request.target.kind, &object, None)?;
+    admission::plugins::node_restriction::check_submitted(request, Some(&object), None)?;
 
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "managedFields"] {
         meta::set(&mut object, field, None);

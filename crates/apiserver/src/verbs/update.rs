@@ -131,6 +131,12 @@ pub(super) fn decide(
 ) -> Result<Step, ApiError> {
     let kind = request.target.kind;
     let old = request.served(record)?;
+    let make = |old: &Value| {
+        let submitted = make(old)?;
+        admission::plugins::rbac_escalation::check_submitted(shared, request, &submitted, old)?;
+        Ok::<_, ApiError>(submitted)
+    };
+
     let mut new = match mutation.based_on(meta::resource_version(&old)) {
         Mutation::NotNeeded => {
             let mut new = prepare(request, &old, make(&old)?)?;
@@ -179,6 +185,7 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
     request.warnings.add(api::object_meta::deduplicate_owners(&mut new));
     api::gates::drop_disabled(kind, &mut new, Some(old));
     decode::apply_defaults(kind, &mut new)?;
+    admission::plugins::node_restriction::check_submitted(request, Some(&new), Some(old))?;
 
     match request.target.sub {
         Some(sub) => sub.prepare_update(&mut new, old),

@@ -93,9 +93,7 @@ pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
         ("", "pods", "") => pod(node, write),
         ("", "pods", "status") => pod_status(node, write),
         ("", "pods", "eviction") => eviction(node, write),
-        ("", "pods", other) => {
-            deny(format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed"))
-        }
+        ("", "pods", other) => other_pod_subresource(other),
         ("", "serviceaccounts", "token") => token(node, write, index),
         ("coordination.k8s.io", "leases", _) => lease(node, write),
         ("", "persistentvolumeclaims", "status") => claim_status(node, write),
@@ -120,6 +118,7 @@ pub fn restrict_submitted(user: &User, write: &Write<'_>) -> Verdict {
             Some(new) => pod_references(node, Pod::of(new)),
             None => deny(format!("node {node:?} can only delete pods by name")),
         },
+        ("", "pods", "binding") => other_pod_subresource("binding"),
         ("", "persistentvolumeclaims", "status") => claim_status(node, write),
         ("coordination.k8s.io", "leases", _) => lease(node, write),
         ("storage.k8s.io", "csinodes", _) => csi_node(node, write),
@@ -351,6 +350,10 @@ fn resource_of_volume(volume: &Volume) -> Option<&'static str> {
 
     let has_other_source = volume.projected().sources().iter().any(|source| source.downward_api_opt().is_none());
     has_other_source.then_some("API objects (via projected volumes)")
+}
+
+fn other_pod_subresource(name: &str) -> Verdict {
+    deny(format!("unexpected pod subresource {name:?}, only 'status' and 'eviction' are allowed"))
 }
 
 fn pod_status(node: &str, write: &Write<'_>) -> Verdict {

@@ -7,6 +7,24 @@ use crate::request::Request;
 use crate::state::ServerState;
 use crate::status::ApiError;
 
+/// Checks an update that changes a field which the server then restores. Only the garbage collector's changes are exempt.
+///
+/// # Errors
+/// See [`escalation`].
+pub(crate) fn check_submitted(
+    shared: &ServerState,
+    request: &Request,
+    new: &Value,
+    old: &Value,
+) -> Result<(), ApiError> {
+    let is_kept = |field: &str| new["metadata"].get(field) == old["metadata"].get(field);
+    if is_kept("generation") && is_kept("creationTimestamp") {
+        return Ok(());
+    }
+
+    escalation(shared, request, new, None)
+}
+
 /// Prevents privilege escalation: a user who writes a role or binding must hold the permissions that it grants.
 ///
 /// # Errors
