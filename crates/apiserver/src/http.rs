@@ -7,7 +7,7 @@ pub mod connection;
 pub mod handshake;
 pub mod listener;
 pub mod origin;
-mod oversized;
+pub mod oversized;
 pub mod query;
 mod sni;
 pub mod tls;

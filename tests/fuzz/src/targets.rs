@@ -29,6 +29,7 @@ pub const TARGETS: &[Target] = &[
     http::SELECTORS,
     http::CONTINUE,
     http2::FRAMES,
+    http2::HEADER_BLOCK,
     credentials::CERTIFICATE,
     credentials::TOKEN,
     credentials::IMPERSONATION,

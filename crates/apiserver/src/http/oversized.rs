@@ -13,7 +13,7 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
-pub(super) use self::http2::LongUrlFilter;
+pub use self::http2::LongUrlFilter;
 use super::accept::Encoding;
 use super::body::ReplyBody;
 use crate::status::ApiError;

@@ -38,7 +38,8 @@ const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
 /// The input of a connection, with overlong URLs replaced by [`PLACEHOLDER`].
-pub(in crate::http) struct LongUrlFilter<S> {
+#[derive(Debug)]
+pub struct LongUrlFilter<S> {
     stream: S,
     /// Input that has been read but not passed on.
     held: BytesMut,
@@ -48,7 +49,7 @@ pub(in crate::http) struct LongUrlFilter<S> {
 
 impl<S> LongUrlFilter<S> {
     /// Filters `stream` if it carries HTTP/2, and otherwise passes it through.
-    pub(in crate::http) fn new(stream: S, is_http2: bool) -> Self {
+    pub fn new(stream: S, is_http2: bool) -> Self {
         Self { stream, held: BytesMut::new(), cleared: if is_http2 { PREFACE_BYTES } else { usize::MAX } }
     }
 }
