@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use base64::Engine;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, SignatureScheme};
 
 /// The trusted CA and client identity. Valid for every server of the cluster.
 #[derive(Clone, Debug)]
@@ -41,6 +43,17 @@ impl Access {
         Ok(Self { config, server, server_name })
     }
 
+    /// Returns the access of a client that trusts the same CA, but has no certificate.
+    #[must_use]
+    pub fn without_certificate(&self) -> Self {
+        let mut config = ClientConfig::clone(&self.config);
+        config.client_auth_cert_resolver = Arc::new(NoCertificate);
+        // A resumed session would keep the certificate's identity.
+        config.resumption = Resumption::disabled();
+
+        Self { config: Arc::new(config), ..self.clone() }
+    }
+
     /// Returns the TLS configuration, for a client other than [`crate::Connection`].
     pub fn tls_config(&self) -> &ClientConfig {
         &self.config
@@ -52,6 +65,19 @@ impl Access {
     /// Fails if TLS cannot be set up.
     pub(crate) fn session(&self, server: IpAddr) -> Result<ClientConnection> {
         Ok(ClientConnection::new(self.config.clone(), self.server_name.clone().unwrap_or_else(|| server.into()))?)
+    }
+}
+
+#[derive(Debug)]
+struct NoCertificate;
+
+impl ResolvesClientCert for NoCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
     }
 }
 

@@ -50,6 +50,8 @@ pub struct Connection {
     server: SocketAddr,
     /// The value of the `Accept` header.
     accept: String,
+    /// Further header lines, each with its line break.
+    headers: String,
     /// Stream data that has been read but not yet returned.
     pending: Vec<u8>,
 }
@@ -65,7 +67,7 @@ impl Connection {
         stream.set_read_timeout(Some(limit))?;
         stream.set_write_timeout(Some(limit))?;
         let stream = BufReader::new(StreamOwned::new(access.session(server.ip())?, stream));
-        Ok(Self { stream, server, accept: "application/json".to_owned(), pending: Vec::new() })
+        Ok(Self { stream, server, accept: "application/json".to_owned(), headers: String::new(), pending: Vec::new() })
     }
 
     /// Returns another handle to the socket, with which a second thread can end a stream.
@@ -76,6 +78,11 @@ impl Connection {
     /// Sets the media type that later requests accept. The default is JSON.
     pub fn accept(&mut self, media: &str) {
         media.clone_into(&mut self.accept);
+    }
+
+    /// Sets further headers for later requests, each as `Name: value`.
+    pub fn set_headers(&mut self, headers: &[String]) {
+        self.headers = headers.iter().flat_map(|header| [header, "\r\n"]).collect();
     }
 
     /// Sends a request and reads the whole response.
@@ -138,9 +145,10 @@ impl Connection {
     fn send(&mut self, method: &str, path: &str, media: &str, body: &[u8]) -> Result<()> {
         let server = self.server;
         let accept = &self.accept;
+        let headers = &self.headers;
         let length = body.len();
         let mut request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAccept: {accept}\r\n\
+            "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAccept: {accept}\r\n{headers}\
              Content-Type: {media}\r\nContent-Length: {length}\r\n\r\n"
         )
         .into_bytes();
