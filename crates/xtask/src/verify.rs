@@ -48,6 +48,7 @@ const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
 /// The shell scripts that are linted.
 const SCRIPTS: &[&str] = &[
+    "crates/mesh/src/command/upgrade/install.sh",
     "crates/testkit/src/ledger.sh",
     "crates/xtask/src/vm/arm64/init.sh",
     "crates/xtask/src/vm/arm64/scenario.sh",
@@ -62,6 +63,7 @@ const SCRIPTS: &[&str] = &[
     "tests/cluster/tests/import/upstream.sh",
     "tests/compare/data/common.sh",
     "tests/compare/data/dns/node.sh",
+    "tests/compare/data/guards/node.sh",
     "tests/compare/data/ingress/node.sh",
     "tests/compare/data/kubelet/host.sh",
     "tests/compare/data/kubelet/node.sh",

@@ -1,0 +1,22 @@
+# A change of each metadata field. The holder of every resource and subresource sends each.
+- metadata: {labels: {changed: "true"}}
+- metadata: {annotations: {changed: "true"}}
+- metadata: {finalizers: [example.com/hold]}
+- metadata: {finalizers: [orphan]}
+- metadata: {finalizers: [unqualified]}
+- metadata: {ownerReferences: [{apiVersion: v1, kind: Namespace, name: absent, uid: "0"}]}
+- metadata: {ownerReferences: [{apiVersion: v1, kind: Namespace, name: absent, uid: "0", controller: true, blockOwnerDeletion: true}]}
+- metadata: {generateName: other-}
+- metadata: {generateName: "Not/Valid"}
+- metadata: {generation: 77}
+- metadata: {uid: 00000000-0000-0000-0000-000000000000}
+- metadata: {resourceVersion: "1"}
+- metadata: {selfLink: /other}
+- metadata: {creationTimestamp: "2001-02-03T04:05:06Z"}
+- metadata: {deletionTimestamp: "2001-02-03T04:05:06Z"}
+- metadata: {deletionGracePeriodSeconds: 5}
+- metadata: {name: other-CASE}
+- metadata: {namespace: guards}
+- metadata:
+    managedFields:
+    - {manager: forged, operation: Update, apiVersion: API_VERSION, fieldsType: FieldsV1, fieldsV1: {"f:metadata": {"f:labels": {"f:forged": {}}}}}
