@@ -5,12 +5,13 @@
 mod admission;
 mod builtin;
 mod diff;
+pub(crate) mod fixtures;
 mod manifests;
-mod mutate;
+pub(crate) mod mutate;
 mod normalize;
 mod reads;
-mod schema;
-mod session;
+pub(crate) mod schema;
+pub(crate) mod session;
 mod webhook;
 
 use std::path::PathBuf;
@@ -25,7 +26,7 @@ use crate::report::Report;
 use crate::server::Server;
 
 const OTHER_SUITES: &str =
-    "For another suite, pass --help and then --dns, --ingress, --kubelet, --scheduler or --services.";
+    "For another suite, pass --help and then --dns, --guards, --ingress, --kubelet, --scheduler or --services.";
 
 /// Sends the same requests to Mesh and to a kube-apiserver, and prints every difference. Exits with 1 if there are any
 #[derive(Debug, Parser)]

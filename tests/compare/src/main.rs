@@ -6,6 +6,7 @@
 // The suites.
 mod api;
 mod dns;
+mod guards;
 mod ingress;
 mod kubelet;
 mod scheduler;
@@ -22,6 +23,7 @@ mod process;
 mod report;
 mod seed;
 mod server;
+mod test_server;
 
 use std::process::ExitCode;
 
@@ -34,6 +36,7 @@ type Suite = fn() -> Result<bool>;
 /// The flag that selects each suite. The API suite is the default.
 const SUITES: &[(&str, Suite)] = &[
     ("--dns", || dns::run(&Parser::parse())),
+    ("--guards", || guards::run(&Parser::parse())),
     ("--ingress", || ingress::run(&Parser::parse())),
     ("--kubelet", || kubelet::run(&Parser::parse())),
     (kubelet::node::ARGUMENT, || kubelet::node::run().map(|()| true)),

@@ -21,7 +21,8 @@ type Groups = BTreeMap<String, Vec<Difference>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    seed: u64,
+    /// `None` if the cases were not generated.
+    seed: Option<u64>,
     rules: Deliberate,
     /// The suite's own totals, in the order of their first use.
     counts: Vec<(String, usize)>,
@@ -32,8 +33,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn new(seed: u64, rules: Deliberate) -> Self {
-        Self { seed, rules, ..Self::default() }
+    pub(crate) fn new(seed: impl Into<Option<u64>>, rules: Deliberate) -> Self {
+        Self { seed: seed.into(), rules, ..Self::default() }
     }
 
     /// Adds to a total in the summary, such as "requests".
@@ -103,7 +104,9 @@ impl fmt::Display for Report {
             writeln!(out, "Not observed: {case}: {reason}")?;
         }
 
-        writeln!(out, "Seed {}", self.seed)?;
+        if let Some(seed) = self.seed {
+            writeln!(out, "Seed {seed}")?;
+        }
         for (label, total) in &self.counts {
             writeln!(out, "{total:8} {label}")?;
         }

@@ -37,11 +37,13 @@ pub(crate) struct Request {
     pub(crate) path: String,
     pub(crate) content_type: &'static str,
     pub(crate) body: Vec<u8>,
+    /// Further headers, each as `Name: value`.
+    pub(crate) headers: Vec<String>,
 }
 
 impl Request {
     pub(crate) fn get(path: &str) -> Self {
-        Self { method: "GET", path: path.to_owned(), content_type: JSON, body: Vec::new() }
+        Self { method: "GET", path: path.to_owned(), content_type: JSON, body: Vec::new(), headers: Vec::new() }
     }
 
     /// Builds a write. The body is encoded as YAML if the content type is [`YAML`], and otherwise as JSON.
@@ -50,7 +52,7 @@ impl Request {
             YAML => serde_saphyr::to_string(body).expect("every JSON value has a YAML form"),
             _ => body.to_string(),
         };
-        let request = Self { method, path: path.to_owned(), content_type, body: body.into_bytes() };
+        let request = Self { method, content_type, body: body.into_bytes(), ..Self::get(path) };
         if method == "DELETE" { request } else { request.query(&format!("fieldManager={MANAGER}")) }
     }
 
@@ -117,6 +119,11 @@ impl Server {
         Self::connect(Path::new(KUBECONFIG))
     }
 
+    /// Returns a client of the same server that has no certificate.
+    pub(crate) fn without_certificate(&self) -> Self {
+        Self { access: self.access.without_certificate(), connection: None, user: String::new() }
+    }
+
     /// Opens another connection, for example for a watch.
     pub(crate) fn open(&self, timeout: Duration) -> Result<Connection> {
         Connection::open(&self.access, self.access.server, timeout)
@@ -167,6 +174,7 @@ impl Server {
             None => self.open(TIMEOUT)?,
         };
         connection.accept(accept);
+        connection.set_headers(&request.headers);
         let response = connection.request(request.method, &request.path, request.content_type, &request.body);
         let response = response.with_context(|| format!("no response from {} to {request}", self.access.server))?;
         self.connection = (response.header("connection") != Some("close")).then_some(connection);

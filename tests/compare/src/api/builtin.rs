@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
-use base64::Engine;
 use cluster::SeededRng;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::api::fixtures::{Fixture, fixtures};
 use crate::api::schema::{FieldPath, Schema, Step, describe};
 use crate::api::session::{Resource, Session, api_path};
 use crate::api::{diff, mutate, reads};
@@ -26,33 +25,6 @@ const SAMPLE: u64 = 20;
 
 /// How often to repeat an update if a controller changes the object meanwhile.
 const ATTEMPTS: usize = 4;
-
-/// A valid object to mutate.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Fixture {
-    /// Distinguishes a variant from the other fixtures of its kind. Empty for the minimal one.
-    name: String,
-    /// The prefixes of the paths to mutate.
-    fields: Vec<String>,
-    object: Value,
-}
-
-/// Returns one minimal object of each built-in kind, followed by the variants.
-fn fixtures(namespace: &str) -> Result<Vec<Fixture>> {
-    let mut parameters = rcgen::CertificateParams::default();
-    parameters.distinguished_name.push(rcgen::DnType::CommonName, "compare");
-    let request = parameters.serialize_request(&rcgen::KeyPair::generate()?)?.pem()?;
-    let request = base64::engine::general_purpose::STANDARD.encode(request);
-    let minimal: Vec<Value> = serde_saphyr::from_str(
-        &include_str!("../../data/api/fixtures.yaml")
-            .replace("NAMESPACE", namespace)
-            .replace("CERTIFICATE_REQUEST", &request),
-    )?;
-    let variants: Vec<Fixture> = serde_saphyr::from_str(include_str!("../../data/api/variants.yaml"))?;
-    let whole = |object| Fixture { name: String::new(), fields: vec![String::new()], object };
-    Ok(minimal.into_iter().map(whole).chain(variants).collect())
-}
 
 pub(crate) fn run(session: &mut Session, seed: u64, rounds: u64, only: &[String]) -> Result<()> {
     // Mesh warns about an Ingress whose class does not exist.
@@ -270,17 +242,5 @@ impl Subject {
             session.record(case, &request, differences)?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fixtures_have_distinct_names() {
-        let all = fixtures("a").unwrap();
-        let names = all.iter().map(|one| (text(&one.object["apiVersion"]), text(&one.object["kind"]), &one.name));
-        assert_eq!(names.collect::<BTreeSet<_>>().len(), all.len());
     }
 }

@@ -9,12 +9,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cluster::eventually;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::manifests::{self, BUDGETS, NODES, PODS, Write};
 use crate::json::{items, text};
 use crate::process::Process;
 use crate::server::{JSON, Request, STRATEGIC_PATCH, Server};
+use crate::test_server::TestServer;
 
 /// The `schedulerName` of the reference.
 const REFERENCE: &str = "reference";
@@ -55,23 +55,15 @@ pub(super) struct Side {
     program: Option<PathBuf>,
     scheduler: Option<Process>,
     api: Server,
-    _server: Process,
-    directory: TempDir,
+    server: TestServer,
 }
 
 impl Side {
     pub(super) fn start(program: Option<&Path>) -> Result<Self> {
-        let directory = tempfile::tempdir()?;
-        let mut command = Command::new(cluster::mesh());
-        command.args(["test", "--controllers", "scheduler"]).env("TMPDIR", directory.path()).stdout(Stdio::piped());
-        let mut server = Process(command.spawn().context("cannot start `mesh test`")?);
+        let server = TestServer::start("scheduler", Stdio::inherit())?;
+        let api = server.connect()?;
 
-        let kubeconfig = directory.path().join("kubeconfig");
-        let output = server.0.stdout.take().context("`mesh test` has no output")?;
-        fs::write(&kubeconfig, std::io::read_to_string(output)?)?;
-        let api = Server::connect(&kubeconfig).context("cannot connect to `mesh test`")?;
-
-        let mut side = Self { program: program.map(Path::to_owned), scheduler: None, api, _server: server, directory };
+        let mut side = Self { program: program.map(Path::to_owned), scheduler: None, api, server };
         side.apply(&manifests::shared_objects())?;
         side.restart_scheduler()?;
         Ok(side)
@@ -82,7 +74,7 @@ impl Side {
         let Some(program) = &self.program else { return Ok(()) };
         self.scheduler = None;
 
-        let directory = self.directory.path();
+        let directory = self.server.directory();
         let config = json!({
             "apiVersion": "kubescheduler.config.k8s.io/v1",
             "kind": "KubeSchedulerConfiguration",
@@ -130,7 +122,7 @@ impl Side {
         if let Some(Process(scheduler)) = &mut self.scheduler
             && let Some(status) = scheduler.try_wait()?
         {
-            let log = fs::read_to_string(self.directory.path().join("scheduler.log"))?;
+            let log = fs::read_to_string(self.server.directory().join("scheduler.log"))?;
             bail!("kube-scheduler exited ({status}):\n{log}");
         }
 
