@@ -35,3 +35,13 @@ fn transfers_behave_as_behind_the_references() {
 fn class_mesh_forwards_nothing_that_a_reference_denies() {
     compare("class-mesh", "--default-class");
 }
+
+#[test]
+fn guards_match_the_recorded_verdicts() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_compare"));
+    command.args(["--guards", "--replay"]).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
+    command.arg("--out").arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("guards"));
+
+    let status = command.status().expect("the comparison starts");
+    assert!(status.success(), "to repeat it, run `cargo xtask compare --guards --replay`");
+}
