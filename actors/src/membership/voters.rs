@@ -116,10 +116,27 @@ impl Voters {
             return Ok(Next::After(self.pause(&quorum)));
         };
 
-        let Some(step) = self.confirm(step, &members, &quorum, &dead).await else {
+        let Some(mut step) = self.confirm(step, &members, &quorum, &dead).await else {
             info!("postponing a change of the voter set, because too few of the new voters respond");
             return Ok(Next::After(PERIOD));
         };
+
+        // The change goes through a set that has the old voters too, and a leader that stays completes it.
+        if let Step::SetVoters(voters) = &step
+            && self.would_strand_others(voters, &quorum).await
+        {
+            let staying = &(voters & &quorum.voters) & &quorum.caught_up;
+            if let Some(successor) = presence::responding(&self.handles.endpoint, staying, 1).await.pop_first() {
+                info!(%successor, "transferring leadership, because this node is about to lose its vote");
+                self.handles.store.raft.transfer_leader(successor).await?;
+                return Ok(Next::After(CATCHING_UP));
+            }
+
+            if voters.is_subset(&quorum.voters) {
+                return Ok(Next::After(CATCHING_UP));
+            }
+            step = Step::SetVoters(voters | &quorum.voters);
+        }
 
         info!(?step, "changing the voter set");
         let action = audit_action(&step, &members);
@@ -143,6 +160,21 @@ impl Voters {
         let alternative = plan(members, quorum, &(dead | &unresponsive), self.handles.node.config.max_voters);
         let Some(Step::SetVoters(voters)) = alternative else { return None };
         self.missing_for_majority(&voters).await.is_none().then_some(Step::SetVoters(voters))
+    }
+
+    /// Returns whether a change to `voters` takes this leader's vote while the others cannot elect a leader without it.
+    ///
+    /// If the leader crashed after it has logged the end of that change, it would neither campaign, because its log says
+    /// that it is no voter, nor vote for the others, whose logs are shorter (Raft thesis, section 4.2.2).
+    async fn would_strand_others(&self, voters: &BTreeSet<NodeId>, quorum: &Quorum) -> bool {
+        let local_id = self.handles.members.local_id;
+        let mut others = quorum.voters.clone();
+        if voters.contains(&local_id) || !others.remove(&local_id) {
+            return false;
+        }
+
+        let majority = quorum.voters.len() / 2 + 1;
+        presence::responding(&self.handles.endpoint, others, majority).await.len() < majority
     }
 
     /// Returns the `voters` that do not respond, or `None` if a majority does.

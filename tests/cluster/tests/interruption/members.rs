@@ -93,7 +93,10 @@ fn trial(case: &Case, fault: Fault, position: usize) -> Result<bool> {
         (case.check)(&mut lab)
     });
 
-    let context = || format!("after {}; the first run printed {:?}\n{}", first.step, first.stderr, lab.node().log());
+    let context = || {
+        let logs: Vec<_> = lab.cluster.nodes.iter().map(|node| format!("--- {}\n{}", node.name, node.log())).collect();
+        format!("after {}; the first run printed {:?}\n{}", first.step, first.stderr, logs.join("\n"))
+    };
     outcome.with_context(context).map(|()| true)
 }
 
