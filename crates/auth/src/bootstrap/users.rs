@@ -31,9 +31,8 @@ pub const USER_ROLES: &[RoleSpec] = &[
                     WRITE,
                     "",
                     "replicationcontrollers,replicationcontrollers/scale,serviceaccounts,services,services/proxy,\
-                     persistentvolumeclaims,configmaps,secrets",
+                     persistentvolumeclaims,configmaps,secrets,events",
                 ),
-                on(WRITE, ",events.k8s.io", "events"),
                 on("create", "", "serviceaccounts/token"),
                 on(
                     WRITE,
@@ -70,11 +69,10 @@ pub const USER_ROLES: &[RoleSpec] = &[
                 on(
                     READ,
                     "",
-                    "limitranges,resourcequotas,bindings,pods/status,resourcequotas/status,namespaces/status,\
+                    "limitranges,resourcequotas,bindings,events,pods/status,resourcequotas/status,namespaces/status,\
                      replicationcontrollers/status,pods/log",
                 ),
                 on(READ, "", "namespaces"),
-                on(READ, ",events.k8s.io", "events"),
                 on(READ, "discovery.k8s.io", "endpointslices"),
                 on(
                     READ,

@@ -9,6 +9,9 @@
   case: ' Apply as '
 
 # Mesh is stricter.
+- quote: cover events only in the core group
+  cause: ['OnlyReferenceAllows: events.k8s.io/v1/Event/ 403']
+  mesh: 'User "[^"]+:(view|edit|admin)" cannot '
 - quote: A node cannot register with owner references
   cause: ['OnlyReferenceAllows: node/register/ 403']
   change: ownerReferences
