@@ -270,6 +270,10 @@ pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report,
             matches!(done, Task::Restore(..)) && (report.is_disk_full || report.disk_fault.is_some());
 
         operation.failures = if is_destination_at_fault { FAILURES_MAX } else { operation.failures + 1 };
+        if matches!(done, Task::Restore(..)) && report.is_damaged {
+            selection::pass_over_damaged(operation);
+        }
+
         operation.retry_at = cluster.now + RETRY_DELAY * i64::from(operation.failures);
         return;
     }

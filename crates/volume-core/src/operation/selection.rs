@@ -46,7 +46,9 @@ pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Opt
 
         let is_failing = operation.failures >= FAILURES_PER_LOCATION || !cluster.knows(&origin.location);
         if search.is_done && operation.phase == Phase::Copying && is_failing {
-            search.failed.push(origin.repository());
+            if !search.damaged.contains(origin) {
+                search.failed.push(origin.repository());
+            }
             has_failed = true;
         }
         searches.push(search);
@@ -79,6 +81,16 @@ pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Opt
     }
 }
 
+/// Makes a restore's search turn to another backup at once, because reading a damaged one again would not help.
+pub(super) fn pass_over_damaged(operation: &mut Operation) {
+    let (Some(search), Some(origin)) = (&mut operation.search, &operation.origin) else { return };
+
+    if !search.damaged.contains(origin) {
+        search.damaged.push(origin.clone());
+    }
+    operation.failures = operation.failures.max(FAILURES_PER_LOCATION);
+}
+
 /// Rejects a selection that passes over a newer backup, unless the operator allows that.
 fn check_newest(
     cluster: &Cluster,
@@ -99,7 +111,7 @@ fn check_newest(
         let is_newer = |backup: &Backup| backup.order() > selected.order();
         let vanished = cluster.records[&search.volume].vanished.as_ref();
 
-        let cause = if is_newer(newest.backup) && !is_usable(cluster, search, newest.target) {
+        let cause = if is_newer(newest.backup) && !is_usable(cluster, search, newest) {
             unusable_because(cluster, search, members, newest.target)
         } else if vanished.and_then(|vanished| vanished.newest.as_ref()).is_some_and(is_newer) {
             "it has vanished from its repository, or is damaged".to_owned()
@@ -161,6 +173,7 @@ fn start_copying(cluster: &Cluster, members: &[Member<'_>], searches: &[Search],
         if is_fallback {
             // A late request for the previous backup must not overwrite the new copy.
             operation.number = cluster.revision;
+            operation.retry_at = cluster.now;
         }
 
         // `searches` has an entry for each member that has a search, in the same order.
@@ -320,7 +333,7 @@ fn candidates<'a>(
     let matching =
         record.backups().filter(|(_, backup)| matches(backup)).map(|(target, backup)| Candidate { target, backup });
     let (mut usable, unusable): (Vec<_>, Vec<_>) =
-        matching.partition(|candidate| locations == Locations::All || is_usable(cluster, search, candidate.target));
+        matching.partition(|candidate| locations == Locations::All || is_usable(cluster, search, *candidate));
 
     // A failed verification may concern other backups, and a restore checks all data that it reads.
     usable.sort_by_key(|candidate| {
@@ -347,8 +360,11 @@ fn candidates<'a>(
     })
 }
 
-fn is_usable(cluster: &Cluster, search: &Search, target: &Target) -> bool {
-    cluster.reaches(target) && target.listing_failure.is_none() && !search.failed.iter().any(|failed| target.is(failed))
+fn is_usable(cluster: &Cluster, search: &Search, Candidate { target, backup }: Candidate<'_>) -> bool {
+    let has_failed = search.failed.iter().any(|failed| target.is(failed));
+    let is_damaged = search.damaged.iter().any(|origin| origin.id == backup.id && target.is(&origin.repository()));
+
+    cluster.reaches(target) && target.listing_failure.is_none() && !has_failed && !is_damaged
 }
 
 fn is_dump(cluster: &Cluster, name: &str, backup: &Backup) -> bool {

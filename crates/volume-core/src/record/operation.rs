@@ -60,6 +60,8 @@ pub struct Search {
     pub is_done: bool,
     /// The repositories from which the restore has failed.
     pub failed: Vec<Repository>,
+    /// The backups that the restore has found damaged. Others in their repositories may still be intact.
+    pub damaged: Vec<Origin>,
     /// Whether the restore fails, instead of taking an older backup, if the newest one cannot be used.
     pub needs_newest: bool,
     /// For an automatic restore, the greatest age of the backup at the start of the outage, in seconds.

@@ -83,6 +83,24 @@ fn restore_does_not_pass_over_a_vanished_backup_when_it_is_repeated() {
 }
 
 #[test]
+fn damaged_backup_leads_to_an_older_one_in_its_repository_only_on_request() {
+    for (allow_older, expected) in [(false, "restoring from node c failed: bad pack. To restore"), (true, "Restored")] {
+        let mut fixture = Fixture::new("backup=peer");
+        fixture.hours(2);
+        fixture.failing = Some("Backup");
+        fixture.request(&Action::Restore(RestoreOptions { force: true, allow_older, ..RestoreOptions::default() }));
+
+        let copy = first_copy(&mut fixture);
+        fixture.save(fixture.cluster.apply(&copy, &Report { is_damaged: true, ..Report::failed("bad pack") }));
+        fixture.after(0);
+
+        let message = &fixture.record().outcome.as_ref().unwrap().message;
+        assert_contains(message, expected);
+        assert_eq!(message.contains("the newer backup"), allow_older, "{message}");
+    }
+}
+
+#[test]
 fn fault_of_the_destination_never_leads_to_an_older_backup() {
     let full = Report { is_disk_full: true, ..Report::failed("the cause") };
     let failed = Report { disk_fault: Some("has failed".into()), ..Report::failed("the cause") };
