@@ -32,10 +32,15 @@ impl Output {
 
     /// Prints a kubeconfig as YAML or as JSON. kubectl reads both.
     pub fn print_kubeconfig(self, text: &str) -> Result<()> {
-        if let Err(error) = make_output_private() {
-            eprintln!("warning: other users may be able to read this kubeconfig: {error}");
-        }
+        protect_output();
         self.print(&kubeconfig_client::parse(text)?, text.trim_end())
+    }
+}
+
+/// Prepares standard output for a secret, or warns that it cannot.
+pub fn protect_output() {
+    if let Err(error) = make_output_private() {
+        eprintln!("warning: other users may be able to read this command's output: {error}");
     }
 }
 

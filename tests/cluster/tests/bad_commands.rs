@@ -167,7 +167,8 @@ fn tokens(cluster: &Cluster, root: &Path) -> Result<()> {
     let revoked = make("")?;
     let id = revoked.split('.').rev().nth(1).context("no id")?.to_owned();
     first.command("token list").run()?.prints(&[&id])?;
-    first.command(&format!("token revoke {id}")).run()?.prints(&["revoked"])?;
+    let token = revoked.split_whitespace().last().context("no token")?;
+    first.command(&format!("token revoke {token}")).run()?.prints(&[&format!("token {id} revoked")])?;
     first.command("token list").run()?.prints(&[&format!("!{id}")])?;
     first.command(&format!("token revoke {id}")).run()?.fails_with(&[&id, "mesh token list"])?;
     rejects(&revoked, &[&id, "unknown or was revoked", "mesh token create"])?;

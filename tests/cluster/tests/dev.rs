@@ -134,6 +134,9 @@ fn is_private_after_up(sandbox: &Sandbox) -> Result<()> {
         as 4242 grep -q client-key-data $DIR/kubeconfig
 
         umask 022; $MESH dev kubeconfig --name $NAME > $DIR/printed
+        for command in 'backup key' 'backup -o -' 'token create'; do
+            $MESH $command --data-dir $DIR/node-1/data > "$DIR/$command"
+        done
         find $DIR /run/mesh-dev/$NAME -xdev -type f -size +0 -o -type s |
             as 65534 xargs -d '\n' sh -c 'for f; do if [ -f "$f" -a -r "$f" -o -w "$f" ]; then echo "$f"; fi; done' sh
     "#;
@@ -164,6 +167,13 @@ fn second_down_finishes(sandbox: &Sandbox) -> Result<()> {
 
     // This is left if the command is killed between its last two steps.
     shell(sandbox, "mkdir -p $DIR; $MESH dev down --name $NAME")?.prints(&["all data removed"]).map(drop)
+}
+
+fn start_shows_the_exit_of_a_removed_node(sandbox: &Sandbox) -> Result<()> {
+    sandbox.dev("kill node-3")?;
+    shell(sandbox, "$MESH remove node-3 --data-dir $DIR/node-1/data")?.prints(&[])?;
+
+    shell(sandbox, "timeout 20 $MESH dev start node-3 --name $NAME")?.fails_with(&["node-3", "removed"]).map(drop)
 }
 
 #[test]
@@ -201,6 +211,7 @@ fn sandbox_survives_node_failures_and_cleans_up() {
     });
     step("the overlay uses QUIC unless a node chooses a valid other mode", || overlay_modes(&sandbox, "node-3"));
     step("a supervised data plane is adopted, and its supervisor restarts it", || supervised(&sandbox, "node-1"));
+    step("start shows why a node exits", || start_shows_the_exit_of_a_removed_node(&sandbox));
     step("down leaves nothing behind, even of a dead node", || {
         sandbox.dev("kill node-2")?;
         second_down_finishes(&sandbox)?;

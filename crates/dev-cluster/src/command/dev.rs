@@ -10,6 +10,7 @@ use api_json::{Value, json};
 use cli_common::admin::status::Status;
 use cli_common::admin::{Request, client};
 use cli_common::text::{Output, table};
+use tokio::time::sleep;
 
 use self::flags::DevCommand;
 use crate::chaos;
@@ -20,6 +21,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a node may take to return its status. A paused node never responds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often to check that a starting node has not exited.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How many log lines to show when a node fails to start.
 const SHOWN_LINES: usize = 12;
@@ -136,13 +140,26 @@ async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
 
 async fn wait_until_ready(node: Node<'_>) -> Result<Status> {
     let request = Request::Status { wait_seconds: Some(READY_TIMEOUT.as_secs()) };
-    let status: Result<Status> = client::call_when_running(&node.data_dir(), &request, READY_TIMEOUT).await;
+    let data_dir = node.data_dir();
+    let status: Result<Status> = tokio::select! {
+        status = client::call_when_running(&data_dir, &request, READY_TIMEOUT) => status,
+        error = wait_for_exit(node) => return Err(error),
+    };
 
     let outcome = match status {
         Ok(Status { why_not_ready: Some(why), .. }) => Err(anyhow!(why)),
         other => other,
     };
     outcome.with_context(|| format!("{} is not ready; its log ends with:\n{}", node.name(), log_tail(node)))
+}
+
+async fn wait_for_exit(node: Node<'_>) -> anyhow::Error {
+    loop {
+        sleep(EXIT_POLL_INTERVAL).await;
+        if let Err(error) = ensure_running(node) {
+            return error;
+        }
+    }
 }
 
 fn ensure_running(node: Node<'_>) -> Result<()> {

@@ -48,6 +48,7 @@ pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &TargetArgs) -
 
     let (info, mut channel) = Target::select(at).await?.stream::<BackupInfo>(&Request::Backup).await?;
     if to_stdout {
+        cli_common::text::protect_output();
         let length = copy(&mut channel, &mut io::stdout().lock()).await?;
         print_summary(&info, "standard output", length);
         return Ok(());

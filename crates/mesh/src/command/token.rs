@@ -4,8 +4,9 @@ use anyhow::Result;
 use api_json::{Value, json};
 use clap::Subcommand;
 use cli_common::admin::Request;
-use cli_common::text::{age, table};
+use cli_common::text::{age, protect_output, table};
 use membership_core::token::TokenRecord;
+use net_cluster::join::token::Token;
 
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
@@ -33,7 +34,7 @@ pub(crate) enum TokenCommand {
     },
     /// Revoke a join token
     Revoke {
-        /// Token ID, as shown by `mesh token list`
+        /// The token, or its ID as shown by `mesh token list`
         id: String,
         #[command(flatten)]
         client_args: ClusterArgs,
@@ -50,6 +51,7 @@ pub(crate) async fn run(command: TokenCommand) -> Result<()> {
                 Request::CreateToken { ttl_seconds: ttl, once }
             };
             let line: String = Target::select(&at).await?.call(&request).await?;
+            protect_output();
             output.print(&join_command_json(&line), &line)
         }
         TokenCommand::List { client_args: ClusterArgs { output, at } } => {
@@ -57,6 +59,7 @@ pub(crate) async fn run(command: TokenCommand) -> Result<()> {
             output.print(&tokens, render(&tokens))
         }
         TokenCommand::Revoke { id, client_args: ClusterArgs { output, at } } => {
+            let id = id.parse::<Token>().map_or(id, |token| token.id.to_string());
             let () = Target::select(&at).await?.call(&Request::RevokeToken { id: id.clone() }).await?;
             output.print(&json!({ "id": id, "revoked": true }), format_args!("token {id} revoked"))
         }

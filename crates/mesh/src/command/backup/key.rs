@@ -80,6 +80,7 @@ async fn import(target: &Target, path: &Path) -> Result<()> {
 }
 
 fn print_key(text: &str) {
+    cli_common::text::protect_output();
     println!("{text}");
     eprintln!("This key decrypts backups, and so every Secret. Keep it outside the cluster, like a root password.");
 }
