@@ -15,7 +15,7 @@ use monitoring::network_map::PathSummary;
 use node_base::handles::problems::Problem;
 use node_base::handles::problems::groups::ProblemGroup;
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ping::{millis, path_name};
 use super::verdicts;
@@ -26,6 +26,9 @@ use crate::cli::ClusterArgs;
 
 /// Maximum number of indirect paths that are explained below the table.
 const REASONS_MAX: usize = 10;
+
+/// How long the node on this machine may take to return its status, which needs no quorum.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How often `--wait` queries a remote node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,7 +58,8 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
     };
 
     let mut status = match (wait, &target) {
-        (None, _) => target.call(&Request::Status { wait_seconds: None }).await?,
+        (None, Target::Local(_)) => local_status(&target).await?,
+        (None, Target::Remote(_)) => target.call(&Request::Status { wait_seconds: None }).await?,
         (Some(seconds), Target::Local(data_dir)) => wait_for_local_node(data_dir, seconds).await?,
         (Some(seconds), Target::Remote(_)) => poll_until_ready(&target, Duration::from_secs(seconds)).await?,
     };
@@ -110,6 +114,18 @@ async fn wait_for_local_node(data_dir: &Path, seconds: u64) -> Result<Status> {
 
     let request = Request::Status { wait_seconds: Some(seconds) };
     client::call_when_running(data_dir, &request, Duration::from_secs(seconds)).await
+}
+
+async fn local_status(target: &Target) -> Result<Status> {
+    let response = timeout(LOCAL_TIMEOUT, target.call(&Request::Status { wait_seconds: None })).await;
+
+    response.unwrap_or_else(|_| {
+        bail!(
+            "this node has not responded for {} s, and may be hung. Mesh replaces a hung process within a minute; \
+             until then, run `mesh status` on another node",
+            LOCAL_TIMEOUT.as_secs()
+        )
+    })
 }
 
 /// Returns the first status that is ready, or the last outcome.

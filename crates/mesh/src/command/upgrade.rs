@@ -172,7 +172,12 @@ impl Upgrade {
         eprintln!("{name}: installed, waiting for it to start");
         self.finish(name, has_cordoned).await?;
 
-        eprintln!("{name}: back with {} after {} s", self.installer.release, began.elapsed().as_secs());
+        let release = &self.installer.release;
+        if self.args.run.is_some() && restart.node.release.as_ref() == Some(release) {
+            eprintln!("{name}: runs {release} as before, so nothing confirms that the command has restarted it");
+        } else {
+            eprintln!("{name}: back with {release} after {} s", began.elapsed().as_secs());
+        }
         Ok(())
     }
 
