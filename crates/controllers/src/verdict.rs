@@ -19,6 +19,7 @@ mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::kinds::node::NODE;
 use api::meta;
 use api_views::Pod;
 use jiff::{SignedDuration, Timestamp};
@@ -90,7 +91,8 @@ pub fn evaluate(view: &dyn View, observations: &Observations, previous: &Evaluat
 /// Returns whether a verdict blames a node that is reachable now. Such a cause must be found again, or a pod that is
 /// still starting would keep blaming a node that has returned.
 fn blames_reachable_node(context: &Context<'_>, verdict: &Verdict) -> bool {
-    verdict.cause.as_ref().and_then(Cause::node).is_some_and(|node| !context.is_lost(node))
+    let is_reachable = |node: &str| !context.is_lost(node) && context.view.get(&NODE, "", node).is_some();
+    verdict.cause.as_ref().and_then(Cause::node).is_some_and(is_reachable)
 }
 
 /// Assesses a pod by its own status, then by the `services` that select it, and then by the faults of its node.

@@ -247,6 +247,15 @@ fn node_is_not_blamed_after_its_return() {
 }
 
 #[test]
+fn removal_of_the_node_does_not_end_an_outage() {
+    let outage = Observations { lost_nodes: ["n1".to_owned()].into(), ..observations() };
+    let during = evaluate(&deployment(ready_pod()), &outage, &Evaluation::default(), at(5));
+
+    let replaced = deployment(on("", waiting(""))).without(&NODE, "", "n1");
+    expect(&evaluate(&replaced, &observations(), &during, at(10)), "Down @Node");
+}
+
+#[test]
 fn remains_of_a_deleted_workload_have_no_verdict() {
     let dependent = |object, kind, name| {
         let mut object = merged(object, owned_by(kind, name));
