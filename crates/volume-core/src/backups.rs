@@ -4,6 +4,8 @@ pub(crate) mod expiry;
 pub(crate) mod handover;
 pub(crate) mod results;
 pub(crate) mod schedule;
+pub(crate) mod snapshots;
+pub(crate) mod space;
 pub(crate) mod targets;
 pub(crate) mod verification;
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::operator::{OtherMembers, Owner};
 use crate::ownership::{Ownership, Series};
 use crate::policy::Policy;
 use crate::record::{Location, Origin, Parameters, Record, Target};
@@ -44,6 +45,8 @@ pub struct Cluster {
     pub records: BTreeMap<String, Record>,
     /// The VolumeSnapshots of each volume.
     pub pins: BTreeMap<String, Vec<Pin>>,
+    /// The volumes that are left to an operator. [`Cluster::refresh`] derives them.
+    pub operator_members: BTreeMap<String, OtherMembers>,
 }
 
 /// The state of the recovery keys.
@@ -88,6 +91,10 @@ pub struct Volume {
     pub class: Option<Parameters>,
     /// The settings of its claim, if that exists.
     pub claim: Option<Parameters>,
+    /// Whether its StorageClass was created for failover, so that a claim asks for that by naming it.
+    pub has_failover_class: bool,
+    /// The custom resource that controls its claim.
+    pub owner: Option<Owner>,
     /// The pods that use it or are waiting to.
     pub pods: Vec<Pod>,
 }
@@ -105,6 +112,8 @@ pub struct Pod {
     pub has_controller: bool,
     /// Whether it only passes through, as a Job's pod or a bare pod does.
     pub is_passing: bool,
+    /// Whether its condition `Ready` holds.
+    pub is_ready: bool,
     /// Whether it is being deleted.
     pub is_terminating: bool,
     /// Whether it has a pre-backup hook.
@@ -153,8 +162,19 @@ impl Node {
 pub struct Pin {
     /// The name of the VolumeSnapshotContent.
     pub name: String,
-    /// Whether the snapshot is not ready yet.
-    pub is_pending: bool,
+    /// What the content asks for.
+    pub state: PinState,
+}
+
+/// What a VolumeSnapshotContent asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinState {
+    /// The snapshot is not ready yet.
+    Pending,
+    /// The backup must stay.
+    Held,
+    /// The content is being deleted, and its policy is `Delete`.
+    Deleted,
 }
 
 /// Knows where pods can run.
@@ -279,7 +299,13 @@ impl Cluster {
             return Policy::default();
         }
         if let Some(claim) = &record.last_seen.claim {
-            return Policy::read(&record.last_seen.class, claim);
+            let mut policy = Policy::read(&record.last_seen.class, claim);
+
+            // This holds even while the other members are down, or a switchover would let an old copy take over.
+            if self.operator_members.contains_key(name) {
+                policy.decline_failover();
+            }
+            return policy;
         }
 
         // The claim was deleted before its settings were recorded, so only the targets show what it requested.

@@ -36,7 +36,7 @@ pub enum Order {
     KeepDeleted,
     /// The volume was deleted, and `keep-deleted-data` has passed.
     KeepDeletedData,
-    /// The volume was deleted, and its node needs the space.
+    /// The volume was deleted, and the node with its directory or its automatic backups needs the space.
     ReclaimSpace,
     /// The repository held nothing except VolumeSnapshots, which were deleted.
     DeleteSnapshots,

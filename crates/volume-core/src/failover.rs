@@ -48,6 +48,10 @@ impl Cluster {
         }
 
         let mut policies: Vec<Policy> = self.group(name).iter().map(|name| self.requested_policy(name)).collect();
+        if policies.iter().any(|policy| policy.declines_failover) {
+            return None;
+        }
+
         let has_replicas = policies.iter().all(|policy| policy.failover_after.is_some());
 
         let delay = |policy: &Policy| if has_replicas { policy.failover_after } else { policy.restore_after };

@@ -152,7 +152,7 @@ impl Cluster {
         }
 
         findings.extend(record.block.as_ref().map(|block| blocked(&claim, block)));
-        findings.extend(record.last_full.as_ref().map(|full| nearly_empty(self, &claim, record, full)));
+        findings.extend(record.last_full.as_ref().map(|full| nearly_empty(self, name, record, full)));
         findings.extend(record.usage.filter(Usage::is_over).as_ref().map(over_size));
     }
 
@@ -369,8 +369,9 @@ pub(crate) fn blocked(claim: &str, block: &Block) -> Finding {
 }
 
 /// `full` is the last backup from before the volume shrank.
-pub(crate) fn nearly_empty(cluster: &Cluster, claim: &str, record: &Record, full: &Backup) -> Finding {
-    let confirm = format!("if this is intended, run {}", command(Acceptance::NearlyEmpty, claim));
+pub(crate) fn nearly_empty(cluster: &Cluster, name: &str, record: &Record, full: &Backup) -> Finding {
+    let claim = cluster.describe(name);
+    let confirm = format!("if this is intended, run {}", command(Acceptance::NearlyEmpty, &claim));
 
     // That backup may have gone with its node. Every other repository retains its own last one from before.
     let available = record.backups().filter(|(target, _)| cluster.knows(&target.location)).map(|(_, backup)| backup);
@@ -381,7 +382,12 @@ pub(crate) fn nearly_empty(cluster: &Cluster, claim: &str, record: &Record, full
     };
 
     let id = format!("{:.8}", backup.id);
-    Finding::new(Topic::Data, format!("the volume has become nearly empty, so backup {id} is kept"))
+    let finding = Finding::new(Topic::Data, format!("the volume has become nearly empty, so backup {id} is kept"));
+    if let Some(owner) = cluster.serving_operator(name) {
+        return finding.with_fix(format!("check the members of {owner} with its operator; {confirm}"));
+    }
+
+    finding
         .with_fix(format!("to get the data back, run `mesh volume restore {claim} --backup {id} --force`; {confirm}"))
 }
 

@@ -16,6 +16,7 @@ mod failover;
 mod health;
 pub mod lease;
 mod operation;
+mod operator;
 pub mod ownership;
 pub mod policy;
 mod record;
@@ -32,10 +33,12 @@ mod tests;
 mod values;
 
 pub use acceptance::Acceptance;
+pub use backups::space::ShareExceeded;
 pub use backups::verification::SLICES;
 pub use changes::{Changes, Event};
-pub use cluster::{Cluster, Keys, Node, Pin, Placement, Pod, STATE, Volume, describe};
+pub use cluster::{Cluster, Keys, Node, Pin, PinState, Placement, Pod, STATE, Volume, describe};
 pub use health::{Finding, Topic};
+pub use operator::{OtherMembers, Owner};
 pub use record::{
     Backup, Block, Cleanup, CleanupKind, Fence, FenceState, LastSeen, Location, Loss, Operation, Origin, Outage,
     Outcome, Parameters, Phase, Record, Replica, Repository, Search, Stage, StoredRecord, Target, Unschedulable, Usage,

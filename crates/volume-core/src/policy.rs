@@ -25,7 +25,10 @@ const DELAY_MIN: i64 = 30;
 const MAX_LOSS_MIN: i64 = 2 * MINUTE;
 
 /// The settings that a claim cannot override.
-const CLASS_KEYS: [&str; 5] = ["failover-after", "fence", "max-loss", "move-on-drain", "restore-after"];
+const CLASS_KEYS: [&str; 3] = ["fence", "max-loss", "move-on-drain"];
+
+/// The settings that let another copy take over. A claim can only set them to `never`.
+const FAILOVER_KEYS: [&str; 2] = ["failover-after", "restore-after"];
 
 /// How a volume is protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +55,10 @@ pub struct Policy {
     pub restore_after: Option<i64>,
     /// Seconds after which a replica takes over from a dead node.
     pub failover_after: Option<i64>,
+    /// Whether no copy may take over automatically, whatever the classes of the pod's volumes say.
+    pub declines_failover: bool,
+    /// Whether a member of an operator's database is left to that operator, if the user has decided that.
+    pub defers_to_operator: Option<bool>,
     /// The greatest age of a copy that takes over automatically, in seconds, if the user has set a limit.
     pub max_loss: Option<i64>,
     /// Whether a node that may have been replaced stops the volume's pods.
@@ -76,6 +83,8 @@ impl Default for Policy {
             path: String::new(),
             restore_after: None,
             failover_after: None,
+            declines_failover: false,
+            defers_to_operator: None,
             max_loss: None,
             is_fenced: true,
             moves_on_drain: false,
@@ -93,6 +102,17 @@ pub fn parameters(object: &Value) -> Parameters {
         .filter(|(key, value)| key.starts_with(PREFIX) && !value.trim().is_empty())
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect()
+}
+
+/// Returns whether a class was created for failover. An annotation does not count, because it also covers the claims
+/// that were created before it.
+#[must_use]
+pub fn is_failover_class(class: &Value) -> bool {
+    let has_delay = |key: &&str| {
+        let value = class["parameters"][format!("{PREFIX}{key}").as_str()].as_str();
+        value.is_some_and(|value| matches!(delay(value.trim()), Ok(Some(_))))
+    };
+    FAILOVER_KEYS.iter().any(has_delay)
 }
 
 impl Policy {
@@ -136,6 +156,13 @@ impl Policy {
         if !is_class && CLASS_KEYS.contains(&key) {
             return Err(SettingError::OnlyOnClass);
         }
+        if !is_class && FAILOVER_KEYS.contains(&key) {
+            if delay(value) != Ok(None) {
+                return Err(SettingError::OnlyNeverOnClaim);
+            }
+            self.decline_failover();
+            return Ok(());
+        }
 
         match key {
             "backup" => self.set_destinations(value)?,
@@ -145,12 +172,20 @@ impl Policy {
             "restore-after" => self.restore_after = delay(value)?,
             "failover-after" => self.failover_after = delay(value)?,
             "max-loss" => self.max_loss = Some(seconds(value, MAX_LOSS_MIN)?),
+            "defer-to-operator" => self.defers_to_operator = Some(boolean(value)?),
             "fence" => self.is_fenced = boolean(value)?,
             // The API server reads it too, when a pod is evicted.
             _ if full_key == LOCAL_MOVE_ON_DRAIN => self.moves_on_drain = boolean(value)?,
             _ => self.retention.set(key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
         }
         Ok(())
+    }
+
+    /// Turns off both kinds of automatic recovery, because the other kind must not take the place of one.
+    pub(crate) fn decline_failover(&mut self) {
+        self.declines_failover = true;
+        self.failover_after = None;
+        self.restore_after = None;
     }
 
     fn set_destinations(&mut self, text: &str) -> Result<(), SettingError> {
@@ -174,8 +209,8 @@ impl Policy {
     }
 }
 
-const KEYS: &str = "backup, backup-interval, backup-path, failover-after, fence, keep-last, keep-daily, keep-weekly, \
-                    max-loss, max-pause, move-on-drain and restore-after";
+const KEYS: &str = "backup, backup-interval, backup-path, defer-to-operator, failover-after, fence, keep-last, \
+                    keep-daily, keep-weekly, max-loss, max-pause, move-on-drain and restore-after";
 
 /// A class's parameters cannot change, so only `never` in an annotation can turn one of them off.
 fn delay(text: &str) -> Result<Option<i64>, SettingError> {
@@ -205,7 +240,22 @@ mod tests {
         } } });
         let policy = Policy::read(&parameters(&class), &parameters(&claim));
         assert_eq!((policy.peers, policy.s3, policy.retention.last, policy.restore_after), (1, true, 5, Some(5400)));
-        assert_eq!(policy.errors, ["local.mesh.dev/restore-after is ignored: it can be set only on a StorageClass"]);
+        assert_eq!(
+            policy.errors,
+            ["local.mesh.dev/restore-after is ignored: it can be set only on a StorageClass, except to \"never\""]
+        );
+    }
+
+    #[test]
+    fn only_a_parameter_makes_a_failover_class() {
+        for (class, expected) in [
+            (json!({ "parameters": { "local.mesh.dev/failover-after": "90s" } }), true),
+            (json!({ "parameters": { "local.mesh.dev/restore-after": "10m" } }), true),
+            (json!({ "parameters": { "local.mesh.dev/failover-after": "never" } }), false),
+            (json!({ "metadata": { "annotations": { "local.mesh.dev/failover-after": "90s" } } }), false),
+        ] {
+            assert_eq!(is_failover_class(&class), expected, "{class:?}");
+        }
     }
 
     #[test]

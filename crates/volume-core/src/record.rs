@@ -77,6 +77,9 @@ pub struct Record {
     pub unschedulable: Option<Unschedulable>,
     /// What failovers have lost since an operator last accepted that, oldest first.
     pub losses: Vec<Loss>,
+    /// The pins of the snapshots that a user has deleted, with the cluster's uptime at that time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub deleted_snapshots: BTreeMap<String, i64>,
 }
 
 /// A record as it is stored. Release 0.2.0 assumes that all `targets` have the record's path, so the others are apart.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::backups::snapshots;
 use crate::cluster::{Cluster, Pod, STATE, Volume};
+use crate::operator;
 use crate::ownership::Series;
 use crate::record::{LastSeen, Target};
 
@@ -16,6 +18,8 @@ impl Cluster {
 
         for ((name, record), companions) in self.records.iter_mut().zip(companions) {
             record.companions = companions;
+            snapshots::note_deletions(record, self.pins.get(name).map_or(&[], Vec::as_slice), self.uptime);
+
             if let Some(volume) = self.volumes.get(name) {
                 let had_hook = record.last_seen.has_hook;
                 record.last_seen.update(volume);
@@ -38,6 +42,7 @@ impl Cluster {
             }
         }
 
+        self.operator_members = operator::members(self);
         self.note_maintenance();
     }
 

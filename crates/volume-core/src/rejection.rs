@@ -86,13 +86,18 @@ pub enum Rejection {
     NoPeerInSite,
     #[error("its replica on node {0} is newer than its backups; use `mesh volume failover`, or pass --force")]
     NewerReplica(String),
+    #[error(
+        "{0} controls it and has other members that serve, so let its operator build a new one; see `mesh volume \
+         list`. To use the backup anyway, name the claim and pass --force"
+    )]
+    Operator(String),
     #[error("it has no complete replica")]
     NoReplica,
     #[error("its replica is on node {0}, which is unreachable")]
     ReplicaUnreachable(String),
     #[error("that takes three nodes that can vote")]
     TooFewVoters,
-    #[error("its pod uses {0}, whose class lacks local.mesh.dev/failover-after")]
+    #[error("its pod uses {0}, whose class lacks local.mesh.dev/failover-after, or whose claim does not use it")]
     OtherClass(String),
     #[error("node {0} has not accepted a lease, so it would not stop the pods")]
     NoLease(String),

@@ -4,11 +4,14 @@
 mod evacuation;
 mod expiry;
 mod failover;
+mod operator;
 mod protection;
 mod recovery_steps;
 mod replica;
 mod restore;
 mod schedule;
+mod snapshots;
+mod space;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -22,6 +22,8 @@ pub enum SettingError {
     UnknownKey(&'static str),
     #[error("can be set only on a StorageClass")]
     OnlyOnClass,
+    #[error(r#"can be set only on a StorageClass, except to "never""#)]
+    OnlyNeverOnClaim,
     #[error("is required for S3")]
     RequiredForS3,
     #[error("must be a duration from {} to {}", format_millis(*.0.start()), format_millis(*.0.end()))]

@@ -29,9 +29,9 @@ use pki::recovery_key;
 use store::View;
 use supervisor::Error;
 use volume_core::ownership::Series;
-use volume_core::policy::parameters;
+use volume_core::policy::{is_failover_class, parameters};
 use volume_core::settings::{self, Settings};
-use volume_core::{Cluster, Keys, Node, Pod, Record, STATE, Volume};
+use volume_core::{Cluster, Keys, Node, Owner, Pod, Record, STATE, Volume};
 
 use super::leader::drain;
 use super::placement::Scheduling;
@@ -202,6 +202,7 @@ impl<'a> Inventory<'a> {
 
     fn volume(&self, name: &str, object: &PersistentVolume) -> Volume {
         let node = node_of(object);
+        let class = self.class(object);
         let claim = self.claim(object);
         let capacity = storage_bytes(object.spec().capacity());
         let is_released = matches!(object.status().phase(), "Released" | "Failed");
@@ -224,7 +225,9 @@ impl<'a> Inventory<'a> {
             is_stranded: false,
             hold: annotation(LOCAL_HOLD).map(str::to_owned),
             source: source.map(|origin| origin.map_err(|error| error.to_string())),
-            class: self.class(object).map(|class| parameters(class.as_value())),
+            class: class.as_ref().map(|class| parameters(class.as_value())),
+            has_failover_class: class.as_ref().is_some_and(|class| is_failover_class(class.as_value())),
+            owner: claim.as_ref().and_then(custom_owner),
             claim: claim.as_ref().map(|claim| parameters(claim.as_value())),
             pods: self.pods(name).iter().map(|pod| self.pod(pod)).collect(),
         }
@@ -241,6 +244,7 @@ impl<'a> Inventory<'a> {
             volumes: volumes.map(str::to_owned).collect(),
             has_controller: controller_of(pod.metadata()).is_some(),
             is_passing: is_passing(pod),
+            is_ready: condition::holds(pod.as_value(), "Ready"),
             is_terminating: !pod.metadata().deletion_timestamp().is_empty(),
             has_hook: backup_hook::text(pod.as_value(), backup_hook::PRE).is_some(),
         }
@@ -271,6 +275,12 @@ pub(crate) fn member_id(members: &Members, name: &str) -> Result<NodeId, NotAMem
 /// Returns the owner that controls an object.
 pub fn controller_of(metadata: &api_views::ObjectMeta) -> Option<&api_views::OwnerReference> {
     metadata.owner_references().iter().find(|owner| owner.controller())
+}
+
+/// Returns the custom resource that controls a claim. Its group has a dot, unlike those of the built-in workloads.
+fn custom_owner(claim: &PersistentVolumeClaim) -> Option<Owner> {
+    let owner = controller_of(claim.metadata()).filter(|owner| owner.api_version().contains('.'))?;
+    Some(Owner { uid: owner.uid().to_owned(), name: format!("{}/{}", owner.kind(), owner.name()) })
 }
 
 /// Returns whether a pod is a Job's or has no controller, so that it is not the application of its volumes.
@@ -358,4 +368,26 @@ fn backup_target_label(view: &View, node: &str) -> Option<bool> {
     // Most clusters do not use the label, and a record lists its labels without being decoded.
     let record = view.get(&object::key(&NODE, "", node))?;
     record.labels.iter().find(|(key, _)| &**key == BACKUP_TARGET).map(|(_, value)| &**value == "true")
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_controlling_custom_resource_is_an_owner() {
+        for (api_version, is_controller, expected) in [
+            ("example.com/v1", true, Some("Kind/db")),
+            ("example.com/v1", false, None),
+            ("apps/v1", true, None),
+            ("v1", true, None),
+        ] {
+            let owner = json!({ "apiVersion": api_version, "kind": "Kind", "name": "db", "controller": is_controller });
+            let claim = PersistentVolumeClaim::from(json!({ "metadata": { "ownerReferences": [owner] } }));
+
+            assert_eq!(custom_owner(&claim).map(|owner| owner.name).as_deref(), expected, "{api_version}");
+        }
+    }
 }

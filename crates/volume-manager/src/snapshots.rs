@@ -1,4 +1,4 @@
-//! VolumeSnapshots of local volumes. A snapshot is a backup that retention leaves alone while its content exists.
+//! VolumeSnapshots of local volumes. A snapshot is a backup that retention leaves alone until it is deleted.
 //!
 //! Only the CRDs are needed. Upstream's snapshot controller can run as well, because both write the same names and
 //! status. See <https://kubernetes.io/docs/concepts/storage/volume-snapshots/>.
@@ -14,13 +14,13 @@ use apiserver::client::PatchType;
 use apiserver::{ApiError, ApiServer, Client};
 use jiff::Timestamp;
 use store::{Scope, View};
-use volume_core::{Backup, Origin, Pin, Target};
+use volume_core::{Backup, Origin, Pin, PinState, Target};
 
 pub(crate) use self::objects::Content;
 use self::objects::{Class, Snapshot};
 use super::inventory::{Inventory, list};
 
-/// The finalizer that upstream's controller adds, and expects a driver's sidecar to remove.
+/// Keeps a content until its deletion is recorded. Upstream's controller adds it too, and expects a driver to remove it.
 const CONTENT_FINALIZER: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
@@ -97,10 +97,18 @@ impl Inventory<'_> {
             if let Some(handle) = self.locate(content)
                 && handle.volume == volume
             {
-                pins.push(Pin { name: handle.pin.to_owned(), is_pending: content.snapshot_handle().is_none() });
+                pins.push(Pin { name: handle.pin.to_owned(), state: content.pin_state() });
             }
         }
         pins
+    }
+
+    /// Returns whether a content orders the deletion of its backup, and the stored record does not say so yet.
+    fn has_unrecorded_deletion(&self, content: &Content) -> bool {
+        let Some(SnapshotHandle { volume, pin }) = self.locate(content) else { return false };
+        let is_unrecorded = self.stored.get(volume).is_some_and(|record| !record.deleted_snapshots.contains_key(pin));
+
+        content.pin_state() == PinState::Deleted && is_unrecorded
     }
 
     /// Resolves a claim's data source. The content must name the snapshot, so no namespace can use another's.
@@ -130,7 +138,7 @@ impl Inventory<'_> {
             });
         }
 
-        let is_pending = self.pins(volume).contains(&Pin { name: pin.into(), is_pending: true });
+        let is_pending = self.pins(volume).contains(&Pin { name: pin.into(), state: PinState::Pending });
         if !is_pending || !self.volumes.contains_key(volume) {
             return not_ready(GONE);
         }
@@ -201,7 +209,13 @@ impl Reconciler<'_> {
     /// Binds a content to its VolumeSnapshot, deletes it after that snapshot, or else updates its status.
     async fn sync_content(&self, content: &Content) -> Result<(), ApiError> {
         if meta::is_being_deleted(&content.0) {
+            if self.inventory.has_unrecorded_deletion(content) {
+                return Ok(());
+            }
             return self.remove_finalizer(content).await;
+        }
+        if !meta::finalizers(&content.0).any(|name| name == CONTENT_FINALIZER) {
+            return self.add_finalizer(content).await;
         }
 
         let reference = content.snapshot_ref();
@@ -214,11 +228,22 @@ impl Reconciler<'_> {
                 self.patch_content(content, &patch).await
             }
             None if is_bound && content.is_deleted_with_snapshot() => {
-                let options = json!({ "preconditions": { "uid": content.metadata().uid() } });
-                self.client.delete(self.content_kind, "", content.metadata().name(), &options).await.map(drop)
+                // A backup tool may have changed the policy to `Retain` since this view.
+                let metadata = content.metadata();
+                let preconditions = json!({ "uid": metadata.uid(), "resourceVersion": metadata.resource_version() });
+                let options = json!({ "preconditions": preconditions });
+                self.client.delete(self.content_kind, "", metadata.name(), &options).await.map(drop)
             }
             _ => set_status(self.client, self.content_kind, &content.0, self.inventory.content_status(content)).await,
         }
+    }
+
+    async fn add_finalizer(&self, content: &Content) -> Result<(), ApiError> {
+        let finalizers: Vec<&str> = meta::finalizers(&content.0).chain([CONTENT_FINALIZER]).collect();
+        let version = content.metadata().resource_version();
+
+        let patch = json!({ "metadata": { "finalizers": finalizers, "resourceVersion": version } });
+        self.patch_content(content, &patch).await
     }
 
     async fn remove_finalizer(&self, content: &Content) -> Result<(), ApiError> {
@@ -240,7 +265,8 @@ impl Reconciler<'_> {
 
 /// Returns the status of a snapshot or content without a backup. An empty message clears the error.
 fn not_ready(message: &str) -> Value {
-    let error = if message.is_empty() { Value::Null } else { json!({ "message": message }) };
+    let error =
+        if message.is_empty() { Value::Null } else { json!({ "message": message, "time": meta::time(clock::now()) }) };
     json!({ "readyToUse": false, "error": error })
 }
 
@@ -261,7 +287,7 @@ fn snapshot_status(content: &Content) -> Value {
 /// Patches a status unless it already has these fields.
 async fn set_status(client: &Client, kind: &'static Kind, object: &Value, status: Value) -> Result<(), ApiError> {
     let is_same = |(key, new): (&str, &Value)| match (key, &object["status"][key]) {
-        // Upstream's controller adds a time to an error, and formats a size differently.
+        // An error keeps the time at which it first occurred. Upstream's controller formats a size differently.
         ("error", old) => old["message"] == new["message"],
         ("restoreSize", old) => old.is_null() == new.is_null(),
         (_, old) => old == new,

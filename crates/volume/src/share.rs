@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 
+use volume_core::ShareExceeded;
 use volume_data::job::Job;
 
 use crate::disk::{BACKUPS, Disk};
@@ -47,10 +48,8 @@ impl Share {
             return Ok(());
         }
 
-        Err(io::Error::other(format!(
-            "automatic backups may use a quarter of that node's free space, of which {} MiB are left",
-            available.saturating_sub(self.floor) >> 20
-        )))
+        let exceeded = ShareExceeded { left_mebibytes: available.saturating_sub(self.floor) >> 20 };
+        Err(io::Error::other(exceeded.to_string()))
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use super::snapshots::is_pinned;
+use super::space;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, STATE};
 use crate::deletion::{Grounds, Order, Witness};
@@ -18,6 +20,9 @@ pub(crate) fn next(cluster: &Cluster, name: &str, target: &Target) -> Option<Ass
 
     if let Some(grounds) = grounds(cluster, name, target) {
         return Some(removal(Task::Destroy(target.location.clone()), grounds));
+    }
+    if space::must_yield(cluster, name, target) {
+        return Some(removal(Task::Destroy(target.location.clone()), Grounds::Ordered(Order::ReclaimSpace)));
     }
     if target.expired.is_empty() || target.backups.is_empty() || !cluster.ownership.owns(&target.path) {
         return None;
@@ -162,11 +167,6 @@ fn kept<'a>(cluster: &Cluster, name: &str, record: &Record, target: &'a Target) 
 fn last_full<'a>(record: &Record, target: &'a Target) -> Option<&'a Backup> {
     let full = record.last_full.as_ref()?;
     target.backups.iter().rfind(|backup| backup.pin.is_none() && backup.order() <= full.order())
-}
-
-/// Returns whether a VolumeSnapshot that still exists needs this backup.
-fn is_pinned(cluster: &Cluster, name: &str, backup: &Backup) -> bool {
-    cluster.pins(name).iter().any(|pin| backup.pin.as_ref() == Some(&pin.name))
 }
 
 /// Nothing expires while a default stands in for a retention that is invalid or unknown.

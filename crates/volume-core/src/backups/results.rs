@@ -1,8 +1,9 @@
 //! Records the results of the tasks that use repositories.
 
-use super::{expiry, verification};
+use super::{expiry, space, verification};
 use crate::changes::Changes;
 use crate::cluster::{Cluster, STATE};
+use crate::deletion::{Grounds, Order};
 use crate::health;
 use crate::record::{Backup, Record, Repository, Target, Vanished};
 use crate::task::{Assignment, Part, Report, Task};
@@ -39,6 +40,9 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
         return;
     }
 
+    if assignment.grounds == Some(Grounds::Ordered(Order::ReclaimSpace)) && report.error.is_none() {
+        space::record_yield(cluster, name, &repository.location, changes);
+    }
     record_upkeep(cluster, name, repository, &assignment.task, report, changes);
 }
 
@@ -156,7 +160,7 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
     });
 
     let full = previous.and_then(|previous| track_size(record, &previous));
-    let nearly_empty = full.map(|full| health::nearly_empty(cluster, &cluster.describe(name), record, &full));
+    let nearly_empty = full.map(|full| health::nearly_empty(cluster, name, record, &full));
 
     if has_vanished {
         let count = missing.len();

@@ -2,7 +2,7 @@
 
 use super::targets::may_store;
 use super::verification;
-use crate::cluster::{Cluster, Node, STATE, Volume};
+use crate::cluster::{Cluster, Node, PinState, STATE, Volume};
 use crate::operation::cleanup;
 use crate::policy::Policy;
 use crate::record::{Location, Record, Target};
@@ -42,7 +42,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Assignment> {
 /// Returns the name of a VolumeSnapshotContent whose backup has not been taken yet.
 pub(crate) fn pending_pin<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a String> {
     let is_taken = |pin: &String| cluster.records[name].backups().any(|(_, backup)| backup.pin.as_ref() == Some(pin));
-    cluster.pins(name).iter().find(|pin| pin.is_pending && !is_taken(&pin.name)).map(|pin| &pin.name)
+    cluster.pins(name).iter().find(|pin| pin.state == PinState::Pending && !is_taken(&pin.name)).map(|pin| &pin.name)
 }
 
 /// Returns the backup for a pending VolumeSnapshot, if there is one and it can run now.

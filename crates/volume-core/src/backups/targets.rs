@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::{expiry, schedule};
+use super::{expiry, schedule, snapshots};
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Node, STATE, Volume};
 use crate::record::{Location, Record, Repository, Target};
@@ -35,6 +35,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     for target in &mut record.targets {
         let is_wanted = target.path == path && wanted.contains(&target.location);
         update(cluster, target, is_wanted);
+        snapshots::expire_deleted(cluster, name, target);
     }
 
     record.targets.retain(|target| !is_forgotten(cluster, name, target));
@@ -141,7 +142,7 @@ pub(crate) fn may_store(cluster: &Cluster, name: &str, volume: &Volume) -> impl 
     }
 }
 
-/// Keeps the current peers while they are suitable, and otherwise prefers other sites.
+/// Keeps the current peers of a pod's volumes while they are suitable, and otherwise prefers other sites.
 fn choose_peers(cluster: &Cluster, name: &str, volume: &Volume, count: usize) -> Vec<Location> {
     if count == 0 {
         return Vec::new();
@@ -152,8 +153,16 @@ fn choose_peers(cluster: &Cluster, name: &str, volume: &Volume, count: usize) ->
     let is_current = |node: &Node| record.active_targets().any(|target| is_on(target, node));
     let is_alive = |node: &Node| node.down_for.is_none_or(|down| down < PEER_TIMEOUT && is_current(node));
 
-    // A pod's volumes are only useful together, so they prefer the same peer.
-    let first_of_group = cluster.group(name).pop_first();
+    // A pod's volumes are only useful together, so all of them rank the nodes alike. The peer that any of them has used
+    // longest comes first, and a volume that follows the others does not change that order.
+    let group = cluster.group(name);
+    let targets: Vec<&Target> = group.iter().flat_map(|member| &cluster.records[member].targets).collect();
+    let used_since = |node: &Node| {
+        let active = targets.iter().filter(|target| !target.is_retired && is_on(target, node));
+        active.map(|target| target.since).min().unwrap_or(i64::MAX)
+    };
+
+    let first_of_group = group.first();
     let spread = |node: &Node| {
         let mut hasher = DefaultHasher::new();
         (&first_of_group, &node.name).hash(&mut hasher);
@@ -167,8 +176,8 @@ fn choose_peers(cluster: &Cluster, name: &str, volume: &Volume, count: usize) ->
         let candidates = cluster.nodes.iter().filter(|node| may_store(node) && is_alive(node));
         let best = candidates.filter(|node| !chosen.contains(node)).min_by_key(|node| {
             let shares_site = home.iter().chain(&chosen).any(|other| other.site == node.site);
-            let is_new = record.targets.iter().all(|target| !is_on(target, node));
-            (shares_site, !is_current(node), is_new, spread(node))
+            let is_new = targets.iter().all(|target| !is_on(target, node));
+            (shares_site, used_since(node), is_new, spread(node))
         });
         chosen.extend(best);
     }

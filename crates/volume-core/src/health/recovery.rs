@@ -11,6 +11,10 @@ pub(super) fn finding(cluster: &Cluster, name: &str, mut message: String, repair
     let mut steps = Vec::from_iter(repair);
 
     match outlook(cluster, name) {
+        Outlook::LeftToOperator { owner } => {
+            message += &format!("; Mesh leaves it to the operator of {owner}, whose other members serve");
+            steps.push(operator_step(cluster, name));
+        }
         Outlook::FailsOver { delay } => message += &format!("; it fails over if that lasts for {}", age(delay)),
         Outlook::Waits { reason } => {
             message.extend(reason.map(|reason| format!("; {reason}")));
@@ -27,8 +31,12 @@ pub(super) fn finding(cluster: &Cluster, name: &str, mut message: String, repair
     Finding { topic: Topic::Data, message, fix: (!steps.is_empty()).then(|| steps.join("; ")) }
 }
 
-/// What happens without an operator.
+/// What happens unless a user steps in.
 enum Outlook {
+    LeftToOperator {
+        /// The custom resource that controls the claim.
+        owner: String,
+    },
     FailsOver {
         /// In seconds.
         delay: i64,
@@ -40,6 +48,10 @@ enum Outlook {
 }
 
 fn outlook(cluster: &Cluster, name: &str) -> Outlook {
+    if let Some(owner) = cluster.serving_operator(name) {
+        return Outlook::LeftToOperator { owner: owner.to_owned() };
+    }
+
     let record = &cluster.records[name];
     let Some(outage) = &record.outage else { return Outlook::Waits { reason: None } };
 
@@ -76,8 +88,7 @@ fn manual_step(cluster: &Cluster, name: &str) -> Result<String, Obstacle> {
     let record = &cluster.records[name];
     let node = &cluster.volumes[name].node;
     let claim = cluster.describe(name);
-    let condition =
-        if cluster.is_up(node) { "if the data is lost".to_owned() } else { format!("if {node} is permanently lost") };
+    let condition = loss_condition(cluster, name);
 
     if record.ready_replica().is_some_and(|replica| cluster.is_up(&replica.node)) {
         let is_fenced = cluster.group(name).iter().all(|member| fence::has_expired(cluster, member));
@@ -120,26 +131,52 @@ fn step_without_backup(cluster: &Cluster, name: &str) -> Option<String> {
         return None;
     }
 
-    let kubectl = format!("kubectl -n {}", record.namespace);
-    let mut commands = vec![format!("`{kubectl} delete pvc {} --wait=false`", record.claim)];
+    // Below an unreachable node, the list of problems shows only the steps that name `mesh volume`.
+    Some(format!(
+        "{} and `mesh volume list` shows no copy, run {}, which gives up all data of the volume",
+        loss_condition(cluster, name),
+        deletion_commands(cluster, name, &record.claim)
+    ))
+}
+
+/// Returns the step that makes an operator replace a member. All volumes of that member get the same one.
+fn operator_step(cluster: &Cluster, name: &str) -> String {
+    let owner = &cluster.volumes[name].owner;
+    let group = cluster.group(name);
+    let owned = group.iter().filter(|member| cluster.volumes[*member].owner == *owner);
+    let claims: Vec<&str> = owned.map(|member| cluster.records[member].claim.as_str()).collect();
+
+    // This names `mesh volume` for the same reason as the step without a backup.
+    format!(
+        "{} and `mesh volume list` still shows that other members serve, run {}, so that the operator builds a new one",
+        loss_condition(cluster, name),
+        deletion_commands(cluster, name, &claims.join(" "))
+    )
+}
+
+fn loss_condition(cluster: &Cluster, name: &str) -> String {
+    let node = &cluster.volumes[name].node;
+    if cluster.is_up(node) { "if the data is lost".to_owned() } else { format!("if {node} is permanently lost") }
+}
+
+/// Returns the commands that delete `claims` and a volume's pods.
+fn deletion_commands(cluster: &Cluster, name: &str, claims: &str) -> String {
+    let volume = &cluster.volumes[name];
+    let kubectl = format!("kubectl -n {}", cluster.records[name].namespace);
+
+    let mut commands = vec![format!("`{kubectl} delete pvc {claims} --wait=false`")];
     if !volume.pods.is_empty() {
         let pods: Vec<&str> = volume.pods.iter().map(|pod| pod.name.as_str()).collect();
         commands.push(format!("`{kubectl} delete pod {}`", pods.join(" ")));
     }
 
-    let node = &volume.node;
-    let condition =
-        if cluster.is_up(node) { "if the data is lost".to_owned() } else { format!("if {node} is permanently lost") };
     // The pods of a dead member would stay terminating, and keep the claim.
+    let node = &volume.node;
     if cluster.node(node).is_some() && !cluster.is_up(node) {
         commands.insert(0, format!("`mesh remove {node}`"));
     }
 
-    // Below an unreachable node, the list of problems shows only the steps that name `mesh volume`.
-    Some(format!(
-        "{condition} and `mesh volume list` shows no copy, run {}, which gives up all data of the volume",
-        commands.join(", then ")
-    ))
+    commands.join(", then ")
 }
 
 /// Returns the step that gives a volume its failover back, if there is one for this reason.

@@ -22,7 +22,7 @@ const PROMOTION_RETRY_DELAY: i64 = 10;
 enum Recovery {
     /// There was none, or it is not known yet.
     Pending,
-    /// The volume has its data, or has no backup in S3.
+    /// The volume has its data, has no backup in S3, or can be rebuilt by its operator.
     Unnecessary,
     Necessary,
 }
@@ -130,7 +130,7 @@ fn recovery(cluster: &Cluster, name: &str, volume: &Volume) -> Recovery {
 
     let may_have_backups =
         |target: &Target| target.location.is_s3() && (target.needs_listing || !target.backups.is_empty());
-    if !record.targets.iter().any(may_have_backups) {
+    if !record.targets.iter().any(may_have_backups) || cluster.serving_operator(name).is_some() {
         return Recovery::Unnecessary;
     }
     if cluster.node(&volume.node).is_none() {

@@ -103,6 +103,10 @@ pub(crate) fn requested_restore(
     options: &RestoreOptions,
     placement: &dyn Placement,
 ) -> Result<Changes, Rejection> {
+    if let Some(owner) = cluster.serving_operator(name).filter(|_| !options.force && cluster.is_lost(name)) {
+        return Err(Rejection::Operator(owner.to_owned()));
+    }
+
     let mut changes = restore(cluster, name, options, false, placement)?;
 
     for (member, record) in &mut changes.records {

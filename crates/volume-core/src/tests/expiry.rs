@@ -64,19 +64,6 @@ fn backups_outlive_their_volume_by_time_that_has_really_passed() {
 }
 
 #[test]
-fn snapshot_stays_until_it_is_deleted() {
-    let mut fixture = Fixture::new("");
-    fixture.cluster.pins.insert("v".into(), vec![Pin { name: "p".into(), is_pending: true }]);
-    assert_eq!(fixture.after(0), ["Backup node c"]);
-
-    fixture.cluster.volumes.clear();
-    assert_eq!(fixture.after(100 * DAY), NOTHING);
-
-    fixture.cluster.pins.clear();
-    assert_eq!(fixture.after(0), ["Destroy node c"]);
-}
-
-#[test]
 fn retention_outlives_the_claim_and_the_class() {
     for (class, claim) in
         [("backup=peer keep-last=40", ""), ("", "backup=peer keep-last=40"), ("", "backup=peer keep-last=x")]

@@ -110,3 +110,42 @@ fn exceeding_the_size_is_reported_once() {
     });
     assert_eq!(events, [0, 1, 0, 0, 1]);
 }
+
+fn peers(fixture: &Fixture) -> BTreeSet<&str> {
+    let targets = fixture.cluster.records.values().flat_map(Record::active_targets);
+    targets.filter_map(|target| target.location.peer()).collect()
+}
+
+#[test]
+fn volume_that_joins_a_pod_follows_the_oldest_peer_of_the_pod() {
+    // The names and the first peer vary, so that no case passes by the luck of the hash.
+    for second in ["u", "w", "x", "y"] {
+        for (first_peer, other) in [("b", 2), ("c", 1)] {
+            let mut fixture = Fixture::new("backup=peer");
+            fixture.cluster.nodes[2].site = "home".into();
+            fixture.cluster.nodes[other].stores_backups = false;
+            fixture.after(0);
+
+            fixture.cluster.nodes[other].stores_backups = true;
+            fixture.add(second, "backup=peer");
+            fixture.after(1);
+
+            fixture.start_pod(false);
+            fixture.hours(2);
+            assert_eq!(peers(&fixture), BTreeSet::from([first_peer]), "{second}");
+            assert_eq!(fixture.problems(), "");
+        }
+    }
+}
+
+#[test]
+fn volumes_of_a_pod_change_their_peer_together() {
+    let mut fixture = Fixture::new("backup=peer");
+    fixture.add("w", "backup=peer");
+    fixture.start_pod(false);
+    fixture.after(0);
+
+    fixture.cluster.nodes[2].down_for = Some(HOUR);
+    fixture.after(1);
+    assert_eq!(peers(&fixture), BTreeSet::from(["b"]));
+}

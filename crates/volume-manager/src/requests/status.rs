@@ -46,6 +46,9 @@ pub struct VolumeStatus {
     pub unavailable: Vec<usize>,
     /// The indexes of the targets that belong to an earlier incarnation of the cluster.
     pub inherited: Vec<usize>,
+    /// The handles of the snapshots that no VolumeSnapshotContent refers to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retained_snapshots: Vec<String>,
     /// Set if this is not a volume, but data that no record explains.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unclaimed: Option<Item>,
@@ -228,6 +231,7 @@ fn of(inventory: &Inventory<'_>, name: &str) -> Option<VolumeStatus> {
         repositories: record.targets.iter().map(|target| restic_location(inventory, target)).collect(),
         unavailable: indexes().filter(|index| !cluster.reaches(&record.targets[*index])).collect(),
         inherited: indexes().filter(|index| !cluster.ownership.owns(&record.targets[*index].path)).collect(),
+        retained_snapshots: cluster.retained_snapshots(name),
         unclaimed: None,
         record: record.clone(),
     })

@@ -4,6 +4,9 @@ use api::kinds::storage_class::{LOCAL, SNAPSHOT_GROUP};
 use api::meta;
 use api_json::{Value, json};
 use api_views::{ObjectMeta, ObjectReference, PersistentVolume};
+use volume_core::PinState;
+
+use super::CONTENT_FINALIZER;
 
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
 
@@ -65,11 +68,12 @@ impl Content {
         Self(json!({
             "apiVersion": api_version,
             "kind": "VolumeSnapshotContent",
-            "metadata": { "name": format!("snapcontent-{}", snapshot.uid()) },
+            "metadata": { "name": format!("snapcontent-{}", snapshot.uid()), "finalizers": [CONTENT_FINALIZER] },
             "spec": {
                 "driver": LOCAL,
                 "deletionPolicy": class.and_then(Class::deletion_policy).unwrap_or("Delete"),
                 "source": { "volumeHandle": volume.spec().csi().volume_handle() },
+                "sourceVolumeMode": "Filesystem",
                 "volumeSnapshotClassName": class.map(Class::name),
                 "volumeSnapshotRef": {
                     "apiVersion": api_version,
@@ -92,6 +96,14 @@ impl Content {
 
     pub(super) fn is_deleted_with_snapshot(&self) -> bool {
         self.0["spec"]["deletionPolicy"] == "Delete"
+    }
+
+    pub(super) fn pin_state(&self) -> PinState {
+        if !meta::is_being_deleted(&self.0) {
+            return if self.snapshot_handle().is_some() { PinState::Held } else { PinState::Pending };
+        }
+
+        if self.is_deleted_with_snapshot() { PinState::Deleted } else { PinState::Held }
     }
 
     pub(super) fn snapshot_ref(&self) -> &ObjectReference {
@@ -135,5 +147,32 @@ impl Content {
 
     pub(super) fn error(&self) -> &Value {
         &self.0["status"]["error"]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_deleted_content_with_the_policy_delete_gives_up_its_backup() {
+        const DELETED: Option<&str> = Some("2026-01-01T00:00:00Z");
+
+        for (policy, deleted_at, handle, expected) in [
+            ("Delete", None, None, PinState::Pending),
+            ("Delete", None, Some("v/p"), PinState::Held),
+            ("Delete", DELETED, Some("v/p"), PinState::Deleted),
+            ("Delete", DELETED, None, PinState::Deleted),
+            ("Retain", DELETED, Some("v/p"), PinState::Held),
+            ("Retain", DELETED, None, PinState::Held),
+            ("", DELETED, Some("v/p"), PinState::Held),
+        ] {
+            let mut content = json!({ "spec": { "deletionPolicy": policy }, "status": { "snapshotHandle": handle } });
+            if let Some(time) = deleted_at {
+                content["metadata"] = json!({ "deletionTimestamp": time });
+            }
+
+            assert_eq!(Content(content).pin_state(), expected, "{policy} {deleted_at:?} {handle:?}");
+        }
     }
 }

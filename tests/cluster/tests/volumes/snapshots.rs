@@ -82,9 +82,29 @@ fn snapshots_and_backups_outlive_their_volumes() {
         site.kubectl().prints("-n other get pod clone-0", "", &["0/1"])?;
         site.run("delete namespace other").map(drop)
     });
+    step("a retained snapshot is listed, and is bound again by its handle", || {
+        let content = site.run("get volumesnapshotcontents -o name")?;
+        let content = content.trim();
+        let handle = site.run(&format!("get {content} -o jsonpath={{.status.snapshotHandle}}"))?;
+        site.run(&format!(r#"patch {content} --type merge -p '{{"spec":{{"deletionPolicy":"Retain"}}}}'"#))?;
+        site.run(&format!("delete volumesnapshot/s {content}"))?;
+        site.mesh("volume list").run()?.prints(&["RETAINED SNAPSHOT", &handle])?;
+
+        let spec = json!({
+            "driver": "local.mesh.dev", "deletionPolicy": "Delete", "source": { "snapshotHandle": handle },
+            "volumeSnapshotRef": { "namespace": "default", "name": "s" },
+        });
+        let again = json!({
+            "apiVersion": format!("{GROUP}/v1"), "kind": "VolumeSnapshotContent", "metadata": { "name": "again" }, "spec": spec,
+        });
+        site.kubectl().prints("apply -f -", &again.to_string(), &[])?;
+        create_snapshot(&site, "default", json!({ "volumeSnapshotContentName": "again" }))?;
+        site.becomes("get volumesnapshot s -o jsonpath={.status}", &["\"readyToUse\":true"])?;
+        site.becomes("get volumesnapshotcontent again -o jsonpath={.spec.volumeSnapshotRef}", &["uid"]).map(drop)
+    });
     step("deleting the snapshot deletes its data", || {
         site.run("delete volumesnapshot s")?;
-        site.becomes("get volumesnapshotcontents -o name", &["!snapcontent"])?;
+        site.becomes("get volumesnapshotcontents -o name", &["!again"])?;
         eventually("only the clone is left", LIMIT, || {
             ensure!(site.volumes()?.iter().filter(|volume| volume["unclaimed"]["isDeleted"] != true).count() == 1);
             Ok(())

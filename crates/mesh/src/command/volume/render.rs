@@ -24,6 +24,12 @@ pub(super) fn volumes(all: &[VolumeStatus]) -> String {
     let mut text =
         if rows.is_empty() { "There are no local volumes.".to_owned() } else { table(&header, rows.into_iter()) };
 
+    let retained: Vec<Vec<String>> = all.iter().flat_map(retained_rows).collect();
+    if !retained.is_empty() {
+        text += "\n\nThese snapshots stay until you delete a VolumeSnapshotContent with their handle and the policy Delete.\n";
+        text += &table(&["RETAINED SNAPSHOT", "CLAIM", "TAKEN", "SIZE"], retained.into_iter());
+    }
+
     let unclaimed: Vec<Vec<String>> =
         all.iter().filter_map(|volume| Some(unclaimed_row(&volume.name, volume.unclaimed.as_ref()?))).collect();
     if !unclaimed.is_empty() {
@@ -94,6 +100,17 @@ fn state(volume: &VolumeStatus) -> String {
         None if !volume.inherited.is_empty() => volume.obstacle.clone().unwrap_or_default(),
         None => "no backups are set up".into(),
     }
+}
+
+fn retained_rows(volume: &VolumeStatus) -> Vec<Vec<String>> {
+    let row = |handle: &String| {
+        let (_, pin) = handle.split_once('/')?;
+        let (_, backup) = volume.record.backups().find(|(_, backup)| backup.pin.as_deref() == Some(pin))?;
+
+        let claim = describe(&volume.name, &volume.record);
+        Some(vec![handle.clone(), claim, ago(Some(backup.time)), HumanBytes(backup.bytes).to_string()])
+    };
+    volume.retained_snapshots.iter().filter_map(row).collect()
 }
 
 fn unclaimed_row(name: &str, item: &Item) -> Vec<String> {

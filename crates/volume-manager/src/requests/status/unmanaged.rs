@@ -62,7 +62,7 @@ pub fn ignored_request(settings: &BTreeMap<String, String>) -> Option<String> {
 fn is_request(key: &str, value: &str) -> bool {
     match key.strip_prefix(PREFIX) {
         Some("backup") => !value.trim().eq_ignore_ascii_case("none"),
-        Some("failover-after" | "restore-after") => true,
+        Some("failover-after" | "restore-after") => !value.trim().eq_ignore_ascii_case("never"),
         _ => false,
     }
 }
