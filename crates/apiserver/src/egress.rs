@@ -18,6 +18,7 @@ use crate::state::ServerState;
 
 pub(crate) mod backend;
 pub(crate) mod dial;
+pub(crate) mod path;
 pub(crate) mod webhook;
 
 /// Maximum response size, enough for several objects.
@@ -104,7 +105,7 @@ impl ExternalServer {
     /// Reads a `clientConfig`.
     pub(crate) fn of(client: &Value) -> Self {
         let Some(reference) = client.get("service") else {
-            return Self { url: text(client, "/url").to_owned(), service: None };
+            return Self { url: path::clean_webhook_url(text(client, "/url")), service: None };
         };
 
         let service = ServicePort {
@@ -112,8 +113,8 @@ impl ExternalServer {
             name: text(reference, "/name").to_owned(),
             port: reference["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(443),
         };
-        let url = format!("https://{}/{}", service.authority(), text(reference, "/path").trim_start_matches('/'));
-        Self { url, service: Some(service) }
+        let url = format!("https://{}/{}", service.authority(), text(reference, "/path"));
+        Self { url: path::clean_webhook_url(&url), service: Some(service) }
     }
 
     /// Posts a JSON body and returns the response body.
@@ -185,4 +186,29 @@ async fn read(response: Response<Body>) -> Result<(StatusCode, Bytes), EgressErr
 
 fn require_success((status, body): (StatusCode, Bytes)) -> Result<Bytes, EgressError> {
     if status.is_success() { Ok(body) } else { Err(EgressError::Status(status)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    #[test]
+    fn webhook_path_is_cleaned() {
+        for (path, expected) in [
+            ("", "/"),
+            ("/", "/"),
+            ("/check", "/check"),
+            ("//check", "/check"),
+            ("/a//b/", "/a/b"),
+            ("/a/./../../b", "/b"),
+        ] {
+            let by_url = ExternalServer::of(&json!({ "url": format!("https://[::1]:9443{path}") }));
+            assert_eq!(by_url.url, format!("https://[::1]:9443{expected}"));
+
+            let by_service = ExternalServer::of(&json!({ "service": { "namespace": "a", "name": "b", "path": path } }));
+            assert_eq!(by_service.url, format!("https://b.a.svc:443{expected}"));
+        }
+    }
 }

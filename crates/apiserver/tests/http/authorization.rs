@@ -43,6 +43,30 @@ fn apply(name: &str) -> TestRequest {
 }
 
 #[tokio::test]
+async fn binding_to_a_missing_role_names_the_bindings_resource() {
+    const GROUP: &str = "rbac.authorization.k8s.io";
+
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let rules = json!([{ "apiGroups": [GROUP], "resources": ["*"], "verbs": ["create"] }]);
+    grant(&mut admin, "jane", rules).await;
+    let mut jane = cluster.connect(&ClientIdentity::User(&cluster.authority, "jane"), Protocol::H1).await;
+
+    for (scope, resource, role) in [
+        ("/namespaces/default", "rolebindings", "Role"),
+        ("/namespaces/default", "rolebindings", "ClusterRole"),
+        ("", "clusterrolebindings", "ClusterRole"),
+    ] {
+        let binding =
+            json!({ "metadata": { "name": "b" }, "roleRef": { "apiGroup": GROUP, "kind": role, "name": "absent" } });
+        let request = http_request(&format!("POST /apis/{GROUP}/v1{scope}/{resource}")).json(&binding);
+
+        let status = check(&mut jane, request, 404, "").await.json();
+        assert_eq!(status["message"], format!("{resource}.{GROUP} \"absent\" not found"));
+    }
+}
+
+#[tokio::test]
 async fn read_or_update_permission_does_not_allow_create() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;

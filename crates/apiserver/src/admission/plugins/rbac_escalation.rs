@@ -49,8 +49,7 @@ pub(super) fn escalation(
 
     checked.map_err(|error| match error {
         auth::rbac::EscalationError::Forbidden(why) => ApiError::forbidden(kind, meta::name(new), why),
-        missing @ auth::rbac::EscalationError::NoRole { .. } => {
-            api::status::Status::failure(404, "NotFound", missing.to_string(), None).into()
-        }
+        // Upstream combines the role's name with the binding's resource, and clients match that text.
+        auth::rbac::EscalationError::NoRole { name, .. } => ApiError::not_found(kind, &name),
     })
 }

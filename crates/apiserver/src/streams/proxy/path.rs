@@ -2,6 +2,8 @@
 
 use http::Uri;
 
+use crate::egress::path::clean;
+
 /// Number of segments through `proxy`: `api`, version, resource, name, `proxy`.
 const PREFIX_SEGMENTS: usize = 5;
 
@@ -72,25 +74,6 @@ fn split_host(url: &str) -> (Option<&str>, &str) {
     let Some(after) = after.strip_prefix("//") else { return (None, url) };
     let end = after.find(['/', '?', '#']).unwrap_or(after.len());
     (Some(&after[..end]), &after[end..])
-}
-
-/// Removes empty segments and resolves `.` and `..`, even if percent-encoded, without going above the root. Keeps a
-/// trailing slash.
-fn clean(path: &str) -> String {
-    let mut segments: Vec<&str> = Vec::new();
-    for segment in path.split('/') {
-        match segment.to_ascii_lowercase().replace("%2e", ".").as_str() {
-            "" | "." => {}
-            ".." => _ = segments.pop(),
-            _ => segments.push(segment),
-        }
-    }
-
-    if path.is_empty() {
-        return String::new();
-    }
-    let slash = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
-    format!("/{}{slash}", segments.join("/"))
 }
 
 #[cfg(test)]
