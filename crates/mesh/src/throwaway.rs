@@ -12,7 +12,7 @@ use supervisor::ActorSystem;
 use tempfile::TempDir;
 
 /// How long the API may take to become ready on an overloaded machine.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running cluster.
 pub(crate) struct Throwaway {

@@ -60,6 +60,7 @@ fn test_cluster_runs_the_chosen_controllers_until_its_parent_exits() {
     })
     .unwrap();
     for case in [
+        row("get -n default service kubernetes", &["443/TCP"]),
         row("create namespace a", &["created"]),
         row("create deployment -n a web --image=web", &["created"]),
         becomes("get -n a replicasets", &["web-"]),

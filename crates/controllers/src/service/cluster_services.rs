@@ -112,20 +112,28 @@ fn dns(addresses: &[IpAddr]) -> Value {
     })
 }
 
+/// Returns the desired Service of the API, whose servers listen on `port`.
+fn api_service(range: IpAddr, port: u16) -> Value {
+    json!({
+        "metadata": { "name": API.1, "labels": { "component": "apiserver", "provider": "kubernetes" } },
+        "spec": {
+            "type": "ClusterIP",
+            "clusterIP": nth(range, 1),
+            "ports": [{ "name": "https", "port": API_PORT, "protocol": "TCP", "targetPort": port }],
+        },
+    })
+}
+
 /// Returns the writes that the API's Service, EndpointSlice and Endpoints need. `range` is the network address of the
 /// default ServiceCIDR.
 fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     let by_port = addresses(&view.cluster().members, range.is_ipv4());
     // A slice has one port for all its endpoints, so members that listen on a less common port are left out.
     let Some((port, addresses)) = by_port.into_iter().max_by_key(|(_, addresses)| addresses.len()) else {
-        return Vec::new();
+        // Endpoints cannot have a loopback address, but clients still expect the Service.
+        let first = view.cluster().members.iter().flat_map(|member| &member.api_addresses).next();
+        return Vec::from_iter(first.and_then(|address| service(view, API, api_service(range, address.port()))));
     };
-
-    let desired = json!({
-        "metadata": { "name": API.1, "labels": { "component": "apiserver", "provider": "kubernetes" } },
-        "spec": { "type": "ClusterIP", "clusterIP": nth(range, 1),
-            "ports": [{ "name": "https", "port": API_PORT, "protocol": "TCP", "targetPort": port }] },
-    });
 
     let ports = json!([{ "name": "https", "port": port, "protocol": "TCP" }]);
     let endpoint = |ip: &IpAddr| api_endpoint(view.cluster(), ip);
@@ -142,7 +150,7 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
         "subsets": [{ "addresses": listed, "ports": ports }],
     });
 
-    let mut actions: Vec<Action> = service(view, API, desired).into_iter().collect();
+    let mut actions: Vec<Action> = service(view, API, api_service(range, port)).into_iter().collect();
     actions.extend(upsert(view, &ENDPOINT_SLICE, API.0, slice, &["endpoints", "ports"]));
     actions.extend(upsert(view, &ENDPOINTS, API.0, endpoints, &["subsets"]));
     actions
@@ -189,7 +197,10 @@ fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> 
     let Some(existing) = view.services().get(namespace, name) else {
         return Some(Action::Create { kind: &SERVICE, namespace: namespace.into(), object: desired });
     };
-    if existing.spec().ports() == Service::of(&desired).spec().ports() {
+
+    // With a selector, the DNS Service belongs to a DNS server that the user runs.
+    let is_users = (namespace, name) == DNS && !existing.spec().selector().is_empty();
+    if is_users || existing.spec().ports() == Service::of(&desired).spec().ports() {
         return None;
     }
 
@@ -202,7 +213,7 @@ fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> 
 }
 
 /// Creates an Endpoints or EndpointSlice, or restores its labels and these fields.
-pub(super) fn upsert(
+pub(crate) fn upsert(
     view: &dyn View,
     kind: &'static api::kinds::Kind,
     namespace: &str,
@@ -303,6 +314,15 @@ mod tests {
     }
 
     #[test]
+    fn api_on_loopback_has_a_service_without_endpoints() {
+        let world = world().member(member("a", "127.0.0.1:41234", false));
+
+        let [service] = &created(&world, API)[..] else { panic!("one object") };
+        assert_eq!(service["spec"]["clusterIP"], "10.43.0.1");
+        assert_eq!(service["spec"]["ports"][0]["targetPort"], 41234);
+    }
+
+    #[test]
     fn api_endpoint_is_hinted_for_its_site() {
         let ip = IpAddr::from([10, 42, 1, 1]);
         let cluster = Cluster { api_sites: BTreeMap::from([(ip, "home".into())]), ..Cluster::default() };
@@ -319,6 +339,15 @@ mod tests {
             assert_eq!(service["spec"]["clusterIP"], addresses[0]);
             assert_eq!(service["spec"]["clusterIPs"], json!(addresses));
             assert_eq!((&service["spec"]["ipFamilyPolicy"], service["spec"].get("selector")), (&json!(policy), None));
+        }
+    }
+
+    #[test]
+    fn dns_service_with_a_selector_keeps_its_ports() {
+        for (selector, writes) in [(json!({}), 1), (json!({ "k8s-app": "kube-dns" }), 0)] {
+            let service = json!({ "spec": { "selector": selector, "ports": [{ "name": "metrics", "port": 9153 }] } });
+            let world = world().dns(&["10.43.0.10"]).with(&SERVICE, DNS.0, DNS.1, service);
+            assert_eq!(world.planned(&CONTROLLER, &Key::new(DNS.0, DNS.1)).len(), writes);
         }
     }
 }

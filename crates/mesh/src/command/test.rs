@@ -5,6 +5,8 @@ use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 
 use anyhow::{Context, Result, anyhow, bail};
+use api::kinds::service::SERVICE;
+use apiserver::request::Change;
 use clap::Args;
 use net_cluster::socket::udp::register_fd;
 use pki::secrets::KubeconfigUser;
@@ -14,7 +16,11 @@ use tokio::io::Interest;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::admin::credentials;
-use crate::throwaway::Throwaway;
+use crate::throwaway::{START_TIMEOUT, Throwaway};
+
+/// The controller that creates the Service `default/kubernetes`. Upstream's API server does that, so test suites expect
+/// the Service even without controllers.
+const CLUSTER_SERVICES: &str = "cluster-services";
 
 /// The options of `mesh test`.
 #[derive(Debug, Args)]
@@ -53,7 +59,7 @@ fn disabled(list: &[String]) -> Result<Vec<&'static str>> {
     let has = |entry: &str| list.iter().any(|listed| listed == entry);
     let is_on_by_default = has("*") || list.iter().all(|entry| entry.starts_with('-'));
     Ok(actors::controllers::names()
-        .filter(|name| has(&format!("-{name}")) || !(is_on_by_default || has(name)))
+        .filter(|name| has(&format!("-{name}")) || !(is_on_by_default || has(name) || *name == CLUSTER_SERVICES))
         .collect())
 }
 
@@ -68,7 +74,15 @@ async fn serve(system: &ActorSystem, disabled: Vec<&'static str>, command: &[OsS
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
 
+    let has_api_service = !disabled.contains(&CLUSTER_SERVICES);
     let cluster = Throwaway::start(system, disabled).await?;
+    let session = async {
+        if has_api_service {
+            let created = tokio::time::timeout(START_TIMEOUT, wait_for_api_service(&cluster)).await;
+            created.context("the Service default/kubernetes was not created in time")??;
+        }
+        hand_over(&cluster, command).await
+    };
     let orphaned = async {
         match &parent {
             Some(parent) => drop(parent.readable().await),
@@ -79,7 +93,7 @@ async fn serve(system: &ActorSystem, disabled: Vec<&'static str>, command: &[OsS
     // Without a command, a signal is the normal way to stop.
     let interrupted_code = if command.is_empty() { 0 } else { 1 };
     let code = tokio::select! {
-        code = hand_over(&cluster, command) => code,
+        code = session => code,
         error = cluster.node.broken() => Err(anyhow!(error)),
         () = orphaned => Ok(interrupted_code),
         _ = interrupt.recv() => Ok(interrupted_code),
@@ -87,6 +101,19 @@ async fn serve(system: &ActorSystem, disabled: Vec<&'static str>, command: &[OsS
         _ = hangup.recv() => Ok(interrupted_code),
     };
     cluster.stop().await.and(code)
+}
+
+/// Waits until the Service `default/kubernetes` exists.
+async fn wait_for_api_service(cluster: &Throwaway) -> Result<()> {
+    let client = actors::api::manifests::client(&cluster.server);
+    let mut watch = client.watch(&SERVICE, "default", &[("fieldSelector", "metadata.name=kubernetes")]).await?;
+
+    while let Some(changes) = watch.next().await {
+        if changes.iter().any(|change| matches!(change, Change::Added(_))) {
+            return Ok(());
+        }
+    }
+    bail!("the API server stopped before the Service default/kubernetes was created")
 }
 
 /// Runs the command, or prints the kubeconfig and never returns.
@@ -120,7 +147,9 @@ mod tests {
         assert_eq!(off("*").unwrap(), [""; 0]);
         assert_eq!(off("*,-scheduler").unwrap(), ["scheduler"]);
         assert_eq!(off("-namespace").unwrap(), ["namespace"]);
-        assert_eq!(off("namespace").unwrap().len() + 1, actors::controllers::names().count());
+        assert_eq!(off("namespace").unwrap().len() + 2, actors::controllers::names().count());
+        assert!(!off("").unwrap().contains(&CLUSTER_SERVICES));
+        assert_eq!(off("-cluster-services").unwrap(), [CLUSTER_SERVICES]);
         assert!(off("*,-gc").unwrap_err().to_string().contains("garbage-collector"));
     }
 }
