@@ -7,6 +7,7 @@ use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{ApiError, Client};
 use controllers::{Action, Event, Patch, Preconditions, Propagation, Target};
+use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http::StatusCode;
 use node_base::handles::LocalApi;
@@ -78,8 +79,10 @@ async fn with_follow_up(executor: Executor<'_>, action: Action) -> Result<(), Fa
 async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
     let client = executor.client;
     let what = describe(&action);
-    let is_create_or_delete =
-        matches!(action, Action::Create { .. } | Action::Delete { .. } | Action::RemoveData { .. });
+    let is_create_or_delete = matches!(
+        action,
+        Action::Create { .. } | Action::Delete { .. } | Action::DeleteAggregated { .. } | Action::RemoveData { .. }
+    );
 
     let done = match action {
         Action::Create { kind, namespace, object } => {
@@ -97,6 +100,10 @@ async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
         }
         Action::RemoveData { node, handle, is_ephemeral } => {
             remove_data(executor.volume_remover, &node, &handle, is_ephemeral).await
+        }
+        Action::DeleteAggregated { namespace, api_services } => {
+            let deletions = api_services.iter().map(|name| client.delete_aggregated(name, &namespace));
+            join_all(deletions).await.into_iter().collect()
         }
         Action::SignToken(secret) => sign(executor, secret).await,
         Action::Event(event) => {
@@ -189,6 +196,7 @@ fn describe(action: &Action) -> String {
         Action::Delete { target, .. } | Action::ForceDelete { target, .. } => {
             ("delete", target.kind.plural, &*target.namespace, &*target.name)
         }
+        Action::DeleteAggregated { namespace, .. } => ("delete", "aggregated objects", namespace.as_str(), "*"),
         Action::Then(first, _) => return describe(first),
         Action::RemoveData { node, handle, .. } => ("remove", "data", &**node, &**handle),
         Action::SignToken(secret) => ("sign", SECRET.plural, meta::namespace(secret), meta::name(secret)),

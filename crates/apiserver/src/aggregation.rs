@@ -3,6 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 
+pub(crate) mod namespace_content;
 pub(crate) mod proxy;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use api::status::Status;
 use api_json::Value;
 use auth::User;
 use bytes::Bytes;
-use http::{Request, header};
+use http::{Method, Request, header};
 use http_body_util::Full;
 use tokio::time::timeout;
 
@@ -67,12 +68,20 @@ impl ExtensionServer {
         Ok((items(&list, "/resources").to_vec(), document))
     }
 
-    /// Sends a GET request on behalf of `user`.
+    /// Sends a request without a body on behalf of `user`.
     ///
     /// # Errors
     /// The server's error, or the reason that it is unreachable.
-    pub(crate) async fn get_as(&self, shared: &ServerState, user: &User, path: &str) -> Result<Value, ApiError> {
-        let mut request = Request::get(path)
+    pub(crate) async fn send_as(
+        &self,
+        shared: &ServerState,
+        user: &User,
+        method: Method,
+        path: &str,
+    ) -> Result<Value, ApiError> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
             .header(header::HOST, self.host())
             .header(header::ACCEPT, "application/json")
             .body(Full::new(Bytes::new()))
@@ -81,6 +90,9 @@ impl ExtensionServer {
 
         let response = timeout(REQUEST_TIMEOUT, async { send(self.connect(shared).await?, request).await }).await;
         let (code, body) = response.map_err(|_| unreachable("context deadline exceeded"))?.map_err(unreachable)?;
+        if code == http::StatusCode::NO_CONTENT {
+            return Ok(Value::Null);
+        }
         if code.is_success() {
             return serde_json::from_slice(&body).map_err(ApiError::internal);
         }

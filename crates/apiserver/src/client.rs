@@ -6,9 +6,13 @@ mod local;
 use std::sync::Arc;
 
 use api::kinds::Kind;
+use api::kinds::namespace::NAMESPACE;
 use api_json::Value;
+use auth::Attributes;
 use auth::attributes::RequestInfo;
+use http::Method;
 
+use crate::aggregation::namespace_content;
 use crate::http::query::{Query, decode};
 use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::audit_trail::AuditTrail;
@@ -94,12 +98,40 @@ impl Client {
 
         let segments = route::segments(bare_path);
         match self.shared.aggregation.server_for(&segments) {
-            Some(remote) => remote.get_as(&self.shared, &self.user, path).await,
+            Some(remote) => remote.send_as(&self.shared, &self.user, Method::GET, path).await,
             None if resource_metrics::is_metrics_path(&segments) => {
                 resource_metrics::read(&self.shared, &info, &query).await
             }
             None => Err(ApiError::no_such_path()),
         }
+    }
+
+    /// Deletes the objects that the extension server of an APIService has in a terminating namespace.
+    ///
+    /// # Errors
+    /// 503 until the server has confirmed that no object remains.
+    pub async fn delete_aggregated(&self, api_service: &str, namespace: &str) -> Result<(), ApiError> {
+        let (version, group) = api_service.split_once('.').unwrap_or_default();
+        let attributes = Attributes::resource(&self.user, "deletecollection", group, "*", namespace, "");
+        authorizer::enforce(&attributes, &authorizer::authorize_internal(&self.shared, &attributes).await)?;
+
+        // The extension server cannot check the leader's term. A former leader must not empty a new namespace of the
+        // same name.
+        match self.get(&NAMESPACE, "", namespace).await {
+            Ok(current) if api::meta::is_being_deleted(&current) => {}
+            Err(error) if error.code() != 404 => return Err(error),
+            _ => return Ok(()),
+        }
+
+        let failed = |why: String| ApiError::unavailable(format!("APIService {api_service}: {why}"));
+        let server = self.shared.aggregation.server_for(&["apis", group, version].map(str::to_owned));
+        let server = server.ok_or_else(|| failed("its server is not registered yet".to_owned()))?;
+
+        let server = &server;
+        let send =
+            move |method, path: String| async move { server.send_as(&self.shared, &self.user, method, &path).await };
+        let deleted = namespace_content::delete(&send, &format!("/apis/{group}/{version}"), namespace).await;
+        deleted.map_err(|error| failed(error.to_string()))
     }
 
     /// Returns whether an extension server serves this group version.

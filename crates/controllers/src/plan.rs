@@ -68,6 +68,13 @@ pub enum Action {
         /// The preconditions for the deletion.
         only: Preconditions,
     },
+    /// Deletes the objects that extension servers have in a terminating namespace. Succeeds only if none remains.
+    DeleteAggregated {
+        /// The namespace's name.
+        namespace: String,
+        /// The names of the servers' APIServices.
+        api_services: Vec<String>,
+    },
     /// Updates a Secret and adds a token for the ServiceAccount in its annotations. Only the runner can sign tokens.
     SignToken(Value),
     /// Asks a node to remove a local volume's data. Succeeds if the data is already gone or the node is no longer a

@@ -210,6 +210,9 @@ fn describe(action: &Action) -> String {
         Action::Delete { target, propagation, .. } => {
             format!("delete {} {}", describe_target(target), propagation.map_or("", |how| how.as_str()))
         }
+        Action::DeleteAggregated { namespace, api_services } => {
+            format!("delete aggregated {namespace} {}", api_services.join(" "))
+        }
         Action::SignToken(secret) => format!("sign {}", at(meta::namespace(secret), meta::name(secret))),
         Action::RemoveData { node, handle, .. } => format!("remove data {node} {handle}"),
         Action::Event(event) => format!("event {}: {}", event.reason, event.message),

@@ -1,6 +1,7 @@
 //! An aggregated API that is served by a pod.
 
 use api_json::{Value, json};
+use auth::User;
 
 use crate::cluster::ClientIdentity;
 use crate::proxy;
@@ -73,4 +74,25 @@ async fn proxies_group_to_pod_with_user_identity() {
     while admin.send(http_request(&format!("GET {path}"))).await.code != 404 {
         tokio::task::yield_now().await;
     }
+}
+
+#[tokio::test]
+async fn deletes_objects_only_in_a_terminating_namespace() {
+    let cluster = proxy::cluster().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let team = json!({ "metadata": { "name": "team" } });
+    check(&mut admin, http_request("POST /api/v1/namespaces").json(&team), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {SERVICES}")).json(&service("tls")), 201, "").await;
+    wait(&mut admin, "v1.example.com", "True").await;
+
+    let client = |account| cluster.server.client().as_user(User::service_account("kube-system", account, ""), "test");
+    let controller = client("namespace-controller");
+
+    // The server never stops listing its note, so a success shows that it was not called.
+    controller.delete_aggregated("v1.example.com", "team").await.unwrap();
+
+    check(&mut admin, http_request("DELETE /api/v1/namespaces/team"), 200, "").await;
+    let error = controller.delete_aggregated("v1.example.com", "team").await.unwrap_err();
+    assert_eq!(error.to_string(), "APIService v1.example.com: notes has at least 1 resource instances");
+    assert_eq!(client("default").delete_aggregated("v1.example.com", "team").await.unwrap_err().code(), 403);
 }

@@ -91,9 +91,14 @@ async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full
         "/apis/example.com/v1" => {
             let widgets = json!({ "name": "widgets", "singularName": "widget", "namespaced": true, "kind": "Widget",
                 "verbs": ["get", "list"], "shortNames": ["wi"] });
+            let notes = json!({ "name": "notes", "singularName": "note", "namespaced": true, "kind": "Note",
+                "verbs": ["list", "delete", "deletecollection"] });
             let list = json!({ "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": "example.com/v1",
-                "resources": [widgets] });
+                "resources": [widgets, notes] });
             *response.body_mut() = Full::from(list.to_string());
+        }
+        "/apis/example.com/v1/namespaces/team/notes" => {
+            *response.body_mut() = Full::from(json!({ "items": [{ "metadata": { "name": "stuck" } }] }).to_string());
         }
         "/denied" | "/apis/example.com/v1/denied" => *response.status_mut() = StatusCode::FORBIDDEN,
         "/page" => {

@@ -8,13 +8,15 @@ use api::kinds::pod::POD;
 use api::meta;
 use api_json::Value;
 use api_views::Namespace;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
+mod aggregated;
 mod conditions;
 
+use aggregated::AggregatedApis;
 use conditions::RemainingContent;
 
 /// The namespace controller.
@@ -32,6 +34,9 @@ pub const CONTROLLER: Controller = Controller {
 /// The maximum number of deletions per run, to keep runs short.
 const MAX_DELETES: usize = 500;
 
+/// How often a namespace that waits for an aggregated API, or whose last run failed, is checked again.
+const RECHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
+
 /// Returns whether an object is about to be deleted with its namespace.
 pub(crate) fn is_in_terminating_namespace(view: &dyn View, object: &Value) -> bool {
     view.namespaces().get("", meta::namespace(object)).is_some_and(|namespace| namespace.is_being_deleted())
@@ -48,28 +53,40 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let terminating = view.namespaces().get("", &key.name).filter(|namespace| namespace.is_being_deleted());
     let Some(namespace) = terminating else { return Plan::default() };
 
-    let (mut actions, remaining) = delete_contents(view, &key.name);
+    let has_pods = view.pods().list(&key.name).next().is_some();
+    let (mut actions, remaining) = delete_contents(view, &key.name, has_pods);
     // There is more to delete than fits in this run, so the next one follows at once.
-    let Some(remaining) = remaining else { return Plan { actions, wake_at: Some(now) } };
+    let Some(mut remaining) = remaining else { return Plan { actions, wake_at: Some(now) } };
+
+    let AggregatedApis { available, unavailable } =
+        if has_pods { AggregatedApis::default() } else { AggregatedApis::of(view) };
+    let delete_aggregated = (!available.is_empty())
+        .then(|| Action::DeleteAggregated { namespace: key.name.clone(), api_services: available });
+    remaining.unavailable_apis = unavailable;
+    remaining.failure = view.failure().map(str::to_owned);
 
     // A deletion in this run may still fail or leave its object behind, so only a later run may finalize.
-    if actions.is_empty()
-        && remaining.is_empty()
-        && let Some(finalize) = finalize(&namespace)
-    {
-        actions.push(finalize);
-    } else {
+    let is_empty = actions.is_empty() && remaining.is_empty();
+    let finalize = finalize(&namespace).filter(|_| is_empty);
+
+    // An extension server can still keep the namespace from being finalized, so its failure is reported regardless.
+    if finalize.is_none() || (delete_aggregated.is_some() && remaining.failure.is_some()) {
         actions.extend(update_conditions(&namespace, &remaining, now));
     }
-    Plan { actions, wake_at: None }
+    actions.extend(match (delete_aggregated, finalize) {
+        (Some(delete), Some(finalize)) => Some(delete.then(finalize)),
+        (delete, finalize) => delete.or(finalize),
+    });
+
+    let needs_recheck = !remaining.unavailable_apis.is_empty() || remaining.failure.is_some();
+    Plan { actions, wake_at: needs_recheck.then(|| now + RECHECK_INTERVAL) }
 }
 
 /// Returns the deletions, and the objects that will remain for a while after deletion. Those are unknown if
 /// there is more to delete than fits in one run.
-fn delete_contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Option<RemainingContent>) {
+fn delete_contents(view: &dyn View, namespace: &str, has_pods: bool) -> (Vec<Action>, Option<RemainingContent>) {
     let mut deletes = Vec::new();
     let mut remaining = RemainingContent::default();
-    let has_pods = view.pods().list(namespace).next().is_some();
 
     // No other kind is deleted until all pods are gone.
     for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || std::ptr::eq(*kind, &raw const POD)) {
@@ -110,7 +127,7 @@ fn finalize(namespace: &Namespace) -> Option<Action> {
 
 /// Updates the status conditions if anything blocks or has blocked the deletion.
 fn update_conditions(namespace: &Namespace, remaining: &RemainingContent, now: Timestamp) -> Option<Action> {
-    if remaining.is_empty() && namespace.status().conditions().is_empty() {
+    if remaining.is_empty() && remaining.failure.is_none() && namespace.status().conditions().is_empty() {
         return None;
     }
 
@@ -121,6 +138,7 @@ fn update_conditions(namespace: &Namespace, remaining: &RemainingContent, now: T
 
 #[cfg(test)]
 mod tests {
+    use api::kinds::api_service::API_SERVICE;
     use api::kinds::config_map::CONFIG_MAP;
     use api::kinds::secret::SECRET;
     use api_json::json;
@@ -194,6 +212,63 @@ mod tests {
         assert_eq!(message(4), finalizers);
         check(&World::default().with(&NAMESPACE, "", "a", object.clone()).with(&CONFIG_MAP, "a", "c", stuck()), &[]);
         check(&World::default().with(&NAMESPACE, "", "a", object.clone()), &["update namespaces/finalize a"]);
+    }
+
+    /// The terminating namespace `a`, and an aggregated API whose server is in `server_namespace`.
+    fn with_api(group: &str, server_namespace: &str, available: &str) -> World {
+        let api_service = json!({
+            "spec": { "group": group, "service": { "namespace": server_namespace, "name": "server" } },
+            "status": { "conditions": [{ "type": "Available", "status": available }] },
+        });
+        let world = world(&json!([FINALIZER])).with(&NAMESPACE, "", "servers", json!({}));
+        world.with(&API_SERVICE, "", &format!("v1.{group}"), api_service)
+    }
+
+    /// Returns the message of a condition in the planned status, and checks that the namespace is reconciled again.
+    fn planned_message(world: &World, condition: &str) -> Value {
+        let plan = world.plan(&CONTROLLER, &Key::new("", "a"));
+        let Some(Action::Update { part: "status", object, .. }) = plan.actions.first() else { panic!("{plan:?}") };
+
+        assert!(plan.wake_at.is_some() && api::condition::holds(object, condition));
+        api::condition::of(object, condition).unwrap()["message"].clone()
+    }
+
+    #[test]
+    fn deletes_aggregated_objects_after_pods_and_before_finalizing() {
+        const DELETE: &str = "delete aggregated a v1.notes.test";
+        let served = || with_api("notes.test", "servers", "True");
+
+        check(&served().with(&POD, "a", "p", json!({})), &["delete pods a/p Background"]);
+        check(&served().with(&SECRET, "a", "s", json!({})), &["delete secrets a/s Background", DELETE]);
+        check(&served(), &[DELETE, "update namespaces/finalize a"]);
+
+        let plan = served().plan(&CONTROLLER, &Key::new("", "a"));
+        assert!(matches!(plan.actions[..], [Action::Then(..)]), "{plan:?}");
+    }
+
+    #[test]
+    fn reports_the_aggregated_api_that_blocks_the_deletion() {
+        let down = with_api("notes.test", "servers", "False");
+        check(&down, &["update namespaces/status a"]);
+        assert!(planned_message(&down, "NamespaceDeletionDiscoveryFailure").to_string().contains("v1.notes.test"));
+
+        let failing = with_api("notes.test", "servers", "True").failed("no database");
+        assert!(planned_message(&failing, "NamespaceDeletionContentFailure").to_string().contains("no database"));
+    }
+
+    #[test]
+    fn does_not_wait_for_metrics_adapters_or_deleted_servers() {
+        for (group, server_namespace) in [
+            ("metrics.k8s.io", "servers"),
+            ("custom.metrics.k8s.io", "servers"),
+            ("external.metrics.k8s.io", "servers"),
+            ("notes.test", "a"),
+            ("notes.test", "gone"),
+        ] {
+            for available in ["True", "False"] {
+                check(&with_api(group, server_namespace, available), &["update namespaces/finalize a"]);
+            }
+        }
     }
 
     #[test]

@@ -29,7 +29,11 @@ impl World {
             Action::Delete { target, .. } | Action::ForceDelete { target, .. } => {
                 self.objects.remove(&(prefix(target.kind), target.namespace, target.name));
             }
-            Action::SignToken(_) | Action::RemoveData { .. } | Action::Event(_) | Action::Then(..) => {}
+            Action::DeleteAggregated { .. }
+            | Action::SignToken(_)
+            | Action::RemoveData { .. }
+            | Action::Event(_)
+            | Action::Then(..) => {}
         }
     }
 

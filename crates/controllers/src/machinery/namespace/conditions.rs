@@ -8,11 +8,15 @@ use api::{condition, meta};
 use api_json::{Value, json};
 use jiff::Timestamp;
 
-/// Counts of the objects and finalizers that remain in a namespace.
+/// The objects and finalizers that remain in a namespace, and what prevents their deletion.
 #[derive(Debug, Default)]
 pub(super) struct RemainingContent {
     objects: BTreeMap<String, usize>,
     finalizers: BTreeMap<String, usize>,
+    /// The APIServices whose servers may have objects, but do not respond.
+    pub(super) unavailable_apis: Vec<String>,
+    /// The error of a deletion in the last run.
+    pub(super) failure: Option<String>,
 }
 
 pub(super) struct Condition {
@@ -32,28 +36,44 @@ impl RemainingContent {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.objects.is_empty()
+        self.objects.is_empty() && self.unavailable_apis.is_empty()
     }
 
-    /// Returns all five conditions in upstream's order. The first three never fail here, because kinds are compiled in
-    /// and failed deletions are retried.
+    /// Returns all five conditions in upstream's order. The second never fails here, because no group version is parsed.
     pub(super) fn conditions(&self) -> [Condition; 5] {
-        let deleted = "All content successfully deleted, may be waiting on finalization";
         [
-            not_blocking(
-                "NamespaceDeletionDiscoveryFailure",
-                "ResourcesDiscovered",
-                "All resources successfully discovered",
-            ),
+            self.discovery(),
             not_blocking(
                 "NamespaceDeletionGroupVersionParsingFailure",
                 "ParsedGroupVersions",
                 "All legacy kube types successfully parsed",
             ),
-            not_blocking("NamespaceDeletionContentFailure", "ContentDeleted", deleted),
+            self.deletion(),
             self.content(),
             self.finalizers(),
         ]
+    }
+
+    fn discovery(&self) -> Condition {
+        const TYPE: &str = "NamespaceDeletionDiscoveryFailure";
+        if self.unavailable_apis.is_empty() {
+            return not_blocking(TYPE, "ResourcesDiscovered", "All resources successfully discovered");
+        }
+
+        let names = self.unavailable_apis.join(", ");
+        let message = format!("Discovery failed for some groups; repair or delete these APIServices: {names}");
+        Condition { r#type: TYPE, status: "True", reason: "DiscoveryFailed", message }
+    }
+
+    fn deletion(&self) -> Condition {
+        const TYPE: &str = "NamespaceDeletionContentFailure";
+        let Some(failure) = &self.failure else {
+            let deleted = "All content successfully deleted, may be waiting on finalization";
+            return not_blocking(TYPE, "ContentDeleted", deleted);
+        };
+
+        let message = format!("Failed to delete all resource types: {failure}");
+        Condition { r#type: TYPE, status: "True", reason: "ContentDeletionFailed", message }
     }
 
     fn content(&self) -> Condition {
