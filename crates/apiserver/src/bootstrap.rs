@@ -78,8 +78,7 @@ impl ApiServer {
             ensure(&client, &PRIORITY_CLASS, "", name, class).await?;
         }
 
-        ensure(&client, &STORAGE_CLASS, "", storage_class::LOCAL_CLASS, local_class()).await?;
-        ensure(&client, &STORAGE_CLASS, "", storage_class::FAILOVER_CLASS, failover_class()).await?;
+        ensure_storage_classes(&client).await?;
         ingress_class(&client).await?;
 
         for namespace in NAMESPACES {
@@ -232,6 +231,19 @@ async fn ensure_flow_control_defaults(client: &Client) -> Result<(), ApiError> {
     }))
     .await
     .map(drop)
+}
+
+/// Creates the built-in StorageClasses. The newest default class wins, so `local` becomes one only if there is no other.
+async fn ensure_storage_classes(client: &Client) -> Result<(), ApiError> {
+    let classes = client.list(&STORAGE_CLASS, "", &[]).await?.records;
+
+    let mut local = local_class();
+    if classes.iter().any(|record| storage_class::is_default(&object::decode(record))) {
+        meta::set(&mut local, "annotations", None);
+    }
+
+    ensure(client, &STORAGE_CLASS, "", storage_class::LOCAL_CLASS, local).await?;
+    ensure(client, &STORAGE_CLASS, "", storage_class::FAILOVER_CLASS, failover_class()).await
 }
 
 /// Returns the StorageClass for volumes that are directories on a node.

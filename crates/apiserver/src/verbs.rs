@@ -23,6 +23,7 @@ mod k3s_compat;
 mod lifecycle;
 pub(crate) mod list;
 pub mod managed_fields;
+mod own_objects;
 mod patch;
 pub mod pipeline;
 pub mod resource_version;

@@ -1,4 +1,4 @@
-//! Finds the problems in the replicated state: routes, backups and the store itself.
+//! Finds the problems in the replicated state: routes, backups, missing objects and the store itself.
 //!
 //! Every voter publishes them, so that a change of the leader or the loss of a voter does not change the list.
 
@@ -85,6 +85,7 @@ impl Scanner {
         let mut problems = of_store(&self.store, &self.counts);
         problems.extend(super::fitness::problems::of_members(&self.health.members));
         problems.extend(of_routes(&self.route_problems.borrow()));
+        problems.extend(super::objects::check(&view));
         problems.extend(self.of_backups(view)?);
         Ok(problems)
     }

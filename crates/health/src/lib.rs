@@ -14,6 +14,7 @@ mod forwarding;
 pub mod host;
 mod list;
 pub mod monitor;
+mod objects;
 pub mod overflow;
 mod paths;
 pub mod readiness;

@@ -27,6 +27,8 @@ pub struct WriteOptions {
     pub now: Timestamp,
     /// Leadership term in which the write must be applied.
     pub term: Option<u64>,
+    /// The revision of the stored object that a create may replace. No client can set this.
+    pub replaces: Option<store::Revision>,
 }
 
 impl WriteOptions {
@@ -58,7 +60,7 @@ impl WriteOptions {
         }
 
         let force = query.flag("force");
-        Ok(Self { dry_run, manager, validation, force, now: request.now, term: request.term })
+        Ok(Self { dry_run, manager, validation, force, now: request.now, term: request.term, replaces: None })
     }
 
     /// Returns the commit options.

@@ -8,6 +8,7 @@ use api::field::{Errors, Path};
 use api::meta;
 use api_json::Value;
 
+use super::own_objects::{self, Manifest};
 use super::upsert::{self, UpsertSteps};
 use super::{create, managed_fields};
 use crate::request::options::WriteOptions;
@@ -37,11 +38,19 @@ pub(super) async fn handle(
         own_update: |_, _, _, _| Ok(()),
         own_create: |_, _, _| Ok(()),
     };
-    upsert::handle(shared, request, options, steps).await
+    match upsert::handle(shared, request, options, steps).await {
+        Err(error) => own_objects::replace(shared, request, options, Manifest::Applied(config), error).await,
+        applied => applied,
+    }
 }
 
 /// Builds a new object from an apply configuration.
-fn new_object(request: &Request, options: &WriteOptions, config: &Value, uid: &str) -> Result<Value, ApiError> {
+pub(super) fn new_object(
+    request: &Request,
+    options: &WriteOptions,
+    config: &Value,
+    uid: &str,
+) -> Result<Value, ApiError> {
     let target = &request.target;
     if target.sub.is_some() || !meta::uid(config).is_empty() {
         return Err(ApiError::not_found(target.kind, &target.name));

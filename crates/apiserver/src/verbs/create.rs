@@ -11,6 +11,7 @@ use store::{Guard, View};
 
 use super::commit::{self, Mutation, Step, Write};
 use super::managed_fields;
+use super::own_objects::{self, Manifest};
 use crate::admission::plugins::namespace_lifecycle;
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
@@ -27,7 +28,14 @@ const MAX_NAMES: usize = 8;
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let object = decode::object(&request, options.validation)?;
-    create(shared, &request, &options, object).await
+
+    let manifest = own_objects::may_be_own(request.target.kind, &request.target.namespace).then(|| object.clone());
+    match (create(shared, &request, &options, object).await, manifest) {
+        (Err(error), Some(manifest)) => {
+            own_objects::replace(shared, &request, &options, Manifest::Whole(manifest), error).await
+        }
+        (result, _) => result,
+    }
 }
 
 /// Creates a decoded object in its served form.
@@ -45,13 +53,13 @@ pub(crate) async fn create(
     let is_name_generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
     let object = prepare(request, object, &object::uid())?;
     if !is_name_generated {
-        return create_named(shared, request, options, object, false).await;
+        return create_named(shared, request, options, object, false, managed_fields::record_create).await;
     }
 
     for _ in 0..MAX_NAMES {
         let mut named = object.clone();
         meta::set_name(&mut named, names::generate(meta::generate_name(&object), rand::random()));
-        match create_named(shared, request, options, named, true).await {
+        match create_named(shared, request, options, named, true, managed_fields::record_create).await {
             Err(error) if error.status.reason == "AlreadyExists" => {}
             settled => return settled,
         }
@@ -60,17 +68,18 @@ pub(crate) async fn create(
 }
 
 /// Creates a prepared object whose name is set.
-async fn create_named(
+pub(super) async fn create_named(
     shared: &Arc<ServerState>,
     request: &Request,
     options: &WriteOptions,
     object: Value,
     is_name_generated: bool,
+    record_ownership: RecordOwnership,
 ) -> Result<Reply, ApiError> {
     let kind = request.target.kind;
     // If the result does not depend on other objects, compute it once instead of on every attempt.
     let is_independent = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
-    let precomputed = is_independent.then(|| finish(request, options, object.clone(), managed_fields::record_create));
+    let precomputed = is_independent.then(|| finish(request, options, object.clone(), record_ownership));
 
     let contended = || ApiError::contended(kind, meta::name(&object));
     let settle = |view: &View, mutation: Mutation<'_>| {
@@ -78,7 +87,6 @@ async fn create_named(
             return decide(shared, view, (request, options), finished.as_ref().map_err(ApiError::clone)?, Vec::new());
         }
 
-        let record_ownership = managed_fields::record_create;
         let mut step =
             complete_and_decide(shared, view, (request, options), object.clone(), mutation, record_ownership)?;
         // Mutating admission sees only `generateName`, as upstream.
@@ -236,7 +244,8 @@ fn decide(
         return Ok(Step::Skip(object::put(kind, key, object), Err(error)));
     }
 
-    if let Some(record) = view.get(&key) {
+    let existing = view.get(&key);
+    if let Some(record) = existing.filter(|record| options.replaces != Some(record.modified)) {
         let is_terminating = meta::is_being_deleted(&object::decode(record));
         let error =
             if is_terminating { ApiError::still_exists(kind, name) } else { ApiError::already_exists(kind, name) };
@@ -244,7 +253,10 @@ fn decide(
     }
 
     guards.extend(admission::create(shared, view, request, object)?);
-    guards.push(Guard::Absent(Arc::clone(&key)));
+    guards.push(match existing {
+        Some(replaced) => Guard::Unchanged(Arc::clone(&key), replaced.modified),
+        None => Guard::Absent(Arc::clone(&key)),
+    });
     let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, None, object)?;
     guards.extend(quota_guards);
 

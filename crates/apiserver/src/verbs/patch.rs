@@ -8,7 +8,7 @@ use api::strict::{DecodeError, Mode};
 use api::{gotext, meta};
 use api_json::Value;
 
-use super::{managed_fields, update};
+use super::{managed_fields, own_objects, update};
 use crate::request::options::WriteOptions;
 use crate::request::{Body, BodyType, Reply, Request, decode};
 use crate::state::ServerState;
@@ -39,7 +39,15 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     };
 
     let change = |old: &Value| patched(&request, &options, &patch, old);
-    update::change(shared, &request, &options, change, managed_fields::record_update).await
+    let error = match update::change(shared, &request, &options, change, managed_fields::record_update).await {
+        Ok(reply) => return Ok(reply),
+        Err(error) => error,
+    };
+
+    match own_objects::last_applied(&request, &patch.0) {
+        Some(manifest) => own_objects::replace(shared, &request, &options, manifest, error).await,
+        None => Err(error),
+    }
 }
 
 /// Applies the patch to `old`, and returns the result. The third argument holds the parsed patch and its

@@ -17,6 +17,7 @@ mod identity;
 mod limits;
 mod mock;
 mod monitoring;
+mod own_objects;
 mod pod_security;
 mod policies;
 mod protobuf;

@@ -10,12 +10,12 @@ use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::endpoints::ENDPOINTS;
 use api::kinds::node::NODE;
 use api::kinds::service::{SERVICE, fields};
-use api::{address, meta};
+use api::{address, managed, meta};
 use api_json::{Value, json};
 use api_views::{Node, Service};
 use jiff::Timestamp;
 
-use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch};
+use crate::{Action, Change, Controller, Key, Kinds, MANAGER, Plan, View, Watch};
 
 /// The controller for the metrics Services.
 pub const CONTROLLER: Controller = Controller {
@@ -116,7 +116,9 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
         None if is_scraped => {
             Some(Action::Create { kind: &SERVICE, namespace: NAMESPACE.into(), object: component.service() })
         }
-        Some(service) if !is_scraped && is_managed(service.as_value()) => {
+        // The endpoints controller takes over the Endpoints, and copies the Service's labels to them.
+        Some(service) if fields::has_selector(service.as_value()) => None,
+        Some(service) if !is_scraped && is_managed(service.as_value()) && !is_changed_by_user(service) => {
             Some(Action::delete_unchanged(&SERVICE, service.as_value()))
         }
         service => component.sync_endpoints(view, service.filter(|service| is_for_component(service.as_value()))),
@@ -168,6 +170,11 @@ impl Component {
 
 fn is_managed(object: &Value) -> bool {
     meta::label(object, MANAGED_BY.0) == Some(MANAGED_BY.1)
+}
+
+/// A manifest that is merged into this controller's Service leaves the label in place.
+fn is_changed_by_user(service: &Service) -> bool {
+    managed::decode(service.as_value()).into_iter().flatten().any(|entry| entry.manager != MANAGER)
 }
 
 /// Returns the endpoint address of each voter.
@@ -266,5 +273,28 @@ mod tests {
         let world = with_service(json!({}));
         assert_eq!(planned(&world), ["create endpoints kube-system/kube-scheduler"]);
         assert_eq!(planned(&world.with(&ENDPOINTS, NAMESPACE, SCHEDULER.service, json!({}))), [""; 0]);
+    }
+
+    #[test]
+    fn leaves_a_service_that_a_user_has_taken_over() {
+        let unscraped = || {
+            let world = create(create(scraped(), &SCHEDULER), &SCHEDULER);
+            world.without(&CUSTOM_RESOURCE_DEFINITION, "", SERVICE_MONITORS)
+        };
+
+        let mut world = unscraped();
+        world.change(&SERVICE, NAMESPACE, SCHEDULER.service, |service| {
+            service["spec"]["selector"] = json!({ "component": "kube-scheduler" });
+        });
+        assert_eq!(planned(&world), [""; 0]);
+
+        let mut world = unscraped();
+        world.change(&SERVICE, NAMESPACE, SCHEDULER.service, |service| {
+            service["metadata"]["managedFields"] = json!([{
+                "manager": "flux", "operation": "Apply", "apiVersion": "v1", "fieldsType": "FieldsV1",
+                "fieldsV1": { "f:spec": { "f:clusterIP": {} } },
+            }]);
+        });
+        assert_eq!(planned(&world), [""; 0]);
     }
 }
