@@ -10,13 +10,14 @@ use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::secret::SECRET;
+use api::kinds::service::SERVICE;
 use api::kinds::storage_class::STORAGE_CLASS;
 use api::meta;
 use api_json::Value;
-use api_views::{ConfigMap, Ingress, IngressClass, PersistentVolumeClaim, Secret, StorageClass};
+use api_views::{ConfigMap, Ingress, IngressClass, PersistentVolumeClaim, Secret, Service, StorageClass};
 use apiserver::object;
-use controllers::api_address;
 use controllers::api_address::settings::ApiSettings;
+use controllers::{api_address, load_balancer};
 use dataplane::objects::custom_dns::{self, CustomDns};
 use ingress_core::ingress;
 use ingress_core::settings::Settings;
@@ -35,6 +36,9 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
     if is(&STORAGE_CLASS) {
         return volumes::check_class(StorageClass::of(new), old.map(StorageClass::of), errors);
     }
+    if is(&SERVICE) {
+        return lint_service(view, Service::of(new), old.map(Service::of));
+    }
     if is(&CONFIG_MAP) {
         return lint_config_map(ConfigMap::of(new), old.map(ConfigMap::of), errors);
     }
@@ -48,6 +52,14 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
     }
 
     Vec::from_iter(ingress_classes::route_warning(view, kind))
+}
+
+/// Returns warnings about settings that were written for another load balancer.
+fn lint_service(view: &View, new: &Service, old: Option<&Service>) -> Vec<String> {
+    let key = object::key(&CONFIG_MAP, "kube-system", load_balancer::settings::NAME);
+    let config = view.get(&key).map(|record| object::decode(record));
+
+    load_balancer::annotations::warnings(new, old, &load_balancer::settings::Settings::read(config.as_ref()))
 }
 
 /// Checks the ConfigMaps that configure Mesh, if their data has changed. Returns warnings.
@@ -81,6 +93,11 @@ fn lint_config_map(new: &ConfigMap, old: Option<&ConfigMap>, errors: &mut Errors
         for message in ApiSettings::read(new).errors.into_iter().filter(|message| !stored.contains(message)) {
             errors.push(api::field::Kind::Invalid, &Path::new("data"), None, message);
         }
+    }
+
+    if store_key == object::key(&CONFIG_MAP, "kube-system", "kubevip") {
+        let name = load_balancer::settings::NAME;
+        return vec![format!("Mesh's load balancer does not read this ConfigMap; put its pools in kube-system/{name}")];
     }
 
     if store_key == object::key(&CONFIG_MAP, "kube-system", "coredns") {

@@ -16,6 +16,15 @@ pub const PUBLIC: &str = "mesh.dev/public";
 /// The ports of Ingresses. They count for UDP too, which HTTP/3 uses.
 pub const INGRESS_PORTS: [i64; 2] = [80, 443];
 
+/// The prefixes of the Service annotations of MetalLB, kube-vip and Cilium. Some of them choose an address.
+const LOAD_BALANCER_PREFIXES: [&str; 4] = ["metallb.", "kube-vip.io/", "lbipam.cilium.io/", "io.cilium/lb-ipam-"];
+
+/// Returns whether a Service's annotation is addressed to a load balancer.
+#[must_use]
+pub fn is_load_balancer_annotation(key: &str) -> bool {
+    LOAD_BALANCER_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
 /// Returns whether controllers must act on the object with no more than a tenant's authority.
 #[must_use]
 pub fn is_restricted(object: &Value) -> bool {

@@ -9,6 +9,7 @@ use api::kinds::read::items;
 use api::meta;
 use api_json::{Value, json};
 use api_views::{Node, Service};
+use controllers::load_balancer::annotations::{self, OTHER_CLASSES, REQUESTED_IPS};
 use controllers::load_balancer::settings::{NAME, Range, Settings};
 
 use crate::draft::{Arrival, Draft, Move};
@@ -17,12 +18,8 @@ use crate::model::Severity;
 use crate::object::{ObjectId, SYSTEM_NAMESPACE, built_in_id, merge};
 use crate::services::is_load_balancer;
 
-/// The annotations that request addresses.
-const REQUEST: &str = "metallb.io/loadBalancerIPs";
-const LEGACY_REQUEST: &str = "metallb.universe.tf/loadBalancerIPs";
-
-/// Parts of the `loadBalancerClass` of the load balancers that stay behind.
-const REPLACED_CLASSES: &[&str] = &["cilium", "kube-vip", "metallb"];
+/// The annotation that the import writes to request addresses.
+const REQUEST: &str = REQUESTED_IPS[0];
 
 /// Address ranges by namespace. The shared pool has the empty name.
 type Pools<'a> = BTreeMap<&'a str, Vec<Range>>;
@@ -141,7 +138,7 @@ fn still_announced(draft: &Draft<'_>) -> BTreeSet<IpAddr> {
 /// Makes a Service request its present addresses, if they can move. Returns them.
 fn keep_address(draft: &mut Draft<'_>, service: &Value) -> Vec<IpAddr> {
     let class = Service::of(service).spec().load_balancer_class();
-    if REPLACED_CLASSES.iter().any(|part| class.contains(part)) {
+    if OTHER_CLASSES.iter().any(|part| class.contains(part)) {
         draft.patch(service, json!({ "spec": { "loadBalancerClass": null } }));
         draft.findings.warn(service, format!("loses the loadBalancerClass {class}; remove it from the manifest too"));
     } else if !class.is_empty() {
@@ -151,8 +148,9 @@ fn keep_address(draft: &mut Draft<'_>, service: &Value) -> Vec<IpAddr> {
     let addresses = assigned(service);
     for &address in &addresses {
         if let Some(reason) = reason_to_change(draft, address) {
+            let requests: Value = REQUESTED_IPS.into_iter().map(|key| (key, Value::Null)).collect();
             let any_address = json!({
-                "metadata": { "annotations": { REQUEST: null, LEGACY_REQUEST: null } },
+                "metadata": { "annotations": requests },
                 "spec": { "loadBalancerIP": null },
             });
             draft.patch(service, any_address);
@@ -203,9 +201,7 @@ fn assigned(object: &Value) -> Vec<IpAddr> {
 
 /// Returns the external addresses that a Service requests.
 pub(crate) fn requested(service: &Value) -> Vec<IpAddr> {
-    let annotation = meta::annotation(service, REQUEST).or(meta::annotation(service, LEGACY_REQUEST));
-    let entries = annotation.unwrap_or_default().split(',').chain([Service::of(service).spec().load_balancer_ip()]);
-    entries.filter_map(|entry| entry.trim().parse().ok()).collect()
+    annotations::requested(Service::of(service))
 }
 
 /// Appends the ranges that the target lacks to its settings.

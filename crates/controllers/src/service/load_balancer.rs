@@ -5,6 +5,7 @@
 //! One key handles all Services. It runs again only on a view that includes its earlier writes, so no address is
 //! assigned twice. Services of other classes and addresses written by other load balancers are left alone.
 
+pub mod annotations;
 mod assign;
 mod ingress_ports;
 mod nodes;
@@ -161,7 +162,11 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
 
     let mut actions: Vec<Vec<Action>> = changes(view, &settings, now);
-    let has_more = actions.len() > PER_RUN;
+
+    // An Event without a write is repeated by every run, so it must neither displace a write nor start another run.
+    let has_write = |actions: &Vec<Action>| actions.iter().any(|action| !matches!(action, Action::Event(_)));
+    actions.sort_by_key(|actions| !has_write(actions));
+    let has_more = actions.get(PER_RUN).is_some_and(has_write);
     actions.truncate(PER_RUN);
     Plan { actions: actions.into_iter().flatten().collect(), wake_at: has_more.then_some(now) }
 }
@@ -198,6 +203,12 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
 
     let written = ours.into_iter().zip(outcomes).map(|(service, outcome)| match outcome {
         Outcome::Assigned(addresses) => publish(service, &addresses),
+        Outcome::Substituted(addresses, error) => {
+            let message = format!("The requested address is not used: {}", error.message);
+            let mut actions = publish(service, &addresses);
+            actions.push(event(service, "Warning", "AddressRequestIgnored", message));
+            actions
+        }
         Outcome::Pending(error) => report_pending(service, &error, now),
     });
     withdrawals.chain(written).filter(|actions| !actions.is_empty()).collect()

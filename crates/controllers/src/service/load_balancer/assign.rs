@@ -22,6 +22,8 @@ use crate::resource_ext::ResourceExt;
 pub(super) enum Outcome {
     /// The Service gets these addresses.
     Assigned(Vec<IpAddr>),
+    /// The Service cannot have the addresses that it requests, and gets these instead.
+    Substituted(Vec<IpAddr>, AssignError),
     /// The Service stays pending.
     Pending(AssignError),
 }
@@ -106,17 +108,23 @@ pub(super) fn assign<'w, 'a>(
     let mut outcomes = vec![Outcome::Assigned(Vec::new()); requests.len()];
     for index in order {
         let request = &requests[index];
-        let result = match &pools[index] {
+        let attempt = |request: &AddressRequest<'a>| match &pools[index] {
             Some(pool) => allocator.assign_from_pool(request, pool),
             None => allocator.assign_from_nodes(request),
         };
-        outcomes[index] = match result {
-            Ok(addresses) => {
-                allocator.record(request, &addresses);
-                Outcome::Assigned(addresses)
-            }
-            Err(error) => Outcome::Pending(error),
+
+        let outcome = match attempt(request) {
+            Ok(addresses) => Outcome::Assigned(addresses),
+            Err(error) => match request.fallback().and_then(|fallback| attempt(&fallback).ok()) {
+                Some(addresses) => Outcome::Substituted(addresses, error),
+                None => Outcome::Pending(error),
+            },
         };
+
+        if let Outcome::Assigned(addresses) | Outcome::Substituted(addresses, _) = &outcome {
+            allocator.record(request, addresses);
+        }
+        outcomes[index] = outcome;
     }
     outcomes
 }
@@ -257,6 +265,10 @@ impl<'w, 'a> Allocator<'w, 'a> {
         if request.is_private {
             let advice = how_to_publish(request.service.as_value());
             return fail("NoPrivateAddress", format!("no node can serve it at a private address, and {advice}"));
+        }
+        if let Some(ip) = request.requested.iter().find(|ip| !self.nodes.all.contains(*ip)) {
+            let message = format!("no node has the address {ip}: add it to a pool in ConfigMap kube-system/{NAME}");
+            return fail("NoNode", message);
         }
         let message = "no node can serve this Service: no node has a matching address, or no node has a ready endpoint";
         fail("NoNode", message.to_owned())

@@ -1,7 +1,4 @@
 //! A Service's load balancer request: addresses, ports and address sharing.
-//!
-//! Both the deprecated `spec.loadBalancerIP` and MetalLB's more expressive annotations are supported, because existing
-//! manifests use them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,14 +7,9 @@ use api::kinds::service::fields;
 use api_views::{LoadBalancerIngress, Service, ServicePort};
 use auth::exposure::{self, INGRESS_PORTS};
 
-use super::{ownership, settings};
+use super::annotations::{self, SharingGroup};
+use super::ownership;
 use crate::resource_ext::ResourceExt;
-
-/// The annotations that name a group of Services that may share an address on different ports.
-const SHARING: &[&str] = &["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
-
-/// The annotations that request addresses, one per IP family.
-const REQUESTED_IPS: &[&str] = &["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
 
 /// A port's protocol and number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +19,7 @@ pub(super) struct Port<'a> {
 }
 
 /// What one Service requires from the load balancer.
+#[derive(Clone)]
 pub(super) struct AddressRequest<'a> {
     pub(super) service: &'a Service,
     /// The currently assigned addresses.
@@ -34,8 +27,7 @@ pub(super) struct AddressRequest<'a> {
     /// The requested addresses. Empty if any address is acceptable.
     pub(super) requested: Vec<IpAddr>,
     pub(super) ports: BTreeSet<Port<'a>>,
-    /// The sharing key. Empty if the Service does not share.
-    sharing: &'a str,
+    sharing: Option<SharingGroup<'a>>,
     /// Whether `externalTrafficPolicy` is `Local`.
     pub(super) is_local: bool,
     /// Whether a tenant made the request.
@@ -46,20 +38,27 @@ pub(super) struct AddressRequest<'a> {
 
 impl<'a> AddressRequest<'a> {
     pub(super) fn of(service: &'a Service) -> Self {
-        let annotation = |names: &[&str]| names.iter().find_map(|name| service.annotation(name));
-        let listed = annotation(REQUESTED_IPS).into_iter().flat_map(settings::parse_list);
         let port = |port: &'a ServicePort| Port { protocol: port.protocol(), number: port.port() };
 
         Self {
             service,
             assigned: ownership::addresses(service),
-            requested: settings::requested_ip(service).into_iter().chain(listed).collect(),
+            requested: annotations::requested(service),
             ports: service.spec().ports().iter().map(port).collect(),
-            sharing: annotation(SHARING).unwrap_or_default(),
+            sharing: SharingGroup::of(service),
             is_local: service.spec().external_traffic_policy() == "Local",
             is_restricted: exposure::is_restricted(service.as_value()),
             is_private: exposure::is_private(service.as_value()),
         }
+    }
+
+    /// Returns the request without its addresses, if the Service may stay where it is when it cannot have them.
+    ///
+    /// Releases up to 0.4.0 ignore the annotations of kube-vip and Cilium, and an upgrade must not take a Service off
+    /// the network.
+    pub(super) fn fallback(&self) -> Option<Self> {
+        let may_stay = !self.assigned.is_empty() && annotations::has_lenient_request(self.service);
+        may_stay.then(|| Self { requested: Vec::new(), ..self.clone() })
     }
 
     /// Returns the IP families, primary first.
@@ -91,7 +90,7 @@ impl<'a> AddressRequest<'a> {
     /// Returns whether both Services agree to share an address. With a `Local` policy they need the same selector,
     /// because nodes without endpoints drop packets.
     pub(super) fn shares_with(&self, other: &Self) -> bool {
-        if self.sharing.is_empty() || self.sharing != other.sharing {
+        if self.sharing.is_none() || self.sharing != other.sharing {
             return false;
         }
 

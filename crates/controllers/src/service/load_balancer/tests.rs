@@ -144,6 +144,44 @@ fn assigns_or_rejects_requested_address() {
 }
 
 #[test]
+fn assigns_addresses_requested_for_kube_vip_or_cilium() {
+    for key in ["kube-vip.io/loadbalancerIPs", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips"] {
+        let requesting = |world, ip: &str| with(world, "a", "53", &json!({}), json!({ key: ip }));
+        check(requesting(pool(), "10.0.0.242"), &["a 10.0.0.242"]);
+        check(requesting(pool(), "10.0.0.9"), &["a NotInPool"]);
+        check(requesting(nodes(), "10.0.0.9"), &["a NoNode"]);
+    }
+}
+
+#[test]
+fn service_keeps_its_address_if_a_kube_vip_request_cannot_be_met() {
+    for mut world in [service(pool(), "a", "53"), service(nodes(), "a", "53")] {
+        settle(&mut world);
+        world.change(&SERVICE, "n", "a", |service| {
+            service["metadata"]["annotations"]["kube-vip.io/loadbalancerIPs"] = "10.0.0.9".into();
+        });
+
+        let [event] = &world.planned(&CONTROLLER, &addresses())[..] else { panic!("not only an Event") };
+        assert!(event.starts_with("event AddressRequestIgnored") && event.contains("10.0.0.9"), "{event}");
+    }
+}
+
+#[test]
+fn kube_vip_and_cilium_services_share_only_within_a_namespace() {
+    for annotations in [
+        json!({ "kube-vip.io/loadbalancerIPs": "10.0.0.242" }),
+        json!({ "lbipam.cilium.io/ips": "10.0.0.242", "lbipam.cilium.io/sharing-key": "dns" }),
+    ] {
+        let world = with(pool(), "a", "53", &json!({}), annotations.clone());
+        let world = with(world, "b", "53/UDP", &json!({}), annotations.clone());
+
+        let mut elsewhere = Value::clone(&world.object(&SERVICE, "n", "a"));
+        elsewhere["spec"]["ports"][0]["port"] = 54.into();
+        check(world.with(&SERVICE, "other", "c", elsewhere), &["a 10.0.0.242", "b 10.0.0.242", "c AddressInUse"]);
+    }
+}
+
+#[test]
 fn shares_address_with_same_key_and_distinct_ports() {
     let share = |key: &str| json!({ "metallb.io/allow-shared-ip": key });
     let two = |port: &str, key: &str, spec: Value| {

@@ -7,6 +7,7 @@ use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::Value;
 use api_views::{Ingress, IngressServiceBackend, Service};
+use auth::exposure::is_load_balancer_annotation;
 use store::View;
 
 use crate::object;
@@ -62,7 +63,7 @@ fn of_service(service: &Service) -> Claims {
         }
         "LoadBalancer" => {
             claims.insert(format!("load balancer {}", spec.load_balancer_ip()));
-            let requests = meta::annotations(service.as_value()).filter(|(key, _)| key.starts_with("metallb."));
+            let requests = meta::annotations(service.as_value()).filter(|(key, _)| is_load_balancer_annotation(key));
             claims.extend(requests.map(|(key, value)| format!("{key}={value}")));
         }
         // Without external IPs the Service has no claim, so its selector and ports do not matter.
@@ -116,4 +117,30 @@ fn of_middleware(spec: &Value) -> Claims {
     let links = spec["chain"]["middlewares"].as_array().into_iter().flatten();
     let servers = spec["forwardAuth"].get("address").into_iter().chain(spec["errors"].get("service"));
     links.chain(servers).map(Value::to_string).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    #[test]
+    fn address_request_is_a_claim() {
+        let claims = |key: &str, address: &str| {
+            let service =
+                json!({ "metadata": { "annotations": { key: address } }, "spec": { "type": "LoadBalancer" } });
+            of_service(Service::of(&service))
+        };
+
+        for key in [
+            "metallb.io/loadBalancerIPs",
+            "kube-vip.io/loadbalancerIPs",
+            "lbipam.cilium.io/ips",
+            "io.cilium/lb-ipam-ips",
+        ] {
+            assert_ne!(claims(key, "10.0.0.1"), claims(key, "10.0.0.2"), "{key}");
+        }
+        assert_eq!(claims("example.com/note", "10.0.0.1"), claims("example.com/note", "10.0.0.2"));
+    }
 }
