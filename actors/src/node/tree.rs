@@ -146,6 +146,7 @@ fn start_controllers(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) 
     );
     wake.add(branch.reconciler(acme::rules(), handles, acme::Acme::new))
         .on_write(acme::scope())
+        .on_prefix(&acme::certificates_prefix())
         .on_change(wiring.requested_certificates_sender.subscribe());
 
     queues

@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::secret::SECRET;
 use api_client::events::{self, Recorder};
 use api_json::{Value, json};
@@ -29,6 +30,7 @@ use futures::{StreamExt, stream};
 use ingress_core::Name;
 use ingress_core::acme::settings::{NAME, Settings};
 use ingress_core::acme::{self, DesiredCertificate, Due};
+use ingress_core::cert_manager::{self, ManagedSecrets};
 use ingress_core::gateway::GatewayEvaluator;
 use instant_acme::Account;
 use node_base::handles::events::LeaderSink;
@@ -66,6 +68,12 @@ pub fn rules() -> Rules<()> {
 /// The watch scope of the settings ConfigMap.
 pub fn scope() -> Scope {
     Scope { prefix: object::key(&CONFIG_MAP, NAMESPACE, NAME), index: None }
+}
+
+/// Returns the storage prefix of cert-manager's Certificates, whose Secrets are left alone.
+#[must_use]
+pub fn certificates_prefix() -> String {
+    api::key::resource(cert_manager::GROUP, cert_manager::CERTIFICATES)
 }
 
 /// The reason why a certificate could not be issued.
@@ -207,8 +215,13 @@ impl Acme {
         retries.forget_outdated(settings, &requested);
 
         let now = clock::now();
+        let managed = read_managed_secrets(view);
         let mut schedule = Schedule::default();
         for (secret, (request, _)) in &*requested {
+            if request.is_left_to_cert_manager(secret, managed.as_ref()) {
+                continue;
+            }
+
             let existing = read_secret(view, secret);
             let due = match &existing {
                 Some(existing) => acme::due(existing.as_value(), &request.hosts, &settings.directory, now),
@@ -350,6 +363,18 @@ fn user() -> User {
 
 fn read_secret(view: &View, name: &Name) -> Option<Secret> {
     view.get(&object::key(&SECRET, &name.namespace, &name.name)).map(|record| object::decode(record).into())
+}
+
+/// Returns the Secrets of cert-manager's Certificates, or `None` if their CRD does not exist.
+fn read_managed_secrets(view: &View) -> Option<ManagedSecrets> {
+    let definition = format!("{}.{}", cert_manager::CERTIFICATES, cert_manager::GROUP);
+    view.get(&object::key(&CUSTOM_RESOURCE_DEFINITION, "", &definition))?;
+
+    let mut managed = ManagedSecrets::default();
+    for record in view.range(&certificates_prefix(), None) {
+        managed.add(&object::decode(record));
+    }
+    Some(managed)
 }
 
 /// Formats the requested hosts for a message.

@@ -13,6 +13,7 @@ use api_json::{Value, json};
 use api_views::Ingress;
 use jiff::Timestamp;
 
+use crate::cert_manager::{self, ManagedSecrets};
 use crate::certificate::{Certificate, SecretHost};
 use crate::claims::CONFIG_MAP;
 use crate::gateway;
@@ -41,6 +42,8 @@ pub struct DesiredCertificate {
     pub requesters: Vec<Value>,
     /// The hosts that belong to another namespace.
     pub foreign: BTreeSet<String>,
+    /// Whether one of the requesters also names an issuer of cert-manager.
+    pub names_issuer: bool,
 }
 
 /// The desired certificates by Secret name.
@@ -89,6 +92,7 @@ fn desired_certificates(object: &Value, requested: Vec<SecretHost<'_>>) -> Desir
         json!({ "apiVersion": meta::api_version(object), "kind": meta::kind(object), "metadata": metadata });
     for entry in desired.values_mut() {
         entry.requesters = vec![requester.clone()];
+        entry.names_issuer = cert_manager::issuer_annotation(object).is_some();
     }
     desired
 }
@@ -99,10 +103,18 @@ pub fn merge(all: &mut DesiredCertificates, more: DesiredCertificates) {
         let merged = all.entry(secret).or_default();
         merged.hosts.extend(entry.hosts);
         merged.requesters.extend(entry.requesters);
+        merged.names_issuer |= entry.names_issuer;
     }
 }
 
 impl DesiredCertificate {
+    /// Returns whether cert-manager has been asked for the same Secret. `managed` is `None` without its CRDs: many
+    /// charts name an issuer regardless.
+    #[must_use]
+    pub fn is_left_to_cert_manager(&self, secret: &Name, managed: Option<&ManagedSecrets>) -> bool {
+        managed.is_some_and(|managed| self.names_issuer || managed.contains(secret))
+    }
+
     /// Returns why the certificate cannot be requested, with a suggested fix.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
@@ -146,6 +158,10 @@ pub enum Due {
 /// Returns when an existing Secret's certificate is due. It is renewed after two thirds of its lifetime.
 #[must_use]
 pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Timestamp) -> Due {
+    if cert_manager::has_written(secret) {
+        return Due::Foreign;
+    }
+
     let Some(issuer) = meta::annotation(secret, DIRECTORY) else { return Due::Foreign };
     let Some(certificate) = Certificate::of_secret(secret) else { return Due::Now };
     if issuer != directory || !hosts.is_subset(&certificate.names) {

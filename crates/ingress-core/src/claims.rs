@@ -103,6 +103,14 @@ impl Ledger {
         self.0.get(host).is_some_and(|holders| holders.keys().any(|holder| holder.namespace == namespace))
     }
 
+    /// Whether all owners of a host serve it through Gateways of this namespace, which can terminate TLS for them.
+    pub(crate) fn is_served_through(&self, namespace: &str, host: &str) -> bool {
+        let is_through = |holder: &Claimant| holder.gateway.as_ref().is_some_and(|name| name.namespace == namespace);
+
+        let holders = host::patterns(host).find_map(|pattern| self.0.get(&*pattern));
+        holders.is_some_and(|holders| holders.keys().all(is_through))
+    }
+
     /// Decides a new claim by the most specific pattern that covers it. The claims in `certificate_only` do not reserve
     /// the hosts below them. Their certificates apply to such a host only if an administrator shares it.
     ///

@@ -5,6 +5,7 @@
 //! node, whose proxy loads them into a [`Table`].
 
 pub mod acme;
+pub mod cert_manager;
 pub mod certificate;
 pub mod claims;
 pub mod classes;
@@ -20,6 +21,7 @@ pub mod reach;
 pub mod regex;
 pub mod registry;
 pub mod settings;
+mod solver;
 pub mod source;
 pub mod table;
 mod target;

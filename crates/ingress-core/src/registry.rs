@@ -14,10 +14,10 @@ use crate::claims::{CONFIG_MAP, Claim, Claimant, Grant, HostTaken, Ledger, Shari
 use crate::classes::is_class_part;
 use crate::classes::shared_ports::Receiver;
 use crate::gateway::Key;
-use crate::host;
 use crate::ingress::Report;
 use crate::regex::budget::{self, NAMESPACE_BYTES, TOTAL_BYTES};
 use crate::source::{Listener, Name, Route, Source};
+use crate::{host, solver};
 
 /// The results that the controllers report in statuses and events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -101,6 +101,9 @@ struct Object {
     claims: BTreeMap<Claim, u64>,
     /// The claims that only stand for a wildcard certificate.
     certificate_only: BTreeSet<Claim>,
+    /// The hosts at which it only answers ACME challenges. They are not among `claims`, because a pending challenge
+    /// must not keep a host from the namespace that is about to serve it.
+    challenged: BTreeSet<Claim>,
     decision: Decision,
 }
 
@@ -108,6 +111,8 @@ struct Object {
 struct Decision {
     /// For each claim, in order: its terms, or the namespace that owns the host.
     claims: Vec<Result<Grant, HostTaken>>,
+    /// The hosts at which it may not answer challenges.
+    denied_challenges: BTreeMap<Claim, HostTaken>,
     over_budget: bool,
 }
 
@@ -120,6 +125,8 @@ impl Registry {
             self.changed.insert(key);
             return;
         };
+
+        let challenged = take_challenged(&mut source);
 
         // A claim dates from the write that first made it. If it dated from the object's creation, a tenant could win
         // a host by adding it to an old object.
@@ -134,13 +141,14 @@ impl Registry {
         let unchanged = previous.filter(|old| {
             old.claims == claims
                 && old.certificate_only == certificate_only
+                && old.challenged == challenged
                 && old.source.regex_bytes == source.regex_bytes
                 && old.source.created == source.created
         });
         self.dirty |= unchanged.is_none();
 
         let decision = unchanged.map(|old| old.decision).unwrap_or_default();
-        self.objects.insert(key.clone(), Object { source, claims, certificate_only, decision });
+        self.objects.insert(key.clone(), Object { source, claims, certificate_only, challenged, decision });
         self.changed.insert(key);
     }
 
@@ -164,6 +172,7 @@ impl Registry {
     pub fn resolve(&mut self) -> BTreeSet<Key> {
         if std::mem::take(&mut self.dirty) {
             let denied = self.decide_claims();
+            let denied_challenges = self.denied_challenges();
             let over_budget = self.over_budget();
 
             for (key, object) in &mut self.objects {
@@ -172,7 +181,10 @@ impl Registry {
                     None => Err(denied.get(claim).cloned().unwrap_or_default()),
                 };
                 let claims = object.claims.keys().map(outcome).collect();
-                let decision = Decision { claims, over_budget: over_budget.contains(key) };
+                let denials = object.challenged.iter().filter_map(|claim| denied_challenges.get_key_value(claim));
+                let denied_challenges = denials.map(|(claim, taken)| (claim.clone(), taken.clone())).collect();
+
+                let decision = Decision { claims, denied_challenges, over_budget: over_budget.contains(key) };
                 if decision != object.decision {
                     object.decision = decision;
                     self.changed.insert(key.clone());
@@ -220,6 +232,25 @@ impl Registry {
         denied
     }
 
+    /// Returns the challenges that may not be answered. A namespace may answer for a host that it could claim, and
+    /// for the routes of its Gateways, whose certificates it provides.
+    fn denied_challenges(&self) -> BTreeMap<Claim, HostTaken> {
+        let mut denied = BTreeMap::new();
+        if !self.enforced {
+            return denied;
+        }
+
+        let certificate_only = self.certificate_only();
+        for claim in self.objects.values().flat_map(|object| &object.challenged) {
+            if let Err(taken) = self.granted.decide(claim, &self.sharing, &certificate_only)
+                && !self.granted.is_served_through(&claim.claimant.namespace, &claim.host)
+            {
+                denied.insert(claim.clone(), taken);
+            }
+        }
+        denied
+    }
+
     /// Returns the wildcard claims for which no object has a rule.
     fn certificate_only(&self) -> BTreeSet<&Claim> {
         let mut claims: BTreeSet<&Claim> = self.objects.values().flat_map(|object| &object.certificate_only).collect();
@@ -244,7 +275,7 @@ impl Registry {
     /// Returns the part of an object that data planes may serve, and what was removed.
     #[must_use]
     pub fn allowed(&self, key: &Key) -> Option<(Source, Rejection)> {
-        let Object { source, claims, certificate_only, decision } = self.objects.get(key)?;
+        let Object { source, claims, certificate_only, decision, .. } = self.objects.get(key)?;
         let mut source = source.clone();
 
         let mut denied = BTreeMap::new();
@@ -253,6 +284,10 @@ impl Registry {
                 Ok(grant) => source.claims.push((claim.clone(), grant.clone())),
                 Err(HostTaken { owner }) => _ = denied.insert((claim.host.as_str(), &claim.claimant), owner),
             }
+        }
+
+        for (claim, HostTaken { owner }) in &decision.denied_challenges {
+            denied.insert((claim.host.as_str(), &claim.claimant), owner);
         }
 
         let mut rejection = Rejection { over_budget: decision.over_budget, ..Rejection::default() };
@@ -314,6 +349,23 @@ impl Registry {
     pub fn is_enforced(&self) -> bool {
         self.enforced
     }
+}
+
+/// Removes the claims of a source that does nothing but answer ACME challenges, and returns them.
+fn take_challenged(source: &mut Source) -> BTreeSet<Claim> {
+    let parts = &source.dedicated;
+    let routes: Vec<&Route> = source.routes.iter().chain(parts.iter().flat_map(|part| &part.routes)).collect();
+    let mut listeners = source.listeners.iter().chain(parts.iter().flat_map(|part| &part.listeners));
+
+    // A Gateway has claims but no routes, and an Ingress with a certificate claims its hosts through listeners.
+    let is_solver = !routes.is_empty()
+        && routes.into_iter().all(solver::is_solver)
+        && listeners.all(|listener| listener.claimant.is_none());
+    if !is_solver {
+        return BTreeSet::new();
+    }
+
+    std::mem::take(&mut source.claims).into_iter().map(|(claim, _)| claim).collect()
 }
 
 #[cfg(test)]

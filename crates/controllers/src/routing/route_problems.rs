@@ -6,6 +6,7 @@ mod backends;
 mod certificates;
 mod classes;
 mod gateways;
+mod issuers;
 mod policies;
 pub(crate) mod targets;
 #[cfg(test)]

@@ -51,6 +51,36 @@ fn only_annotated_objects_request_certificates() {
 }
 
 #[test]
+fn secret_that_cert_manager_was_asked_for_is_left_to_it() {
+    let secret = Name::new("d", "tls");
+    let plain = object("Ingress", "true", json!({ "tls": [{ "hosts": ["a.test"], "secretName": "tls" }] }));
+    let mut with_issuer = plain.clone();
+    with_issuer["metadata"]["annotations"]["cert-manager.io/issuer"] = "ca".into();
+
+    let certificate_in = |namespace: &str| {
+        let mut managed = ManagedSecrets::default();
+        managed.add(&json!({ "metadata": { "namespace": namespace }, "spec": { "secretName": "tls" } }));
+        Some(managed)
+    };
+
+    for (ingresses, managed, expect) in [
+        (vec![&with_issuer], None, false),
+        (vec![&with_issuer], certificate_in("other"), true),
+        (vec![&with_issuer, &plain], certificate_in("other"), true),
+        (vec![&plain], certificate_in("other"), false),
+        (vec![&plain], certificate_in("d"), true),
+    ] {
+        let mut desired = DesiredCertificates::new();
+        for ingress in &ingresses {
+            merge(&mut desired, of_ingress(ingress));
+        }
+
+        let is_left = desired[&secret].is_left_to_cert_manager(&secret, managed.as_ref());
+        assert_eq!(is_left, expect, "{ingresses:?} {managed:?}");
+    }
+}
+
+#[test]
 fn unissuable_certificate_reports_fix() {
     let desired_cert = |hosts: &[&str]| DesiredCertificate {
         hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
@@ -81,7 +111,10 @@ fn renews_after_two_thirds_of_lifetime() {
     let pem = made.pem();
     let hosts = |host: &str| BTreeSet::from([host.to_owned()]);
     let mine = secret(Some("x"), &pem);
+    let mut taken_over = mine.clone();
+    taken_over["metadata"]["annotations"]["cert-manager.io/certificate-name"] = "web".into();
     for (secret, host, directory, day, expect) in [
+        (&taken_over, "a.test", "x", "2026-03-02", Due::Foreign),
         (&mine, "a.test", "x", "2026-02-01", Due::At(at("2026-03-01") + jiff::SignedDuration::from_hours(8))),
         (&mine, "a.test", "x", "2026-03-02", Due::Now),
         (&mine, "b.test", "x", "2026-02-01", Due::Now),

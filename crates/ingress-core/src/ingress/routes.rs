@@ -14,11 +14,11 @@ use super::routing::RoutingAnnotations;
 use super::{CHALLENGES, HTTP, HTTPS, PORTS, Report};
 use crate::claims::Claimant;
 use crate::options::Canary;
-use crate::regex;
 use crate::source::{
     Backend, Declared, Dialect, Filter, Listener, Match, Name, PathChange, PathMatch, PathMatcher, Protocol, Redirect,
     Rewrite, Route, Rule, RuleKind, ToHttps,
 };
+use crate::{regex, solver};
 
 /// Translates `spec.rules` and `spec.defaultBackend`.
 pub(super) struct RuleReader<'a> {
@@ -124,6 +124,8 @@ fn conditions(written: &str, kind: RuleKind, annotations: &RoutingAnnotations) -
         (RuleKind::Exact, _) | (RuleKind::ImplementationSpecific, Some(PathMatcher::Exact)) => {
             PathMatch::Exact(written.to_owned())
         }
+        // cert-manager writes this type before version 1.18. Only an exact path outranks Mesh's own responder.
+        (RuleKind::ImplementationSpecific, _) if solver::is_token_path(written) => PathMatch::Exact(written.to_owned()),
         (RuleKind::ImplementationSpecific, Some(PathMatcher::Regex)) => {
             PathMatch::Regex(regex::anywhere(written), false)
         }

@@ -10,6 +10,7 @@ use crate::ingress::{HTTP, HTTPS, PORTS};
 use crate::options::Canary;
 use crate::regex::budget::{self, RegexCache};
 use crate::settings::ProxySettings;
+use crate::solver;
 use crate::source::{
     Dedicated, EntryPoints, Filter, LEVEL, Listener, Match, Name, PathMatcher, Protocol, Route, Routing, Rule,
     RuleKind, RuleObject, Source,
@@ -296,6 +297,11 @@ fn without_options(object: &RuleObject) -> Arc<RuleObject> {
 fn link(mut rule: Rule, owner: &Arc<RuleObject>) -> Rule {
     if rule.guarded && !rule.filters.is_empty() {
         rule.filters.remove(0);
+    }
+
+    if let Some(options) = solver::options(&rule, &owner.options) {
+        rule.object = Arc::new(RuleObject { name: owner.name.clone(), options: Arc::new(options), ..**owner });
+        return rule;
     }
 
     // A blocked rule, a redirect to another host and an ACME responder have no backends, and need no options.

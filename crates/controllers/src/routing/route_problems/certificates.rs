@@ -2,45 +2,38 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::ingress::INGRESS;
 use api::kinds::secret::SECRET;
 use api::meta;
 use api_json::Value;
 use api_views::Ingress;
-use ingress_core::acme::{self, settings};
 use ingress_core::certificate::Certificate;
 use ingress_core::{Listener, Name, Protocol, Source, host};
 use jiff::Timestamp;
 
+use super::issuers::{Issuance, Issuers};
 use super::{Problem, ProxyState, Reporting};
 use crate::View;
-
-/// The annotations that ask cert-manager for a certificate.
-const CERT_MANAGER_ANNOTATIONS: [&str; 2] = ["cert-manager.io/cluster-issuer", "cert-manager.io/issuer"];
 
 /// Checks the certificates of Ingresses and Gateways.
 pub(super) struct Checker<'a> {
     view: &'a dyn View,
     proxy: &'a ProxyState,
     now: Timestamp,
-    has_cert_manager: bool,
-    has_acme: bool,
+    issuers: Issuers<'a>,
     /// The host patterns for which any object names a Secret.
     secured_hosts: BTreeSet<&'a str>,
 }
 
 impl<'a> Checker<'a> {
     pub(super) fn new(view: &'a dyn View, proxy: &'a ProxyState, now: Timestamp) -> Self {
-        let acme_settings = view.get(&CONFIG_MAP, "kube-system", settings::NAME);
         let secured = proxy.sources.values().flat_map(listeners).filter(|listener| !listener.certificates.is_empty());
 
         Self {
             view,
             proxy,
             now,
-            has_cert_manager: view.catalog().group("cert-manager.io").is_some(),
-            has_acme: settings::Settings::read(acme_settings.as_deref()).enabled,
+            issuers: Issuers::read(view),
             secured_hosts: secured.map(|listener| listener.host.as_str()).collect(),
         }
     }
@@ -55,48 +48,24 @@ impl<'a> Checker<'a> {
             return problems;
         }
 
-        let reporting = if self.has_issuer(object) { Reporting::IfLasting } else { Reporting::Immediate };
+        let secrets: Vec<&Name> = listeners(source).flat_map(|listener| &listener.certificates).collect();
+        let issuance = self.issuers.check(object, &secrets);
+
+        let reporting =
+            if matches!(issuance, Issuance::Available) { Reporting::IfLasting } else { Reporting::Immediate };
         for listener in listeners(source) {
             // The proxy serves the first certificate.
             let secret = listener.certificates.first();
             problems.extend(secret.and_then(|secret| self.check_secret(secret, &listener.host, reporting)));
         }
 
-        problems.extend(self.check_issuer(object));
+        if let Issuance::Missing(problem) = issuance {
+            problems.push(problem);
+        }
         if is_ingress {
             problems.extend(self.check_rule_hosts(Ingress::of(object)));
         }
         problems
-    }
-
-    /// Returns whether the object requests a certificate from an issuer that is available.
-    fn has_issuer(&self, object: &Value) -> bool {
-        if requests_acme(object) {
-            return self.has_acme || self.has_cert_manager;
-        }
-        self.has_cert_manager && cert_manager_annotation(object).is_some()
-    }
-
-    /// Reports an object that requests a certificate from an issuer that is not available.
-    fn check_issuer(&self, object: &Value) -> Option<Problem> {
-        if self.has_issuer(object) {
-            return None;
-        }
-
-        let message = match cert_manager_annotation(object) {
-            Some(annotation) => format!(
-                "nothing issues or renews the certificate: annotation {annotation} needs cert-manager, which is not \
-                 installed; install it, or remove the annotation"
-            ),
-            None if requests_acme(object) => format!(
-                "nothing issues or renews the certificate: annotation {} needs accept-terms in ConfigMap \
-                 kube-system/{}, or cert-manager",
-                acme::ANNOTATION,
-                settings::NAME
-            ),
-            None => return None,
-        };
-        Some(Problem::new("CertificateIssuerMissing", message))
     }
 
     /// Reports a TLS Secret that is missing, unusable or expired, or that does not cover the host `pattern`.
@@ -159,12 +128,4 @@ impl<'a> Checker<'a> {
 
 fn listeners(source: &Source) -> impl Iterator<Item = &Listener> {
     source.listeners.iter().chain(source.dedicated.iter().flat_map(|part| &part.listeners))
-}
-
-fn requests_acme(object: &Value) -> bool {
-    meta::annotation(object, acme::ANNOTATION) == Some("true")
-}
-
-fn cert_manager_annotation(object: &Value) -> Option<&'static str> {
-    CERT_MANAGER_ANNOTATIONS.into_iter().find(|annotation| meta::annotation(object, annotation).is_some())
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
 use api::kinds::ingress_class::INGRESS_CLASS;
@@ -15,6 +16,7 @@ use ingress_core::ingress;
 use network_policy::proxy::{self, StandIns};
 
 use super::*;
+use crate::routing::test_definitions::{definition, stored_kind};
 use crate::world::World;
 
 fn ingress(annotations: Value, tls: Value) -> Value {
@@ -124,6 +126,48 @@ fn annotations() {
     ] {
         let annotated = ingress(json!({ annotation: value }), json!([{ "secretName": "tls" }]));
         check(working().with(&INGRESS, "a", "web", annotated), expected);
+    }
+}
+
+#[test]
+fn issuers() {
+    let certificate = stored_kind(&definition("cert-manager.io", "Certificate", "certificates", "Namespaced"));
+    let annotated = |annotations: &[&str]| {
+        let mut object = ingress(json!({}), json!([{ "secretName": "tls" }]));
+        for annotation in annotations {
+            object["metadata"]["annotations"][*annotation] = "true".into();
+        }
+
+        let settings = json!({ "data": { "accept-terms": "true" } });
+        working().with(&INGRESS, "a", "web", object).with(&CONFIG_MAP, "kube-system", "mesh-acme", settings)
+    };
+    let with_crds = |annotations: &[&str]| annotated(annotations).with_custom_kinds(&[certificate]);
+    let issuer = "cert-manager.io/issuer";
+    let acme = "kubernetes.io/tls-acme";
+
+    check(annotated(&[issuer, acme]), "");
+    check(with_crds(&[acme]), "");
+    check(with_crds(&[issuer]), "Immediate CertificateIssuerMissing");
+    check(with_crds(&[issuer, acme]), "annotation cert-manager.io/issuer needs cert-manager");
+
+    let request = json!({ "spec": { "secretName": "tls" } });
+    check(with_crds(&[]).with(certificate, "a", "web", request), "the Certificate for Secret tls needs");
+
+    let mut written = secret("*.home.test", 2040);
+    written["metadata"]["annotations"]["cert-manager.io/certificate-name"] = "web".into();
+    check(annotated(&[acme]).with(&SECRET, "a", "tls", written), "Secret tls is from cert-manager");
+
+    for (label, image, replicas, expected) in [
+        ("cert-manager", "mirror/controller", 1, ""),
+        ("renamed", "jetstack/cert-manager-controller", 1, ""),
+        ("webhook", "jetstack/cert-manager-webhook", 1, "needs cert-manager"),
+        ("cert-manager", "jetstack/cert-manager-controller", 0, "needs cert-manager"),
+    ] {
+        let deployment = json!({
+            "metadata": { "labels": { "app.kubernetes.io/name": label } },
+            "spec": { "replicas": replicas, "template": { "spec": { "containers": [{ "image": image }] } } },
+        });
+        check(with_crds(&[issuer]).with(&DEPLOYMENT, "b", "controller", deployment), expected);
     }
 }
 

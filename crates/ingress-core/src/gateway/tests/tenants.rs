@@ -81,6 +81,47 @@ fn ingresses_and_gateways_compete_for_the_same_hosts() {
     assert_eq!(outcome(&serve(Some(("infra", "x.apps.test")), &objects, None).0, "x.apps.test/"), "404");
 }
 
+const TOKEN: &str = "/.well-known/acme-challenge/token";
+
+/// Adds the route that cert-manager creates for a Certificate in `namespace`.
+fn with_solver(objects: Objects, namespace: &str, path: &str) -> Objects {
+    let parent = json!({ "name": "gw", "namespace": "infra" });
+    let mut route = route(parent, json!(["x.apps.test"]), json!([{ "name": namespace, "port": 80 }]));
+    route["spec"]["rules"][0]["matches"][0]["path"] = json!({ "type": "Exact", "value": path });
+    objects.with("httproutes", namespace, "solver", route)
+}
+
+#[test]
+fn the_owner_of_a_gateway_may_answer_challenges_for_its_routes() {
+    for hostname in ["", "*.apps.test"] {
+        for (namespace, path, expect) in
+            [("infra", TOKEN, "infra"), ("a", TOKEN, "a"), ("b", TOKEN, "a"), ("infra", "/login", "a")]
+        {
+            let objects = with_solver(with_route(shared(hostname), "a", &["x.apps.test"], "/"), namespace, path);
+            let (table, evaluated) = serve(None, &objects, None);
+            assert_eq!(outcome(&table, &format!("x.apps.test{path}")), expect, "{hostname} {namespace} {path}");
+
+            let accepted = &status(&evaluated, "httproutes", "solver")["parents"][0]["conditions"][0];
+            assert_eq!(accepted["status"] == "True", expect == namespace, "{accepted}");
+        }
+    }
+
+    // The host of an Ingress has nothing to do with the Gateway.
+    let (table, _) = serve(Some(("a", "x.apps.test")), &with_solver(shared(""), "infra", TOKEN), None);
+    assert_eq!(outcome(&table, &format!("x.apps.test{TOKEN}")), "404");
+}
+
+#[test]
+fn a_pending_challenge_does_not_reserve_its_host() {
+    for (namespace, expect) in [("infra", "infra"), ("b", "a")] {
+        let objects = with_route(with_solver(shared("*.apps.test"), namespace, TOKEN), "a", &["x.apps.test"], "/");
+        let (table, _) = serve(None, &objects, None);
+
+        assert_eq!(outcome(&table, "x.apps.test/"), "a");
+        assert_eq!(outcome(&table, &format!("x.apps.test{TOKEN}")), expect);
+    }
+}
+
 #[test]
 fn a_rule_that_cannot_be_served_does_not_fall_through() {
     let prefix = json!({ "value": "/admin" });
