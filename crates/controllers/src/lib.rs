@@ -41,7 +41,7 @@ pub use node::reachability::UNFIT;
 pub use node::{device_taint_eviction, node_lifecycle, pod_gc, resource_claim, taint_eviction};
 pub use plan::{Action, Event, Patch, Plan, Preconditions, Propagation, Target};
 pub use priority::Priority;
-pub use routing::{gateway, ingress, route_problems};
+pub use routing::{gateway, gateway_class, ingress, ingress_service, route_problems};
 pub use service::{
     api_address, cluster_services, endpoint_slice, endpoint_slice_mirroring, endpoints, load_balancer,
     metrics_services, service_cidr,
@@ -107,7 +107,9 @@ pub const CONTROLLERS: &[Controller] = &[
     ephemeral_volume::CONTROLLER,
     garbage_collector::CONTROLLER,
     gateway::CONTROLLER,
+    gateway_class::CONTROLLER,
     ingress::CONTROLLER,
+    ingress_service::CONTROLLER,
     job::CONTROLLER,
     k3s_compat::CONTROLLER,
     load_balancer::CONTROLLER,

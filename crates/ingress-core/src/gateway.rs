@@ -7,6 +7,7 @@
 mod attach;
 mod class;
 mod evaluator;
+mod features;
 mod grpc;
 mod http;
 mod listener;
@@ -20,6 +21,7 @@ use api::{condition, meta};
 use api_json::{Value, json};
 pub use class::shares_node_addresses;
 pub use evaluator::{GatewayEvaluator, Key};
+pub use features::retain_expressible;
 use jiff::Timestamp;
 pub(crate) use listener::own_certificates;
 

@@ -55,9 +55,12 @@ impl NodeServices {
     pub fn listeners(&self) -> [(&'static str, Pod); 3] {
         let dedicated_ports = [(HTTP, self.dedicated_port), (HTTPS, self.dedicated_port)];
 
+        // The ingress's Service leads to the overlay addresses too.
+        let shared_addresses = [&self.node_addresses[..], &self.dedicated_addresses[..]].concat();
+
         [
             ("the API", listener(&self.api_addresses, &[(API, self.api_port)])),
-            ("the shared ingress", listener(&self.node_addresses, &[(HTTP, 80), (HTTPS, 443)])),
+            ("the shared ingress", listener(&shared_addresses, &[(HTTP, 80), (HTTPS, 443)])),
             ("the dedicated ingress", listener(&self.dedicated_addresses, &dedicated_ports)),
         ]
     }

@@ -156,6 +156,8 @@ fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     ] {
         kubectl.prints("apply -f -", &definition(kind, plural, scope), &["created"])?;
     }
+    let features = "get gatewayclass mesh -o jsonpath={.status.supportedFeatures}";
+    kubectl.becomes(features, &["HTTPRouteRetry", "!GRPCRoute"], PROPAGATION_LIMIT)?;
     eventually("the CRDs are served", PROPAGATION_LIMIT, || {
         kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute"])
     })?;
@@ -309,6 +311,9 @@ fn external_requests_reach_pods_through_every_node() {
         expect_on_all(&sandbox, "plain.test", "/api/", "web-")?;
         expect_on_all(&sandbox, "plain.test", "/other", " 404 ")?;
         expect_on_all(&sandbox, "guarded.test", "/", " 503 ")
+    });
+    step("a Service leads to the proxies", || {
+        becomes("get -n kube-system endpointslice mesh-ingress", &["80,443", "10.42.0.1"]).run(&kubectl, "a")
     });
     step("another namespace cannot serve a host until it is shared", || owned(&sandbox, &kubectl));
     step("a certificate is served once its Secret exists, and clients are redirected to HTTPS", || {

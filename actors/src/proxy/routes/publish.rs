@@ -152,6 +152,10 @@ impl Publisher {
 
     /// Enqueues status updates for `objects`, and for those whose findings have changed. The leader writes them.
     fn enqueue_statuses(&self, old: &GatewayEvaluator, new: &GatewayEvaluator, mut objects: BTreeSet<Key>) {
+        if old.has_routes() != new.has_routes() || old.findings.excluded_nodes != new.findings.excluded_nodes {
+            self.queues.refresh(controllers::ingress_service::CONTROLLER.name, controllers::Key::default());
+        }
+
         let old = &old.findings;
         let new = &new.findings;
         for change in old.ingresses.diff(&new.ingresses) {

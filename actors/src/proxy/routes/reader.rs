@@ -269,7 +269,7 @@ impl RouteReader {
     fn publish_stand_ins(&mut self, view: &View, are_inputs_changed: bool) {
         let object = stand_ins::object();
 
-        if self.evaluator.findings.ingresses.is_empty() && self.evaluator.gateways().next().is_none() {
+        if !self.evaluator.has_routes() {
             self.publish(&object, None);
         } else if are_inputs_changed || !self.published.contains_key(&object) {
             self.publish(

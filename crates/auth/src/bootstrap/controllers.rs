@@ -194,6 +194,11 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         ],
     ),
     (
+        // Mesh-specific: creates the GatewayClass `mesh`.
+        "gateway-class-controller",
+        &[named("patch", "", "namespaces", "kube-system"), on("create", "gateway.networking.k8s.io", "gatewayclasses")],
+    ),
+    (
         // Mesh-specific: creates the StorageClass and node labels that manifests for k3s rely on.
         // The name `k3s-compat-controller` stays with the different role that release 0.2.0 needs.
         "k3s-prerequisites-controller",
@@ -214,6 +219,16 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
             on("create,delete,patch", "", "services"),
             on(READ, "", "nodes,services"),
             EVENTS,
+        ],
+    ),
+    (
+        // Mesh-specific: maintains the Service kube-system/mesh-ingress and its EndpointSlice.
+        "ingress-service-controller",
+        &[
+            named("patch", "", "namespaces", "kube-system"),
+            on("create", "", "services"),
+            // Without `update` on all slices, admission would limit its endpoints as it does a tenant's.
+            on("create,delete,update", "discovery.k8s.io", "endpointslices"),
         ],
     ),
     (

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
+use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
 use api::kinds::secret::SECRET;
@@ -19,11 +20,11 @@ use api::meta;
 use api_json::Value;
 use api_views::Secret;
 use ingress_core::Name;
-use ingress_core::gateway::{DesiredStatus, GROUP, GatewayObjects};
+use ingress_core::gateway::{DesiredStatus, GROUP, GatewayObjects, retain_expressible};
 use jiff::Timestamp;
 
 use crate::node::node_addresses;
-use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
+use crate::{Action, Change, Controller, Key, Kinds, Object, Plan, View, Watch, change};
 
 /// The Gateway API controller.
 pub const CONTROLLER: Controller = Controller {
@@ -31,12 +32,15 @@ pub const CONTROLLER: Controller = Controller {
     account: "gateway-controller",
     watches: &[
         Watch { kinds: Kinds::Group(GROUP), keys: itself },
+        Watch { kinds: Kinds::One(&CUSTOM_RESOURCE_DEFINITION), keys: of_definition },
         Watch { kinds: Kinds::One(&SERVICE), keys: |change, keys| node_addresses::of_service(change, ALL, keys) },
         Watch { kinds: Kinds::One(&NODE), keys: |change, keys| node_addresses::of_node(change, ALL, keys) },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile,
 };
+
+pub(super) const CLASSES: &str = "gatewayclasses";
 
 /// The key for all Gateways, used when the addresses in their status may have changed.
 const ALL: Key = Key { namespace: String::new(), name: String::new() };
@@ -49,6 +53,23 @@ pub fn key(plural: &str, name: &Name) -> Key {
 
 fn itself(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(key(change.kind().plural, &Name::new(change.namespace(), change.name())));
+}
+
+/// Enqueues the classes, whose features depend on the CRDs.
+fn of_definition(change: &dyn Change, keys: &mut Vec<Key>) {
+    if !change.name().ends_with(GROUP) {
+        return;
+    }
+
+    let Some(classes) = kind(change.catalog(), CLASSES) else { return };
+    for class in change.list_in_namespace(classes) {
+        keys.push(key(CLASSES, &Name::new("", meta::name(&class))));
+    }
+}
+
+/// Returns the CRD of a Gateway API resource.
+pub(super) fn definition(view: &dyn View, plural: &str) -> Option<Object> {
+    view.get(&CUSTOM_RESOURCE_DEFINITION, "", &format!("{plural}.{GROUP}"))
 }
 
 /// Returns what Gateways and routes depend on in another object, besides its existence: a Namespace's labels, a TLS
@@ -66,7 +87,7 @@ pub fn relevant_state(object: &Value) -> (Vec<(String, String)>, Option<Value>) 
 }
 
 /// Returns the Gateway API kind with this plural, if its CRD is installed.
-fn kind(catalog: &Catalog, plural: &str) -> Option<&'static Kind> {
+pub(super) fn kind(catalog: &Catalog, plural: &str) -> Option<&'static Kind> {
     catalog.group(GROUP)?;
     catalog.stored().find(|kind| kind.group == GROUP && kind.plural == plural)
 }
@@ -90,6 +111,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         let Some(object) = view.get(kind, &name.namespace, &name.name) else { continue };
         let Some(mut evaluated) = evaluator.desired_status(plural, object, &addresses) else { continue };
 
+        retain_expressible(&mut evaluated.status, |plural| definition(view, plural));
+
         // Experimental CRDs before 1.2 give this field another type and would reject the whole status.
         if view.failure().is_some()
             && let Some(status) = evaluated.status.as_object_mut()
@@ -110,7 +133,7 @@ fn sync_service(view: &dyn View, key: &Key) -> Option<Action> {
 
     let objects = GatewayView(view);
     let gateway = objects.get("gateways", &Name::new(&key.namespace, name))?;
-    let class = objects.get("gatewayclasses", &ingress_core::gateway::class_of(&gateway))?;
+    let class = objects.get(CLASSES, &ingress_core::gateway::class_of(&gateway))?;
     service::sync(view, &gateway, &class)
 }
 

@@ -1,9 +1,9 @@
-//! The status and supported features of mesh's GatewayClasses. See <https://gateway-api.sigs.k8s.io/geps/gep-2162/>.
+//! The status of mesh's GatewayClasses. See <https://gateway-api.sigs.k8s.io/geps/gep-2162/>.
 
 use api::meta;
 use api_json::{Value, json};
 
-use super::{CONTROLLER, condition};
+use super::{CONTROLLER, condition, features};
 use crate::views::gateway_api::GatewayClass;
 
 /// If this annotation is `dedicated`, each Gateway of the class gets its own addresses.
@@ -12,52 +12,6 @@ const ADDRESSES: &str = "mesh.dev/addresses";
 /// The values that select the nodes' addresses. Any other value counts as `dedicated`, so that a typo neither removes
 /// addresses nor exposes routes on the nodes.
 const SHARED: [&str; 2] = ["", "shared"];
-
-/// Feature names as the upstream conformance suite uses them.
-const FEATURES: &[&str] = &[
-    "GRPCRoute",
-    "GRPCRouteNamedRouteRule",
-    "Gateway",
-    "GatewayHTTPListenerIsolation",
-    "GatewayPort8080",
-    "HTTPRoute",
-    "HTTPRoute303RedirectStatusCode",
-    "HTTPRoute307RedirectStatusCode",
-    "HTTPRoute308RedirectStatusCode",
-    "HTTPRouteBackendProtocolH2C",
-    "HTTPRouteBackendProtocolWebSocket",
-    "HTTPRouteBackendRequestHeaderModification",
-    "HTTPRouteBackendTimeout",
-    "HTTPRouteCORS",
-    "HTTPRouteDestinationPortMatching",
-    "HTTPRouteHostRewrite",
-    "HTTPRouteMethodMatching",
-    "HTTPRouteNamedRouteRule",
-    "HTTPRouteParentRefPort",
-    "HTTPRoutePathRedirect",
-    "HTTPRoutePathRewrite",
-    "HTTPRoutePortRedirect",
-    "HTTPRouteQueryParamMatching",
-    "HTTPRouteRequestMirror",
-    "HTTPRouteRequestMultipleMirrors",
-    "HTTPRouteRequestPercentageMirror",
-    "HTTPRouteRequestTimeout",
-    "HTTPRouteResponseHeaderModification",
-    "HTTPRouteRetry",
-    "HTTPRouteRetryBackendTimeout",
-    "HTTPRouteRetryConnectionError",
-    "HTTPRouteSchemeRedirect",
-    "ReferenceGrant",
-    "TLSRoute",
-];
-
-/// Features that require dedicated addresses.
-const DEDICATED_FEATURES: &[&str] = &[
-    "GatewayAddressEmpty",
-    "GatewayHTTPSListenerDetectMisdirectedRequests",
-    "GatewayInfrastructurePropagation",
-    "GatewayStaticAddresses",
-];
 
 pub(super) fn is_ours(class: &Value) -> bool {
     GatewayClass(class).controller_name() == CONTROLLER
@@ -81,10 +35,9 @@ fn message(class: &Value) -> String {
 
 /// Returns the status of a mesh GatewayClass.
 pub(super) fn status(class: &Value) -> Value {
-    let mut features = FEATURES.to_vec();
-    if is_dedicated(class) {
-        features.extend(DEDICATED_FEATURES);
-    }
+    let dedicated = if is_dedicated(class) { features::DEDICATED } else { &[] };
+    let mut features: Vec<&str> = features::SHARED.iter().chain(dedicated).map(|feature| feature.name).collect();
+
     // The API requires sorted features.
     features.sort_unstable();
 

@@ -140,6 +140,12 @@ impl GatewayEvaluator {
         self.gateways.keys()
     }
 
+    /// Returns whether Mesh serves any Ingress or Gateway.
+    #[must_use]
+    pub fn has_routes(&self) -> bool {
+        !self.findings.ingresses.is_empty() || !self.gateways.is_empty()
+    }
+
     /// Returns an object's contribution to the routing table.
     #[must_use]
     pub fn source(&self, key: &Key) -> Option<Source> {
