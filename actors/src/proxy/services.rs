@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use dataplane::objects::cluster_object;
 use dataplane::proxy::announcer::Announcer;
 use dataplane::proxy::health_check::HealthChecks;
 use dataplane::state::{DataPlaneState, Follower, TableSize};
@@ -17,7 +18,7 @@ use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::ruleset::Part;
 use net_pod::services::conntrack::{self, Conntrack};
 use net_pod::services::{
-    HostPorts, Nft, NftError, NodeNetwork, ObjectKey, Pools, Proxy, Service, Slice, Table, Topology,
+    Forwards, HostPorts, Nft, NftError, NodeNetwork, ObjectKey, Pools, Proxy, Service, Slice, Table, Topology,
 };
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::{Mutex, OnceCell};
@@ -216,12 +217,14 @@ impl Services {
             let key = ObjectKey::new(&object.namespace, &object.name);
             let parsed = match object.kind {
                 ObjectKind::Pools | ObjectKind::Excluded => continue,
-                ObjectKind::Route => {
+                ObjectKind::Route if object == cluster_object() => {
                     table.set_shared_ports(shared_ports(json.as_deref()));
                     continue;
                 }
+                ObjectKind::Route => read(json, Forwards::read).map(|forwards| table.set_forwards(key, forwards)),
                 ObjectKind::Service => read(json, Service::read).map(|service| table.set_service(key, service)),
-                ObjectKind::EndpointSlice => read(json, Slice::read).map(|slice| table.set_slice(key, slice)),
+                // A Gateway can forward to a headless Service.
+                ObjectKind::EndpointSlice => read(json, Slice::read_any).map(|slice| table.set_slice(key, slice)),
                 ObjectKind::Pod => read(json, HostPorts::read).map(|ports| table.set_pod(key, ports)),
                 _ => continue,
             };

@@ -58,7 +58,10 @@ impl Follower {
             Self::Ingress => !is_policy,
             // The routes without a namespace hold cluster-wide settings.
             Self::Dns if is_route => object.namespace.is_empty(),
-            Self::Services if is_route => *object == super::objects::cluster_object(),
+            // A Gateway has the TCP and UDP ports that the kernel forwards.
+            Self::Services if is_route => {
+                *object == super::objects::cluster_object() || object.name.starts_with("gateways/")
+            }
             Self::Services | Self::Dns => !is_policy && !is_route,
         }
     }

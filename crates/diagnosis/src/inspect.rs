@@ -16,9 +16,10 @@ use dataplane::feeder;
 use dataplane::feeder::policy_source::cluster_policies;
 use dataplane::feeder::pseudo_pods::{cluster_dns, node_services};
 use dataplane::objects::stand_ins;
-use net_pod::services::{ObjectKey, Service, Slice};
+use net_pod::dataplane::ObjectKind;
+use net_pod::services::{Forwards, ObjectKey, Service, Slice};
 use network_policy::{ClusterPolicy, Pod, Policy, labels};
-use node_base::handles::PublishedRoutes;
+use node_base::handles::{Published, PublishedRoutes};
 use supervisor::Error;
 use tokio::time::timeout;
 
@@ -63,7 +64,8 @@ pub async fn inspect(
             .filter_map(|(name, json)| Some((name, ClusterPolicy::read(&serde_json::from_slice(&json).ok()?)?)))
             .collect(),
         services: read(&services, Service::read),
-        slices: read(&slices, Slice::read),
+        slices: read(&slices, Slice::read_any),
+        forwards: forwards(routes.as_deref()),
         listeners: node_services.listeners().map(|(name, pod)| (ObjectKey::new("", name), pod)).into(),
         domain: feed.cluster.as_ref().map(|cluster| cluster.domain.clone()).unwrap_or_default(),
         members: feed.members.clone(),
@@ -91,6 +93,11 @@ async fn list(client: &Api, identity: ApiIdentity, kind: &'static Kind) -> Resul
         return Err(format!("timed out listing the cluster's {} from the voters", kind.plural).into());
     }
     Ok(informer.list())
+}
+
+fn forwards(published: Option<&Published>) -> Vec<Forwards> {
+    let routes = published.into_iter().flatten().filter(|(object, _)| object.kind == ObjectKind::Route);
+    routes.filter_map(|(_, json)| Forwards::read(json).ok()?).collect()
 }
 
 fn key(object: &Value) -> ObjectKey {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use membership_core::{Member, NodeId};
 use net_pod::pod::overlay_address;
 use net_pod::services::frontend::{Verdict, to_proxy, verdicts};
-use net_pod::services::{self, Frontend, ObjectKey, Service, Slice, Topology};
+use net_pod::services::{self, Forwards, Frontend, ObjectKey, Service, Slice, Topology};
 use network_policy::{
     ClusterPolicy, ConnectionPeer, Direction, Pod, Policy, PolicyVerdict, Protocol, evaluate_connection,
 };
@@ -27,6 +27,8 @@ pub(super) struct TraceInputs {
     pub(super) cluster: BTreeMap<String, ClusterPolicy>,
     pub(super) services: BTreeMap<ObjectKey, Service>,
     pub(super) slices: BTreeMap<ObjectKey, Slice>,
+    /// The TCP and UDP ports of Gateways.
+    pub(super) forwards: Vec<Forwards>,
     /// The pseudo-pods for the nodes' API and ingress ports.
     pub(super) listeners: BTreeMap<ObjectKey, Pod>,
     /// The cluster's DNS domain.
@@ -337,23 +339,34 @@ fn through_service(
         return pass("every node serves it locally", vec![SocketAddr::new(frontend.address, frontend.port)]);
     }
 
-    let mut frontends = if service.is_gateway {
-        let proxies: Vec<IpAddr> = source.into_iter().flat_map(overlay_addresses).collect();
-        to_proxy(service, &proxies)
-    } else {
+    let slices_of = |key: &ObjectKey| -> Vec<&Slice> {
         let in_namespace = inputs.slices.iter().filter(|(slice_key, _)| slice_key.namespace == key.namespace);
-        let slices: Vec<&Slice> =
-            in_namespace.map(|(_, slice)| slice).filter(|slice| slice.service == key.name).collect();
-        let topology =
-            source.map(|node| Topology { node: node.name.clone(), zone: node.zone.clone(), ..Topology::default() });
-        verdicts(service, &slices, &topology.unwrap_or_default())
+        in_namespace.map(|(_, slice)| slice).filter(|slice| slice.service == key.name).collect()
+    };
+    let topology =
+        source.map(|node| Topology { node: node.name.clone(), zone: node.zone.clone(), ..Topology::default() });
+    let topology = topology.unwrap_or_default();
+
+    let verdict = if service.is_gateway {
+        let proxies: Vec<IpAddr> = source.into_iter().flat_map(overlay_addresses).collect();
+        let forwards = inputs.forwards.iter().find(|forwards| forwards.service == *key);
+        let forwarded =
+            forwards.and_then(|forwards| forwards.verdicts(service, slices_of, &proxies, &topology).remove(&frontend));
+
+        if forwarded.is_none()
+            && let Some(Verdict::Serve { endpoints, .. }) = to_proxy(service, &proxies).remove(&frontend)
+        {
+            return pass("it belongs to a Gateway: the proxy on the pod's own node serves it", endpoints);
+        }
+        forwarded
+    } else {
+        verdicts(service, &slices_of(key), &topology).remove(&frontend)
     };
 
-    match frontends.remove(&frontend) {
-        Some(Verdict::Serve { endpoints, .. }) if service.is_gateway => {
-            pass("it belongs to a Gateway: the proxy on the pod's own node serves it", endpoints)
-        }
-        Some(Verdict::Serve { endpoints, .. }) => {
+    match verdict {
+        Some(Verdict::Serve { mut endpoints, .. }) => {
+            // A route's weights repeat its endpoints.
+            endpoints.dedup();
             pass(&format!("{} port {} has endpoints: {}", frontend.address, frontend.port, endpoints.len()), endpoints)
         }
         Some(Verdict::Refuse) => fail("no endpoint is ready: refused"),

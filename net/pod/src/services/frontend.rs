@@ -70,7 +70,7 @@ impl Frontend {
 pub enum Verdict {
     /// Forward them to an endpoint.
     Serve {
-        /// The endpoints. Never empty, and at most [`ENDPOINTS_LIMIT`].
+        /// The endpoints, sorted. Never empty, and at most [`ENDPOINTS_LIMIT`]. Repeating one raises its share.
         endpoints: Vec<SocketAddr>,
         /// The session affinity timeout in seconds.
         affinity_seconds: Option<u32>,
@@ -84,12 +84,12 @@ pub enum Verdict {
 }
 
 /// One address and port of a Service, with its traffic policy.
-struct ExposedPort {
-    address: IpAddr,
-    port: u16,
+pub(super) struct ExposedPort {
+    pub(super) address: IpAddr,
+    pub(super) port: u16,
     policy: Policy,
     /// Whether it is for clients outside the cluster.
-    outside: bool,
+    pub(super) outside: bool,
 }
 
 /// Returns all frontends of a Service.
@@ -155,7 +155,7 @@ pub(super) fn serving_endpoints(
 }
 
 /// Lists a Service port at each of its addresses in one IP family, and as a NodePort if it has one.
-fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<ExposedPort> {
+pub(super) fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<ExposedPort> {
     let policy = |local: bool| if local { Policy::Local } else { Policy::Cluster };
     let internal = policy(service.internal_local);
     let external = policy(service.external_local);
@@ -175,7 +175,7 @@ fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<E
 }
 
 /// Returns the endpoints of a Service port in one IP family, each with the port number from its slice.
-fn candidates<'a>(slices: &[&'a Slice], port: &ServicePort, family: Family) -> Vec<Candidate<'a>> {
+pub(super) fn candidates<'a>(slices: &[&'a Slice], port: &ServicePort, family: Family) -> Vec<Candidate<'a>> {
     let mut candidates = Vec::new();
     for slice in slices {
         let fits = |candidate: &&SlicePort| {

@@ -4,7 +4,7 @@
 //! An endpoint keeps its slot while it serves, and the last endpoint fills a freed slot. Adding or removing one
 //! endpoint therefore changes two or three elements, however many endpoints there are.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
@@ -80,21 +80,28 @@ impl FrontendState {
             Verdict::Refuse | Verdict::Drop => (&[][..], None, false),
         };
 
-        // Remove the endpoints that are gone. The last slot moves into each gap.
+        let mut missing = BTreeMap::<SocketAddr, usize>::new();
+        for endpoint in endpoints {
+            *missing.entry(*endpoint).or_default() += 1;
+        }
+
+        // Remove the slots that are no longer needed. The last slot moves into each gap.
         let mut slots = before.map(|state| state.slots.clone()).unwrap_or_default();
         let mut at = 0;
         while at < slots.len() {
-            // Endpoint selection returns `endpoints` sorted.
-            match endpoints.binary_search(&slots[at].endpoint) {
-                Ok(_) => at += 1,
-                Err(_) => drop(slots.swap_remove(at)),
+            match missing.get_mut(&slots[at].endpoint) {
+                Some(count @ 1..) => {
+                    *count -= 1;
+                    at += 1;
+                }
+                _ => drop(slots.swap_remove(at)),
             }
         }
 
-        let known: BTreeSet<_> = slots.iter().map(|slot| slot.endpoint).collect();
-        for endpoint in endpoints.iter().filter(|endpoint| !known.contains(endpoint)) {
-            let id = free_id(&slots, endpoint);
-            slots.push(Slot { endpoint: *endpoint, id });
+        for (endpoint, count) in missing.into_iter().filter(|(_, count)| *count > 0) {
+            // Only affinity uses the ID, and it never goes with repeated endpoints.
+            let id = free_id(&slots, &endpoint);
+            slots.extend(std::iter::repeat_n(Slot { endpoint, id }, count));
         }
 
         // Hashed clients must find an endpoint that comes back in its old slot.

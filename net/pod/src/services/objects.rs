@@ -44,7 +44,7 @@ impl Protocol {
 }
 
 /// Namespace and name of an object.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 pub struct ObjectKey {
     /// The object's namespace.
     pub namespace: String,

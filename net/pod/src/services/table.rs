@@ -10,6 +10,7 @@ use super::batch::{Batch, Withdrawn};
 use super::chain::{Chain, Fence};
 use super::choose::Topology;
 use super::dns::DNS_PORT;
+use super::forwards::Forwards;
 use super::frontend::{Family, Frontend, Verdict, serving_endpoints, to_proxy, verdicts};
 use super::frontend_state::{Element, FrontendState, SharedElement, source_fence};
 use super::host_ports::HostPorts;
@@ -35,6 +36,8 @@ pub struct Table {
     slices: BTreeMap<ObjectKey, Slice>,
     slices_of: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     pods: BTreeMap<ObjectKey, HostPorts>,
+    /// By Gateway.
+    forwards: BTreeMap<ObjectKey, Forwards>,
     /// The DNS server's port, if it is not the standard one.
     dns_port: Option<u16>,
     /// TCP ports of nodes at which the ingress proxy receives the connections for a Service.
@@ -60,6 +63,7 @@ impl Table {
             slices: BTreeMap::new(),
             slices_of: BTreeMap::new(),
             pods: BTreeMap::new(),
+            forwards: BTreeMap::new(),
             dns_port: None,
             shared_ports: BTreeSet::new(),
             changed: BTreeSet::new(),
@@ -96,6 +100,17 @@ impl Table {
             None => drop(self.pods.remove(&key)),
         }
         self.changed.insert(Owner::Pod(key));
+    }
+
+    /// Sets the forwarded ports of a Gateway, or removes them with `None`.
+    pub fn set_forwards(&mut self, gateway: ObjectKey, forwards: Option<Forwards>) {
+        let before = self.forwards.remove(&gateway);
+        if before != forwards {
+            let services = before.iter().chain(&forwards).map(|forwards| forwards.service.clone());
+            self.changed.extend(services.map(Owner::Service));
+        }
+
+        self.forwards.extend(forwards.map(|forwards| (gateway, forwards)));
     }
 
     /// Redirects cluster DNS to another port. `None` means the standard port.
@@ -244,6 +259,12 @@ impl Table {
 
     /// Returns all changes since the last call.
     pub fn batch(&mut self) -> Batch {
+        for forwards in self.forwards.values() {
+            if forwards.backends().any(|backend| self.changed.contains(&Owner::Service(backend.clone()))) {
+                self.changed.insert(Owner::Service(forwards.service.clone()));
+            }
+        }
+
         let mut frontends = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
             frontends.extend(self.claim(key));
@@ -332,10 +353,22 @@ impl Table {
 
     fn service_frontends(&self, key: &ObjectKey) -> BTreeMap<Frontend, Verdict> {
         match self.services.get(key) {
-            Some(service) if service.is_gateway => to_proxy(service, &self.node_network.overlay),
+            Some(service) if service.is_gateway => self.gateway_frontends(key, service),
             Some(service) => verdicts(service, &self.service_slices(key), &self.topology),
             None => BTreeMap::new(),
         }
+    }
+
+    /// A Gateway's ports lead to the ingress proxy, except those that it forwards.
+    fn gateway_frontends(&self, key: &ObjectKey, service: &Service) -> BTreeMap<Frontend, Verdict> {
+        let overlay = &self.node_network.overlay;
+        let mut frontends = to_proxy(service, overlay);
+
+        if let Some(forwards) = self.forwards.values().find(|forwards| forwards.service == *key) {
+            let slices_of = |backend: &ObjectKey| self.service_slices(backend);
+            frontends.extend(forwards.verdicts(service, slices_of, overlay, &self.topology));
+        }
+        frontends
     }
 
     /// Returns the frontends that redirect port 53 to the DNS server. There are none if the server has that port.

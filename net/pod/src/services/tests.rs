@@ -82,6 +82,42 @@ fn check(change: impl FnOnce(&mut Table), expect: &[&str]) {
 const FRONT: &str = "10.43.0.5 . 6 . 80";
 
 #[test]
+fn forwarded_port_follows_its_weights_and_the_endpoints_of_its_backends() {
+    let forwards = |web: u32, other: u32| {
+        let backend = |name: &str, weight: u32| json!({ "service": { "namespace": "default", "name": name }, "portName": "", "weight": weight });
+        let port = json!({ "protocol": "TCP", "port": 80, "backends": [backend("web", web), backend("other", other)] });
+        let forwards = json!({ "service": { "namespace": "default", "name": "gateway" }, "ports": [port] });
+        Forwards::read(json!({ "forwards": forwards }).to_string().as_bytes()).unwrap()
+    };
+    let slots = |table: &mut Table| {
+        table.batch();
+        let (_, elements) = table.everything();
+        let own: Vec<_> =
+            elements.iter().filter(|one| one.set == "slots4" && one.key.starts_with("10.43.0.9 ")).collect();
+        ["10.42.0.1 . 7445", "10.42.0.2 . 8080", "10.42.0.7 . 9090"]
+            .map(|target| own.iter().filter(|one| one.data == target).count())
+    };
+
+    let mut table = table();
+    let gateway = service("10.43.0.9", &json!({})).map(|service| Service { is_gateway: true, ..service });
+    table.set_service(key("gateway"), gateway);
+    table.set_forwards(key("g"), forwards(3, 1));
+    assert_eq!(slots(&mut table), [25, 25, 0]);
+
+    table.set_slice(key("other-1"), slice("other", "TCP", 9090, &pods(&[7])));
+    assert_eq!(slots(&mut table), [0, 25, 25]);
+
+    table.set_forwards(key("g"), forwards(3, 7));
+    assert_eq!(slots(&mut table), [0, 10, 70]);
+
+    table.set_forwards(key("g"), forwards(1, 0));
+    assert_eq!(slots(&mut table), [0, 1, 0]);
+
+    table.set_forwards(key("g"), None);
+    assert_eq!(slots(&mut table), [1, 0, 0]);
+}
+
+#[test]
 fn new_service_adds_chain_and_elements() {
     let text = table().batch().text();
     let slots = [(2, 1_296_367_616), (3, 1_296_367_617), (4, 1_296_367_618)];

@@ -117,6 +117,24 @@ fn gateway_service_leads_to_local_proxy() {
 }
 
 #[test]
+fn forwarded_port_of_a_gateway_leads_to_the_backends_of_its_route() {
+    let mut inputs = inputs();
+    let front = inputs.services[&ObjectKey::new("a", "front")].clone();
+    inputs.services.insert(ObjectKey::new("a", "gateway"), Service { is_gateway: true, ..front });
+
+    let backend = json!({ "service": { "namespace": "a", "name": "front" }, "portName": "", "weight": 1 });
+    let port = json!({ "protocol": "TCP", "port": 80, "backends": [backend, backend] });
+    let source = json!({ "forwards": { "service": { "namespace": "a", "name": "gateway" }, "ports": [port] } });
+    inputs.forwards.extend(Forwards::read(source.to_string().as_bytes()).unwrap());
+
+    for (from, reached) in [("a/shop", true), ("a/other", false)] {
+        let found = trace(&inputs, from, "gateway:80", "tcp").unwrap();
+        let [path] = &found.paths[..] else { panic!("expected one path") };
+        assert_eq!((&*path.destination, path.reached), ("10.42.1.2:8080 (a/web)", reached));
+    }
+}
+
+#[test]
 fn names_denying_cluster_policy_rule() {
     let rule = json!({ "name": "no-web", "action": "Deny", "from": [{ "namespaces": {} }] });
     let ssh = json!({
