@@ -54,7 +54,9 @@ impl Trust {
         CertificateDer::pem_slice_iter(bundle).collect::<Result<_, _>>().map(Self::Only)
     }
 
-    fn cas(&self) -> Option<Vec<CertificateDer<'static>>> {
+    /// Returns the trusted certificates, or `None` if any is accepted.
+    #[must_use]
+    pub fn cas(&self) -> Option<Vec<CertificateDer<'static>>> {
         let system = || SYSTEM_CAS.iter().map(|ca| CertificateDer::from_slice(ca));
 
         match self {
@@ -105,7 +107,11 @@ impl Tls {
         }
     }
 
-    fn config(&self) -> Result<ClientConfig, rustls::Error> {
+    /// Returns the configuration for a caller that performs the handshake itself.
+    ///
+    /// # Errors
+    /// Fails if the provider supports no protocol version.
+    pub fn config(&self) -> Result<ClientConfig, rustls::Error> {
         let builder = match self.trust.cas() {
             None => tls_compat::insecure::builder(),
             Some(cas) => ClientConfig::builder_with_details(tls_compat::provider(), clock::for_tls())

@@ -16,7 +16,7 @@ pub use steps::{
     AddressStrategy, Allowlist, ErrorPage, ForwardAuth, Headers, LimitKey, PathEdit, Step, UrlEdit, UrlRedirect,
 };
 
-use crate::source::{Backend, Filter, PathChange};
+use crate::source::{Backend, Filter, Name, PathChange};
 use crate::template::Template;
 
 /// The options of one Ingress.
@@ -123,6 +123,22 @@ pub struct BackendTls {
     pub verifies: bool,
     /// The trusted CAs, in PEM. Empty means those of the node.
     pub cas: String,
+    /// If not empty, the certificate must have one of these names instead of `server_name`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alt_names: Vec<AltName>,
+    /// The Secret with the proxy's own certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_certificate: Option<Name>,
+}
+
+/// A subject alternative name of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AltName {
+    /// A DNS name.
+    Hostname(String),
+    /// A URI, such as a SPIFFE ID.
+    Uri(String),
 }
 
 /// Substitutions in a backend's response.

@@ -1,9 +1,10 @@
 //! The listeners and routes that one object contributes.
 //!
 //! **Wire format**: voters send sources to nodes as JSON, and the data plane persists them. Fields are only ever added.
-//! A new feature raises [`LEVEL`] if a node that ignored it would expose a protected path.
+//! A new feature raises [`LEVEL_MAX`] if a node that ignored it would expose a protected path.
 
 mod filter;
+mod forward;
 mod routing;
 
 use std::collections::BTreeSet;
@@ -12,18 +13,22 @@ use std::sync::Arc;
 
 use api_json::{Value, json};
 pub use filter::{Cors, Filter, HeaderChange, Mirror, PathChange, Redirect, Rewrite};
+pub use forward::{Forward, ForwardBackend, Forwards, Transport};
 use ipnet::IpNet;
 pub use routing::{Declared, Dialect, EntryPoints, PathMatcher, Routing, RuleKind};
 use serde::{Deserialize, Serialize};
 
 use crate::claims::{Claim, Claimant, Grant};
-use crate::options::{Canary, Options};
+use crate::options::{BackendTls, Canary, ClientCa, Options};
 use crate::reach::Reach;
 use crate::settings::ProxySettings;
 
-/// The feature level that this version supports. Data planes of the first release drop a source of a higher level,
-/// which hands its paths to other rules. Prefer to express a protection with level 1 features.
+/// The feature level of most sources. Prefer to express a protection with its features.
 pub const LEVEL: u32 = 1;
+
+/// The highest level that this version supports. It adds [`Rule::client_ca`], [`Rule::terminates_tls`] and
+/// [`Backend::tls`].
+pub const LEVEL_MAX: u32 = 2;
 
 /// Everything that one Ingress, Gateway or route contributes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -56,6 +61,9 @@ pub struct Source {
     /// The cluster-wide settings. One source has them, and nothing else.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<ProxySettings>,
+    /// A Gateway's TCP and UDP listeners. The proxy ignores them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwards: Option<Forwards>,
     /// The memory that its regular expressions take in a data plane, in bytes. Only voters use it.
     #[serde(skip)]
     pub regex_bytes: usize,
@@ -252,6 +260,12 @@ pub struct Rule {
     /// Whether the first filter responds with 503 only for the sake of data planes that ignore [`Source::options`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub guarded: bool,
+    /// What the listener of a Gateway requires of its clients' certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_ca: Option<Arc<ClientCa>>,
+    /// For a passthrough route: whether the proxy terminates TLS, and passes on the decrypted stream.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub terminates_tls: bool,
     /// Set in a [`crate::Table`]: what the rule shares with the other rules of its object.
     #[serde(skip)]
     pub object: Arc<RuleObject>,
@@ -284,6 +298,17 @@ impl Rule {
     pub(crate) fn guard(&mut self) {
         self.filters.insert(0, Filter::Respond(503));
         self.guarded = true;
+    }
+
+    /// Visits its backends, and those that its filters mirror to.
+    pub(crate) fn visit_backends(&mut self, mut visit: impl FnMut(&mut Backend)) {
+        self.backends.iter_mut().for_each(&mut visit);
+
+        for filter in self.filters.iter_mut().chain(self.backends.iter_mut().flat_map(|backend| &mut backend.filters)) {
+            if let Filter::Mirror(mirror) = filter {
+                visit(&mut mirror.backend);
+            }
+        }
     }
 
     /// Returns whether the rule responds with an error to every client.
@@ -400,6 +425,9 @@ pub struct Backend {
     /// The addresses that `external` may resolve to.
     #[serde(skip_serializing_if = "Reach::is_default")]
     pub reach: Reach,
+    /// The TLS that a BackendTLSPolicy requires, whichever protocol the backend speaks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<Arc<BackendTls>>,
 }
 
 /// A port of a Service, by number or name.
@@ -463,6 +491,20 @@ mod tests {
     }
 
     #[test]
+    fn decodes_the_tls_and_forwards_of_gateways() {
+        let tls = r#"{"serverName":"a.test","verifies":true,"cas":"","altNames":[{"uri":"spiffe://a"},{"hostname":"b.test"}],"clientCertificate":{"namespace":"d","name":"c"}}"#;
+        let forwards = r#"{"service":{"namespace":"d","name":"g"},"ports":[{"protocol":"UDP","port":53,"backends":[{"service":{"namespace":"d","name":"dns"},"portName":"a","weight":1}]}]}"#;
+        let rule = format!(r#"{{"terminatesTls":true,"clientCa":{{"pem":"x"}},"backends":[{{"tls":{tls}}}]}}"#);
+        let sample = format!(r#"{{"needs":2,"forwards":{forwards},"routes":[{{"rules":[{rule}]}}]}}"#);
+
+        let source = Source::decode(sample.as_bytes()).expect("the sample");
+        let rule = &source.routes[0].rules[0];
+        assert!(source.needs == LEVEL_MAX && rule.terminates_tls && rule.client_ca.is_some());
+        assert_eq!(serde_json::to_string(&rule.backends[0].tls).expect("JSON"), tls);
+        assert_eq!(serde_json::to_string(&source.forwards).expect("JSON"), forwards);
+    }
+
+    #[test]
     fn decodes_v1_sources() {
         let sample = r#"{"needs":1,"created":"2026-01-01T00:00:00Z","listeners":[{"port":443,"protocol":"https","host":"a.test","certificates":[{"namespace":"d","name":"tls"}]}],"routes":[{"ports":[80,443],"hosts":["a.test"],"except":[],"passthrough":false,"rules":[{"matches":[{"path":{"exact":"/a"},"method":"GET","headers":[{"name":"x","value":"1","regex":false}],"query":[]}],"clients":["10.0.0.0/8"],"refusedClients":[],"toHttps":"withCertificate","filters":[{"redirect":{"scheme":"https","host":null,"port":null,"path":{"prefix":"/b"},"status":302}}],"backends":[{"service":{"namespace":"d","name":"web"},"port":{"number":80},"weight":1,"speaks":"h2c","filters":[]}],"requestTimeout":null,"backendTimeout":500,"bodyLimit":null}]}]}"#;
         let read: Source = serde_json::from_str(sample).expect("the sample");
@@ -480,6 +522,6 @@ mod tests {
         assert!(serde_json::to_string(&read).expect("JSON").ends_with(&own[1..]));
         let later: Source =
             serde_json::from_str(r#"{"needs":9,"later":1,"routes":[{}]}"#).expect("a newer version's source");
-        assert!(later.needs > LEVEL);
+        assert!(later.needs > LEVEL_MAX);
     }
 }

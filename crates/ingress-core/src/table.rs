@@ -183,7 +183,26 @@ impl Table {
     /// Returns whether the TLS handshake for an SNI name must request a client certificate.
     #[must_use]
     pub fn wants_client_certificate(&self, port: u16, name: &str) -> bool {
-        self.hosts.matching(name).any(|host| self.first(host, &host.client_cas, port, name).is_some())
+        self.hosts.matching(name).any(|host| {
+            self.first(host, &host.client_cas, port, name).is_some()
+                || (host.has_listener_cas && self.rules(host, port, name).any(|rule| rule.client_ca.is_some()))
+        })
+    }
+
+    /// Returns the CA that all rules for an SNI name require, so that the handshake can reject other clients.
+    #[must_use]
+    pub fn required_client_ca(&self, port: u16, name: &str) -> Option<Arc<ClientCa>> {
+        let host = self.hosts.matching(name).find(|host| self.rules(host, port, name).next().is_some())?;
+        let mut cas = self.rules(host, port, name).map(|rule| rule.client_ca.as_ref());
+
+        let first = cas.next()??;
+        (!first.optional && cas.all(|other| other == Some(first))).then(|| first.clone())
+    }
+
+    /// Iterates over a host's rules that apply to a port and name.
+    fn rules<'a>(&'a self, host: &'a VirtualHost, port: u16, name: &'a str) -> impl Iterator<Item = &'a Rule> {
+        let applies = self.applies(host, name);
+        host.entries.iter().filter(move |entry| entry.has_port(port) && applies(entry)).map(|entry| &*entry.rule)
     }
 
     /// Returns whether this port has TLS passthrough routes.

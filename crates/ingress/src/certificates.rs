@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
+use ingress_core::options::{BackendTls, ClientCa};
 use ingress_core::{Name, host};
 use rustls::ServerConfig;
 use rustls::crypto::ring;
@@ -13,8 +14,10 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::State;
+use crate::body::Error;
 use crate::handler::Client;
+use crate::pool::tls::ClientTls;
+use crate::{State, client_certificates};
 
 /// Why a Secret's certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -66,6 +69,14 @@ impl State {
         let table = self.table.load();
         self.certificates.load().find(table.at(gateway, port)?.certificates(port, host))
     }
+
+    /// Completes a backend's TLS settings with the client certificate that they name.
+    pub(crate) fn client_tls(&self, settings: &Arc<BackendTls>) -> Result<ClientTls, Error> {
+        let load = |secret| self.certificates.load().0.get(secret).cloned().ok_or("the client certificate is unusable");
+        let identity = settings.client_certificate.as_ref().map(load).transpose()?;
+
+        Ok(ClientTls { settings: settings.clone(), identity })
+    }
 }
 
 /// The fallback certificate for unknown hosts, generated on first use.
@@ -101,31 +112,65 @@ pub(crate) struct Tls {
     with_client_auth: ServerConfig,
 }
 
+/// What a handshake asks of the client.
+pub(crate) enum Handshake {
+    /// HTTP without a certificate.
+    Anonymous,
+    /// HTTP with any certificate or none. Each request checks it.
+    Requesting,
+    /// HTTP with a certificate from this CA.
+    Requiring(Arc<ClientCa>),
+    /// Any protocol, without a certificate.
+    Stream,
+}
+
 impl Tls {
     pub(crate) fn new(state: Arc<State>) -> Result<Self, rustls::Error> {
-        let config = |verifier: Arc<dyn ClientCertVerifier>| {
-            let builder = ServerConfig::builder_with_provider(ring::default_provider().into());
-            let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(verifier);
-            let mut config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
-            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let with_tickets = |verifier: Arc<dyn ClientCertVerifier>| {
+            let mut config = http_config(verifier)?;
             config.ticketer = ring::Ticketer::new()?;
             Ok::<_, rustls::Error>(config)
         };
 
         Ok(Self {
             state,
-            without_client_auth: config(Arc::new(NoClientAuth))?,
-            with_client_auth: config(tls_compat::accept_any_client(&tls_compat::provider()))?,
+            without_client_auth: with_tickets(Arc::new(NoClientAuth))?,
+            with_client_auth: with_tickets(tls_compat::accept_any_client(&tls_compat::provider()))?,
         })
     }
 
     /// Returns the configuration with the certificates for the address and port that the client connected to.
-    pub(crate) fn config(&self, client: &Client, name: Option<&str>, wants_certificate: bool) -> Arc<ServerConfig> {
-        let gateway = name.map_or(client.gateway, |name| client.table_address(&self.state.table.load(), name));
+    pub(crate) fn config(
+        &self,
+        client: &Client,
+        name: Option<&str>,
+        handshake: &Handshake,
+    ) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let mut config = match handshake {
+            Handshake::Anonymous | Handshake::Stream => self.without_client_auth.clone(),
+            Handshake::Requesting => self.with_client_auth.clone(),
+            Handshake::Requiring(ca) => {
+                let mut config = http_config(client_certificates::verifier(ca, clock::unix_seconds())?)?;
+                // A resumed session skips the verifier, but each request checks the certificate again.
+                config.ticketer = self.with_client_auth.ticketer.clone();
+                config
+            }
+        };
+        if matches!(handshake, Handshake::Stream) {
+            config.alpn_protocols.clear();
+        }
 
-        let mut config =
-            if wants_certificate { self.with_client_auth.clone() } else { self.without_client_auth.clone() };
+        let gateway = name.map_or(client.gateway, |name| client.table_address(&self.state.table.load(), name));
         config.cert_resolver = Arc::new(Resolver { state: self.state.clone(), gateway, port: client.port });
-        Arc::new(config)
+        Ok(Arc::new(config))
     }
+}
+
+fn http_config(verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, rustls::Error> {
+    let builder = ServerConfig::builder_with_provider(ring::default_provider().into());
+    let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(verifier);
+
+    let mut config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(config)
 }

@@ -1,7 +1,7 @@
 //! Client certificate authentication.
 //!
-//! The handshake only proves that the client has the certificate's key. The chain is verified for each request, because
-//! one connection can serve several hosts and can outlive a change of CA.
+//! The chain is verified for each request, because one connection can serve several hosts and can outlive a change of
+//! CA. Only the listener of a Gateway rejects a client in the handshake too.
 
 use std::sync::Arc;
 
@@ -50,8 +50,7 @@ impl Presented {
             return Ok(());
         }
 
-        let verifier =
-            verifier(ca, now).ok_or_else(|| rustls::Error::General("the CA is invalid or expired".into()))?;
+        let verifier = verifier(ca, now)?;
         let intermediates = &self.chain[1..self.chain.len().min(ca.depth.saturating_add(1))];
         let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.unsigned_abs()));
         verifier.verify_client_cert(leaf, intermediates, time)?;
@@ -62,7 +61,9 @@ impl Presented {
 }
 
 /// OpenSSL rejects an expired CA or revocation list, which rustls accepts by default.
-fn verifier(ca: &ClientCa, now: i64) -> Option<Arc<dyn ClientCertVerifier>> {
+pub(crate) fn verifier(ca: &ClientCa, now: i64) -> Checked<Arc<dyn ClientCertVerifier>> {
+    let invalid = || rustls::Error::General("the CA is invalid or expired".into());
+
     let is_current = |root: &CertificateDer<'_>| {
         let Ok((_, root)) = parse_x509_certificate(root) else { return false };
         (root.validity().not_before.timestamp()..=root.validity().not_after.timestamp()).contains(&now)
@@ -70,10 +71,11 @@ fn verifier(ca: &ClientCa, now: i64) -> Option<Arc<dyn ClientCertVerifier>> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.pem.as_bytes()).flatten().filter(is_current));
 
-    let revoked =
-        CertificateRevocationListDer::pem_slice_iter(ca.pem.as_bytes()).collect::<Result<Vec<_>, _>>().ok()?;
+    let revoked = CertificateRevocationListDer::pem_slice_iter(ca.pem.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|_| invalid())?;
     let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), tls_compat::provider());
-    builder.with_crls(revoked).enforce_revocation_expiration().build().ok()
+    builder.with_crls(revoked).enforce_revocation_expiration().build().map_err(|_| invalid())
 }
 
 /// Whether a certificate is only self-signed or from another CA. `optional_no_ca` tolerates nothing else.

@@ -1,5 +1,5 @@
-//! TLS passthrough: reads the SNI name from the ClientHello (RFC 6066, section 3) and forwards the whole stream to a
-//! backend.
+//! TLS passthrough: reads the SNI name from the ClientHello (RFC 6066, section 3) and forwards a whole stream to a
+//! backend, either as it is or decrypted.
 
 use std::io;
 use std::pin::Pin;
@@ -61,15 +61,16 @@ pub(crate) async fn read_client_hello(mut stream: TcpStream) -> io::Result<(Repl
 }
 
 /// Relays bytes between the client and one of the rule's backends.
-pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: Replayed) {
+pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: impl AsyncRead + AsyncWrite + Unpin) {
     let Some(backend) = rule.choose(|total| rand::random_range(0..total)) else { return };
+    let Ok(tls) = backend.tls.as_ref().map(|settings| state.client_tls(settings)).transpose() else { return };
 
     let mut tried = Vec::new();
     while tried.len() < TRIES {
         let next = state.upstream(backend).await.and_then(|upstream| upstream.choose(&tried, Preference::RoundRobin));
         let Some(Choice { endpoint, .. }) = next else { return };
 
-        if let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, endpoint.connect()).await {
+        if let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, endpoint.open_stream(tls.as_ref())).await {
             if let Err(error) = tunnel::relay(&mut client, &mut stream, None).await {
                 debug!(%error, "TLS passthrough connection failed");
             }

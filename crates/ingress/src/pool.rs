@@ -4,6 +4,7 @@
 //! This uses hyper's connection API, because its pooled client does not return an unsent request, which could be
 //! retried on another endpoint.
 
+mod alt_names;
 pub(crate) mod liveness;
 mod multiplexed;
 pub(crate) mod tls;
@@ -18,7 +19,6 @@ use http_client::Stream;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
-use ingress_core::options::BackendTls;
 use ingress_core::source::BackendProtocol;
 use liveness::WatchedStream;
 use multiplexed::Multiplexed;
@@ -26,6 +26,7 @@ pub(crate) use multiplexed::StreamSlot;
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
+use tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
@@ -78,8 +79,7 @@ struct Pool {
     idle: Mutex<Vec<Idle>>,
     /// Whether the task that closes idle connections is running.
     closing: AtomicBool,
-    /// The HTTP/2 connections without and with TLS.
-    http2: [Multiplexed; 2],
+    http2: Multiplexed,
 }
 
 struct Idle {
@@ -88,12 +88,12 @@ struct Idle {
     since: Instant,
 }
 
-/// How an HTTP/1 connection was set up. It is reused only for requests that would set it up in the same way.
-#[derive(PartialEq)]
+/// How a connection was set up. It is reused only for requests that would set it up in the same way.
+#[derive(Clone, PartialEq)]
 pub(crate) enum Security {
     Plain,
     Unverified,
-    Configured(Arc<BackendTls>),
+    Configured(ClientTls),
 }
 
 /// A connection that is ready for a request.
@@ -150,7 +150,7 @@ impl Endpoint {
             lost: self.lost.child_token(),
             idle: Mutex::default(),
             closing: AtomicBool::new(false),
-            http2: Default::default(),
+            http2: Multiplexed::default(),
         })
     }
 
@@ -180,22 +180,19 @@ impl Endpoint {
     pub(crate) async fn checkout(
         &self,
         protocol: BackendProtocol,
-        tls: Option<&Arc<BackendTls>>,
+        tls: Option<ClientTls>,
         limit: Duration,
     ) -> Result<Connection, Error> {
         let security = match (protocol, tls) {
-            (BackendProtocol::Http1, _) => Security::Plain,
-            (BackendProtocol::Https, None) => Security::Unverified,
-            (BackendProtocol::Https, Some(tls)) => Security::Configured(tls.clone()),
-            (BackendProtocol::H2, Some(tls)) if tls.verifies => {
-                return Err("an HTTP/2 backend cannot be verified".into());
-            }
-            (BackendProtocol::H2c | BackendProtocol::H2, _) => {
-                let secure = protocol == BackendProtocol::H2;
-                let connect = async { Box::pin(self.connect_http2(secure)).await };
-                return timeout(limit, self.pool().http2[usize::from(secure)].checkout(connect)).await?;
-            }
+            (BackendProtocol::Http1 | BackendProtocol::H2c, _) => Security::Plain,
+            (BackendProtocol::Https | BackendProtocol::H2, None) => Security::Unverified,
+            (BackendProtocol::Https | BackendProtocol::H2, Some(tls)) => Security::Configured(tls),
         };
+
+        if protocol.is_http2() {
+            let connect = async { Box::pin(self.connect_http2(&security)).await };
+            return timeout(limit, self.pool().http2.checkout(&security, connect)).await?;
+        }
 
         if let Some(sender) = self.take_idle(&security) {
             return Ok(Connection::Http1 { sender, security, is_reused: true });
@@ -285,7 +282,7 @@ impl Endpoint {
         }
     }
 
-    pub(crate) async fn connect(&self) -> Result<WatchedStream, Error> {
+    async fn connect(&self) -> Result<WatchedStream, Error> {
         let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         if let Some(source) = self.source {
             // Without this option, every endpoint would share one range of source ports.
@@ -304,18 +301,26 @@ impl Endpoint {
         match security {
             Security::Plain => handshake(stream).await,
             Security::Unverified => handshake(tls::connect_to(self.server_name.clone(), stream).await?).await,
-            Security::Configured(settings) => {
-                handshake(tls::connect_with(settings, &self.server_name, stream).await?).await
-            }
+            Security::Configured(tls) => handshake(tls.connect(&self.server_name, &[], stream).await?).await,
         }
     }
 
-    async fn connect_http2(&self, secure: bool) -> Result<Box<dyn Stream>, Error> {
+    async fn connect_http2(&self, security: &Security) -> Result<Box<dyn Stream>, Error> {
         let stream = self.connect().await?;
-        if secure {
-            return Ok(Box::new(tls::connect_http2(self.server_name.clone(), stream).await?));
+        match security {
+            Security::Plain => Ok(Box::new(stream)),
+            Security::Unverified => Ok(Box::new(tls::connect_http2(self.server_name.clone(), stream).await?)),
+            Security::Configured(tls) => tls.connect(&self.server_name, &[b"h2"], stream).await,
         }
-        Ok(Box::new(stream))
+    }
+
+    /// Opens a connection for a protocol that the proxy does not interpret.
+    pub(crate) async fn open_stream(&self, tls: Option<&ClientTls>) -> Result<Box<dyn Stream>, Error> {
+        let stream = self.connect().await?;
+        match tls {
+            Some(tls) => Box::pin(tls.connect(&self.server_name, &[], stream)).await,
+            None => Ok(Box::new(stream)),
+        }
     }
 }
 

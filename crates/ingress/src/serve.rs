@@ -18,7 +18,7 @@ use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
-use ingress_core::{Table, host};
+use ingress_core::{Rule, Table, host};
 use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -33,7 +33,7 @@ use crate::buffers::{
     BACKEND_STREAM_WINDOW, BATCH_BYTES, CONNECTION_WINDOW, HEAD_BYTES, HEADERS_MAX, PROFILE, SEND_BUFFER,
     STREAM_WINDOW, STREAMS_MAX, TLS_SEND_BUFFER, TUNNEL, UNSENT_BYTES_MAX,
 };
-use crate::certificates::Tls;
+use crate::certificates::{Handshake, Tls};
 use crate::client_certificates::Presented;
 use crate::forwarded::Origin;
 use crate::handler::{Client, handle_request};
@@ -229,6 +229,7 @@ impl Server {
             .table_for_server_name(&self.state.table.load(), &host)
             .and_then(|table| table.stream(client.port, &host));
         match rule {
+            Some(rule) if rule.terminates_tls => Box::pin(self.pass_decrypted(stream, client, &rule)).await,
             Some(rule) => {
                 // The requests are encrypted, so the connection never counts as idle.
                 let _tunnel = client.permit.busy(TUNNEL);
@@ -238,13 +239,26 @@ impl Server {
         }
     }
 
+    /// Terminates TLS for a TLSRoute, and relays the stream inside.
+    async fn pass_decrypted(&self, stream: impl Stream, mut client: Client, rule: &Rule) {
+        match timeout(CLIENT_TIMEOUT, Box::pin(self.handshake(stream, &mut client, |_, _| Handshake::Stream))).await {
+            Ok(Ok(stream)) => {
+                let _tunnel = client.permit.busy(TUNNEL);
+                passthrough::pass(&self.state, rule, stream).await;
+            }
+            Ok(Err(error)) => debug!(%error, "TLS handshake failed"),
+            Err(_) => debug!("TLS handshake timed out"),
+        }
+    }
+
     /// Terminates TLS. On a passthrough-only port, closes the connection instead.
     async fn terminate(&self, stream: impl Stream, mut client: Client) {
         if !self.check_port(&client, Table::terminates) {
             return;
         }
 
-        match timeout(CLIENT_TIMEOUT, Box::pin(self.handshake(stream, &mut client))).await {
+        let choose = |client: &Client, host: &str| self.http_handshake(client, host);
+        match timeout(CLIENT_TIMEOUT, Box::pin(self.handshake(stream, &mut client, choose))).await {
             Ok(Ok(mut stream)) if stream.get_ref().1.alpn_protocol() == Some(b"h2") => {
                 stream.get_mut().1.set_buffer_limit(Some(BATCH_BYTES));
                 let batched = BatchedWrites::<BoxedStream>::new(stream, client.permit.clone());
@@ -256,15 +270,31 @@ impl Server {
         }
     }
 
-    /// Performs the TLS handshake, and records the SNI name and the certificates in `client`.
-    async fn handshake<S: Stream>(&self, stream: S, client: &mut Client) -> io::Result<Box<TlsStream<S>>> {
+    fn http_handshake(&self, client: &Client, host: &str) -> Handshake {
+        let tables = self.state.table.load();
+        match tables.at(client.gateway, client.port) {
+            Some(table) if table.wants_client_certificate(client.port, host) => {
+                table.required_client_ca(client.port, host).map_or(Handshake::Requesting, Handshake::Requiring)
+            }
+            _ => Handshake::Anonymous,
+        }
+    }
+
+    /// Performs the TLS handshake that `choose` returns for the SNI name, and records that name and the certificates in
+    /// `client`.
+    async fn handshake<S: Stream>(
+        &self,
+        stream: S,
+        client: &mut Client,
+        choose: impl FnOnce(&Client, &str) -> Handshake,
+    ) -> io::Result<Box<TlsStream<S>>> {
         let buffers = client.permit.charge(Cost::TLS_HANDSHAKE);
         let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
 
         let name = start.client_hello().server_name().map(host::of_authority);
-        let host = name.as_deref().unwrap_or_default();
-        let wants_certificate = self.check_port(client, |table, port| table.wants_client_certificate(port, host));
-        let mut stream = start.into_stream(self.tls.config(client, name.as_deref(), wants_certificate)).await?;
+        let handshake = choose(client, name.as_deref().unwrap_or_default());
+        let config = self.tls.config(client, name.as_deref(), &handshake).map_err(io::Error::other)?;
+        let mut stream = start.into_stream(config).await?;
         drop(buffers);
 
         let (_, session) = stream.get_mut();
@@ -273,6 +303,7 @@ impl Server {
         client.permit.charge_until_closed(Cost::tls_session(chain.unwrap_or_default()));
 
         client.server_name = name.map(Arc::from);
+        let wants_certificate = matches!(handshake, Handshake::Requesting | Handshake::Requiring(_));
         client.certificates = wants_certificate.then(|| Presented::new(chain));
         Ok(Box::new(stream))
     }

@@ -22,17 +22,17 @@ impl BundleVerifier {
     pub fn new(bundle: Vec<CertificateDer<'static>>) -> Self {
         Self { bundle, algorithms: crate::provider().signature_verification_algorithms }
     }
-}
 
-impl ServerCertVerifier for BundleVerifier {
-    fn verify_server_cert(
+    /// Verifies everything about a server's certificate except its name.
+    ///
+    /// # Errors
+    /// Fails if the certificate is invalid or not trusted.
+    pub fn verify_chain(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
+    ) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
         let seconds = now.as_secs().cast_signed();
         let mut roots = RootCertStore::empty();
@@ -44,8 +44,21 @@ impl ServerCertVerifier for BundleVerifier {
             // If the fallback does not apply to this certificate, WebPKI's error stands.
             direct::verify(leaf, &self.bundle, seconds).ok_or(error)??;
         }
+        Ok(())
+    }
+}
 
-        verify_server_name(&parsed, name)?;
+impl ServerCertVerifier for BundleVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.verify_chain(leaf, intermediates, now)?;
+        verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
 

@@ -171,8 +171,12 @@ fn transport(spec: &Value, environment: &Environment<'_>) -> Result<ServiceOptio
 
     let names = spec.root_cas.iter().map(|ca| &ca.secret).chain(&spec.root_ca_secrets);
     let bundles = names.map(|name| secrets::traefik_ca(environment, name)).collect::<Result<Vec<_>, _>>()?;
-    let tls =
-        BackendTls { server_name: spec.server_name, verifies: !spec.insecure_skip_verify, cas: bundles.join("\n") };
+    let tls = BackendTls {
+        server_name: spec.server_name,
+        verifies: !spec.insecure_skip_verify,
+        cas: bundles.join("\n"),
+        ..BackendTls::default()
+    };
 
     let milliseconds = |timeout: Value| values::microseconds(&timeout).map(|microseconds| microseconds.div_ceil(1000));
     Ok(ServiceOptions {

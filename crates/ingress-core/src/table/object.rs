@@ -12,7 +12,7 @@ use crate::regex::budget::{self, RegexCache};
 use crate::settings::ProxySettings;
 use crate::solver;
 use crate::source::{
-    Dedicated, EntryPoints, Filter, LEVEL, Listener, Match, Name, PathMatcher, Protocol, Route, Routing, Rule,
+    Dedicated, EntryPoints, Filter, LEVEL_MAX, Listener, Match, Name, PathMatcher, Protocol, Route, Routing, Rule,
     RuleKind, RuleObject, Source,
 };
 
@@ -161,7 +161,7 @@ impl Entry {
 
 impl Object {
     pub(super) fn compile(name: &str, serial: u64, mut source: Source, cache: &mut RegexCache) -> Self {
-        if source.needs > LEVEL {
+        if source.needs > LEVEL_MAX {
             source.rules_mut().for_each(Rule::block);
         }
 

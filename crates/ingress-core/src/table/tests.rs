@@ -1,7 +1,7 @@
 //! Tests rule precedence and matching.
 
 use super::*;
-use crate::source::{Backend, LEVEL, Listener, Match, PathMatch, Route, ValueMatch};
+use crate::source::{Backend, LEVEL_MAX, Listener, Match, PathMatch, Route, ValueMatch};
 
 /// Routes a plain HTTP request for `host/path` from a client on no allowlist. Returns the proxy's status code or the
 /// Service's name.
@@ -137,7 +137,7 @@ fn unsupported_rule_returns_503() {
     let public = source(1, r#"{"prefix":"/"}"#, "");
     let admin = r#"{"prefix":"/admin"}"#;
     for (protected, path) in [
-        (source(LEVEL + 1, admin, ""), "/admin".to_owned()),
+        (source(LEVEL_MAX + 1, admin, ""), "/admin".to_owned()),
         (source(1, admin, r#"{"later":1}"#), "/admin".to_owned()),
         (source(1, r#"{"regex":["/admin(",false]}"#, ""), "/admin".to_owned()),
         (source(1, r#"{"regex":["/admin[0-9]{500}",false]}"#, ""), format!("/admin{}", "x".repeat(20_000))),

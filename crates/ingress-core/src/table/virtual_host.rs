@@ -33,6 +33,8 @@ pub(super) struct VirtualHost {
     pub(super) blocks: Vec<Entry>,
     /// The rules that require client certificates for the whole host.
     pub(super) client_cas: Vec<Entry>,
+    /// Whether any rule is attached to a listener that requires client certificates.
+    pub(super) has_listener_cas: bool,
     /// The TLS passthrough rules.
     pub(super) streams: Vec<Entry>,
     listeners: Vec<Listener>,
@@ -74,6 +76,7 @@ impl VirtualHost {
 
         host.has_nginx_protection = host.restricted.iter().any(|entry| entry.routing().for_nginx);
         host.has_traefik_protection = host.restricted.iter().any(|entry| entry.routing().for_traefik);
+        host.has_listener_cas = host.entries.iter().any(|entry| entry.rule.client_ca.is_some());
         host.has_custom_order = host.entries.iter().any(Entry::has_custom_order);
         Some(host)
     }

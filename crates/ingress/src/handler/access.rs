@@ -8,9 +8,12 @@ use ingress_core::options::BasicAuth;
 use ingress_core::source::Dialect;
 
 use super::phases::{EarlyResponse, Head};
+use super::route::MISDIRECTED;
 use super::{BackendRequest, ErrorResponse, redirect};
 use crate::body::Body;
 use crate::{client_certificates, headers};
+
+const NO_CERTIFICATE: ErrorResponse = ErrorResponse(StatusCode::BAD_REQUEST, "a valid client certificate is required");
 
 pub(super) const ADDRESS_DENIED: ErrorResponse =
     ErrorResponse(StatusCode::FORBIDDEN, "access from this address is denied");
@@ -55,6 +58,24 @@ impl Grant {
 }
 
 impl BackendRequest<'_> {
+    /// Checks the client certificate if the rule's listener asks for one. The handshake has not done that if it was for
+    /// another host, or came before the requirement.
+    pub(super) fn check_listener_certificate(&self, grant: &mut Grant) -> Result<(), ErrorResponse> {
+        let Some(ca) = &self.matched.rule.client_ca else { return Ok(()) };
+        let presented = self.client.certificates.as_deref();
+
+        // In the insecure mode, a certificate that fails for any reason counts as none.
+        grant.certificate = client_certificates::check(presented, ca).or_else(|| client_certificates::check(None, ca));
+        match (&grant.certificate, presented) {
+            (Some(_), _) => Ok(()),
+            (None, None) => Err(MISDIRECTED),
+            (None, Some(_)) if self.client.server_name.as_deref().is_some_and(|name| name != self.host) => {
+                Err(MISDIRECTED)
+            }
+            (None, Some(_)) => Err(NO_CERTIFICATE),
+        }
+    }
+
     /// Checks the client certificate if the rule or its host has a CA, and records the result in `grant`.
     pub(super) fn check_certificate(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
         let Some(ca) = self.matched.client_ca() else { return Ok(()) };
@@ -64,17 +85,14 @@ impl BackendRequest<'_> {
 
         // Browsers reuse a connection for other hosts of its certificate. This status makes them open a new one.
         if self.client.secure && self.client.certificates.is_none() {
-            let message = "this host must be requested on another connection";
-            return Err(ErrorResponse(StatusCode::MISDIRECTED_REQUEST, message).into());
+            return Err(MISDIRECTED.into());
         }
 
         grant.certificate = client_certificates::check(self.client.certificates.as_deref(), ca);
         match (&grant.certificate, &ca.error_page) {
             (Some(_), _) => Ok(()),
             (None, Some(page)) => Err(redirect::to(302, &self.expand(page, head)).into()),
-            (None, None) => {
-                Err(ErrorResponse(StatusCode::BAD_REQUEST, "a valid client certificate is required").into())
-            }
+            (None, None) => Err(NO_CERTIFICATE.into()),
         }
     }
 

@@ -87,7 +87,7 @@ impl<'a> Transport<'a> {
         Self {
             backend,
             protocol: backend.speaks,
-            tls: None,
+            tls: backend.tls.as_ref(),
             hides_host: false,
             timeouts: Timeouts::fixed(read_timeout),
         }
@@ -95,18 +95,22 @@ impl<'a> Transport<'a> {
 
     /// Returns the protocol that the backend's Service specifies, or else that of the transport.
     pub(super) fn protocol_of(&self, upstream: Option<&Upstream>) -> BackendProtocol {
-        // A Service's `appProtocol` must not turn off TLS that is configured in detail.
-        if self.tls.is_some() && self.protocol == BackendProtocol::Https {
-            return BackendProtocol::Https;
+        let protocol = upstream.and_then(|upstream| upstream.protocol).unwrap_or(self.protocol);
+        if self.backend.tls.is_some() {
+            let is_http2 = protocol.is_http2() || self.protocol.is_http2();
+            return if is_http2 { BackendProtocol::H2 } else { BackendProtocol::Https };
         }
 
-        upstream.and_then(|upstream| upstream.protocol).unwrap_or(self.protocol)
+        // A Service's `appProtocol` must not turn off TLS that is configured in detail.
+        let is_configured = self.tls.is_some() && matches!(self.protocol, BackendProtocol::Https | BackendProtocol::H2);
+        if is_configured { self.protocol } else { protocol }
     }
 
     /// Sends a request to one endpoint. If its node becomes unreachable, a request that was sent is abandoned only if
     /// `can_repeat` says so, because the node may come back.
     async fn attempt(
         &self,
+        state: &State,
         endpoint: &Arc<Endpoint>,
         mut request: Box<Request<Body>>,
         connect_timeout: Duration,
@@ -114,9 +118,13 @@ impl<'a> Transport<'a> {
         can_repeat: impl Fn() -> bool,
     ) -> Result<Response<Incoming>, AttemptError> {
         loop {
+            let checkout = async {
+                let tls = self.tls.map(|settings| state.client_tls(settings)).transpose()?;
+                endpoint.checkout(self.protocol, tls, connect_timeout).await
+            };
             let connection = tokio::select! {
                 biased;
-                connection = endpoint.checkout(self.protocol, self.tls, connect_timeout) => connection,
+                connection = checkout => connection,
                 error = endpoint.until_lost() => Err(error),
             };
             let connection = match connection {
@@ -207,7 +215,8 @@ impl BackendRequest<'_> {
                 repeatable.is_some() && current.is_some_and(|upstream| !upstream.endpoints().is_empty())
             };
 
-            let attempt = transport.attempt(&endpoint, request, connect_timeout, progress.as_ref(), can_repeat);
+            let attempt =
+                transport.attempt(self.state, &endpoint, request, connect_timeout, progress.as_ref(), can_repeat);
             let failure = match attempt.await {
                 Ok(mut response) => {
                     self.record_backend(backend, &endpoint, &mut response);
@@ -312,7 +321,8 @@ pub(super) fn mirror(state: &Arc<State>, backend: &Backend, mut head: Parts, bod
     let Some(upstream) = state.upstreams.load().get(&backend.service, &backend.port) else { return };
     let Some(Choice { endpoint, .. }) = upstream.choose(&[], Preference::RoundRobin) else { return };
 
-    let backend = Backend { speaks: upstream.protocol.unwrap_or(backend.speaks), ..Backend::default() };
+    let speaks = Transport::new(backend, NGINX_TIMEOUT).protocol_of(Some(&upstream));
+    let backend = Backend { speaks, tls: backend.tls.clone(), ..Backend::default() };
     if prepare_head(&mut head, host, backend.speaks, false).is_none() {
         return;
     }
@@ -322,10 +332,11 @@ pub(super) fn mirror(state: &Arc<State>, backend: &Backend, mut head: Parts, bod
         declare_chunked(&mut head, &body, backend.speaks);
     }
 
+    let state = state.clone();
     tokio::spawn(async move {
         let transport = Transport::new(&backend, NGINX_TIMEOUT);
         let request = Box::new(Request::from_parts(head, body));
-        if transport.attempt(&endpoint, request, transport.timeouts.connect, None, || false).await.is_err() {
+        if transport.attempt(&state, &endpoint, request, transport.timeouts.connect, None, || false).await.is_err() {
             debug!(?endpoint, "mirrored request failed");
         }
         drop(permit);

@@ -207,7 +207,7 @@ impl BackendRequest<'_> {
         Transport {
             backend,
             protocol: if needs_tls { BackendProtocol::Https } else { backend.speaks },
-            tls: service.and_then(|service| service.tls.as_ref()),
+            tls: backend.tls.as_ref().or_else(|| service?.tls.as_ref()),
             hides_host: service.is_some_and(|service| service.hides_host),
             timeouts: Timeouts::of(self.dialect(), &self.matched.rule, service),
         }

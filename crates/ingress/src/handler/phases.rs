@@ -79,6 +79,7 @@ impl BackendRequest<'_> {
         cors: Option<&CorsDecision>,
     ) -> Result<Response<Body>, EarlyResponse> {
         let mut grant = Grant::default();
+        self.check_listener_certificate(&mut grant)?;
         self.check_certificate(head, &mut grant)?;
 
         let preflight = cors.and_then(CorsDecision::preflight);

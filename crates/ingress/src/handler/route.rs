@@ -10,7 +10,7 @@ use crate::forwarded::Origin;
 
 const NOT_FOUND: ErrorResponse = ErrorResponse(StatusCode::NOT_FOUND, "no route matches this host and path");
 const NOT_ALLOWED: ErrorResponse = ErrorResponse(StatusCode::METHOD_NOT_ALLOWED, "this method is not supported");
-const MISDIRECTED: ErrorResponse =
+pub(super) const MISDIRECTED: ErrorResponse =
     ErrorResponse(StatusCode::MISDIRECTED_REQUEST, "this host must be requested on another connection");
 
 impl From<InvalidTarget> for ErrorResponse {

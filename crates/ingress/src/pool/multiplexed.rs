@@ -11,7 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{Connection, IDLE_TIMEOUT};
+use super::{Connection, IDLE_TIMEOUT, Security};
 use crate::body::{Body, Error};
 use crate::buffers::{BACKEND_CONNECTION_WINDOW, BACKEND_STREAM_WINDOW};
 
@@ -33,21 +33,25 @@ struct Shared {
     /// Only this half of hyper's connection knows the backend's limit.
     driver: Weak<Mutex<Driver>>,
     slot: StreamSlot,
+    security: Security,
 }
 
 impl Multiplexed {
     /// Awaits `connect` only if no connection has a free stream.
     pub(super) async fn checkout(
         &self,
+        security: &Security,
         connect: impl Future<Output = Result<Box<dyn Stream>, Error>>,
     ) -> Result<Connection, Error> {
         let mut connections = self.0.lock().await;
         connections.retain(|shared| !shared.sender.is_closed());
-        if let Some(shared) = connections.iter().find(|shared| shared.streams() < shared.stream_limit()) {
+
+        let is_usable = |shared: &&Shared| shared.security == *security && shared.streams() < shared.stream_limit();
+        if let Some(shared) = connections.iter().find(is_usable) {
             return Ok(Connection::Http2 { sender: shared.sender.clone(), slot: shared.slot.clone(), is_reused: true });
         }
 
-        let shared = Box::pin(Shared::handshake(connect.await?)).await?;
+        let shared = Box::pin(Shared::handshake(connect.await?, security.clone())).await?;
         let connection =
             Connection::Http2 { sender: shared.sender.clone(), slot: shared.slot.clone(), is_reused: false };
         connections.push(shared);
@@ -74,7 +78,7 @@ impl Multiplexed {
 }
 
 impl Shared {
-    async fn handshake(stream: Box<dyn Stream>) -> Result<Self, Error> {
+    async fn handshake(stream: Box<dyn Stream>, security: Security) -> Result<Self, Error> {
         // There are no pings, because a busy backend would miss them, and gRPC servers reject frequent ones.
         let mut builder = Builder::new(TokioExecutor::new());
         builder.initial_stream_window_size(BACKEND_STREAM_WINDOW);
@@ -84,7 +88,7 @@ impl Shared {
 
         let (sender, driver) = builder.handshake(TokioIo::new(stream)).await?;
         let driver = Arc::new(Mutex::new(driver));
-        let shared = Self { sender, driver: Arc::downgrade(&driver), slot: StreamSlot::default() };
+        let shared = Self { sender, driver: Arc::downgrade(&driver), slot: StreamSlot::default(), security };
 
         // Senders observe any connection error.
         tokio::spawn(poll_fn(move |cx| Pin::new(&mut *driver.lock()).poll(cx).map(drop)));

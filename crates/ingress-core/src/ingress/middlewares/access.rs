@@ -124,6 +124,7 @@ pub(super) fn forward_auth(
         server_name: address.host().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
         verifies: !spec.tls.insecure_skip_verify,
         cas: cas.unwrap_or_default(),
+        ..BackendTls::default()
     };
 
     let pattern = non_empty(&spec.auth_response_headers_regex).map(|text| pipeline.pattern(text)).transpose()?;
