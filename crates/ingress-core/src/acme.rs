@@ -65,7 +65,7 @@ pub fn of_ingress(ingress: &Value) -> DesiredCertificates {
     desired_certificates(ingress, requested)
 }
 
-/// Returns the certificates that a Gateway requests, in its own namespace only.
+/// Returns the certificates that a Gateway or ListenerSet requests, in its own namespace only.
 #[must_use]
 pub fn of_gateway(gateway: &Value) -> DesiredCertificates {
     desired_certificates(gateway, gateway::own_certificates(Gateway(gateway)))

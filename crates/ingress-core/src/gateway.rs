@@ -1,19 +1,22 @@
 //! Translates Gateways and their routes into routing sources and status. One evaluation produces both, so a condition
 //! never describes something that is not served. See <https://gateway-api.sigs.k8s.io/reference/spec/>.
 //!
-//! Gateways share the nodes' addresses and ports unless their class gives each its own ([`service`]). Not supported:
-//! the `ExternalAuth` and `ExtensionRef` filters, TLS termination for TLSRoutes, ListenerSets and BackendTLSPolicies.
+//! Gateways share the nodes' addresses and ports unless their class gives each its own ([`service`]). The
+//! `ExternalAuth` and `ExtensionRef` filters are not supported.
 
 mod attach;
+mod backend_tls;
 mod class;
 mod evaluator;
 mod features;
 mod grpc;
 mod http;
 mod listener;
+mod merged;
 mod reference;
 pub mod service;
 mod status;
+mod tls;
 
 use std::sync::Arc;
 
@@ -24,6 +27,7 @@ pub use evaluator::{GatewayEvaluator, Key};
 pub use features::retain_expressible;
 use jiff::Timestamp;
 pub(crate) use listener::own_certificates;
+pub use tls::CA_KEY;
 
 use crate::source::Name;
 use crate::views::gateway_api;
@@ -35,12 +39,25 @@ pub const GROUP: &str = "gateway.networking.k8s.io";
 pub const CONTROLLER: &str = "mesh.dev/gateway";
 
 /// The resources that are read.
-pub const PLURALS: [&str; 6] =
-    ["gatewayclasses", "gateways", "httproutes", "grpcroutes", "tlsroutes", "referencegrants"];
+pub const PLURALS: [&str; 10] = [
+    "gatewayclasses",
+    "gateways",
+    "listenersets",
+    "httproutes",
+    "grpcroutes",
+    "tlsroutes",
+    "tcproutes",
+    "udproutes",
+    "backendtlspolicies",
+    "referencegrants",
+];
+
+/// The type of a Gateway's condition that exists only while it is true.
+const INSECURE_FALLBACK: &str = "InsecureFrontendValidationMode";
 
 /// Read access to the cluster's objects.
 pub trait GatewayObjects {
-    /// Returns an object of one of [`PLURALS`], or of `namespaces`, `secrets` or `services`.
+    /// Returns an object of one of [`PLURALS`], or of `configmaps`, `namespaces`, `secrets` or `services`.
     fn get(&self, plural: &str, name: &Name) -> Option<Arc<Value>>;
     /// Returns the ReferenceGrants of a namespace.
     fn grants(&self, namespace: &str) -> Vec<Arc<Value>>;
@@ -59,6 +76,15 @@ pub struct DesiredStatus {
 #[must_use]
 pub fn class_of(gateway: &Value) -> Name {
     Name::new("", gateway_api::Gateway(gateway).class_name())
+}
+
+/// Returns the name of the Gateway that a ListenerSet names.
+#[must_use]
+pub fn parent_of(set: &Value) -> Option<Name> {
+    let parent = gateway_api::Gateway(set).parent();
+    let is_gateway = ["", GROUP].contains(&parent.group()) && ["", "Gateway"].contains(&parent.kind());
+
+    is_gateway.then(|| reference::name(parent, meta::namespace(set)))
 }
 
 /// The reason and message of a condition that is false.
@@ -102,12 +128,14 @@ impl DesiredStatus {
         let mut status = self.status.clone();
         merge_conditions(&mut status, &before, now);
         merge_entries(&mut status, &before, "listeners", "name", now);
-        merge_entries(&mut status, &before, "parents", "parentRef", now);
 
-        if let Some(parents) = status.get_mut("parents").and_then(Value::as_array_mut) {
-            let existing = gateway_api::Route(&self.object).parent_statuses();
-            let foreign = existing.into_iter().filter(|parent| parent.controller_name() != CONTROLLER);
-            parents.extend(foreign.map(|parent| parent.0.clone()));
+        for (list, key) in [("parents", "parentRef"), ("ancestors", "ancestorRef")] {
+            merge_entries(&mut status, &before, list, key, now);
+
+            if let Some(entries) = status.get_mut(list).and_then(Value::as_array_mut) {
+                let existing = before[list].as_array().into_iter().flatten();
+                entries.extend(existing.filter(|entry| entry["controllerName"] != CONTROLLER).cloned());
+            }
         }
 
         let mut after = before.clone();
@@ -133,7 +161,12 @@ fn merge_entries(status: &mut Value, before: &Value, list: &str, key: &str, now:
 fn merge_conditions(status: &mut Value, before: &Value, now: Timestamp) {
     let Some(new) = status.get_mut("conditions").map(Value::take) else { return };
 
-    let mut list = json!({ "conditions": before.get("conditions").cloned().unwrap_or_else(|| json!([])) });
+    let is_desired = |kind: &Value| new.as_array().into_iter().flatten().any(|desired| desired["type"] == *kind);
+    let old = before["conditions"].as_array().into_iter().flatten();
+    let kept: Vec<Value> =
+        old.filter(|old| old["type"] != INSECURE_FALLBACK || is_desired(&old["type"])).cloned().collect();
+
+    let mut list = json!({ "conditions": kept });
     for desired in new.as_array().into_iter().flatten() {
         condition::set(&mut list, desired.clone(), now);
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::catalog::Catalog;
+use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::namespace::NAMESPACE;
@@ -15,7 +16,6 @@ use api::kinds::service::SERVICE;
 use apiserver::object;
 use cluster_view::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
 use controllers::gateway::key;
-use dataplane::objects::custom_dns;
 use futures::StreamExt;
 use futures::stream::SelectAll;
 use imbl::ordmap::DiffItem;
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 
 use super::claims::{ClaimWriter, ENFORCED};
 use super::reader::{PendingChanges, RouteReader};
-use super::{RoutesSender, classes, ingresses, workers};
+use super::{RoutesSender, classes, workers};
 use crate::controllers::Queues;
 
 /// How often a voter checks whether it should store or release host claims, while there are any.
@@ -183,10 +183,9 @@ impl Publisher {
 
 /// Returns the parts of the store that the routes depend on.
 fn watched_prefixes() -> Vec<store::Key> {
-    let kinds = [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE, &NETWORK_POLICY, &NODE];
+    let kinds = [&CONFIG_MAP, &INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE, &NETWORK_POLICY, &NODE];
     let mut prefixes = Vec::from(kinds.map(|kind| object::prefix(kind, "")));
     prefixes.extend([HOST_CLAIMS, ENFORCED, membership_core::keys::MEMBERS].map(Into::into));
-    prefixes.extend([ingresses::settings_key(), custom_dns::key()]);
 
     // Watch whole API groups, to cover kinds that are defined later.
     prefixes.extend([GROUP, cluster::GROUP].map(|group| format!("{group}/").into()));

@@ -202,9 +202,7 @@ impl RouteReader {
     /// Registers the result of evaluating a Gateway API object.
     fn read_gateway_object(&mut self, view: &View, key: &Key, secrets: &mut BTreeSet<Name>) {
         let owner = route(key.plural, &key.name);
-        if key.plural == "gateways"
-            && let Some((gateway, used)) = self.evaluator.gateway(&key.name)
-        {
+        if let Some((gateway, used)) = self.evaluator.certificates(key) {
             let acme_requests = acme::of_gateway(gateway);
             self.set_certificates(owner, used, acme_requests, secrets);
         } else {

@@ -182,13 +182,15 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
     ),
     (
         // Mesh-specific: reconciles Gateways and their routes once their CRDs are installed.
-        "gateway-controller",
+        // The name `gateway-controller` stays with the narrower role that a leader of release 0.4.0 creates.
+        "gateway-api-controller",
         &[
             on(READ, "gateway.networking.k8s.io", "*"),
             on(
                 "update",
                 "gateway.networking.k8s.io",
-                "gatewayclasses/status,gateways/status,httproutes/status,grpcroutes/status,tlsroutes/status",
+                "gatewayclasses/status,gateways/status,listenersets/status,httproutes/status,grpcroutes/status,\
+                 tlsroutes/status,tcproutes/status,udproutes/status,backendtlspolicies/status",
             ),
             on("create,delete,patch", "", "services"),
         ],

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
+use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
@@ -18,9 +19,9 @@ use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::Value;
-use api_views::Secret;
+use api_views::{ConfigMap, Secret, Service};
 use ingress_core::Name;
-use ingress_core::gateway::{DesiredStatus, GROUP, GatewayObjects, retain_expressible};
+use ingress_core::gateway::{CA_KEY, DesiredStatus, GROUP, GatewayObjects, retain_expressible};
 use jiff::Timestamp;
 
 use crate::node::node_addresses;
@@ -29,7 +30,7 @@ use crate::{Action, Change, Controller, Key, Kinds, Object, Plan, View, Watch, c
 /// The Gateway API controller.
 pub const CONTROLLER: Controller = Controller {
     name: "gateway",
-    account: "gateway-controller",
+    account: "gateway-api-controller",
     watches: &[
         Watch { kinds: Kinds::Group(GROUP), keys: itself },
         Watch { kinds: Kinds::One(&CUSTOM_RESOURCE_DEFINITION), keys: of_definition },
@@ -42,7 +43,7 @@ pub const CONTROLLER: Controller = Controller {
 
 pub(super) const CLASSES: &str = "gatewayclasses";
 
-/// The key for all Gateways, used when the addresses in their status may have changed.
+/// The key for all Gateways and ListenerSets, used when the addresses in their status may have changed.
 const ALL: Key = Key { namespace: String::new(), name: String::new() };
 
 /// Returns the key of a Gateway API object.
@@ -73,7 +74,7 @@ pub(super) fn definition(view: &dyn View, plural: &str) -> Option<Object> {
 }
 
 /// Returns what Gateways and routes depend on in another object, besides its existence: a Namespace's labels, a TLS
-/// Secret's data, or all of a Gateway's own Service.
+/// Secret's data, a ConfigMap's CA, a backend's ports, or all of a Gateway's own Service.
 #[must_use]
 pub fn relevant_state(object: &Value) -> (Vec<(String, String)>, Option<Value>) {
     match meta::kind(object) {
@@ -82,6 +83,10 @@ pub fn relevant_state(object: &Value) -> (Vec<(String, String)>, Option<Value>) 
         "Service" if meta::label(object, ingress_core::gateway::service::LABEL).is_some() => {
             (Vec::new(), Some(object.clone()))
         }
+        "Service" => {
+            (Vec::new(), Some(Service::of(object).spec().ports().iter().map(|port| port.as_value().clone()).collect()))
+        }
+        "ConfigMap" => (Vec::new(), ConfigMap::of(object).data().get(CA_KEY).cloned()),
         _ => (Vec::new(), None),
     }
 }
@@ -98,10 +103,10 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let evaluator = view.gateway_evaluator();
     let names: Vec<(&str, Name)> = match key.name.split_once('/') {
         Some((plural, name)) => vec![(plural, Name::new(&key.namespace, name))],
-        None => evaluator.gateways().map(|name| ("gateways", name.clone())).collect(),
+        None => evaluator.listener_owners().into_iter().map(|key| (key.plural, key.name)).collect(),
     };
     let addresses = match names.first() {
-        Some(("gateways", _)) => node_addresses::list(view),
+        Some(("gateways" | "listenersets", _)) => node_addresses::list(view),
         _ => Vec::new(),
     };
 
@@ -154,7 +159,7 @@ impl std::fmt::Debug for GatewayView<'_> {
 
 impl GatewayObjects for GatewayView<'_> {
     fn get(&self, plural: &str, name: &Name) -> Option<Arc<Value>> {
-        let core = [&NAMESPACE, &SECRET, &SERVICE].into_iter().find(|kind| kind.plural == plural);
+        let core = [&CONFIG_MAP, &NAMESPACE, &SECRET, &SERVICE].into_iter().find(|kind| kind.plural == plural);
         let kind = core.or_else(|| kind(self.0.catalog(), plural))?;
         self.0.get(kind, &name.namespace, &name.name)
     }

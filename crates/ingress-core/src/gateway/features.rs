@@ -30,9 +30,14 @@ const fn redirect(name: &'static str, status: u64) -> Feature {
 
 /// The features of every class.
 pub(super) const SHARED: &[Feature] = &[
+    feature("BackendTLSPolicy", "backendtlspolicies", "targetRefs"),
+    feature("BackendTLSPolicySANValidation", "backendtlspolicies", "validation.subjectAltNames"),
     feature("GRPCRoute", "grpcroutes", ""),
     feature("GRPCRouteNamedRouteRule", "grpcroutes", "rules.name"),
     feature("Gateway", "gateways", ""),
+    feature("GatewayBackendClientCertificate", "gateways", "tls.backend"),
+    feature("GatewayFrontendClientCertificateValidation", "gateways", "tls.frontend"),
+    feature("GatewayFrontendClientCertificateValidationInsecureFallback", "gateways", "tls.frontend"),
     feature("GatewayHTTPListenerIsolation", "gateways", ""),
     feature("GatewayPort8080", "gateways", ""),
     http("HTTPRoute", ""),
@@ -62,8 +67,13 @@ pub(super) const SHARED: &[Feature] = &[
     http("HTTPRouteRetryBackendTimeout", "rules.retry"),
     http("HTTPRouteRetryConnectionError", "rules.retry"),
     http("HTTPRouteSchemeRedirect", ""),
+    feature("ListenerSet", "listenersets", ""),
     feature("ReferenceGrant", "referencegrants", ""),
+    feature("TCPRoute", "tcproutes", ""),
     feature("TLSRoute", "tlsroutes", ""),
+    feature("TLSRouteModeMixed", "tlsroutes", ""),
+    feature("TLSRouteModeTerminate", "tlsroutes", ""),
+    feature("UDPRoute", "udproutes", ""),
 ];
 
 /// The features that require dedicated addresses.

@@ -1,12 +1,12 @@
-//! Translates HTTPRoute rules. See <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
+//! Translates the rules of HTTPRoutes, and the backends of other routes. See <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
 
 use super::Fault;
 use super::attach::ParsedRules;
 use super::evaluator::TrackedLookup;
 use super::reference::{self, Referrer};
 use crate::source::{
-    Backend, BackendProtocol, Cors, Filter, HeaderChange, Match, Mirror, Name, PathChange, PathMatch, Port, Redirect,
-    Retry, Rewrite, Rule, ValueMatch,
+    Backend, BackendProtocol, Cors, Filter, ForwardBackend, HeaderChange, Match, Mirror, Name, PathChange, PathMatch,
+    Port, Redirect, Retry, Rewrite, Rule, Transport, ValueMatch,
 };
 use crate::views::gateway_api::{self, BackendRef, HeaderModifier, HttpMatch, PathModifier, Reference, Route};
 
@@ -43,6 +43,25 @@ pub(super) fn read_tls(route: Route<'_>, lookup: &TrackedLookup<'_>) -> ParsedRu
         reader.add_rule(rule, Vec::new());
     }
     ParsedRules { is_passthrough: true, ..reader.parsed }
+}
+
+/// Reads a TCPRoute or UDPRoute.
+pub(super) fn read_forwarded(route: Route<'_>, protocol: Transport, lookup: &TrackedLookup<'_>) -> ParsedRules {
+    let mut reader = Reader::new(route.kind(), route, BackendProtocol::Http1, lookup);
+
+    for spec in route.rules().into_iter().flat_map(gateway_api::Rule::backend_refs) {
+        let Backend { mut service, weight, .. } = reader.backend(spec);
+        let port = spec.port().unwrap_or_default();
+
+        let port_name = reference::port_name(&service, port, protocol, lookup).unwrap_or_else(|| {
+            let Name { namespace, name } = std::mem::take(&mut service);
+            let message = format!("Service {namespace}/{name} has no {} port {port}", protocol.as_str());
+            reader.parsed.unresolved.get_or_insert(Fault::new("BackendNotFound", message));
+            String::new()
+        });
+        reader.parsed.forwarded.push(ForwardBackend { service, port_name, weight });
+    }
+    reader.parsed
 }
 
 impl<'a> Reader<'a> {

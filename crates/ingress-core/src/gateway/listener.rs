@@ -1,43 +1,101 @@
-//! Evaluates Gateways and their listeners. See <https://gateway-api.sigs.k8s.io/reference/spec/#listener>.
+//! Evaluates one listener of a Gateway or ListenerSet. See <https://gateway-api.sigs.k8s.io/reference/spec/#listener>.
 
 use std::sync::Arc;
 
-use api::meta;
-use api::selector::Labels;
 use api_json::Value;
-use api_views::Secret;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 
-use super::evaluator::TrackedLookup;
+use super::evaluator::{GATEWAYS, Key, TrackedLookup};
 use super::reference::{self, Referrer};
-use super::service::{self, Addresses};
-use super::{Fault, GROUP, class};
+use super::{Fault, GROUP, tls};
 use crate::certificate::SecretHost;
-use crate::claims::{Claim, Claimant, Grant};
-use crate::source::{self, Dedicated, LEVEL, Name, Protocol, Source};
+use crate::options::ClientCa;
+use crate::source::{Name, Protocol, Transport};
 use crate::views::gateway_api::{self, Reference};
 
-/// A Gateway of one of mesh's classes.
-#[derive(Debug)]
-pub(super) struct Gateway {
-    pub(super) object: Arc<Value>,
-    pub(super) listeners: Vec<Listener>,
-    /// Set if its parameters or addresses are unsupported.
-    pub(super) rejection: Option<Fault>,
-    /// Its dedicated addresses, or `None` if it shares those of the nodes.
-    pub(super) addresses: Option<Addresses>,
+/// A listener's protocol and TLS mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Http,
+    Https,
+    /// TLS that the backend terminates.
+    Passthrough,
+    /// TLS that the proxy terminates, with any protocol inside.
+    Terminate,
+    /// TCP or UDP, which the kernel forwards as it does for a Service.
+    Forward(Transport),
+    Unsupported,
 }
 
-/// A Gateway's listener.
+impl Mode {
+    fn of(spec: gateway_api::Listener<'_>) -> Self {
+        let is_passthrough = spec.tls_mode() == "Passthrough";
+
+        match spec.protocol() {
+            "HTTP" => Self::Http,
+            "HTTPS" if !is_passthrough => Self::Https,
+            "TLS" if is_passthrough => Self::Passthrough,
+            "TLS" => Self::Terminate,
+            "TCP" => Self::Forward(Transport::Tcp),
+            "UDP" => Self::Forward(Transport::Udp),
+            _ => Self::Unsupported,
+        }
+    }
+
+    fn route_kinds(self) -> &'static [&'static str] {
+        match self {
+            Self::Http | Self::Https => &["HTTPRoute", "GRPCRoute"],
+            Self::Passthrough | Self::Terminate => &["TLSRoute"],
+            Self::Forward(Transport::Tcp) => &["TCPRoute"],
+            Self::Forward(Transport::Udp) => &["UDPRoute"],
+            Self::Unsupported => &[],
+        }
+    }
+
+    /// Returns how the proxy listens, or `None` if it is not involved.
+    pub(super) fn proxy_protocol(self) -> Option<Protocol> {
+        match self {
+            Self::Http => Some(Protocol::Http),
+            Self::Https => Some(Protocol::Https),
+            Self::Passthrough | Self::Terminate => Some(Protocol::Passthrough),
+            Self::Forward(_) | Self::Unsupported => None,
+        }
+    }
+
+    /// Returns `None` for an unsupported listener, which does not occupy its port.
+    pub(super) fn transport(self) -> Option<Transport> {
+        match self {
+            Self::Forward(transport) => Some(transport),
+            Self::Unsupported => None,
+            _ => Some(Transport::Tcp),
+        }
+    }
+
+    pub(super) fn is_forwarded(self) -> bool {
+        matches!(self, Self::Forward(_))
+    }
+
+    fn needs_certificate(self) -> bool {
+        matches!(self, Self::Https | Self::Terminate)
+    }
+
+    fn is_tls(self) -> bool {
+        self.needs_certificate() || self == Self::Passthrough
+    }
+}
+
+/// An evaluated listener.
 #[derive(Debug, PartialEq)]
 pub(super) struct Listener {
     spec: Value,
+    /// The Gateway or ListenerSet that declares it.
+    pub(super) owner: Key,
     pub(super) port: u16,
-    protocol: Protocol,
+    pub(super) mode: Mode,
     /// The host name, as a pattern of [`crate::host`].
     pub(super) host: String,
-    certificates: Vec<Name>,
+    pub(super) certificates: Vec<Name>,
+    /// The requirement for its clients' certificates.
+    pub(super) client_ca: Option<Arc<ClientCa>>,
     /// The route kinds that it accepts.
     pub(super) kinds: Vec<&'static str>,
     /// Why the listener is not accepted.
@@ -48,179 +106,51 @@ pub(super) struct Listener {
     pub(super) unresolved: Option<Fault>,
 }
 
-/// Returns a listener's protocol and the route kinds that it supports.
-pub(super) fn protocol(spec: gateway_api::Listener<'_>) -> Option<(Protocol, &'static [&'static str])> {
-    match spec.protocol() {
-        "HTTP" => Some((Protocol::Http, &["HTTPRoute", "GRPCRoute"])),
-        "HTTPS" => Some((Protocol::Https, &["HTTPRoute", "GRPCRoute"])),
-        "TLS" => Some((Protocol::Passthrough, &["TLSRoute"])),
-        _ => None,
-    }
-}
-
-fn terminates_tls(spec: gateway_api::Listener<'_>) -> bool {
-    spec.tls_mode() != "Passthrough"
-}
-
 /// Converts a Gateway API host name to a pattern. Its wildcards match several labels.
 pub(super) fn pattern(host: &str) -> String {
     let host = host.to_ascii_lowercase();
     if host.starts_with('*') { format!("*{host}") } else { host }
 }
 
-impl Gateway {
-    /// Evaluates a Gateway of one of Mesh's classes. If the Gateway is rejected, so are all its listeners.
-    pub(super) fn read(object: Arc<Value>, class: &Value, lookup: &TrackedLookup<'_>) -> Self {
-        let gateway = gateway_api::Gateway(&object);
-        let mut listeners: Vec<_> =
-            gateway.listeners().into_iter().map(|spec| Listener::read(spec, gateway, lookup)).collect();
-        reject_conflicts(&mut listeners);
-
-        let mut addresses = None;
-        if class::is_dedicated(class) {
-            let service = lookup.get("services", &service::name(&object)).unwrap_or_default();
-            addresses = Some(Addresses::of(gateway, &service.into()));
-        }
-
-        let rejection = match gateway.parameters().name() {
-            "" if addresses.is_some() => service::unsupported(gateway),
-            "" => None,
-            name => Some(Fault::new("InvalidParameters", format!("{name}: Gateway parameters are not supported"))),
-        };
-        if let Some(fault) = &rejection {
-            for listener in &mut listeners {
-                listener.rejection = Some(Fault::new("Invalid", &fault.message));
-            }
-        }
-
-        Self { object, listeners, rejection, addresses }
-    }
-
-    pub(super) fn is_dedicated(&self) -> bool {
-        self.addresses.is_some()
-    }
-
-    /// Returns everything that its routes depend on.
-    pub(super) fn for_routes(&self) -> (&[Listener], bool) {
-        (&self.listeners, self.is_dedicated())
-    }
-
-    pub(super) fn name(&self) -> Name {
-        Name::new(meta::namespace(&self.object), meta::name(&self.object))
-    }
-
-    /// Returns the claimant for the hosts of this Gateway's listeners.
-    pub(super) fn claimant(&self) -> Claimant {
-        let name = self.name();
-        Claimant { namespace: name.namespace.clone(), gateway: Some(name), listener: true }
-    }
-
-    pub(super) fn served_listeners(&self) -> impl Iterator<Item = &Listener> {
-        self.listeners.iter().filter(|listener| listener.is_served())
-    }
-
-    /// Returns the certificate Secrets of the served listeners.
-    pub(super) fn secrets(&self) -> impl Iterator<Item = Name> + '_ {
-        self.served_listeners().flat_map(|listener| listener.certificates.iter().cloned())
-    }
-
-    /// Returns what the Gateway contributes to the routing table: its served listeners and its claims to hosts.
-    pub(super) fn source(&self) -> Source {
-        let served = self.served_listeners().map(|listener| source::Listener {
-            port: listener.port,
-            protocol: listener.protocol,
-            host: listener.host.clone(),
-            certificates: listener.certificates.clone(),
-            claimant: Some(self.claimant()),
-        });
-        let listeners = served.collect();
-
-        // A listener claims its host while it still waits for a certificate.
-        let claim =
-            |listener: &Listener| (Claim { host: listener.host.clone(), claimant: self.claimant() }, Grant::default());
-        let claims = self.listeners.iter().map(claim).collect();
-        let created = gateway_api::Gateway(&self.object).metadata().creation_timestamp().to_owned();
-        let source = Source { needs: LEVEL, created, claims, ..Source::default() };
-
-        let Some(dedicated) = &self.addresses else { return Source { listeners, ..source } };
-        let addresses = [&dedicated.outside[..], &dedicated.inside[..]].concat();
-        Source {
-            dedicated: vec![Dedicated { gateway: self.name(), addresses, listeners, ..Dedicated::default() }],
-            ..source
-        }
-    }
-
-    /// Returns the hosts of more specific listeners on the same port, even if those are not served.
-    pub(super) fn narrower_hosts(&self, listener: &Listener) -> Vec<String> {
-        let same_port = self.listeners.iter().filter(|other| other.port == listener.port);
-        let is_narrower =
-            |other: &&Listener| other.host != listener.host && super::attach::covers(&listener.host, &other.host);
-        same_port.filter(is_narrower).map(|other| other.host.clone()).collect()
-    }
-}
-
-/// Rejects each listener that cannot share its port with another one.
-fn reject_conflicts(listeners: &mut [Listener]) {
-    // All conflicts are found first, because a rejection would hide that its listener is unsupported.
-    let mut conflicts = Vec::new();
-    for (index, listener) in listeners.iter().enumerate() {
-        let mut others = listeners[..index].iter().chain(&listeners[index + 1..]);
-        conflicts.push(others.find_map(|other| listener.conflict_with(other)));
-    }
-
-    for (listener, conflict) in listeners.iter_mut().zip(conflicts) {
-        let Some(reason) = conflict else { continue };
-        listener.conflict = Some(reason);
-        listener.rejection = Some(Fault::new(reason, "another listener has this port"));
-    }
-}
-
 impl Listener {
     /// Evaluates a listener. One that Mesh cannot serve is returned with its `rejection` set.
-    fn read(spec: gateway_api::Listener<'_>, gateway: gateway_api::Gateway<'_>, lookup: &TrackedLookup<'_>) -> Self {
-        let supported = protocol(spec);
-        let (protocol, kinds) = supported.unwrap_or_default();
+    pub(super) fn read(spec: gateway_api::Listener<'_>, owner: &Key, lookup: &TrackedLookup<'_>) -> Self {
+        let mode = Mode::of(spec);
         let mut listener = Self {
             spec: spec.0.clone(),
+            owner: owner.clone(),
             port: spec.port().unwrap_or_default(),
-            protocol,
+            mode,
             host: pattern(spec.hostname()),
             certificates: Vec::new(),
-            kinds: kinds.to_vec(),
+            client_ca: None,
+            kinds: mode.route_kinds().to_vec(),
             rejection: None,
             conflict: None,
             unresolved: None,
         };
-        if supported.is_none() {
-            let detail = format!("protocol {} is not supported", spec.protocol());
-            listener.rejection = Some(Fault::new("UnsupportedProtocol", detail));
+
+        if mode == Mode::Unsupported {
+            listener.rejection = Some(match spec.protocol() {
+                "HTTPS" => Fault::new("UnsupportedValue", "an HTTPS listener must terminate TLS; use the protocol TLS"),
+                other => Fault::new("UnsupportedProtocol", format!("protocol {other} is not supported")),
+            });
             return listener;
         }
 
         listener.restrict_kinds(&spec.allowed_kinds());
-        if protocol == Protocol::Https && requires_client_certificates(gateway, listener.port) {
-            let detail = "client certificate validation is not supported, and the listener would be open without it";
-            listener.rejection = Some(Fault::new("UnsupportedValue", detail));
-            return listener;
-        }
-
-        match protocol {
-            Protocol::Https if terminates_tls(spec) => {
-                listener.read_certificates(&spec.certificate_refs(), gateway.metadata().namespace(), lookup)
-            }
-            Protocol::Passthrough if !terminates_tls(spec) => {}
-            Protocol::Http => {}
-            _ => {
-                listener.kinds.clear();
-                listener.rejection =
-                    Some(Fault::new("UnsupportedValue", "this TLS mode is not supported for this protocol"));
-            }
+        if mode.needs_certificate() {
+            listener.read_certificates(&spec.certificate_refs(), lookup);
         }
         listener
     }
 
     pub(super) fn spec(&self) -> gateway_api::Listener<'_> {
         gateway_api::Listener(&self.spec)
+    }
+
+    pub(super) fn is_of_gateway(&self) -> bool {
+        self.owner.plural == GATEWAYS
     }
 
     /// Restricts the supported route kinds to those in `allowedRoutes`.
@@ -239,44 +169,52 @@ impl Listener {
         self.kinds.retain(|kind| requested.iter().any(|entry| names_kind(entry, kind)));
     }
 
-    fn read_certificates(&mut self, references: &[Reference<'_>], namespace: &str, lookup: &TrackedLookup<'_>) {
+    fn read_certificates(&mut self, references: &[Reference<'_>], lookup: &TrackedLookup<'_>) {
         if references.is_empty() {
             self.unresolved = Some(Fault::new("InvalidCertificateRef", "no certificate is specified"));
         }
 
+        // A ListenerSet does not inherit the grants of its Gateway.
+        let kind = if self.is_of_gateway() { "Gateway" } else { "ListenerSet" };
+        let from = Referrer { kind, namespace: &self.owner.name.namespace };
+
         for reference in references {
-            match resolve_certificate(*reference, namespace, lookup) {
+            match tls::resolve_certificate(*reference, from, "InvalidCertificateRef", lookup) {
                 Ok(secret) => self.certificates.push(secret),
                 Err(fault) => self.unresolved = Some(fault),
             }
         }
     }
 
-    /// Listeners on one port must use the same protocol and distinct hosts.
-    fn conflict_with(&self, other: &Self) -> Option<&'static str> {
-        if self.port != other.port {
-            return None;
+    /// Requires client certificates. Without a usable CA, the listener is rejected instead of being left open.
+    pub(super) fn validate_clients(&mut self, validation: &tls::ClientValidation) {
+        self.client_ca.clone_from(&validation.ca);
+        if let Some(fault) = &validation.unresolved {
+            self.unresolved = Some(fault.clone());
         }
 
-        let both_are_tls = self.protocol == Protocol::Passthrough && other.protocol == Protocol::Passthrough;
-        if both_are_tls && terminates_tls(self.spec()) != terminates_tls(other.spec()) {
-            return Some("ProtocolConflict");
+        if validation.ca.is_none() {
+            self.rejection = Some(Fault::new("NoValidCACertificate", "there is no CA for client certificates"));
         }
-
-        // An unsupported listener does not occupy its port.
-        if self.is_unsupported() || other.is_unsupported() {
-            return None;
-        }
-
-        let is_secure = |listener: &Self| listener.protocol != Protocol::Http;
-        if is_secure(self) != is_secure(other) {
-            return Some("ProtocolConflict");
-        }
-        (self.host == other.host).then_some("HostnameConflict")
     }
 
-    fn is_unsupported(&self) -> bool {
-        self.rejection.as_ref().is_some_and(|fault| fault.reason.starts_with("Unsupported"))
+    /// Listeners on one port must use the same protocol and distinct hosts.
+    pub(super) fn conflict_with(&self, other: &Self) -> Option<&'static str> {
+        if self.port != other.port || self.mode.transport()? != other.mode.transport()? {
+            return None;
+        }
+
+        let can_share = self.mode == other.mode || (self.mode.is_tls() && other.mode.is_tls());
+        if !can_share {
+            return Some("ProtocolConflict");
+        }
+        (self.mode.is_forwarded() || self.host == other.host).then_some("HostnameConflict")
+    }
+
+    /// Returns whether it keeps its host and port from other listeners, even if it is not served. A ListenerSet's
+    /// listener that has lost a conflict has no effect at all.
+    pub(super) fn is_in_effect(&self) -> bool {
+        self.is_of_gateway() || self.conflict.is_none()
     }
 
     /// Returns whether routes may attach, even if the listener lacks a certificate.
@@ -286,55 +224,23 @@ impl Listener {
 
     /// Returns whether the listener receives requests.
     pub(super) fn is_served(&self) -> bool {
-        self.rejection.is_none() && (self.protocol != Protocol::Https || !self.certificates.is_empty())
+        self.rejection.is_none() && (!self.mode.needs_certificate() || !self.certificates.is_empty())
     }
 
     /// Returns whether routes from this namespace may attach.
-    pub(super) fn allows_namespace(
-        &self,
-        namespace: &str,
-        gateway_namespace: &str,
-        lookup: &TrackedLookup<'_>,
-    ) -> bool {
-        match self.spec().allowed_namespaces() {
-            "All" => true,
-            "Selector" => {
-                let selector = self.spec().namespace_selector().map(Labels::from_object);
-                let object = lookup.get("namespaces", &Name::new("", namespace)).unwrap_or_default();
-                let labels: Vec<(&str, &str)> = meta::labels(&object).collect();
-                selector.and_then(Result::ok).is_some_and(|selector| selector.matches(&labels))
-            }
-            "None" => false,
-            _ => namespace == gateway_namespace,
-        }
+    pub(super) fn allows_namespace(&self, namespace: &str, lookup: &TrackedLookup<'_>) -> bool {
+        let allowed = self.spec().allowed_namespaces();
+        let own = &self.owner.name.namespace;
+
+        if allowed.from().is_empty() { namespace == own } else { reference::selects(allowed, own, namespace, lookup) }
     }
 }
 
-/// Returns the Secret that a Gateway in `namespace` refers to.
-fn resolve_certificate(target: Reference<'_>, namespace: &str, lookup: &TrackedLookup<'_>) -> Result<Name, Fault> {
-    let secret = reference::name(target, namespace);
-    let full_name = format!("{}/{}", secret.namespace, secret.name);
-
-    if !reference::is_core_kind(target, "Secret") {
-        return Err(Fault::new("InvalidCertificateRef", format!("{full_name} is not a Secret")));
-    }
-    if !reference::allowed(Referrer { kind: "Gateway", namespace }, "Secret", &secret, lookup) {
-        return Err(Fault::new("RefNotPermitted", format!("no ReferenceGrant allows {full_name}")));
-    }
-    if !lookup.get("secrets", &secret).is_some_and(|secret| is_certificate(Secret::of(&secret))) {
-        return Err(Fault::new("InvalidCertificateRef", format!("{full_name} does not contain a certificate and key")));
-    }
-    Ok(secret)
-}
-
-/// Returns the Secrets in the Gateway's namespace that its listeners refer to, each with the listener's host.
+/// Returns the Secrets in the namespace of a Gateway or ListenerSet that its listeners refer to, each with the
+/// listener's host.
 pub(crate) fn own_certificates(gateway: gateway_api::Gateway<'_>) -> Vec<SecretHost<'_>> {
     let mut certificates = Vec::new();
-    for listener in gateway.listeners() {
-        if listener.protocol() != "HTTPS" || !terminates_tls(listener) {
-            continue;
-        }
-
+    for listener in gateway.listeners().into_iter().filter(|listener| Mode::of(*listener).needs_certificate()) {
         for target in listener.certificate_refs() {
             let is_local = ["", gateway.metadata().namespace()].contains(&target.namespace());
             if is_local && reference::is_core_kind(target, "Secret") {
@@ -343,22 +249,4 @@ pub(crate) fn own_certificates(gateway: gateway_api::Gateway<'_>) -> Vec<SecretH
         }
     }
     certificates
-}
-
-/// Returns whether client certificates are required on a port.
-fn requires_client_certificates(gateway: gateway_api::Gateway<'_>, port: u16) -> bool {
-    let for_port = gateway.tls_per_port().into_iter().find(|entry| entry.port() == Some(port));
-    let tls = for_port.and_then(|entry| entry.tls()).unwrap_or(gateway.default_tls());
-    tls.validation().is_object()
-}
-
-/// Returns whether a Secret looks like a TLS certificate. The proxy checks that certificate and key match.
-fn is_certificate(secret: &Secret) -> bool {
-    let has_pem = |key| secret.data().get(key).and_then(Value::as_str).is_some_and(has_pem_block);
-    has_pem("tls.crt") && has_pem("tls.key")
-}
-
-/// Text may precede the first block, as it does in the output of `openssl pkcs12`.
-fn has_pem_block(encoded: &str) -> bool {
-    STANDARD.decode(encoded).is_ok_and(|file| memchr::memmem::find(&file, b"-----BEGIN ").is_some())
 }

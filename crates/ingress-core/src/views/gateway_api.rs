@@ -8,6 +8,7 @@ super::views! {
         controller_name: &'a str = "/spec/controllerName",
     }
 
+    /// A Gateway, or a ListenerSet, which has only listeners and a parent.
     Gateway {
         metadata: &'a ObjectMeta = "/metadata",
         class_name: &'a str = "/spec/gatewayClassName",
@@ -18,6 +19,9 @@ super::views! {
         infrastructure_annotations: &'a Value = "/spec/infrastructure/annotations",
         default_tls: FrontendTls<'a> = "/spec/tls/frontend/default",
         tls_per_port: Vec<PortTls<'a>> = "/spec/tls/frontend/perPort",
+        client_certificate: Option<Reference<'a>> = "/spec/tls/backend/clientCertificateRef",
+        allowed_listeners: Namespaces<'a> = "/spec/allowedListeners/namespaces",
+        parent: Reference<'a> = "/spec/parentRef",
     }
 
     Address {
@@ -31,7 +35,33 @@ super::views! {
     }
 
     FrontendTls {
-        validation: &'a Value = "/validation",
+        validation: Option<FrontendValidation<'a>> = "/validation",
+    }
+
+    FrontendValidation {
+        ca_certificate_refs: Vec<Reference<'a>> = "/caCertificateRefs",
+        mode: &'a str = "/mode",
+    }
+
+    Namespaces {
+        from: &'a str = "/from",
+        selector: Option<&'a Value> = "/selector",
+    }
+
+    BackendTlsPolicy {
+        metadata: &'a ObjectMeta = "/metadata",
+        target_refs: Vec<ParentRef<'a>> = "/spec/targetRefs",
+        ca_certificate_refs: Vec<Reference<'a>> = "/spec/validation/caCertificateRefs",
+        well_known_cas: &'a str = "/spec/validation/wellKnownCACertificates",
+        hostname: &'a str = "/spec/validation/hostname",
+        subject_alt_names: Vec<SubjectAltName<'a>> = "/spec/validation/subjectAltNames",
+        ancestor_statuses: Vec<ParentStatus<'a>> = "/status/ancestors",
+    }
+
+    SubjectAltName {
+        type_: &'a str = "/type",
+        hostname: &'a str = "/hostname",
+        uri: &'a str = "/uri",
     }
 
     Listener {
@@ -42,8 +72,7 @@ super::views! {
         tls_mode: &'a str = "/tls/mode",
         certificate_refs: Vec<Reference<'a>> = "/tls/certificateRefs",
         allowed_kinds: Vec<Reference<'a>> = "/allowedRoutes/kinds",
-        allowed_namespaces: &'a str = "/allowedRoutes/namespaces/from",
-        namespace_selector: Option<&'a Value> = "/allowedRoutes/namespaces/selector",
+        allowed_namespaces: Namespaces<'a> = "/allowedRoutes/namespaces",
     }
 
     /// The fields that all references to objects and kinds have in common.
@@ -59,7 +88,7 @@ super::views! {
         to: Vec<Reference<'a>> = "/spec/to",
     }
 
-    /// An HTTPRoute, GRPCRoute or TLSRoute.
+    /// A route of any kind.
     Route {
         kind: &'a str = "/kind",
         metadata: &'a ObjectMeta = "/metadata",

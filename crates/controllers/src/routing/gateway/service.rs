@@ -7,10 +7,14 @@ use api::kinds::read::items;
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::{Value, json};
+use api_views::Service;
 use ingress_core::Name;
 use ingress_core::gateway::service::{desired, name};
+use ingress_core::gateway::{GatewayObjects, class_of, parent_of, shares_node_addresses};
 
+use super::{CLASSES, GatewayView, kind};
 use crate::load_balancer::CLASS;
+use crate::resource_ext::ResourceExt;
 use crate::workload::is_controlled_by;
 use crate::{Action, Patch, Preconditions, Target, View};
 
@@ -20,7 +24,26 @@ const APPLIED: &str = "mesh.dev/last-applied";
 
 /// Returns the write that the Gateway's Service needs, if any.
 pub(super) fn sync(view: &dyn View, gateway: &Value, class: &Value) -> Option<Action> {
-    sync_owned(view, gateway, name(gateway), desired(gateway, class))
+    let parent = Some(Name::new(meta::namespace(gateway), meta::name(gateway)));
+    let all_sets = kind(view.catalog(), "listenersets").into_iter().flat_map(|kind| view.list(kind, ""));
+    let sets = all_sets.filter(|set| parent_of(set) == parent).collect();
+
+    sync_owned(view, gateway, name(gateway), desired(&GatewayView(view), gateway, class, sets))
+}
+
+/// Returns whether a Service holds the TCP and UDP ports of a Gateway on the nodes' addresses. A label or an owner
+/// reference proves nothing, so the Service must have the name that the Gateway gives it.
+pub(crate) fn is_of_shared_gateway(view: &dyn View, service: &Service) -> bool {
+    let objects = GatewayView(view);
+    let mut owners = service.metadata().owner_references().iter().filter(|owner| owner.kind() == "Gateway");
+
+    owners.any(|owner| {
+        let Some(gateway) = objects.get("gateways", &Name::new(service.namespace(), owner.name())) else {
+            return false;
+        };
+        let class = objects.get(CLASSES, &class_of(&gateway));
+        name(&gateway).name == service.name() && class.is_some_and(|class| shares_node_addresses(&class))
+    })
 }
 
 /// Returns the write that makes the Service of a Gateway or an IngressClass as desired. `None` means no Service.
@@ -99,7 +122,7 @@ mod tests {
     }
 
     fn gateway(port: u16, labels: Value) -> Value {
-        let listeners = json!([{ "port": port, "protocol": "HTTP" }, { "port": 53, "protocol": "UDP" }]);
+        let listeners = json!([{ "port": port, "protocol": "HTTP" }, { "port": 53, "protocol": "SCTP" }]);
         json!({
             "metadata": { "namespace": "d", "name": "a", "uid": "u" },
             "spec": { "listeners": listeners, "infrastructure": { "labels": labels }, "addresses": [{ "value": "192.0.2.1" }] },

@@ -1,11 +1,11 @@
 //! Finds the problems of Gateways and their routes: the conditions that Mesh has set to false, and missing parents,
 //! for which no controller sets a condition. These are custom resources, so they have no typed views.
 
-use api::kinds::read::{items, text};
+use api::kinds::read::{at, items, text};
 use api::meta;
 use api_json::Value;
 use api_views::Condition;
-use ingress_core::gateway::{CONTROLLER, GROUP, GatewayObjects, PLURALS, class_of};
+use ingress_core::gateway::{CONTROLLER, GROUP, GatewayObjects, class_of, parent_of};
 use ingress_core::{Name, Port};
 
 use super::{Problem, Reporting};
@@ -13,7 +13,9 @@ use super::{Problem, Reporting};
 pub(super) fn check(objects: &dyn GatewayObjects, plural: &str, object: &Value) -> Vec<Problem> {
     match plural {
         "gateways" => check_gateway(objects, object),
-        _ if plural.ends_with("routes") => check_route(objects, plural, object),
+        "listenersets" => check_set(objects, object),
+        "backendtlspolicies" => own_conditions(object, "/status/ancestors", "/ancestorRef"),
+        _ if plural.ends_with("routes") => check_route(objects, object),
         _ => Vec::new(),
     }
 }
@@ -34,54 +36,76 @@ pub(super) fn backends(route: &Value) -> Vec<(Name, Port)> {
 fn check_gateway(objects: &dyn GatewayObjects, gateway: &Value) -> Vec<Problem> {
     match controller_of(objects, gateway) {
         None => vec![missing_class(gateway)],
-        Some(controller) if controller == CONTROLLER => {
-            let listeners = items(gateway, "/status/listeners").iter();
-            let mut problems: Vec<Problem> = listeners
-                .filter_map(|listener| false_condition(listener, &format!("listener {}", text(listener, "/name"))))
-                .collect();
+        Some(controller) if controller == CONTROLLER => check_listeners(gateway, "the Gateway"),
+        Some(_) => Vec::new(),
+    }
+}
 
-            // The Gateway's conditions only summarize those of its listeners.
-            if problems.is_empty() {
-                problems.extend(false_condition(&gateway["status"], "the Gateway"));
-            }
-            problems
+fn check_set(objects: &dyn GatewayObjects, set: &Value) -> Vec<Problem> {
+    let Some(parent) = parent_of(set) else { return Vec::new() };
+
+    match objects.get("gateways", &parent) {
+        None => vec![missing_parent("Gateway", &parent)],
+        Some(gateway) if controller_of(objects, &gateway).is_some_and(|controller| controller == CONTROLLER) => {
+            check_listeners(set, "the ListenerSet")
         }
         Some(_) => Vec::new(),
     }
 }
 
-fn check_route(objects: &dyn GatewayObjects, plural: &str, route: &Value) -> Vec<Problem> {
-    let parents = items(route, "/spec/parentRefs").iter().filter(|parent| {
-        ["", GROUP].contains(&text(parent, "/group")) && ["", "Gateway"].contains(&text(parent, "/kind"))
-    });
-    let mut problems: Vec<Problem> =
-        parents.filter_map(|parent| check_parent(objects, plural, route, parent)).collect();
+fn check_listeners(owner: &Value, subject: &str) -> Vec<Problem> {
+    let listeners = items(owner, "/status/listeners").iter();
+    let mut problems: Vec<Problem> = listeners
+        .filter_map(|listener| false_condition(listener, &format!("listener {}", text(listener, "/name"))))
+        .collect();
 
-    for status in items(route, "/status/parents") {
-        if text(status, "/controllerName") == CONTROLLER {
-            problems.extend(false_condition(status, &format!("Gateway {}", text(status, "/parentRef/name"))));
-        }
+    // The owner's conditions mostly summarize those of its listeners.
+    if problems.is_empty() {
+        problems.extend(false_condition(&owner["status"], subject));
     }
     problems
 }
 
-fn check_parent(objects: &dyn GatewayObjects, plural: &str, route: &Value, parent: &Value) -> Option<Problem> {
-    let namespace = parent["namespace"].as_str().unwrap_or(meta::namespace(route));
-    let name = text(parent, "/name");
+fn check_route(objects: &dyn GatewayObjects, route: &Value) -> Vec<Problem> {
+    let parents =
+        items(route, "/spec/parentRefs").iter().filter(|parent| ["", GROUP].contains(&text(parent, "/group")));
+    let mut problems: Vec<Problem> = parents.filter_map(|parent| check_parent(objects, route, parent)).collect();
 
-    let Some(gateway) = objects.get("gateways", &Name::new(namespace, name)) else {
-        let message = format!("Gateway {namespace}/{name} does not exist; create it, or correct spec.parentRefs");
-        return Some(Problem::new("GatewayNotFound", message));
-    };
+    problems.extend(own_conditions(route, "/status/parents", "/parentRef"));
+    problems
+}
 
-    match controller_of(objects, &gateway) {
-        None => Some(missing_class(&gateway)),
-        Some(controller) if controller == CONTROLLER && !PLURALS.contains(&plural) => {
-            let message = format!("Mesh does not serve {plural}; use a Service of type LoadBalancer");
-            Some(Problem::new("UnsupportedKind", message))
-        }
-        Some(_) => None,
+/// Returns the conditions that Mesh has set to false in a list of statuses, each of which has a `reference`.
+fn own_conditions(object: &Value, list: &str, reference: &str) -> Vec<Problem> {
+    let own = items(object, list).iter().filter(|status| text(status, "/controllerName") == CONTROLLER);
+
+    own.filter_map(|status| {
+        let parent = at(status, reference).unwrap_or(&Value::Null);
+        false_condition(status, &format!("{} {}", kind_of(parent), text(parent, "/name")))
+    })
+    .collect()
+}
+
+fn kind_of(parent: &Value) -> &str {
+    parent["kind"].as_str().unwrap_or("Gateway")
+}
+
+fn check_parent(objects: &dyn GatewayObjects, route: &Value, parent: &Value) -> Option<Problem> {
+    let name = Name::new(parent["namespace"].as_str().unwrap_or(meta::namespace(route)), text(parent, "/name"));
+
+    match kind_of(parent) {
+        "Gateway" => match objects.get("gateways", &name) {
+            Some(gateway) => controller_of(objects, &gateway).is_none().then(|| missing_class(&gateway)),
+            None => Some(missing_parent("Gateway", &name)),
+        },
+        "ListenerSet" => objects.get("listenersets", &name).is_none().then(|| missing_parent("ListenerSet", &name)),
+        _ => None,
     }
+}
+
+fn missing_parent(kind: &str, Name { namespace, name }: &Name) -> Problem {
+    let message = format!("{kind} {namespace}/{name} does not exist; create it, or correct the reference to it");
+    Problem::new("GatewayNotFound", message)
 }
 
 /// Returns the controller of a Gateway's class, or `None` if the class does not exist.
@@ -152,6 +176,8 @@ mod tests {
             json!({ "spec": { "parentRefs": [{ "name": gateway }] }, "status": status })
         };
         let gateway = |class: &str| json!({ "spec": { "gatewayClassName": class }, "status": { "listeners": [{ "conditions": conditions }] } });
+        let set = |gateway: &str| json!({ "spec": { "parentRef": { "name": gateway } }, "status": { "conditions": conditions } });
+        let policy = |controller: &str| json!({ "status": { "ancestors": [{ "controllerName": controller, "conditions": conditions }] } });
 
         for (plural, object, expected) in [
             ("httproutes", route("mesh", ""), ""),
@@ -159,7 +185,12 @@ mod tests {
             ("httproutes", route("other", "other"), ""),
             ("httproutes", route("none", ""), "GatewayNotFound"),
             ("httproutes", route("cilium", ""), "NoController"),
-            ("tcproutes", route("mesh", ""), "UnsupportedKind"),
+            ("tcproutes", route("mesh", CONTROLLER), "RefNotPermitted"),
+            ("listenersets", set("mesh"), "RefNotPermitted"),
+            ("listenersets", set("other"), ""),
+            ("listenersets", set("none"), "GatewayNotFound"),
+            ("backendtlspolicies", policy(CONTROLLER), "RefNotPermitted"),
+            ("backendtlspolicies", policy("other"), ""),
             ("gateways", gateway("mesh"), "RefNotPermitted"),
             ("gateways", gateway("other"), ""),
             ("gateways", gateway("cilium"), "NoController"),

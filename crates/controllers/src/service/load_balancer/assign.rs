@@ -15,6 +15,7 @@ use super::request::{AddressRequest, Port, is_of};
 use super::settings::{NAME, Range, Settings};
 use crate::View;
 use crate::api_address::{is_api_service, virtual_address};
+use crate::gateway::service::is_of_shared_gateway;
 use crate::resource_ext::ResourceExt;
 
 /// The result for one Service.
@@ -133,6 +134,10 @@ pub(super) fn assign<'w, 'a>(
 ///
 /// The API's address is a pool of its own, because defining a shared pool would move every Service off the nodes.
 fn pool_of(view: &dyn View, settings: &Settings, request: &AddressRequest<'_>) -> Option<Vec<Range>> {
+    // The other listeners of that Gateway are on the nodes' addresses too.
+    if is_of_shared_gateway(view, request.service) {
+        return None;
+    }
     if !is_api_service(request.service) {
         return settings.pool(request.service.namespace());
     }

@@ -108,9 +108,10 @@ fn chooses_external_port(view: &View, namespace: &str, backend: &IngressServiceB
 }
 
 fn of_gateway(spec: &Value) -> Claims {
-    let fields = ["gatewayClassName", "addresses", "infrastructure"].map(|field| format!("{field} {}", spec[field]));
+    let fields = ["gatewayClassName", "addresses", "infrastructure", "allowedListeners"]
+        .map(|field| format!("{field} {}", spec[field]));
     let listeners = spec["listeners"].as_array().into_iter().flatten();
-    listeners.map(|listener| format!("port {}", listener["port"])).chain(fields).collect()
+    listeners.map(|listener| format!("port {} {}", listener["protocol"], listener["port"])).chain(fields).collect()
 }
 
 fn of_middleware(spec: &Value) -> Claims {
