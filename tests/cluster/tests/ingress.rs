@@ -142,7 +142,8 @@ spec:
     )
 }
 
-/// Checks that two Gateways each serve their own routes at their own address, which is released on deletion.
+/// Checks that two Gateways each serve their own routes at their own address, which is released on deletion. A
+/// Gateway of the default class stays on the nodes' addresses although there is a pool.
 fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let node = sandbox.address("node-1")?;
     let subnet = node.rsplit_once('.').context("invalid IP address")?.0;
@@ -153,13 +154,14 @@ fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         ("GatewayClass", "gatewayclasses", "Cluster"),
         ("Gateway", "gateways", "Namespaced"),
         ("HTTPRoute", "httproutes", "Namespaced"),
+        ("TCPRoute", "tcproutes", "Namespaced"),
     ] {
         kubectl.prints("apply -f -", &definition(kind, plural, scope), &["created"])?;
     }
     let features = "get gatewayclass mesh -o jsonpath={.status.supportedFeatures}";
     kubectl.becomes(features, &["HTTPRouteRetry", "!GRPCRoute"], PROPAGATION_LIMIT)?;
     eventually("the CRDs are served", PROPAGATION_LIMIT, || {
-        kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute"])
+        kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute", "tcproute"])
     })?;
     for (name, expect) in [("serves", "web-"), ("empty", " 404 ")] {
         eventually("the Gateway responds", PROPAGATION_LIMIT, || {
@@ -171,6 +173,15 @@ fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         })?;
     }
     expect_on_all(sandbox, "gateway.test", "/", " 404 ")?;
+
+    for node in sandbox.names() {
+        eventually("the TCPRoute leads to a pod", PROPAGATION_LIMIT, || {
+            let response = http_get(connect(&sandbox.address(&node)?, 5432)?, "any.test", "/")?;
+            ensure!(response.contains("web-"), "{node}: {response}");
+            Ok(())
+        })?;
+    }
+
     kubectl.prints("delete -n a gateway --all", "", &["deleted"])?;
     kubectl.becomes("get -n a services", &["web", "!gateway-"], PROPAGATION_LIMIT).map(drop)
 }

@@ -11,7 +11,10 @@ use crate::source::Source;
 use crate::table::RouteRequest;
 
 mod dedicated;
+mod forwards;
+mod listener_sets;
 mod tenants;
+mod tls;
 
 /// Objects by plural, namespace and name.
 #[derive(Default)]
@@ -23,6 +26,8 @@ impl Objects {
             "httproutes" => "HTTPRoute",
             "grpcroutes" => "GRPCRoute",
             "tlsroutes" => "TLSRoute",
+            "tcproutes" => "TCPRoute",
+            "udproutes" => "UDPRoute",
             _ => "",
         };
         object["kind"] = kind.into();
@@ -31,6 +36,18 @@ impl Objects {
         object["metadata"]["generation"] = 3.into();
         self.0.push((plural, Arc::new(object)));
         self
+    }
+
+    fn without(mut self, plural: &str, name: &str) -> Self {
+        self.0.retain(|(of, object)| *of != plural || meta::name(object) != name);
+        self
+    }
+
+    /// Sets a field in the spec of the Gateway that [`world`] creates.
+    fn with_gateway_field(self, field: &str, value: Value) -> Self {
+        let mut gateway = Value::clone(&self.get("gateways", &Name::new("infra", "gw")).unwrap());
+        gateway["spec"][field] = value;
+        self.without("gateways", "gw").with("gateways", "infra", "gw", gateway)
     }
 
     fn keys(&self) -> Vec<Key> {
@@ -77,6 +94,40 @@ fn evaluation(evaluator: &GatewayEvaluator, objects: &Objects) -> Evaluation {
         .filter_map(|(plural, one)| Some((*plural, evaluator.desired_status(plural, one.clone(), &addresses)?)));
     let sources = objects.keys().into_iter().filter_map(|key| Some((key.clone(), evaluator.source(&key)?)));
     Evaluation { statuses: statuses.collect(), sources: sources.collect() }
+}
+
+/// Adds the objects one at a time and then removes them again, in both orders. After each step, the objects that the
+/// evaluator reports as affected must be enough to bring the previous result up to that of a full evaluation.
+fn check_incremental(all: &Objects) {
+    type Results = BTreeMap<Key, (Option<Value>, Option<Source>)>;
+
+    let result = |evaluator: &GatewayEvaluator, objects: &Objects, key: &Key| {
+        let status = objects.get(key.plural, &key.name).and_then(|object| {
+            Some(evaluator.desired_status(key.plural, object, &objects.ingress_addresses())?.status)
+        });
+        (status, evaluator.source(key))
+    };
+
+    for order in [all.0.clone(), all.0.iter().rev().cloned().collect()] {
+        let order = Objects(order);
+        let keys = order.keys();
+        let mut evaluator = GatewayEvaluator::default();
+        let mut known: Results = keys.iter().map(|key| (key.clone(), (None, None))).collect();
+
+        for step in 1..=2 * keys.len() {
+            let objects = Objects(order.0[step.saturating_sub(keys.len())..step.min(keys.len())].to_vec());
+            let changed = &keys[(step - 1) % keys.len()];
+            for key in evaluator.update(&objects, [changed.clone()]) {
+                known.entry(key.clone()).and_modify(|known| *known = result(&evaluator, &objects, &key));
+            }
+
+            let mut full = GatewayEvaluator::default();
+            full.update(&objects, objects.keys());
+            for (key, known) in &known {
+                assert_eq!(*known, result(&full, &objects, key), "{key:?} after a change to {changed:?}");
+            }
+        }
+    }
 }
 
 fn world(listeners: Value) -> Objects {
@@ -128,16 +179,23 @@ fn listeners_are_validated_individually() {
     };
     for (more, accepted, resolved, kinds) in [
         (json!({}), "True/Accepted", "True/ResolvedRefs", 2),
-        (json!({ "protocol": "UDP" }), "False/UnsupportedProtocol", "True/ResolvedRefs", 0),
+        (json!({ "protocol": "SCTP" }), "False/UnsupportedProtocol", "True/ResolvedRefs", 0),
         (secret("tls"), "True/Accepted", "True/ResolvedRefs", 2),
         (secret("none"), "True/Accepted", "False/InvalidCertificateRef", 2),
         (secret("bad"), "True/Accepted", "False/InvalidCertificateRef", 2),
         (
             json!({ "protocol": "TLS", "tls": { "mode": "Terminate" } }),
+            "True/Accepted",
+            "False/InvalidCertificateRef",
+            1,
+        ),
+        (
+            json!({ "protocol": "HTTPS", "tls": { "mode": "Passthrough" } }),
             "False/UnsupportedValue",
             "True/ResolvedRefs",
             0,
         ),
+        (json!({ "protocol": "TCP" }), "False/PortUnavailable", "True/ResolvedRefs", 1),
         (json!({ "protocol": "TLS", "tls": { "mode": "Passthrough" } }), "True/Accepted", "True/ResolvedRefs", 1),
         (json!({ "allowedRoutes": { "kinds": [{ "kind": "Odd" }] } }), "True/Accepted", "False/InvalidRouteKinds", 0),
         (
@@ -165,39 +223,17 @@ fn listeners_are_validated_individually() {
     let clash = json!([listener("a", json!({})), listener("b", json!({})), listener("c", json!({ "port": 81 }))]);
     let actual = status(&evaluate(&world(clash)), "gateways", "gw");
     assert!(conditions(&actual["listeners"][0]).contains(&"Conflicted=True/HostnameConflict".to_owned()));
-    assert_eq!(conditions(&actual), ["Accepted=True/ListenersNotValid", "Programmed=True/Programmed"]);
+    assert_eq!(conditions(&actual)[..2], ["Accepted=True/ListenersNotValid", "Programmed=True/Programmed"]);
     assert_eq!(actual["addresses"], json!([{ "type": "IPAddress", "value": "192.0.2.1" }]));
 }
 
 #[test]
-fn unsupported_features_fail_closed() {
-    let https =
-        |port: u16| json!({ "protocol": "HTTPS", "port": port, "tls": { "certificateRefs": [{ "name": "tls" }] } });
-    let mode = |mode: &str| json!({ "protocol": "TLS", "port": 444, "hostname": format!("{mode}.test"), "tls": { "mode": mode } });
-    let checked = json!({ "validation": { "caCertificateRefs": [{ "kind": "ConfigMap", "name": "ca" }] } });
-    let frontend = json!({ "default": checked, "perPort": [{ "port": 8443, "tls": {} }] });
-    let all = json!([
-        listener("checked", https(443)),
-        listener("open", https(8443)),
-        listener("ends", mode("Terminate")),
-        listener("passes", mode("Passthrough")),
-    ]);
-    let with = |more: Value| {
-        let mut objects = world(all.clone());
-        let mut gateway = Value::clone(&objects.get("gateways", &Name::new("infra", "gw")).expect("it"));
-        more.as_object()
-            .into_iter()
-            .flatten()
-            .for_each(|(field, value)| gateway["spec"][field.as_str()] = value.clone());
-        objects.0.retain(|(plural, _)| *plural != "gateways");
-        status(&evaluate(&objects.with("gateways", "infra", "gw", gateway)), "gateways", "gw")
-    };
-    let actual = with(json!({ "tls": { "frontend": frontend } }));
-    let reasons = actual["listeners"].as_array().expect("listeners").iter().map(|one| conditions(one)[0].clone());
-    let expect = ["False/UnsupportedValue", "True/Accepted", "False/ProtocolConflict", "False/ProtocolConflict"];
-    assert_eq!(reasons.collect::<Vec<_>>(), expect.map(|reason| format!("Accepted={reason}")));
-    let actual = with(json!({ "infrastructure": { "parametersRef": { "group": "x", "kind": "Y", "name": "z" } } }));
-    assert_eq!(conditions(&actual), ["Accepted=False/InvalidParameters", "Programmed=False/Invalid"]);
+fn gateway_with_parameters_is_rejected() {
+    let infrastructure = json!({ "parametersRef": { "group": "x", "kind": "Y", "name": "z" } });
+    let objects = world(json!([listener("one", json!({}))])).with_gateway_field("infrastructure", infrastructure);
+
+    let actual = status(&evaluate(&objects), "gateways", "gw");
+    assert_eq!(conditions(&actual)[..2], ["Accepted=False/InvalidParameters", "Programmed=False/Invalid"]);
 }
 
 #[test]
@@ -463,11 +499,10 @@ fn a_udp_listener_leaves_its_port_to_https_in_either_order() {
 
     for listeners in [json!([udp, https]), json!([https, udp])] {
         let gateway = status(&evaluate(&world(listeners)), "gateways", "gw");
-        let mut accepted: Vec<String> =
+        let accepted: Vec<String> =
             gateway["listeners"].as_array().unwrap().iter().map(|listener| conditions(listener)[0].clone()).collect();
 
-        accepted.sort();
-        assert_eq!(accepted, ["Accepted=False/UnsupportedProtocol", "Accepted=True/Accepted"]);
+        assert_eq!(accepted, ["Accepted=True/Accepted"; 2]);
     }
 }
 

@@ -8,6 +8,7 @@ use tokio_rustls::TlsAcceptor;
 use super::*;
 
 mod filters;
+mod tls;
 
 /// Objects by plural and name, all in the namespace `d`.
 struct Objects(Vec<(&'static str, &'static str, Arc<Value>)>);
@@ -21,29 +22,43 @@ impl GatewayObjects for Objects {
     }
 }
 
+fn object(kind: &str, name: &str, spec: Value) -> Arc<Value> {
+    let namespace = if kind == "GatewayClass" { "" } else { "d" };
+    Arc::new(json!({ "kind": kind, "metadata": { "namespace": namespace, "name": name }, "spec": spec }))
+}
+
 /// Starts a proxy that serves one Gateway with these listeners and one route of this kind.
 async fn serve(listeners: Value, kind: &str, spec: Value, endpoints: &[(&'static str, &[SocketAddr])]) -> Proxy {
-    let object = |kind: &str, name: &str, spec: Value| {
-        let namespace = if kind == "GatewayClass" { "" } else { "d" };
-        Arc::new(json!({ "kind": kind, "metadata": { "namespace": namespace, "name": name }, "spec": spec }))
-    };
+    serve_with(Objects(Vec::new()), json!({ "listeners": listeners }), kind, spec, endpoints).await
+}
+
+/// Like [`serve`], with further objects and the Gateway's whole spec.
+async fn serve_with(
+    mut objects: Objects,
+    mut gateway: Value,
+    kind: &str,
+    mut route: Value,
+    endpoints: &[(&'static str, &[SocketAddr])],
+) -> Proxy {
     let plural = Key::new(&format!("{}s", kind.to_ascii_lowercase()), "d", "route").unwrap().plural;
-    let mut route = spec;
+    gateway["gatewayClassName"] = "mesh".into();
     route["parentRefs"] = json!([{ "name": "gw" }]);
+
     let pem = "LS0tLS1CRUdJTiBD";
     let secret = json!({ "kind": "Secret", "data": { "tls.crt": pem, "tls.key": pem } });
-    let mut objects = vec![
+    objects.0.extend([
         ("gatewayclasses", "mesh", object("GatewayClass", "mesh", json!({ "controllerName": CONTROLLER }))),
-        ("gateways", "gw", object("Gateway", "gw", json!({ "gatewayClassName": "mesh", "listeners": listeners }))),
+        ("gateways", "gw", object("Gateway", "gw", gateway)),
         (plural, "route", object(kind, "route", route)),
         ("secrets", "tls", Arc::new(secret)),
-    ];
-    objects.extend(endpoints.iter().map(|(name, _)| ("services", *name, object("Service", name, json!({})))));
+    ]);
+    objects.0.extend(endpoints.iter().map(|(name, _)| ("services", *name, object("Service", name, json!({})))));
+
     let mut evaluator = GatewayEvaluator::default();
-    let objects = Objects(objects);
+    evaluator.update(&objects, objects.0.iter().filter_map(|(plural, name, _)| Key::new(plural, "d", name)));
     let keys = [Key::new("gateways", "d", "gw").unwrap(), Key::new(plural, "d", "route").unwrap()];
-    evaluator.update(&objects, keys.clone());
     let sources: Vec<Source> = keys.iter().map(|key| evaluator.source(key).expect("it is served")).collect();
+
     let proxy = Proxy::default();
     let table = Table::new(sources.iter().map(|source| ("one", source)));
     assert!(proxy.set_table(table, &none()).await.is_empty());

@@ -1,4 +1,5 @@
 # Two Gateways on the same port, each with its own address. Only one has a route.
+# A third one forwards a TCP port on the nodes' addresses.
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: { name: own, annotations: { mesh.dev/addresses: dedicated } }
@@ -18,3 +19,13 @@ apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: { name: web }
 spec: { parentRefs: [{ name: serves }], rules: [{ backendRefs: [{ name: web, port: 80 }] }] }
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: { name: shared }
+spec: { gatewayClassName: mesh, listeners: [{ name: tcp, port: 5432, protocol: TCP }] }
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TCPRoute
+metadata: { name: web }
+spec: { parentRefs: [{ name: shared }], rules: [{ backendRefs: [{ name: web, port: 80 }] }] }

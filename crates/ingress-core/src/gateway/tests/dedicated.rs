@@ -108,7 +108,7 @@ fn gateway_is_programmed_once_it_has_requested_addresses() {
         let objects =
             objects.with("gateways", "d", "a", gateway(request.clone())).with("services", "d", "gateway-a-u", service);
         let expect = [format!("Accepted={accepted}"), format!("Programmed={programmed}")];
-        assert_eq!(conditions(&status(&evaluate(&objects), "gateways", "a")), expect, "{request}");
+        assert_eq!(conditions(&status(&evaluate(&objects), "gateways", "a"))[..2], expect, "{request}");
     }
 }
 

@@ -27,7 +27,11 @@ fn ingress(namespace: &str, host: &str) -> (Key, Option<Source>) {
 }
 
 /// Writes an optional Ingress, the objects in their order, and another optional Ingress.
-fn serve(before: Option<(&str, &str)>, objects: &Objects, after: Option<(&str, &str)>) -> (Table, Evaluation) {
+pub(super) fn serve(
+    before: Option<(&str, &str)>,
+    objects: &Objects,
+    after: Option<(&str, &str)>,
+) -> (Table, Evaluation) {
     let mut gateway_evaluator = GatewayEvaluator::default();
     let mut registry = Registry::default();
     gateway_evaluator.update(objects, objects.keys());
