@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use api::field::Errors;
 use api::kinds::Kind;
 use api::kinds::ip_address::IP_ADDRESS;
+use api::kinds::read::text;
 use api::kinds::service::{SERVICE, families, fields};
 use api::meta;
 use api_json::{Value, json};
@@ -90,10 +91,14 @@ fn claim_manual_address(view: &View, old: Option<&Value>, new: &Value) -> Result
         return Ok(Vec::new());
     }
 
-    if view.claim(&name).is_some() {
-        return Err(ApiError::already_exists(&IP_ADDRESS, meta::name(new)));
+    let parent = |field: &str| text(&new["spec"]["parentRef"], field);
+    let parent_owner = format!("{}/{}/{}", parent("/resource"), parent("/namespace"), parent("/name"));
+    match view.claim(&name) {
+        // A Service keeps its claim when its IPAddress is deleted, so the repair controller needs no new one.
+        Some(holder) if **holder == parent_owner && parent("/group").is_empty() => Ok(Vec::new()),
+        Some(_) => Err(ApiError::already_exists(&IP_ADDRESS, meta::name(new))),
+        None => Ok(vec![Op::Claim { name, owner: format!("{MANUAL_OWNER_PREFIX}{}", meta::name(new)).into() }]),
     }
-    Ok(vec![Op::Claim { name, owner: format!("{MANUAL_OWNER_PREFIX}{}", meta::name(new)).into() }])
 }
 
 fn ip_claim(ip: &str) -> store::Key {

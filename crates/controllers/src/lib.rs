@@ -43,7 +43,7 @@ pub use plan::{Action, Event, Patch, Plan, Preconditions, Propagation, Target};
 pub use priority::Priority;
 pub use routing::{gateway, gateway_class, ingress, ingress_service, route_problems};
 pub use service::{
-    api_address, cluster_services, endpoint_slice, endpoint_slice_mirroring, endpoints, load_balancer,
+    api_address, cluster_services, endpoint_slice, endpoint_slice_mirroring, endpoints, ip_address, load_balancer,
     metrics_services, service_cidr,
 };
 pub use storage::{attach_detach, ephemeral_volume, persistent_volume, storage_protection};
@@ -110,6 +110,7 @@ pub const CONTROLLERS: &[Controller] = &[
     gateway_class::CONTROLLER,
     ingress::CONTROLLER,
     ingress_service::CONTROLLER,
+    ip_address::CONTROLLER,
     job::CONTROLLER,
     k3s_compat::CONTROLLER,
     load_balancer::CONTROLLER,

@@ -123,6 +123,26 @@ async fn dual_stack_depends_on_configured_ranges() {
 }
 
 #[tokio::test]
+async fn deleted_ip_address_can_be_recreated_only_for_its_service() {
+    let (_server, admin) = ranges(&["10.0.0.0/29"]).await;
+    let spec = json!({ "ports": [{ "port": 80 }], "clusterIP": "10.0.0.3" });
+    let address = |service: &str| {
+        let parent = json!({ "resource": "services", "namespace": "default", "name": service });
+        json!({ "metadata": { "name": "10.0.0.3" }, "spec": { "parentRef": parent } })
+    };
+    create(&admin, "a", spec.clone()).await.unwrap();
+    assert!(error_message(admin.create(&IP_ADDRESS, "", &address("a")).await).ends_with("already exists"));
+
+    admin.delete(&IP_ADDRESS, "", "10.0.0.3", &Value::Null).await.unwrap();
+    assert!(error_message(admin.create(&IP_ADDRESS, "", &address("b")).await).ends_with("already exists"));
+    admin.create(&IP_ADDRESS, "", &address("a")).await.unwrap();
+
+    admin.delete(&SERVICE, "default", "a", &Value::Null).await.unwrap();
+    assert_eq!(addresses(&admin).await, [""; 0]);
+    create(&admin, "b", spec).await.unwrap();
+}
+
+#[tokio::test]
 async fn concurrent_creates_get_distinct_addresses() {
     let (_server, admin) = ranges(&["10.0.0.0/27"]).await;
     let names: Vec<String> = (0..30).map(|n| format!("s{n}")).collect();

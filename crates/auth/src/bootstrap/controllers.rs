@@ -234,6 +234,11 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         ],
     ),
     (
+        // Upstream runs this inside the API server.
+        "ip-address-repair-controller",
+        &[on("create,delete", "networking.k8s.io", "ipaddresses")],
+    ),
+    (
         "job-controller",
         &[
             on("get,list,patch,update,watch", "batch", "jobs"),

@@ -13,6 +13,7 @@ use api_json::{Value, json};
 use ipnet::IpNet;
 use jiff::Timestamp;
 
+use crate::service::ip_address::OF_SERVICES;
 use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch};
 
@@ -27,9 +28,6 @@ pub const CONTROLLER: Controller = Controller {
     on_cluster_change: crate::change::ignore_cluster,
     reconcile,
 };
-
-/// The label of IPAddresses that are allocated to Services.
-const OF_SERVICES: (&str, &str) = ("ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io");
 
 /// The key for all terminating ranges. When an address is deleted, it is not known which of them it blocked.
 const TERMINATING: &str = "";
