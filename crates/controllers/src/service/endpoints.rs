@@ -24,7 +24,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "endpoints",
     account: "endpoint-controller",
     watches: &[
-        Watch { kinds: Kinds::One(&SERVICE), keys: change::itself },
+        Watch { kinds: Kinds::One(&SERVICE), keys: of_service },
         Watch { kinds: Kinds::One(&POD), keys: service_pods::of_pod },
         Watch { kinds: Kinds::One(&NODE), keys: service_pods::of_ejected_node },
         Watch { kinds: Kinds::One(&ENDPOINTS), keys: removed },
@@ -45,6 +45,18 @@ const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// The maximum number of addresses in an Endpoints object. The rest appear only in EndpointSlices.
 const MAX_ADDRESSES: usize = 1000;
 
+/// For a deleted Service, also enqueues `NAME/UID` of its Endpoints. If a user wrote those, only the deletion tells them
+/// from Endpoints that are created before their Service.
+fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
+    change::itself(change, keys);
+
+    if change.removed()
+        && let Some(endpoints) = change.get_in_namespace(&ENDPOINTS, change.name())
+    {
+        keys.push(Key::new(change.namespace(), format!("{}/{}", change.name(), meta::uid(&endpoints))));
+    }
+}
+
 fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         change::itself(change, keys);
@@ -52,10 +64,13 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let existing = view.endpoints().get(&key.namespace, &key.name);
-    let action = match view.services().get(&key.namespace, &key.name) {
+    let (name, abandoned_uid) = key.name.split_once('/').unwrap_or((&key.name, ""));
+    let existing = view.endpoints().get(&key.namespace, name);
+    let action = match view.services().get(&key.namespace, name) {
         // As upstream, an Endpoints object has no owner reference, so the garbage collector does not delete it.
-        None => existing.filter(is_managed).map(|existing| Action::delete_unchanged(&ENDPOINTS, existing.as_value())),
+        None => existing
+            .filter(|existing| is_managed(existing) || existing.uid() == abandoned_uid)
+            .map(|existing| Action::delete_unchanged(&ENDPOINTS, existing.as_value())),
         Some(service)
             if fields::has_selector(service.as_value())
                 && fields::service_type(service.as_value()) != "ExternalName" =>
@@ -116,11 +131,14 @@ fn annotate(object: &mut Value, is_truncated: bool) {
     meta::set(object, "annotations", (!annotations.is_empty()).then(|| annotations.into()));
 }
 
-/// The sorted ready and unready addresses of pods with the same ports.
+/// Pods with the text of their address, sorted by address and UID.
+type Addresses<'a> = BTreeMap<(IpAddr, &'a str), (&'a Pod, &'a str)>;
+
+/// The ready and unready pods that have the same ports.
 #[derive(Default)]
-struct Subset {
-    ready: BTreeMap<(IpAddr, String), Value>,
-    unready: BTreeMap<(IpAddr, String), Value>,
+struct Subset<'a> {
+    ready: Addresses<'a>,
+    unready: Addresses<'a>,
 }
 
 /// Returns the subsets, sorted by ports, and whether they were truncated.
@@ -128,15 +146,8 @@ fn subsets(service: &Service, pods: &[Pod], avoided_nodes: &BTreeSet<&str>) -> (
     let publishes_all = service_pods::publishes_all(service);
     let family = fields::families(service.as_value()).first().copied().unwrap_or("IPv4");
 
-    // Ready pods come first, so that truncation drops the others, as upstream.
-    let (ready, unready): (Vec<&Pod>, Vec<&Pod>) =
-        pods.iter().filter(|pod| publishes_all || !pod.is_being_deleted()).partition(|pod| {
-            publishes_all || (service_pods::is_ready(pod) && !avoided_nodes.contains(pod.spec().node_name()))
-        });
-
-    let mut subsets: BTreeMap<BTreeSet<String>, Subset> = BTreeMap::new();
-    let mut remaining = MAX_ADDRESSES;
-    for (index, pod) in ready.iter().chain(&unready).enumerate() {
+    let mut subsets: BTreeMap<BTreeSet<String>, Subset<'_>> = BTreeMap::new();
+    for pod in pods.iter().filter(|pod| publishes_all || !pod.is_being_deleted()) {
         let Some(address) = service_pods::address(pod, family) else { continue };
         let Ok(ip) = address.parse() else { continue };
         let ports = ports(service, pod);
@@ -144,27 +155,51 @@ fn subsets(service: &Service, pods: &[Pod], avoided_nodes: &BTreeSet<&str>) -> (
             continue;
         }
 
-        if remaining == 0 {
-            return (to_values(subsets), true);
-        }
-        remaining -= 1;
-
+        let is_ready =
+            publishes_all || (service_pods::is_ready(pod) && !avoided_nodes.contains(pod.spec().node_name()));
         let subset = subsets.entry(ports).or_default();
-        let side = if index < ready.len() { &mut subset.ready } else { &mut subset.unready };
-        side.insert((ip, pod.uid().to_owned()), endpoint(service, pod, address));
+        let side = if is_ready { &mut subset.ready } else { &mut subset.unready };
+        side.insert((ip, pod.uid()), (pod, address));
     }
-    (to_values(subsets), false)
+
+    // As upstream, truncation drops unready addresses first.
+    let total: usize = subsets.values().map(|subset| subset.ready.len() + subset.unready.len()).sum();
+    let ready = truncate(subsets.values_mut().map(|subset| &mut subset.ready).collect(), MAX_ADDRESSES);
+    truncate(subsets.values_mut().map(|subset| &mut subset.unready).collect(), MAX_ADDRESSES - ready);
+    subsets.retain(|_, subset| !subset.ready.is_empty() || !subset.unready.is_empty());
+
+    (to_values(service, subsets), total > MAX_ADDRESSES)
 }
 
-fn to_values(subsets: BTreeMap<BTreeSet<String>, Subset>) -> Vec<Value> {
+/// Shortens the lists in proportion, so that every port keeps addresses. Returns how many remain.
+fn truncate(mut lists: Vec<&mut Addresses<'_>>, limit: usize) -> usize {
+    let total: usize = lists.iter().map(|list| list.len()).sum();
+    if total <= limit {
+        return total;
+    }
+
+    // Shares are rounded up, so the last list gets less than its share. That should be the longest.
+    lists.sort_by_key(|list| list.len());
+    let mut remaining = limit;
+    for list in lists {
+        let share = (list.len() * limit).div_ceil(total).min(remaining);
+        remaining -= share;
+        *list = std::mem::take(list).into_iter().take(share).collect();
+    }
+    limit
+}
+
+fn to_values(service: &Service, subsets: BTreeMap<BTreeSet<String>, Subset<'_>>) -> Vec<Value> {
+    let endpoints = |list: Addresses<'_>| list.into_values().map(|(pod, ip)| endpoint(service, pod, ip)).collect();
+
     let mut values = Vec::with_capacity(subsets.len());
     for (ports, Subset { ready, unready }) in subsets {
         let mut subset = Map::new();
         if !ready.is_empty() {
-            subset.insert("addresses", ready.into_values().collect());
+            subset.insert("addresses", endpoints(ready));
         }
         if !unready.is_empty() {
-            subset.insert("notReadyAddresses", unready.into_values().collect());
+            subset.insert("notReadyAddresses", endpoints(unready));
         }
         if !ports.is_empty() {
             subset.insert("ports", ports.iter().filter_map(|port| serde_json::from_str::<Value>(port).ok()).collect());
@@ -294,6 +329,33 @@ mod tests {
             assert_eq!([count("notReadyAddresses"), count("addresses")], expected);
             assert_eq!(meta::annotation(&object, OVER_CAPACITY).is_some(), unready + ready > MAX_ADDRESSES);
         }
+    }
+
+    #[test]
+    fn truncation_keeps_addresses_for_every_port() {
+        let service = json!({ "spec": { "selector": { "app": "a" }, "ports": [{ "port": 80, "targetPort": "web", "protocol": "TCP" }] } });
+        let mut world = World::default().with(&SERVICE, "d", "s", service);
+        for index in 0..2004 {
+            let mut pod = pod(&format!("10.1.{}.{}", index / 256, index % 256), "True");
+            let port = if index < 2000 { 8080 } else { 8081 };
+            pod["spec"]["containers"] = json!([{ "ports": [{ "name": "web", "containerPort": port }] }]);
+            world = world.with(&POD, "d", &format!("p{index:04}"), pod);
+        }
+
+        let object = written(&world);
+        let count = |subset: usize| object["subsets"][subset]["addresses"].as_array().map_or(0, |all| all.len());
+        assert_eq!([count(0), count(1)], [998, 2]);
+    }
+
+    #[test]
+    fn deletes_a_users_endpoints_only_with_their_service() {
+        let world = World::default().with(&ENDPOINTS, "d", "s", json!({}));
+        let keys = world.enqueued(&CONTROLLER, &SERVICE, "d", "s", Some(json!({})), None);
+        let planned = |world: &World| keys.iter().flat_map(|key| world.planned(&CONTROLLER, key)).collect::<Vec<_>>();
+        assert_eq!(planned(&world), ["delete endpoints d/s "]);
+
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("d", "s/u-former")), [""; 0], "they were created again");
+        assert_eq!(planned(&world.with(&SERVICE, "d", "s", json!({}))), [""; 0], "the Service was created again");
     }
 
     #[test]
