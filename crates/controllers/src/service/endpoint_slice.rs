@@ -75,8 +75,14 @@ fn reconcile_service(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let index = format!("{}/{}", key.namespace, key.name);
     let indexed = view.endpoint_slices().by_index(SERVICE_INDEX, &index);
     let slices: Vec<EndpointSlice> = indexed.filter(|slice| is_managed(slice) && !slice.is_being_deleted()).collect();
-    let pods = service_pods::of_service(view, &service);
 
+    // These writes trigger the run that updates the endpoints.
+    let adoptions = adopt(&service, &slices);
+    if !adoptions.is_empty() {
+        return Plan { actions: adoptions, wake_at: None };
+    }
+
+    let pods = service_pods::of_service(view, &service);
     let mut families = fields::families(service.as_value());
     if families.is_empty() {
         families.push("IPv4");
@@ -98,6 +104,22 @@ fn reconcile_service(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
 
     Plan { actions, wake_at: lost_nodes::recheck_at(view, &pods, now) }
+}
+
+/// Makes the Service the owner of restored or orphaned slices, which would otherwise outlive it.
+fn adopt(service: &Service, slices: &[EndpointSlice]) -> Vec<Action> {
+    // The garbage collector may be orphaning them.
+    if service.is_being_deleted() {
+        return Vec::new();
+    }
+
+    let is_foreign = |slice: &&EndpointSlice| slice.controller_ref().is_none_or(|owner| owner.uid() != service.uid());
+    let update = |slice: &EndpointSlice| {
+        let mut object = slice.to_value();
+        meta::set(&mut object, "ownerReferences", Some(service_pods::owned_by(service.as_value())));
+        Action::Update { kind: &ENDPOINT_SLICE, part: "", object }
+    };
+    slices.iter().filter(is_foreign).map(update).collect()
 }
 
 /// Returns the desired endpoints, grouped by port set.

@@ -35,6 +35,10 @@ pub(crate) const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// The annotation of Endpoints that are used for leader election.
 const ELECTION: &str = "control-plane.alpha.kubernetes.io/leader";
 
+/// The annotations that describe only the Endpoints object.
+const UNMIRRORED: &[&str] =
+    &["endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration"];
+
 /// The maximum number of mirrored addresses per subset.
 const MAX_ADDRESSES: usize = 1000;
 
@@ -94,7 +98,9 @@ fn source(view: &dyn View, key: &Key) -> Option<Endpoints> {
 fn update(existing: &EndpointSlice, desired: &Value) -> Option<Action> {
     let mut object = existing.to_value();
     object["endpoints"] = desired["endpoints"].clone();
-    meta::set(&mut object, "labels", Some(desired["metadata"]["labels"].clone()));
+    for field in ["labels", "annotations", "ownerReferences"] {
+        meta::set(&mut object, field, desired["metadata"].get(field).cloned());
+    }
     (object != *existing).then_some(Action::Update { kind: &ENDPOINT_SLICE, part: "", object })
 }
 
@@ -103,6 +109,15 @@ fn mirror(endpoints: &Endpoints, service: &str) -> Vec<Value> {
     let mut labels: Map = meta::labels(endpoints.as_value()).map(|(key, value)| (key.into(), value.into())).collect();
     labels.insert(SERVICE_NAME, service.into());
     labels.insert(MANAGED_BY, MANAGER.into());
+
+    let mut metadata = json!({
+        "generateName": format!("{service}-"),
+        "labels": labels,
+        "ownerReferences": service_pods::owned_by(endpoints.as_value()),
+    });
+    for (key, value) in meta::annotations(endpoints.as_value()).filter(|(key, _)| !UNMIRRORED.contains(key)) {
+        metadata["annotations"][key] = value.into();
+    }
 
     let mut slices = Vec::new();
     for subset in endpoints.subsets() {
@@ -113,11 +128,7 @@ fn mirror(endpoints: &Endpoints, service: &str) -> Vec<Value> {
             }
 
             slices.push(json!({
-                "metadata": {
-                    "generateName": format!("{service}-"),
-                    "labels": labels,
-                    "ownerReferences": service_pods::owned_by(endpoints.as_value()),
-                },
+                "metadata": metadata,
                 "addressType": family,
                 "endpoints": mirrored,
                 "ports": ports(subset),
@@ -200,6 +211,25 @@ mod tests {
             &world.with(&SERVICE, "d", "s", selecting),
             &["delete endpointslices d/s-0 ", "delete endpointslices d/s-1 "],
         );
+    }
+
+    #[test]
+    fn restored_slice_gets_the_owner_and_annotations_of_the_endpoints() {
+        let restored = json!({
+            "metadata": { "labels": { SERVICE_NAME: "s", MANAGED_BY: MANAGER }, "annotations": { "old": "a" } },
+            "addressType": "IPv4", "ports": [{ "name": "", "port": 80, "protocol": "TCP" }],
+        });
+        let mut world =
+            world(json!({})).with(&SERVICE, "d", "s", json!({})).with(&ENDPOINT_SLICE, "d", "s-0", restored);
+        world.change(&ENDPOINTS, "d", "s", |endpoints| {
+            endpoints["metadata"]["annotations"] = json!({ "note": "a", UNMIRRORED[1]: "{}" });
+        });
+
+        world.step(&CONTROLLER, &Key::new("d", "s"));
+        let metadata = &world.object(&ENDPOINT_SLICE, "d", "s-0")["metadata"];
+        assert_eq!(metadata["annotations"], json!({ "note": "a" }));
+        assert_eq!(metadata["ownerReferences"][0]["uid"], "u-s");
+        check(&world, &[]);
     }
 
     #[test]

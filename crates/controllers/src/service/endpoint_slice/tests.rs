@@ -219,3 +219,22 @@ fn terminating_service_gets_no_new_slice() {
 
     assert!(world.with(&SERVICE, "d", "s", terminating).plan(&CONTROLLER, &key()).actions.is_empty());
 }
+
+#[test]
+fn adopts_a_restored_slice_unless_the_service_is_being_deleted() {
+    let original = applied(world(json!({})).with(&POD, "d", "p", pod("10.1.0.1", true)));
+    let owned = original.object(&ENDPOINT_SLICE, "d", "s-0");
+    let former = json!([{ "apiVersion": "v1", "kind": "Service", "name": "s", "uid": "former", "controller": true }]);
+
+    let mut world = original;
+    for owners in [None, Some(former)] {
+        world.change(&ENDPOINT_SLICE, "d", "s-0", |slice| meta::set(slice, "ownerReferences", owners));
+        world = applied(world);
+        assert_eq!(world.object(&ENDPOINT_SLICE, "d", "s-0"), owned);
+    }
+
+    world
+        .change(&SERVICE, "d", "s", |service| service["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into());
+    world.change(&ENDPOINT_SLICE, "d", "s-0", |slice| meta::set(slice, "ownerReferences", None));
+    assert_eq!(world.planned(&CONTROLLER, &key()), [""; 0]);
+}
