@@ -69,6 +69,9 @@ impl Run<'_> {
     fn choose(&self, claim: &PersistentVolumeClaim, class: &str, delays: bool) -> Option<PersistentVolume> {
         let key = format!("{}/{}", claim.namespace(), claim.name());
         let mut volumes: Vec<PersistentVolume> = self.view.persistent_volumes().by_index(index::CLAIM, &key).collect();
+
+        // A local volume is reserved so that its claim keeps the data, even if the claim's access modes have changed.
+        volumes.retain(|volume| has_access_modes(volume, claim) || reclaim::is_local(volume));
         if !delays {
             let free = self.view.persistent_volumes().by_index(index::FREE, class);
             volumes.extend(free.filter(|volume| !self.taken.contains(volume.name())));
@@ -220,11 +223,15 @@ fn check_fit(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result
         return Err(Mismatch::VolumeMode);
     }
 
-    let offered = volume.spec().access_modes();
-    if !claim.spec().access_modes().iter().all(|mode| offered.contains(mode)) {
+    if !has_access_modes(volume, claim) {
         return Err(Mismatch::AccessMode);
     }
     Ok(())
+}
+
+fn has_access_modes(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let offered = volume.spec().access_modes();
+    claim.spec().access_modes().iter().all(|mode| offered.contains(mode))
 }
 
 fn mode_or_default(mode: &str) -> &str {

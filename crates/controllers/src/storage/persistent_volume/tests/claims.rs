@@ -15,6 +15,10 @@ fn binds_prebound_claims_and_volumes() {
     check_claim(&world(any(), meant(C, "")), &[UPDATE_VOLUME]);
     check_claim(&world(any(), meant(C, "other")), &[none]);
     check_claim(&world(any(), meant("d", "")), &[none]);
+    let shared = || claim("".into(), json!({ "spec": { "accessModes": ["ReadWriteMany"] } }));
+    check_claim(&world(shared(), meant(C, "")), &[none]);
+    let local = with(meant(C, ""), json!({ "spec": { "hostPath": null, "csi": { "driver": LOCAL } } }));
+    check_claim(&world(shared(), local), &[UPDATE_VOLUME]);
     let other = "event FailedBinding: volume \"v\" already bound to a different claim.";
     check_claim(&world(names(json!({})), meant("d", "")), &[other]);
     let wrong = |why: &str| format!("event VolumeMismatch: Cannot bind to requested volume \"v\": {why}");
