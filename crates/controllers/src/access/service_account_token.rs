@@ -28,10 +28,10 @@ fn is_token(secret: &Secret) -> bool {
     secret.type_() == TOKEN
 }
 
-/// The key includes the account's name, which is otherwise unknown once the Secret is deleted.
+/// The key includes the account's name and UID, which are otherwise unknown once the Secret is deleted.
 fn key_of(secret: &Secret) -> Key {
-    let account = secret.annotation(ACCOUNT_NAME).unwrap_or_default();
-    Key::new(secret.namespace(), format!("{}/{account}", secret.name()))
+    let [account, uid] = [ACCOUNT_NAME, ACCOUNT_UID].map(|name| secret.annotation(name).unwrap_or_default());
+    Key::new(secret.namespace(), format!("{}/{account}/{uid}", secret.name()))
 }
 
 fn of_secret(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -50,10 +50,11 @@ fn of_account(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let Some((name, account)) = key.name.split_once('/') else { return Plan::default() };
+    let parts: Vec<&str> = key.name.splitn(3, '/').collect();
+    let [name, account, uid] = parts[..] else { return Plan::default() };
 
     let action = match view.secrets().get(&key.namespace, name) {
-        None => remove_reference(view, &key.namespace, account, name),
+        None => find_account(view, &key.namespace, account, uid).and_then(|account| remove_reference(&account, name)),
         Some(secret) if !is_token(&secret) || secret.is_being_deleted() => None,
         Some(secret) => match owner(view, &secret) {
             None => Some(Action::Delete {
@@ -67,17 +68,18 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions: action.into_iter().collect(), wake_at: None }
 }
 
-/// Returns the token's account. An account with the same name but another UID does not match.
 fn owner(view: &dyn View, secret: &Secret) -> Option<ServiceAccount> {
     let annotation = |name| secret.annotation(name).unwrap_or_default();
-    let account = view.service_accounts().get(secret.namespace(), annotation(ACCOUNT_NAME))?;
-    let uid = annotation(ACCOUNT_UID);
-    (uid.is_empty() || uid == account.uid()).then_some(account)
+    find_account(view, secret.namespace(), annotation(ACCOUNT_NAME), annotation(ACCOUNT_UID))
+}
+
+/// Returns a token's account. An account with the same name but another UID does not match.
+fn find_account(view: &dyn View, namespace: &str, name: &str, uid: &str) -> Option<ServiceAccount> {
+    view.service_accounts().get(namespace, name).filter(|account| uid.is_empty() || uid == account.uid())
 }
 
 /// Removes a deleted token from the account's `secrets`.
-fn remove_reference(view: &dyn View, namespace: &str, account: &str, secret: &str) -> Option<Action> {
-    let account = view.service_accounts().get(namespace, account)?;
+fn remove_reference(account: &ServiceAccount, secret: &str) -> Option<Action> {
     let listed = account.secrets();
     let others: Vec<ObjectReference> = listed.iter().filter(|reference| reference.name() != secret).cloned().collect();
     if others.len() == listed.len() {
@@ -131,7 +133,7 @@ mod tests {
     }
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.planned(&CONTROLLER, &Key::new("d", "t/robot")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("d", "t/robot/")), expect);
     }
 
     #[test]
@@ -147,7 +149,7 @@ mod tests {
         fixed["immutable"] = true.into();
         check(&world(fixed), &[]);
         check(&world(json!({ "type": "Opaque" })), &[]);
-        let plan = world(token(json!({}))).plan(&CONTROLLER, &Key::new("d", "t/robot"));
+        let plan = world(token(json!({}))).plan(&CONTROLLER, &Key::new("d", "t/robot/"));
         let [Action::SignToken(secret)] = plan.actions.as_slice() else { panic!("{plan:?}") };
         assert_eq!(secret["stringData"], json!({ "ca.crt": "PEM", "namespace": "d" }));
         assert_eq!(meta::annotation(secret, ACCOUNT_UID), Some("u-robot"));
@@ -170,13 +172,16 @@ mod tests {
         };
         check(&lists(&["t", "other"]), &["update serviceaccounts d/robot"]);
         check(&lists(&["other"]), &[]);
+
+        let of_former_account = Key::new("d", "t/robot/former");
+        assert_eq!(lists(&["t"]).planned(&CONTROLLER, &of_former_account), [""; 0]);
     }
 
     #[test]
     fn only_tokens_and_deleted_accounts_enqueue() {
         let world = world(token(json!({})));
         let woken = |kind, name: &str, old, new| world.enqueued(&CONTROLLER, kind, "d", name, old, new);
-        let key = [Key::new("d", "t/robot")];
+        let key = [Key::new("d", "t/robot/")];
         assert_eq!(woken(&SECRET, "t", None, Some(token(json!({})))), key);
         assert_eq!(woken(&SECRET, "t", Some(token(json!({}))), None), key);
         assert_eq!(woken(&SECRET, "t", None, Some(json!({ "type": "Opaque" }))), []);
