@@ -215,7 +215,7 @@ fn sync_pods(view: &dyn View, job: &Job, owned: &[Pod], now: Timestamp) -> Plan 
 
     // While a verdict is not stored yet, pods are neither created nor deleted: the status write may still fail.
     match &verdict {
-        Some(verdict) if verdict.stored => actions.extend(pods::stop(&state)),
+        Some(verdict) if verdict.stored => actions.extend(pods::stop(&state, verdict.failed)),
         None if !job.is_being_deleted() => {
             let managed = pods::manage(view, &state);
             actions.extend(managed.actions);

@@ -95,8 +95,12 @@ fn delete(pod: &Pod) -> Action {
     Action::delete(&POD, pod.as_value())
 }
 
-/// Deletes the active pods of a Job that is finishing.
-pub(super) fn stop(state: &JobState<'_>) -> Vec<Action> {
+/// Deletes the active pods of a Job that is finishing. They count as failed only if the Job has failed.
+pub(super) fn stop(state: &JobState<'_>, has_failed: bool) -> Vec<Action> {
+    if !has_failed {
+        return state.active.iter().take(BURST).flat_map(|pod| delete_uncounted(state, pod)).collect();
+    }
+
     let stop_pod = |pod: &&Pod| {
         let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", pod.name()));
         delete(pod).then(event.record(state.job, NAME))

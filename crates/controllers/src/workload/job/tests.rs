@@ -333,6 +333,40 @@ fn suspends_and_resumes() {
 }
 
 #[test]
+fn suspension_completes_a_work_queue_that_has_succeeded() {
+    let mut world = world(&json!({ "parallelism": 2 }));
+    settle(&mut world);
+    let first = meta::name(&pods(&world)[0]).to_owned();
+    end(&mut world, "Succeeded", |pod| meta::name(pod) == first, 1000);
+    settle(&mut world);
+
+    world.change(&JOB, "n", "j", |job| job["spec"]["suspend"] = true.into());
+    settle(&mut world);
+    assert_eq!(conditions(&world), ["SuccessCriteriaMet=True CompletionsReached", "Complete=True CompletionsReached"]);
+}
+
+#[test]
+fn pod_that_a_success_policy_stops_is_released_before_it_can_fail() {
+    let policy = json!({ "rules": [{ "succeededCount": 1 }] });
+    let mut world =
+        world(&json!({ "completionMode": "Indexed", "completions": 2, "parallelism": 2, "successPolicy": policy }));
+    settle(&mut world);
+    let [first, second] = [0, 1].map(|index| meta::name(&pods(&world)[index]).to_owned());
+    end(&mut world, "Succeeded", |pod| meta::name(pod) == first, 1000);
+
+    let actions = settle(&mut world);
+    let verbs = actions.iter().filter(|action| action.contains(&format!("n/{second} ")));
+    assert_eq!(verbs.filter_map(|action| action.split(' ').next()).collect::<Vec<_>>(), ["patch", "delete"]);
+}
+
+#[test]
+fn failed_indexes_is_empty_before_the_first_failure() {
+    let mut world = world(&json!({ "completionMode": "Indexed", "completions": 2, "backoffLimitPerIndex": 1 }));
+    settle(&mut world);
+    assert_eq!(job(&world)["status"]["failedIndexes"], "");
+}
+
+#[test]
 fn lower_parallelism_deletes_pods_uncounted() {
     let mut world = world(&json!({ "parallelism": 3, "completions": 9 }));
     settle(&mut world);

@@ -123,6 +123,8 @@ pub(super) fn status_actions(state: &JobState<'_>, outcome: Option<&Verdict>, su
         Some(verdict) if is_over(state, &status) => finish(state, &mut status, verdict, &mut events),
         Some(_) => {}
         None if state.job.is_being_deleted() => {}
+        // The suspension stops the remaining pods of a work queue that has succeeded, which completes the Job.
+        None if suspended && state.completions.is_none() && state.succeeded > 0 => {}
         None => suspend(state, &mut status, suspended, &mut events),
     }
 
@@ -205,7 +207,7 @@ fn record_finished(state: &JobState<'_>, status: &mut Value, outcome: Option<&Ve
     } else {
         status.insert("completedIndexes", done.to_string().into());
     }
-    match state.failed_indexes.as_ref().filter(|failed| !failed.is_empty()) {
+    match &state.failed_indexes {
         Some(failed) => _ = status.insert("failedIndexes", failed.to_string().into()),
         None => _ = status.remove("failedIndexes"),
     }
