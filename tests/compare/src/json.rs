@@ -1,6 +1,10 @@
 //! Helpers for untyped objects. The comparison avoids Mesh's own types, so that it cannot share their mistakes.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
+
+use crate::difference::ABSENT;
 
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
@@ -31,5 +35,29 @@ pub(crate) fn merge(target: &mut Value, addition: Value) {
             }
         }
         (target, addition) => *target = addition,
+    }
+}
+
+/// Returns the paths at which two values differ, each with both sides' JSON.
+pub(crate) fn differences(pair: [&Value; 2]) -> Vec<(String, [String; 2])> {
+    let mut found = Vec::new();
+    walk("", pair.map(Some), &mut found);
+    found
+}
+
+fn walk(path: &str, pair: [Option<&Value>; 2], found: &mut Vec<(String, [String; 2])>) {
+    match pair {
+        [left, right] if left == right => {}
+        [Some(Value::Object(left)), Some(Value::Object(right))] => {
+            for name in left.keys().chain(right.keys()).collect::<BTreeSet<_>>() {
+                walk(&format!("{path}.{name}"), [left.get(name), right.get(name)], found);
+            }
+        }
+        [Some(Value::Array(left)), Some(Value::Array(right))] if left.len() == right.len() => {
+            for (index, (left, right)) in left.iter().zip(right).enumerate() {
+                walk(&format!("{path}[{index}]"), [Some(left), Some(right)], found);
+            }
+        }
+        _ => found.push((path.to_owned(), pair.map(|side| side.map_or(ABSENT.to_owned(), Value::to_string)))),
     }
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::api::normalize;
 use crate::difference::ABSENT;
-use crate::json::{items, text};
+use crate::json::{self, items, text};
 use crate::server::Response;
 
 /// The kind of a difference, most serious first.
@@ -94,27 +94,8 @@ fn objects(class: Class, pair: [Value; 2], ignored: &[String]) -> Vec<Mismatch> 
 }
 
 fn leaves(mut pair: [Value; 2]) -> Vec<(String, [String; 2])> {
-    let mut found = Vec::new();
     pair.iter_mut().for_each(normalize::object);
-    walk("", [Some(&pair[0]), Some(&pair[1])], &mut found);
-    found
-}
-
-fn walk(path: &str, pair: [Option<&Value>; 2], found: &mut Vec<(String, [String; 2])>) {
-    match pair {
-        [left, right] if left == right => {}
-        [Some(Value::Object(left)), Some(Value::Object(right))] => {
-            for name in left.keys().chain(right.keys()).collect::<BTreeSet<_>>() {
-                walk(&format!("{path}.{name}"), [left.get(name), right.get(name)], found);
-            }
-        }
-        [Some(Value::Array(left)), Some(Value::Array(right))] if left.len() == right.len() => {
-            for (index, (left, right)) in left.iter().zip(right).enumerate() {
-                walk(&format!("{path}[{index}]"), [Some(left), Some(right)], found);
-            }
-        }
-        _ => found.push((path.to_owned(), pair.map(|side| side.map_or(ABSENT.to_owned(), Value::to_string)))),
-    }
+    json::differences(pair.each_ref())
 }
 
 /// Compares two errors that have the same status code.
