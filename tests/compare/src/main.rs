@@ -5,6 +5,7 @@
 
 // The suites.
 mod api;
+mod controllers;
 mod dns;
 mod guards;
 mod ingress;
@@ -35,6 +36,7 @@ type Suite = fn() -> Result<bool>;
 
 /// The flag that selects each suite. The API suite is the default.
 const SUITES: &[(&str, Suite)] = &[
+    ("--controllers", || controllers::run(&Parser::parse())),
     ("--dns", || dns::run(&Parser::parse())),
     ("--guards", || guards::run(&Parser::parse())),
     ("--ingress", || ingress::run(&Parser::parse())),
