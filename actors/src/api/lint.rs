@@ -12,6 +12,7 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use api::kinds::storage_class::STORAGE_CLASS;
+use api::kinds::webhook_configuration::VALIDATING;
 use api::meta;
 use api_json::Value;
 use api_views::{ConfigMap, Ingress, IngressClass, PersistentVolumeClaim, Secret, Service, StorageClass};
@@ -56,6 +57,11 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
 
 /// Returns warnings about settings that were written for another load balancer.
 fn lint_service(view: &View, new: &Service, old: Option<&Service>) -> Vec<String> {
+    // With MetalLB installed, its annotations and its class do what their author expects.
+    if view.get(&object::key(&VALIDATING, "", load_balancer::metallb::WEBHOOKS)).is_some() {
+        return Vec::new();
+    }
+
     let key = object::key(&CONFIG_MAP, "kube-system", load_balancer::settings::NAME);
     let config = view.get(&key).map(|record| object::decode(record));
 

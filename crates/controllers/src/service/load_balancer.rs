@@ -8,6 +8,7 @@
 pub mod annotations;
 mod assign;
 mod ingress_ports;
+pub mod metallb;
 mod nodes;
 mod ownership;
 mod request;
@@ -18,9 +19,11 @@ mod tests;
 use std::net::IpAddr;
 
 use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
 use api::kinds::node::NODE;
 use api::kinds::service::SERVICE;
+use api::kinds::webhook_configuration::VALIDATING;
 use api::{condition, meta};
 use api_json::{Value, json};
 use api_views::{ConfigMap, EndpointSlice, Node, Service};
@@ -47,6 +50,8 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&ENDPOINT_SLICE), keys: of_slice },
         Watch { kinds: Kinds::One(&NODE), keys: of_node },
         Watch { kinds: Kinds::One(&CONFIG_MAP), keys: of_settings },
+        Watch { kinds: Kinds::One(&DEPLOYMENT), keys: of_metallb },
+        Watch { kinds: Kinds::One(&VALIDATING), keys: of_metallb },
         Watch { kinds: Kinds::Group(gateway::GROUP), keys: of_gateway },
     ],
     on_cluster_change: |_, keys| keys.push(addresses()),
@@ -146,6 +151,12 @@ fn of_settings(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
+fn of_metallb(change: &dyn Change, keys: &mut Vec<Key>) {
+    if metallb::is_affected_by(change) {
+        keys.push(addresses());
+    }
+}
+
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if !key.namespace.is_empty() {
         let mut actions = clean_up(view, key);
@@ -187,9 +198,12 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
     let (ours, others): (Vec<&Service>, Vec<&Service>) = services.iter().partition(is_ours);
 
     let nodes = Nodes::of(view);
+    let has_metallb = metallb::takes_classless_services(view);
     let is_handed_over = |service: &&Service| match settings.enabled {
         Some(is_enabled) => !is_enabled && !is_api_service(service),
-        None => nodes.cloud_managed && !ownership::has_explicit_class(service),
+        None if ownership::has_explicit_class(service) => false,
+        // MetalLB keeps an address that is in its pools, and removes any other itself.
+        None => nodes.cloud_managed || (has_metallb && ingress(service).is_empty()),
     };
     let (handed_over, ours): (Vec<&Service>, Vec<&Service>) = ours.into_iter().partition(is_handed_over);
     let withdrawals = handed_over.into_iter().map(withdraw);

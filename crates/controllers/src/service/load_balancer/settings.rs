@@ -46,7 +46,7 @@ enum RangeError {
 /// The parsed load balancer settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Whether addresses are assigned. `None` means yes, unless a cloud controller assigns them.
+    /// Whether addresses are assigned. `None` means yes, unless a cloud controller or MetalLB assigns them.
     pub enabled: Option<bool>,
     /// The ranges by namespace; the shared pool has the empty name. Without a pool, node addresses are used.
     pools: BTreeMap<String, Vec<Range>>,
