@@ -32,7 +32,7 @@ impl Cluster {
     #[must_use]
     pub fn findings(&self, name: &str) -> Vec<Finding> {
         let record = &self.records[name];
-        let claim = self.describe(name);
+        let claim = self.command_argument(name);
         let mut findings = Vec::new();
         let mut protection = Vec::new();
 
@@ -67,6 +67,17 @@ impl Cluster {
         }
 
         findings
+    }
+
+    /// Names a volume in a suggested command. The name of a deleted claim selects nothing, or a newer volume.
+    fn command_argument(&self, name: &str) -> String {
+        let record = &self.records[name];
+        let has_claim = self.volumes.get(name).is_some_and(|volume| volume.claim.is_some());
+        if has_claim || record.namespace.is_empty() {
+            self.describe(name)
+        } else {
+            format!("{}/{name}", record.namespace)
+        }
     }
 
     /// Returns why a volume could not be recovered after the loss of its node, with the setting that would cover it.

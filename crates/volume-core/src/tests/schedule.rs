@@ -89,6 +89,24 @@ fn vanished_backups_are_reported_and_replaced() {
 }
 
 #[test]
+fn advice_for_a_deleted_claim_names_its_volume() {
+    let mut fixture = Fixture::new("backup=peer");
+    let record = fixture.cluster.records.get_mut("v").unwrap();
+    record.namespace = "shop".into();
+    record.claim = "data".into();
+
+    fixture.hours(2);
+    fixture.repositories.clear();
+    fixture.save(fixture.cluster.observe("c", &survey::Survey::default()));
+    fixture.after(1);
+    assert_contains(&fixture.problems(), "`mesh volume dismiss-vanished-backups shop/data`");
+
+    fixture.cluster.volumes.clear();
+
+    assert_contains(&fixture.problems(), "`mesh volume dismiss-vanished-backups shop/v`");
+}
+
+#[test]
 fn drill_writes_nothing() {
     let mut fixture = Fixture::new("backup=peer,s3");
     fixture.hours(2);
