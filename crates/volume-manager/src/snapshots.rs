@@ -8,7 +8,7 @@ mod objects;
 use api::kinds::Kind;
 use api::kinds::storage_class::{LOCAL, SNAPSHOT_GROUP};
 use api::meta;
-use api::quantity::Quantity;
+use api::quantity::{Format, Quantity};
 use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{ApiError, ApiServer, Client};
@@ -24,6 +24,7 @@ use super::inventory::{Inventory, list};
 const CONTENT_FINALIZER: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
+const NANOS_PER_BYTE: i128 = 1_000_000_000;
 
 /// Why a claim cannot be filled from the VolumeSnapshot that it names.
 #[derive(Debug, thiserror::Error)]
@@ -123,6 +124,17 @@ impl Inventory<'_> {
         Ok(Origin::of(target, backup))
     }
 
+    /// Returns the size of a claim that is made from a backup, in bytes. Backup tools request exactly this size.
+    ///
+    /// The sum of the files' sizes is not enough, because directories and partly used blocks also take space.
+    fn restore_size(&self, volume: &str, backup: &Backup) -> u64 {
+        let current = self.cluster.volumes.get(volume).map(|volume| volume.capacity);
+        let last_measured = self.cluster.records[volume].usage.map(|usage| usage.capacity);
+
+        // A volume can outgrow a size that is not enforced.
+        current.or(last_measured).unwrap_or(0).max(backup.bytes)
+    }
+
     /// Returns a content's status, as a merge patch.
     fn content_status(&self, content: &Content) -> Value {
         const GONE: &str = "the volume or its backup no longer exists";
@@ -133,7 +145,7 @@ impl Inventory<'_> {
                 "readyToUse": true,
                 "snapshotHandle": format!("{volume}/{pin}"),
                 "creationTime": backup.time * NANOS_PER_SECOND,
-                "restoreSize": backup.bytes,
+                "restoreSize": self.restore_size(volume, backup),
                 "error": null,
             });
         }
@@ -272,8 +284,7 @@ fn not_ready(message: &str) -> Value {
 
 fn snapshot_status(content: &Content) -> Value {
     let time = content.creation_nanos().and_then(|nanos| Timestamp::from_nanosecond(nanos.into()).ok());
-    let kibibytes = content.restore_bytes().map(|bytes| (bytes + 1023) / 1024);
-    let size = kibibytes.and_then(|kibibytes| Quantity::from_json(&format!("{kibibytes}Ki").into()).ok());
+    let size = content.restore_bytes().map(exact_quantity);
 
     json!({
         "boundVolumeSnapshotContentName": content.metadata().name(),
@@ -282,6 +293,12 @@ fn snapshot_status(content: &Content) -> Value {
         "restoreSize": size.map(|size| size.to_string()),
         "error": content.error(),
     })
+}
+
+/// Rounding up would make a backup tool enlarge the claim that it restores.
+fn exact_quantity(bytes: i64) -> Quantity {
+    let format = if bytes % 1024 == 0 { Format::BinarySi } else { Format::DecimalSi };
+    Quantity::from_nanos(i128::from(bytes) * NANOS_PER_BYTE, format)
 }
 
 /// Patches a status unless it already has these fields.
@@ -301,4 +318,18 @@ async fn set_status(client: &Client, kind: &'static Kind, object: &Value, status
         .patch(kind, meta::namespace(object), meta::name(object), "status", &patch, PatchType::MergePatch)
         .await
         .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_reports_its_size_without_rounding() {
+        for (bytes, expected) in [(1 << 30, "1Gi"), (1_000_000_000, "1G"), (3_000_001, "3000001"), (0, "0")] {
+            let content = Content(json!({ "status": { "restoreSize": bytes } }));
+
+            assert_eq!(snapshot_status(&content)["restoreSize"], expected);
+        }
+    }
 }

@@ -57,7 +57,7 @@ fn snapshots_and_backups_outlive_their_volumes() {
         create_snapshot(&site, "default", json!({ "persistentVolumeClaimName": "data-a-0" }))?;
         site.becomes(
             "get volumesnapshot s -o jsonpath={.status}",
-            &["\"readyToUse\":true", "restoreSize", "creationTime"],
+            &["\"readyToUse\":true", "\"restoreSize\":\"100Mi\"", "creationTime"],
         )?;
         site.run("exec a-0 -- sh -c 'echo after > /data/note'")?;
         delete(&site, "a")?;
