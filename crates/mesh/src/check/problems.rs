@@ -1,7 +1,7 @@
 //! Presents the cluster's list of problems in `mesh status` and `mesh check`.
 
 use cli_common::text::{printable, table};
-use diagnosis::applications::{self, Verdict};
+use diagnosis::applications::{self, State, Verdict};
 use node_base::handles::problems::groups::{self, ProblemGroup};
 use node_base::handles::problems::{APPLICATION, CLUSTER, Problem, Severity};
 use serde::Serialize;
@@ -47,7 +47,7 @@ pub(crate) struct Overview<'a> {
 
 impl<'a> Overview<'a> {
     pub(crate) fn new(listed: &[Problem], verdicts: &'a [Verdict]) -> Self {
-        Self { problems: [listed, &applications::as_problems(verdicts)].concat(), verdicts }
+        Self { problems: listed.iter().cloned().chain(verdicts.iter().filter_map(as_problem)).collect(), verdicts }
     }
 
     pub(crate) fn of(diagnostics: &'a Diagnostics) -> Self {
@@ -71,6 +71,20 @@ impl<'a> Overview<'a> {
         };
         self.verdicts.iter().filter(|verdict| !is_explained(verdict)).cloned().collect()
     }
+}
+
+/// A workload that is listed below its cause has no row in the table of workloads, so its message has the count.
+fn as_problem(verdict: &Verdict) -> Option<Problem> {
+    let mut problem = applications::as_problems(std::slice::from_ref(verdict)).pop()?;
+    problem.message = format!("{} {} serving: {}", verdict.id, serving(verdict), verdict.cause.as_ref()?.message);
+    Some(problem)
+}
+
+/// Returns how many of a workload's pods serve, as in `2/3`.
+pub(crate) fn serving(verdict: &Verdict) -> String {
+    // The pods of a workload that is down may be fine, but then its Service or Ingress brings them no client.
+    let serving = if verdict.state == State::Down { 0 } else { verdict.serving };
+    format!("{serving}/{}", verdict.desired)
 }
 
 /// Counts the causes, as in `2 problems`.
@@ -128,4 +142,21 @@ fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let grade = if failures.any(|problem| [own, CLUSTER].contains(&problem.node.as_str())) { fail } else { warn };
     let count = count(&Overview::of(diagnostics).groups());
     grade(format!("{count} in the cluster"), "follow the next step of each; `mesh status` also lists them")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_workload_below_its_cause_says_how_many_pods_serve() {
+        let verdict = serde_json::json!({
+            "namespace": "shop", "kind": "Postgres", "name": "db",
+            "state": "degraded", "serving": 2, "desired": 3, "services": [],
+            "cause": { "layer": "route", "object": "", "message": "a pod is unreachable", "suggestedFix": "" },
+        });
+
+        let problem = as_problem(&serde_json::from_value(verdict).unwrap()).unwrap();
+        assert_eq!(problem.message, "Postgres shop/db 2/3 serving: a pod is unreachable");
+    }
 }

@@ -3,6 +3,8 @@
 use cli_common::text::{printable, table};
 use diagnosis::applications::{State, Verdict};
 
+use crate::check::problems::serving;
+
 /// Maximum number of workloads in the table.
 const ROWS_MAX: usize = 50;
 
@@ -31,11 +33,8 @@ pub(super) fn render(failing: &[Verdict]) -> String {
     for verdict in sorted.into_iter().take(ROWS_MAX) {
         let Some(cause) = &verdict.cause else { continue };
         let state = if verdict.state == State::Down { "down" } else { "degraded" };
-        // The pods of a workload that is down may be fine, but then its Service or Ingress brings them no client.
-        let serving = if verdict.state == State::Down { 0 } else { verdict.serving };
-        let serving = format!("{serving}/{}", verdict.desired);
 
-        rows.push([state, &verdict.id.to_string(), &serving, &cause.message].map(printable).to_vec());
+        rows.push([state, &verdict.id.to_string(), &serving(verdict), &cause.message].map(printable).to_vec());
         rows.push(["", "", "", &format!("-> {}", cause.suggested_fix)].map(printable).to_vec());
     }
 
