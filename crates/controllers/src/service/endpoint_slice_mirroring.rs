@@ -71,7 +71,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     for slice in desired {
         let same = |existing: &EndpointSlice| {
             let desired = EndpointSlice::of(&slice);
-            existing.address_type() == desired.address_type() && existing.as_value().get("ports") == slice.get("ports")
+            existing.address_type() == desired.address_type() && existing.ports() == desired.ports()
         };
         match slices.iter().position(same).map(|index| slices.remove(index)) {
             Some(existing) => actions.extend(update(&existing, &slice)),
@@ -230,6 +230,17 @@ mod tests {
         assert_eq!(metadata["annotations"], json!({ "note": "a" }));
         assert_eq!(metadata["ownerReferences"][0]["uid"], "u-s");
         check(&world, &[]);
+    }
+
+    #[test]
+    fn keeps_a_slice_whose_empty_ports_are_not_stored() {
+        let endpoints = json!({ "subsets": [{ "addresses": [{ "ip": "192.168.0.1" }] }] });
+        let world = World::default().with(&ENDPOINTS, "d", "s", endpoints).with(&SERVICE, "d", "s", json!({}));
+        let created = world.plan(&CONTROLLER, &Key::new("d", "s")).actions.pop();
+        let Some(Action::Create { mut object, .. }) = created else { panic!("not a create") };
+
+        object.as_object_mut().unwrap().remove("ports");
+        check(&world.with(&ENDPOINT_SLICE, "d", "s-0", object), &[]);
     }
 
     #[test]
