@@ -57,6 +57,8 @@ pub(super) type Objects = BTreeMap<String, Arc<Value>>;
 pub(super) struct CaseState {
     pub(super) objects: Objects,
     pub(super) changed_at: Option<Instant>,
+    /// The `KIND/NAME` of the object that changed last.
+    pub(super) last_changed: String,
 }
 
 #[derive(Debug, Default)]
@@ -160,6 +162,7 @@ fn follow(kind: &Kind, mut watch: Connection, cache: &Mutex<Cache>) -> Result<st
         let mut cache = cache.lock();
         let state = cache.cases.entry(case_of(&object)).or_default();
         state.changed_at = Some(Instant::now());
+        state.last_changed.clone_from(&key);
         if event["type"] == "DELETED" {
             state.objects.remove(&key);
         } else {

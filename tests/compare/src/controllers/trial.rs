@@ -11,7 +11,7 @@ use super::kubelet;
 use super::scenario::{Action, Case, Edit};
 use super::side::{Objects, Side};
 use super::snapshot::{self, Mismatch, Normalizer};
-use crate::difference::Difference;
+use crate::difference::{Difference, Fields};
 use crate::json::text;
 use crate::server::{JSON, MERGE_PATCH, Request, Response, Server};
 
@@ -23,7 +23,7 @@ const QUIET_IF_EQUAL: Duration = Duration::from_millis(2500);
 const QUIET_IF_DIFFERENT: Duration = Duration::from_secs(60);
 
 /// Objects that still change after this time never settle.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -70,7 +70,7 @@ pub(super) fn run(case: &Case, [reference, mesh]: &[Side; 2]) -> Result<Outcome>
 
         steps += 1;
         if mismatches.is_empty() {
-            mismatches = settle(&mut clients).with_context(|| format!("after step {steps}"))?;
+            mismatches = settle(&mut clients).with_context(|| format!("after {}", last_edit(&history)))?;
         }
         if !mismatches.is_empty() {
             break;
@@ -81,8 +81,7 @@ pub(super) fn run(case: &Case, [reference, mesh]: &[Side; 2]) -> Result<Outcome>
     let objects = reference.state(&case.name)?.objects;
     let state = serde_json::to_string(&snapshot::take(&objects))?;
     let summary: Vec<String> = mismatches.iter().map(|one| format!("{} {}", one.path, one.found.join(" "))).collect();
-    let last_edit = history.last().map(|(_, edit)| edit.clone()).unwrap_or_default();
-    let properties = vec![("lastEdit", last_edit), ("all", summary.join("\n")), ("state", state)];
+    let properties = vec![("lastEdit", last_edit(&history).to_owned()), ("all", summary.join("\n")), ("state", state)];
 
     let difference = |Mismatch { object, path, found: [reference, mesh] }| {
         let kind = object.split('/').next().unwrap_or_default();
@@ -99,6 +98,10 @@ pub(super) fn run(case: &Case, [reference, mesh]: &[Side; 2]) -> Result<Outcome>
     };
     let differences = mismatches.into_iter().map(difference).collect();
     Ok(Outcome { steps, differences, objects })
+}
+
+fn last_edit(history: &Fields) -> &str {
+    history.last().map_or("", |(_, edit)| edit)
 }
 
 /// Runs the pods until the objects have settled on both sides, and returns how they differ.
@@ -129,7 +132,15 @@ fn settle(clients: &mut [Client<'_>; 2]) -> Result<Vec<Mismatch>> {
         Ok(is_settled.then(|| std::mem::take(mismatches)))
     };
 
-    poll_every(POLL_INTERVAL, "settling", SETTLE_TIMEOUT, || check().transpose().context("the objects keep changing"))?
+    let settled =
+        poll_every(POLL_INTERVAL, "settling", SETTLE_TIMEOUT, || check().transpose().context("still changing"));
+    settled.with_context(|| {
+        let [reference, mesh] = clients.each_ref().map(|client| {
+            let state = client.side.state(client.case).unwrap_or_default();
+            format!("{} {:.0?} ago", state.last_changed, state.changed_at.map(|at| at.elapsed()).unwrap_or_default())
+        });
+        format!("the reference last changed {reference}, and Mesh {mesh}")
+    })?
 }
 
 impl<'a> Client<'a> {

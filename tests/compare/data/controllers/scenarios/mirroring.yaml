@@ -7,7 +7,7 @@ parts:
     - {oneOf: [null, {ip: "2001:db8::1"}]}
     notReadyAddresses: [{oneOf: [null, {ip: 192.0.2.3}]}]
     ports: *ports
-  - {oneOf: [null, {addresses: [{ip: 192.0.2.4}], ports: *ports}]}
+  - {oneOf: [null, {addresses: [{ip: 192.0.2.4}], ports: {oneOf: [null, *ports]}}]}
 - &service {spec: {clusterIP: {oneOf: [null, None]}, ports: [{name: http, port: 80}]}}
 setup:
 - - {create: Service/web, with: *service}
