@@ -7,4 +7,4 @@ pub mod ingress;
 pub mod ingress_service;
 pub mod route_problems;
 #[cfg(test)]
-mod test_definitions;
+pub(crate) mod test_definitions;

@@ -5,7 +5,7 @@ use api::kinds::Kind;
 use api_json::{Value, json};
 
 /// Returns an established CRD that accepts any fields.
-pub(super) fn definition(group: &str, kind: &str, plural: &str, scope: &str) -> Value {
+pub(crate) fn definition(group: &str, kind: &str, plural: &str, scope: &str) -> Value {
     let names = json!({ "kind": kind, "listKind": format!("{kind}List"), "plural": plural });
     let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
     let version = json!({ "name": "v1", "served": true, "storage": true, "schema": schema });
@@ -18,7 +18,7 @@ pub(super) fn definition(group: &str, kind: &str, plural: &str, scope: &str) -> 
 }
 
 /// Returns the kind that a CRD adds.
-pub(super) fn stored_kind(definition: &Value) -> &'static Kind {
+pub(crate) fn stored_kind(definition: &Value) -> &'static Kind {
     let catalog = Catalog::with(api::custom::kinds(definition));
     catalog.stored().find(|kind| definition["spec"]["group"] == kind.group).expect("the kind of the CRD")
 }

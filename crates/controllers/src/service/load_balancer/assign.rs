@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use api::meta;
 use auth::exposure::how_to_publish;
 use membership_core::reachability::is_private;
 
@@ -256,10 +257,10 @@ impl<'w, 'a> Allocator<'w, 'a> {
             && (free.is_empty() || needs_all_nodes)
         {
             let message = format!(
-                "port {} on the nodes is in use by Service {}: choose another port, or configure pools in \
-                 ConfigMap kube-system/{NAME}",
+                "port {} on the nodes is in use by Service {}: {}",
                 format_port(port),
                 name(holder),
+                self.port_advice(request),
             );
             return fail("NodePortInUse", message);
         }
@@ -283,11 +284,8 @@ impl<'w, 'a> Allocator<'w, 'a> {
     fn check_node_ports(&self, request: &AddressRequest<'a>) -> Result<(), AssignError> {
         for port in request.ports.iter().copied() {
             let reserved_for = |purpose: &str| {
-                format!(
-                    "port {} on the nodes is reserved for {purpose}: choose another port, or configure pools in \
-                     ConfigMap kube-system/{NAME}",
-                    format_port(port)
-                )
+                let advice = self.port_advice(request);
+                format!("port {} on the nodes is reserved for {purpose}: {advice}", format_port(port))
             };
 
             if let Some(purpose) = self.nodes.reserved(port) {
@@ -301,8 +299,27 @@ impl<'w, 'a> Allocator<'w, 'a> {
                 );
                 return fail("IngressPortReserved", message);
             }
+
+            // Any other Service of an administrator is meant to take a port from the proxy.
+            if is_of_shared_gateway(self.view, request.service)
+                && let Some(gateway) = ingress_ports::earlier_gateway(self.view, request.service, port)
+            {
+                let purpose = format!("Gateway {}/{}", meta::namespace(&gateway), meta::name(&gateway));
+                return fail("IngressPortReserved", reserved_for(&purpose));
+            }
         }
         Ok(())
+    }
+
+    /// Says what to do about a port that a Service cannot have on the nodes.
+    fn port_advice(&self, request: &AddressRequest<'a>) -> String {
+        let pools = format!("configure pools in ConfigMap kube-system/{NAME}");
+
+        if is_of_shared_gateway(self.view, request.service) {
+            format!("choose another port, or use a GatewayClass with dedicated addresses and {pools}")
+        } else {
+            format!("choose another port, or {pools}")
+        }
     }
 
     /// Returns the addresses of the nodes that can serve the Service.

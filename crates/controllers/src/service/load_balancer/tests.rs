@@ -1,6 +1,7 @@
 //! Tests of address assignment on small clusters.
 
 mod api_service;
+mod gateways;
 mod metallb;
 mod tenants_and_sites;
 
