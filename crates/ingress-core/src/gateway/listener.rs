@@ -194,7 +194,9 @@ impl Listener {
         }
 
         if validation.ca.is_none() {
-            self.rejection = Some(Fault::new("NoValidCACertificate", "there is no CA for client certificates"));
+            let cause = validation.unresolved.as_ref().map_or("none is named", |fault| &fault.message);
+            let message = format!("there is no CA for client certificates: {cause}");
+            self.rejection = Some(Fault::new("NoValidCACertificate", message));
         }
     }
 

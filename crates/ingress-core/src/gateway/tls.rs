@@ -98,13 +98,14 @@ fn read_ca(name: &Name, from: Referrer<'_>, lookup: &TrackedLookup<'_>) -> Resul
     let object = lookup.get("configmaps", name).ok_or_else(|| invalid("does not exist"))?;
     let pem = ConfigMap::of(&object).data().get(CA_KEY).and_then(Value::as_str).unwrap_or_default();
 
-    // Editors on Windows add a byte order mark, which would hide the first block.
-    let pem = pem.trim_start_matches('\u{feff}');
+    // Editors on Windows add a byte order mark, which would hide the block after it.
+    // `cat` joins two blocks if the first file lacks a final newline.
+    let pem = pem.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
     let mut blocks = Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
     if !blocks.any(|block| block.parse_x509().is_ok()) {
         return Err(invalid(&format!("has no PEM certificate in the key {CA_KEY}")));
     }
-    Ok(pem.to_owned())
+    Ok(pem)
 }
 
 /// What a Gateway requires of the clients of one port.

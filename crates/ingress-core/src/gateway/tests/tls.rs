@@ -89,6 +89,16 @@ fn a_ca_may_be_saved_by_any_editor() {
 }
 
 #[test]
+fn joined_files_keep_all_their_cas() {
+    for separator in ["", "\u{feff}", "\n\u{feff}"] {
+        let objects = with_policy(site(&[ca().trim_end(), &ca()].join(separator)), "a", "", "ca");
+        let tls = route_source(&objects).routes[0].rules[0].backends[0].tls.clone().unwrap();
+
+        assert_eq!(tls.cas.lines().filter(|line| *line == "-----BEGIN CERTIFICATE-----").count(), 2, "{}", tls.cas);
+    }
+}
+
+#[test]
 fn a_listener_that_asks_for_client_certificates_is_never_open() {
     let with_ca = |name: &str| {
         let default = json!({ "validation": { "caCertificateRefs": ca_refs(name) } });
