@@ -297,7 +297,7 @@ fn resolve(
 
     if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
         let frontend = Frontend::new(address, target.transport(), target.number()?);
-        let destinations = match inputs.services.iter().find(|(_, service)| service.cluster_ips.contains(&address)) {
+        let destinations = match inputs.services.iter().find(|(_, service)| receives(service, frontend)) {
             Some((key, service)) => through_service(inputs, key, service, frontend, node),
             None => Destinations::At { steps: Vec::new(), endpoints: vec![SocketAddr::new(address, frontend.port)] },
         };
@@ -319,6 +319,15 @@ fn resolve(
     let port = target.number()?;
     let endpoints = addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect();
     Ok(vec![Destinations::At { steps: Vec::new(), endpoints }])
+}
+
+/// Returns whether a connection to this address and port goes to the Service.
+fn receives(service: &Service, frontend: Frontend) -> bool {
+    // An outside address can be shared with other Services and with a node, so the port decides.
+    let has_port = service.ports.iter().any(|port| port.port == frontend.port && port.protocol == frontend.protocol);
+    let is_outside = [&service.balancer_ips, &service.external_ips].iter().any(|ips| ips.contains(&frontend.address));
+
+    service.cluster_ips.contains(&frontend.address) || (is_outside && has_port)
 }
 
 /// Returns the endpoints to which the `source` node sends a connection to a Service's `frontend`, or the step that
@@ -360,7 +369,9 @@ fn through_service(
         }
         forwarded
     } else {
-        verdicts(service, &slices_of(key), &topology).remove(&frontend)
+        // An outside address can have a frontend of its own for clients in the cluster.
+        let mut verdicts = verdicts(service, &slices_of(key), &topology);
+        verdicts.remove(&Frontend { inside: true, ..frontend }).or_else(|| verdicts.remove(&frontend))
     };
 
     match verdict {

@@ -117,6 +117,17 @@ fn gateway_service_leads_to_local_proxy() {
 }
 
 #[test]
+fn load_balancer_address_leads_to_its_service_only_on_its_ports() {
+    let mut inputs = inputs();
+    inputs.services.values_mut().for_each(|service| service.balancer_ips = vec!["10.0.0.1".parse().unwrap()]);
+
+    for (to, destination, reached) in [("10.0.0.1:80", "10.42.1.2:8080", false), ("10.0.0.1:22", "10.0.0.1:22", true)] {
+        let found = trace(&inputs, "a/other", to, "tcp").unwrap();
+        assert!(found.paths[0].destination.starts_with(destination) && found.reached == reached, "{found:?}");
+    }
+}
+
+#[test]
 fn forwarded_port_of_a_gateway_leads_to_the_backends_of_its_route() {
     let mut inputs = inputs();
     let front = inputs.services[&ObjectKey::new("a", "front")].clone();
