@@ -62,6 +62,8 @@ const SCRIPTS: &[&str] = &[
     "packaging/install.sh",
     "tests/cluster/tests/import/upstream.sh",
     "tests/compare/data/common.sh",
+    "tests/compare/data/controllers/node.sh",
+    "tests/compare/data/controllers/reference.sh",
     "tests/compare/data/dns/node.sh",
     "tests/compare/data/guards/node.sh",
     "tests/compare/data/ingress/node.sh",
