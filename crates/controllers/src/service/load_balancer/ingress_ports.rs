@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::read::{items, text};
+use api::kinds::read::text;
 use api_json::Value;
 use api_views::Service;
 use auth::exposure::{INGRESS_PORTS, RESTRICTED, is_restricted};
@@ -18,7 +18,7 @@ use crate::{Object, View};
 pub(super) fn list(view: &dyn View) -> BTreeSet<i64> {
     let mut ports = BTreeSet::from(INGRESS_PORTS);
     for gateway in shared_gateways(view) {
-        ports.extend(items(&gateway, "/spec/listeners").iter().filter_map(|listener| listener["port"].as_i64()));
+        ports.extend(listeners(&gateway).filter_map(|listener| listener["port"].as_i64()));
     }
     ports
 }
@@ -31,10 +31,12 @@ pub(super) fn earlier_gateway(view: &dyn View, service: &Service, port: Port<'_>
     };
 
     shared_gateways(view).into_iter().find(|gateway| {
-        port.protocol == "TCP"
-            && created(gateway) <= created(service.as_value())
-            && items(gateway, "/spec/listeners").iter().any(is_proxied)
+        port.protocol == "TCP" && created(gateway) <= created(service.as_value()) && listeners(gateway).any(is_proxied)
     })
+}
+
+fn listeners(gateway: &Value) -> impl Iterator<Item = &Value> {
+    gateway["spec"]["listeners"].as_array().into_iter().flatten()
 }
 
 /// Returns the administrators' Gateways on the nodes' addresses. One tenant's Gateway must not displace another tenant's
