@@ -37,7 +37,7 @@ const PRIORITY: u8 = 0x20;
 /// Size of the priority fields, which precede the header block.
 const PRIORITY_BYTES: usize = 5;
 
-/// The input of a connection, with overlong URLs replaced by [`PLACEHOLDER`].
+/// The input of a connection, with overlong URLs replaced by a placeholder.
 #[derive(Debug)]
 pub struct LongUrlFilter<S> {
     stream: S,
