@@ -25,6 +25,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to check that a starting node has not exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long a node may take to exit after it has dropped a request.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How many log lines to show when a node fails to start.
 const SHOWN_LINES: usize = 12;
 
@@ -148,7 +151,12 @@ async fn wait_until_ready(node: Node<'_>) -> Result<Status> {
 
     let outcome = match status {
         Ok(Status { why_not_ready: Some(why), .. }) => Err(anyhow!(why)),
-        other => other,
+        Ok(status) => Ok(status),
+        // A node that is exiting closes the connection before it logs the reason.
+        Err(error) => match tokio::time::timeout(EXIT_TIMEOUT, wait_for_exit(node)).await {
+            Ok(exit) => return Err(exit),
+            Err(_) => Err(error),
+        },
     };
     outcome.with_context(|| format!("{} is not ready; its log ends with:\n{}", node.name(), log_tail(node)))
 }
