@@ -21,6 +21,7 @@ type Datagram = (SocketAddr, Vec<u8>);
 struct Network {
     ends: Mutex<HashMap<SocketAddr, mpsc::Sender<Datagram>>>,
     sent: AtomicUsize,
+    is_lossless: bool,
     is_down: AtomicBool,
 }
 
@@ -43,7 +44,8 @@ impl Network {
 impl Datagrams for End {
     fn send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
         let network = self.network.upgrade().ok_or(io::ErrorKind::BrokenPipe)?;
-        if network.sent.fetch_add(1, Ordering::Relaxed) % 10 != 9
+        let is_lost = network.sent.fetch_add(1, Ordering::Relaxed) % 10 == 9 && !network.is_lossless;
+        if !is_lost
             && !network.is_down.load(Ordering::Relaxed)
             && let Some(end) = network.ends.lock().get(&to)
         {
@@ -103,7 +105,8 @@ async fn echoes(channel: &mut Channel) -> bool {
 
 #[tokio::test]
 async fn only_durable_streams_and_pipes_survive_a_drop_of_8_seconds() {
-    let network = Arc::new(Network::default());
+    // The drop is the only fault. Losing the first retransmission after it too would double QUIC's backoff again.
+    let network = Arc::new(Network { is_lossless: true, ..Network::default() });
     let [caller, callee] = two_voters(&network);
     serve_echo(&callee.endpoint, Protocol::Rpc);
     serve_echo(&callee.endpoint, Protocol::Pipe);
