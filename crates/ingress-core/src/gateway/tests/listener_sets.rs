@@ -93,3 +93,16 @@ fn a_route_of_the_gateway_does_not_attach_to_its_sets() {
 
     assert_eq!([outcome(&table, "own.test/"), outcome(&table, "a.test/")], ["v1", "404"]);
 }
+
+#[test]
+fn a_set_that_would_exceed_the_limit_of_listeners_is_rejected() {
+    // The Gateway has one listener itself.
+    for (count, expected) in [(999, "Accepted=True/Accepted"), (1000, "Accepted=False/TooManyListeners")] {
+        let for_host = |index| listener("web", json!({ "hostname": format!("h{index}.test") }));
+        let listeners: Vec<Value> = (0..count).map(for_host).collect();
+        let set = json!({ "spec": { "parentRef": { "name": "gw" }, "listeners": listeners } });
+
+        let evaluated = evaluate(&gateway("Same").with("listenersets", "infra", "set", set));
+        assert_eq!(conditions(&status(&evaluated, "listenersets", "set"))[0], expected);
+    }
+}

@@ -117,3 +117,16 @@ fn a_listener_that_asks_for_client_certificates_is_never_open() {
     let listener = conditions(&status(&evaluate(&with_ca("missing")), "gateways", "gw")["listeners"][0]);
     assert_eq!(listener[0], "Accepted=False/NoValidCACertificate");
 }
+
+#[test]
+fn rules_beyond_the_limit_of_ca_certificates_are_blocked() {
+    // Each of the two listeners repeats the CA, so only the second one exceeds 1 MiB.
+    let padded = format!("{}{}", ca(), "#\n".repeat(300_000));
+    let objects = with_policy(site(&padded), "a", "", "ca");
+
+    let blocked: Vec<bool> = route_source(&objects).routes.iter().map(|route| route.rules[0].is_blocked()).collect();
+    assert_eq!(blocked, [false, true]);
+
+    let route = status(&evaluate(&objects), "httproutes", "route");
+    assert_eq!(conditions(&route["parents"][0])[0], "Accepted=False/UnsupportedValue");
+}
