@@ -1,16 +1,17 @@
-//! `cargo xtask codegen`: generates the API schema table from the sources of two dependencies.
+//! `cargo xtask codegen`: generates the API schema tables.
 //!
-//! [`openapi`] reads this Kubernetes version's types, fields and shapes from k8s-openapi. [`proto`] reads protobuf
-//! field numbers and upstream's comment markers from k8s-pb. [`schema_table`] joins them. The sources are read as text
-//! from the local cargo registry and never compiled, so this takes a second instead of minutes.
+//! [`openapi`] reads this Kubernetes version's types, fields and shapes from the source text of k8s-openapi. [`proto`]
+//! reads protobuf field numbers and comment markers from a checkout of Kubernetes. [`schema_table`] joins them.
 //!
-//! The table omits descriptions. [`definitions`] writes the complete schemas for the OpenAPI documents.
+//! That table omits descriptions. [`definitions`] writes the complete schemas for the OpenAPI documents.
 
 mod definitions;
+pub(crate) mod diff;
 mod openapi;
 mod proto;
 mod schema_table;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -24,36 +25,66 @@ const SCHEMA_TABLE_PATH: &str = "crates/api/src/type_info.txt";
 /// The path of the OpenAPI schemas.
 const DEFINITIONS_PATH: &str = "crates/api-openapi/src/schemas.txt";
 
-/// The k8s-openapi module for the supported Kubernetes version. Must match the feature in the root `Cargo.toml`.
-const KUBERNETES_MODULE: &str = "v1_36";
-
-/// Writes the generated files, or with `check` compares them with the committed ones.
+/// Writes the generated files. `checkout` is the source tree of the implemented Kubernetes release.
 ///
 /// # Errors
-/// Fails if a source crate cannot be found or parsed, or with `check` if a file is out of date.
-pub(crate) fn run(workspace: &Workspace, check: bool) -> Result<()> {
-    let schemas = openapi::read(&workspace.source_of("k8s-openapi")?.join("src").join(KUBERNETES_MODULE))?;
-    let messages = proto::read(&workspace.source_of("k8s-pb")?.join("src"))?;
+/// Fails if a source cannot be found or parsed.
+pub(crate) fn run(workspace: &Workspace, checkout: &Path) -> Result<()> {
+    let schemas = read_schemas(workspace)?;
     let files = [
-        (SCHEMA_TABLE_PATH, schema_table::render(&schemas, &messages)?),
+        (SCHEMA_TABLE_PATH, schema_table::render(&schemas, &proto::read(checkout)?)?),
         (DEFINITIONS_PATH, definitions::render(&schemas)?),
     ];
 
     for (name, text) in files {
-        let path = workspace.root.join(name);
-        if !check {
-            write_if_changed(&path, &text)?;
-            println!("codegen: {name}: {} types, {} bytes", text.lines().filter(is_type).count(), text.len());
-            continue;
-        }
+        write_if_changed(&workspace.root.join(name), &text)?;
+        println!("codegen: {name}: {} types, {} bytes", text.lines().filter(is_type).count(), text.len());
+    }
 
-        let existing = fs::read_to_string(&path).with_context(|| format!("{name} is missing"))?;
-        if let Some(difference) = first_difference(&existing, &text) {
-            bail!("{name} is out of date, run `cargo xtask codegen` ({difference})");
+    Ok(())
+}
+
+/// Checks the generated files against k8s-openapi. Numbers and markers need a checkout, and are not checked.
+///
+/// # Errors
+/// Fails if a file is out of date.
+pub(crate) fn check(workspace: &Workspace) -> Result<()> {
+    let schemas = read_schemas(workspace)?;
+    let committed = |name: &str| fs::read_to_string(workspace.root.join(name)).with_context(|| format!("no {name}"));
+    let unnumbered = schema_table::render(&schemas, &BTreeMap::new())?;
+
+    let files = [
+        (SCHEMA_TABLE_PATH, outline(&committed(SCHEMA_TABLE_PATH)?), outline(&unnumbered)),
+        (DEFINITIONS_PATH, committed(DEFINITIONS_PATH)?, definitions::render(&schemas)?),
+    ];
+    for (name, existing, expected) in files {
+        if let Some(difference) = first_difference(&existing, &expected) {
+            bail!("{name} is out of date, run `cargo xtask codegen CHECKOUT` ({difference})");
         }
     }
 
     Ok(())
+}
+
+fn read_schemas(workspace: &Workspace) -> Result<BTreeMap<String, openapi::Schema>> {
+    let module = workspace.source_of("k8s-openapi")?.join(format!("src/v1_{}", api_version::MINOR));
+    openapi::read(&module).with_context(|| format!("does k8s-openapi have Kubernetes {}?", api_version::RELEASE))
+}
+
+/// Reduces a schema table to the names of its types, and the names and shapes of their fields.
+fn outline(table: &str) -> String {
+    let reduce = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
+        ["", field, _number, shape, ..] => format!(" {field} {shape}\n"),
+        [name, ..] => format!("{name}\n"),
+        [] => String::new(),
+    };
+    table.lines().map(reduce).collect()
+}
+
+/// Returns whether a type, such as `io.k8s.api.core.v1.Pod`, belongs to a stable API version.
+fn is_stable(name: &str) -> bool {
+    let version = name.rsplit('.').nth(1).unwrap_or_default();
+    !version.contains("alpha") && !version.contains("beta")
 }
 
 fn is_type(line: &&str) -> bool {
@@ -79,8 +110,8 @@ fn first_difference(existing: &str, expected: &str) -> Option<String> {
     Some(format!("line {}: `{}` should be `{}`", equal_lines + 1, shown(existing), shown(expected)))
 }
 
-/// Returns the `.rs` files under `directory`, sorted.
-fn rust_files(directory: &Path) -> Result<Vec<PathBuf>> {
+/// Returns the files under `directory`, sorted.
+fn files_under(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut pending = vec![directory.to_owned()];
 
@@ -89,7 +120,7 @@ fn rust_files(directory: &Path) -> Result<Vec<PathBuf>> {
             let path = entry?.path();
             if path.is_dir() {
                 pending.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else {
                 found.push(path);
             }
         }
@@ -99,13 +130,7 @@ fn rust_files(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Returns the module path of a file's directory under `root`, such as `api::core::v1`.
-fn module_of(root: &Path, file: &Path) -> String {
-    let dir = file.strip_prefix(root).ok().and_then(Path::parent).unwrap_or(Path::new(""));
-    dir.iter().map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("::")
-}
-
-/// Removes case and punctuation, so that `podIPs`, `pod_i_ps` and `PodIps` are equal. This matches the two crates'
+/// Removes case and punctuation, so that `podIPs`, `pod_i_ps` and `PodIps` are equal. This matches the sources'
 /// spellings of an upstream name.
 fn normalize(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
@@ -116,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn normalized_names_match_across_crates() {
+    fn normalized_names_match_across_sources() {
         for (left, right) in [("podIPs", "pod_i_ps"), ("hostIP", "host_ip"), ("APIService", "ApiService")] {
             assert_eq!(normalize(left), normalize(right));
         }

@@ -13,7 +13,7 @@ use testkit::build::cargo;
 use testkit::host::packages::{self, RequiredTool};
 use testkit::system;
 
-use crate::workspace::{Features, Workspace};
+use crate::workspace::Workspace;
 
 /// The packages needed to build libFuzzer.
 const PACKAGES: &[RequiredTool] = &[RequiredTool { program: "g++", package: "g++", reason: "builds libFuzzer" }];
@@ -50,7 +50,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     packages::install(packages::PACKAGES)?;
     packages::install(PACKAGES)?;
 
-    let workspace = Workspace::load(Features::Default)?;
+    let workspace = Workspace::load()?;
     let work_dir = workspace.root.join("target/fuzz");
     let program = build(&workspace.root, &work_dir)?;
 

@@ -19,11 +19,12 @@ mod vm;
 mod workspace;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
-use workspace::{Features, Workspace};
+use workspace::Workspace;
 
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", about = "Builds, checks and tests the workspace")]
@@ -34,7 +35,7 @@ enum Xtask {
         #[arg(long)]
         all: bool,
     },
-    /// Apply the automatic fixes for `verify`: codegen, format and clippy's safe fixes
+    /// Apply the automatic fixes for `verify`: format and clippy's safe fixes
     Fix,
     /// Install the required system packages and run the tests, except the slow ones
     Test(test::Options),
@@ -83,10 +84,18 @@ enum Xtask {
     Tidy,
     /// Check the licences, sources and advisories of dependencies with cargo-deny. Also part of `verify`
     Deny,
-    /// Generate the API schema tables from dependencies
+    /// List the kinds, fields and feature gates in which a Kubernetes checkout differs from the implemented release
+    UpstreamDiff {
+        /// A checkout of kubernetes/kubernetes
+        checkout: PathBuf,
+    },
+    /// Generate the API schema tables
     Codegen {
-        /// Only check that the committed tables are up to date
-        #[arg(long)]
+        /// A checkout of kubernetes/kubernetes at the implemented release
+        #[arg(required_unless_present = "check")]
+        checkout: Option<PathBuf>,
+        /// Only check the committed tables' types and fields, which needs no checkout
+        #[arg(long, conflicts_with = "checkout")]
         check: bool,
     },
 }
@@ -116,7 +125,9 @@ fn run(command: Xtask) -> Result<()> {
         Xtask::Fuzz(options) => fuzz::run(&options),
         Xtask::Compare { arguments } => compare::run(&arguments),
         Xtask::Deny => verify::deny(),
-        Xtask::Tidy => tidy::run(&Workspace::load(Features::Default)?),
-        Xtask::Codegen { check } => codegen::run(&Workspace::load(Features::All)?, check),
+        Xtask::Tidy => tidy::run(&Workspace::load()?),
+        Xtask::UpstreamDiff { checkout } => codegen::diff::run(&workspace::root()?, &checkout),
+        Xtask::Codegen { checkout: Some(checkout), .. } => codegen::run(&Workspace::load()?, &checkout),
+        Xtask::Codegen { checkout: None, .. } => codegen::check(&Workspace::load()?),
     }
 }

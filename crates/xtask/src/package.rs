@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use testkit::build::{build, build_for, cargo, processor};
 use testkit::system;
 
-use crate::workspace::{Features, Workspace};
+use crate::workspace::Workspace;
 
 /// Flags of `cargo xtask package`.
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub(crate) struct Options {
 /// # Errors
 /// Fails if the build fails or a file cannot be written.
 pub(crate) fn run(options: Options) -> Result<()> {
-    let root = Workspace::load(Features::Default)?.root;
+    let root = Workspace::load()?.root;
     let target = options.target.as_deref();
     let mut packager = packager(&root, options.binary.as_deref(), target)?;
     system::run(packager.arg("--output").arg(root.join("target/package")))

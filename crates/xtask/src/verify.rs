@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use testkit::build::cargo;
 use testkit::system::{find, run};
 
-use crate::workspace::{Features, Workspace};
+use crate::workspace::Workspace;
 use crate::{codegen, prerequisites, tidy};
 
 /// A named check or fix.
@@ -20,8 +20,8 @@ struct Step {
 
 /// The checks, cheapest first.
 const CHECKS: &[Step] = &[
-    Step { name: "tidy", run: || tidy::run(&Workspace::load(Features::Default)?) },
-    Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, true) },
+    Step { name: "tidy", run: || tidy::run(&Workspace::load()?) },
+    Step { name: "codegen", run: || codegen::check(&Workspace::load()?) },
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all", "--check"])) },
     Step { name: "shell", run: shellcheck },
     Step { name: "python", run: ruff },
@@ -35,7 +35,6 @@ const CHECKS: &[Step] = &[
 const SLOW_CHECKS: &[Step] = &[Step { name: "docs", run: docs }];
 
 const FIXES: &[Step] = &[
-    Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, false) },
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--fix", "--allow-dirty", "--allow-staged"])) },
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all"])) },
 ];
@@ -136,7 +135,7 @@ fn run_steps(steps: &[Step]) -> Result<()> {
         }
     }
 
-    ensure!(failed.is_empty(), "failed: {} (`cargo xtask fix` fixes format and codegen)", failed.join(", "));
+    ensure!(failed.is_empty(), "failed: {} (`cargo xtask fix` fixes the format)", failed.join(", "));
     Ok(())
 }
 
@@ -145,7 +144,7 @@ fn shellcheck() -> Result<()> {
         return prerequisites::skip("the shell check needs shellcheck");
     }
 
-    run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load(Features::Default)?.root))
+    run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load()?.root))
 }
 
 fn ruff() -> Result<()> {
@@ -175,7 +174,7 @@ fn javascript() -> Result<()> {
     }
 
     let mut modules = Vec::new();
-    for entry in std::fs::read_dir(Workspace::load(Features::Default)?.root.join(DASHBOARD))? {
+    for entry in std::fs::read_dir(Workspace::load()?.root.join(DASHBOARD))? {
         let path = entry?.path();
         if path.extension().is_some_and(|end| end == "js") && std::fs::read_to_string(&path)?.contains(CHECKED) {
             modules.push(path);

@@ -29,7 +29,7 @@ use testkit::host::packages::{self, RequiredTool};
 use testkit::{build, system};
 
 use crate::package;
-use crate::workspace::{Features, Workspace};
+use crate::workspace::Workspace;
 
 /// Flags of `cargo xtask vm-test`.
 #[derive(Debug, clap::Args)]
@@ -123,7 +123,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     ensure!(system::is_root(), "vm-test needs root to build the machine's image");
     ensure!(std::env::consts::ARCH == "x86_64", "vm-test needs an x86-64 host");
 
-    let root = Workspace::load(Features::Default)?.root;
+    let root = Workspace::load()?.root;
     let dir = root.join("target/vm");
     let kubectl = kubectl::dir(&root.join("target/tools"))?.unwrap_or_default().join("kubectl");
     let package = match &options.package {

@@ -75,15 +75,6 @@ struct Resolve {
     nodes: Vec<Node>,
 }
 
-/// Which features to resolve.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Features {
-    /// The default features.
-    Default,
-    /// All features, which adds the optional source crates of `codegen`.
-    All,
-}
-
 /// Returns the directory of the root `Cargo.toml`. Unlike [`Workspace::load`], this downloads nothing.
 ///
 /// # Errors
@@ -98,12 +89,9 @@ impl Workspace {
     ///
     /// # Errors
     /// Fails if cargo fails. Its message goes to standard error.
-    pub(crate) fn load(features: Features) -> Result<Self> {
+    pub(crate) fn load() -> Result<Self> {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(["metadata", "--format-version", "1", "--locked"]);
-        if features == Features::All {
-            command.arg("--all-features");
-        }
 
         let output = command.stderr(std::process::Stdio::inherit()).output().context("cannot run cargo metadata")?;
         ensure!(output.status.success(), "cargo metadata failed ({})", output.status);

@@ -21,7 +21,9 @@ const DEBIAN_RELEASE: &str = "trixie";
 const DEBIAN_KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
 /// See <https://kubernetes.io/docs/tasks/tools/install-kubectl-linux/>.
-const UPSTREAM: &str = "https://dl.k8s.io/release/v1.36.0/bin/linux";
+fn upstream_url(architecture: &str) -> String {
+    format!("https://dl.k8s.io/release/v{}.0/bin/linux/{architecture}/kubectl", api_version::RELEASE)
+}
 
 /// Makes `apt-get indextargets` print what [`source`] parses.
 const APT_FORMAT: &str = "$(LABEL) $(REPO_URI)";
@@ -85,7 +87,7 @@ fn source(repositories: &str, architecture: &str) -> Result<Source> {
     }
 
     let architecture = download::go_architecture(architecture)?;
-    Ok(Source::Upstream { url: format!("{UPSTREAM}/{architecture}/kubectl") })
+    Ok(Source::Upstream { url: upstream_url(architecture) })
 }
 
 /// Downloads an executable, and checks it against the checksum beside it.
@@ -140,7 +142,7 @@ mod tests {
 
     #[test]
     fn only_a_debian_mirror_replaces_the_upstream_release() {
-        let upstream = |architecture: &str| Source::Upstream { url: format!("{UPSTREAM}/{architecture}/kubectl") };
+        let upstream = |architecture: &str| Source::Upstream { url: upstream_url(architecture) };
         let debian = "Docker CE https://docker.test/debian/\n\
                       Debian-Security http://mirror.test/security/\n\
                       Debian Backports http://backports.test/\n\

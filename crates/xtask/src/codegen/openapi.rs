@@ -10,14 +10,14 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-use super::{module_of, normalize, rust_files};
+use super::{files_under, normalize};
 
 /// One type of the API.
 #[derive(Debug)]
 pub(crate) struct Schema {
     /// Upstream's name: `io.k8s.api.core.v1.Pod`.
     pub name: String,
-    /// The type's path in both source crates, with the last part normalized: `api::core::v1::pod`.
+    /// The type's path in k8s-openapi, with the last part normalized: `api::core::v1::pod`.
     pub type_path: String,
     /// `group/version/Kind`, if the type is an object or an action body.
     pub kind: Option<String>,
@@ -56,7 +56,7 @@ pub(crate) enum Shape {
 pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Schema>> {
     let mut schemas = BTreeMap::new();
 
-    for file in rust_files(root)? {
+    for file in files_under(root)? {
         let source = fs::read_to_string(&file)?;
         if file.ends_with("list.rs") || !source.contains("json_schema!(") {
             continue;
@@ -67,6 +67,12 @@ pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Schema>> {
     }
 
     Ok(schemas)
+}
+
+/// Returns the module path of a file's directory under `root`, such as `api::core::v1`.
+fn module_of(root: &Path, file: &Path) -> String {
+    let dir = file.strip_prefix(root).ok().and_then(Path::parent).unwrap_or(Path::new(""));
+    dir.iter().map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("::")
 }
 
 fn schema(module: &str, source: &str) -> Result<Schema> {
@@ -173,7 +179,7 @@ fn json_line(line: &str) -> Option<String> {
 }
 
 /// The text between the first `start` and the next `end`.
-pub(crate) fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
+fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
     let rest = &text[text.find(start)? + start.len()..];
     Some(&rest[..rest.find(end)?])
 }
