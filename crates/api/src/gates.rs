@@ -1,97 +1,159 @@
-//! Drops the fields of feature gates that are off in Kubernetes 1.36, as upstream does before validation.
+//! Drops the fields of feature gates that are off by default, as upstream does before validation.
 //!
 //! See <https://kubernetes.io/docs/reference/command-line-tools-reference/feature-gates/>.
 
-use api_json::Value;
+use api_json::{Map, Value};
 
 use crate::kinds::Kind;
 use crate::memo::Fact;
-use crate::type_info::{self, Shape, Type};
+use crate::type_info::{self, Field, Shape, Type};
 
-/// The disabled fields, as type and field.
-const DISABLED: &[(&str, &str)] = &[
-    ("io.k8s.api.core.v1.Lifecycle", "stopSignal"),
-    ("io.k8s.api.core.v1.PodSpec", "schedulingGroup"),
-    ("io.k8s.api.core.v1.PodStatus", "nodeAllocatableResourceClaimStatuses"),
-    ("io.k8s.api.core.v1.VolumeMountStatus", "volumeStatus"),
-    ("io.k8s.api.core.v1.VolumeProjection", "clusterTrustBundle"),
-    ("io.k8s.api.core.v1.VolumeProjection", "podCertificate"),
+/// The disabled fields by type. The types lack the prefix `io.k8s.api.`.
+const DISABLED: &[(&str, &[&str])] = &[
+    ("authentication.v1.TokenRequestSpec", &["attestations"]),
+    ("batch.v1.JobSpec", &["scheduling"]),
+    ("core.v1.ClusterTrustBundleProjection", &["user"]),
+    ("core.v1.ConfigMapVolumeSource", &["defaultUser"]),
+    ("core.v1.DownwardAPIVolumeFile", &["user"]),
+    ("core.v1.DownwardAPIVolumeSource", &["defaultUser"]),
+    ("core.v1.EmptyDirVolumeSource", &["mode"]),
+    ("core.v1.GRPCAction", &["mode"]),
+    ("core.v1.HTTPGetAction", &["protocol"]),
+    ("core.v1.KeyToPath", &["user"]),
+    ("core.v1.Lifecycle", &["stopSignal"]),
+    ("core.v1.NodeSpec", &["podPreemptionPolicy"]),
+    ("core.v1.PersistentVolumeClaimStatus", &["healthStatus"]),
+    ("core.v1.PodCertificateProjection", &["user"]),
+    ("core.v1.PodSpec", &["evictionResponders", "schedulingGroup"]),
+    ("core.v1.PodStatus", &["nodeAllocatableResourceClaimStatuses", "volumeHealth"]),
+    ("core.v1.ProjectedVolumeSource", &["defaultUser"]),
+    ("core.v1.SecretVolumeSource", &["defaultUser"]),
+    ("core.v1.ServiceAccountTokenProjection", &["user"]),
+    ("core.v1.VolumeMount", &["bindMountOptions"]),
+    ("core.v1.VolumeMountStatus", &["volumeStatus"]),
     // Not a gate: this field could only be written through v1beta1.
-    ("io.k8s.api.discovery.v1.Endpoint", "deprecatedTopology"),
-    ("io.k8s.api.resource.v1.Device", "nodeAllocatableResourceMappings"),
-    ("io.k8s.api.resource.v1.DeviceAttribute", "bools"),
-    ("io.k8s.api.resource.v1.DeviceAttribute", "ints"),
-    ("io.k8s.api.resource.v1.DeviceAttribute", "strings"),
-    ("io.k8s.api.resource.v1.DeviceAttribute", "versions"),
-    ("io.k8s.api.storage.v1.CSIDriverSpec", "preventPodSchedulingIfMissing"),
+    ("discovery.v1.Endpoint", &["deprecatedTopology"]),
+    ("resource.v1.Device", &["nodeAllocatableResources"]),
+    ("resource.v1.DeviceAttribute", &["bools", "ints", "strings", "versions"]),
+    ("resource.v1.DeviceCounterConsumption", &["compatibilityGroups"]),
+    ("resource.v1.DeviceRequestAllocationResult", &["skipNodeOperations"]),
+    ("resource.v1.DeviceSubRequest", &["derivedAttributes"]),
+    ("resource.v1.ExactDeviceRequest", &["derivedAttributes"]),
+    ("resource.v1.ResourceSliceSpec", &["partitionTypeAttribute", "skipNodeOperations"]),
+    ("storage.v1.CSINode", &["status"]),
 ];
+
+/// Returns whether a field of the type `owner` is disabled.
+pub(crate) fn is_disabled(owner: &str, field: &str) -> bool {
+    let owner = owner.trim_start_matches("io.k8s.api.");
+    DISABLED.iter().any(|(ty, fields)| *ty == owner && fields.contains(&field))
+}
 
 /// Removes the disabled fields from an object. A field that `old` already uses is kept, so that objects stored by
 /// earlier releases can still be updated.
 pub fn drop_disabled(kind: &Kind, object: &mut Value, old: Option<&Value>) {
-    let Some(ty) = type_info::ty(kind.type_name).filter(|_| kind.hooks.custom.is_none()) else { return };
-
-    // Searching by name is much cheaper than walking the schema, and almost never finds anything.
-    if !has_disabled_name(object) {
-        return;
-    }
-
-    let mut old = old.cloned().unwrap_or_default();
-    for (owner, field) in DISABLED {
-        // Removing the field from a copy of the old object shows whether that uses it.
-        if !remove(&mut old, ty, owner, field) {
-            remove(object, ty, owner, field);
-        }
+    if kind.hooks.custom.is_none() {
+        drop_from_type(kind.type_name, object, old);
     }
 }
 
-/// Returns whether any field outside `metadata` has the name of a disabled field. Objects without one are marked, so
-/// that they are not searched again.
-fn has_disabled_name(value: &Value) -> bool {
-    let is_disabled = |name: &str| DISABLED.iter().any(|(_, field)| *field == name);
-    match value {
-        Value::Object(map) if Fact::NothingDisabled.holds(map) => false,
-        Value::Object(map) => {
-            let found =
-                map.iter().any(|(name, value)| name != "metadata" && (is_disabled(name) || has_disabled_name(value)));
-            if !found {
-                Fact::NothingDisabled.record(map);
+/// Like [`drop_disabled`], for any built-in type.
+pub fn drop_from_type(type_name: &str, object: &mut Value, old: Option<&Value>) {
+    let Some(ty) = type_info::ty(type_name) else { return };
+    let in_use = |object: &Value| {
+        let mut fields = Vec::new();
+        find(object, ty, &mut fields);
+        fields
+    };
+
+    let mut dropped = in_use(object);
+    if dropped.is_empty() {
+        return;
+    }
+
+    let kept = old.map(in_use).unwrap_or_default();
+    dropped.retain(|field| !contains(&kept, field));
+    remove(object, ty, &dropped);
+}
+
+fn contains(fields: &[&Field], field: &Field) -> bool {
+    fields.iter().any(|other| std::ptr::eq(*other, field))
+}
+
+/// Adds the disabled fields that an object uses to `found`, each once. Returns whether it uses any. Objects that use
+/// none are marked, so that they are not searched again.
+fn find(object: &Value, ty: &'static Type, found: &mut Vec<&'static Field>) -> bool {
+    let Value::Object(map) = object else { return false };
+    if Fact::NothingDisabled.holds(map) {
+        return false;
+    }
+
+    let mut uses_any = false;
+    // Metadata has no disabled fields, and its managed fields are large.
+    for (name, value) in map.iter().filter(|(name, _)| *name != "metadata") {
+        let Some(field) = ty.field(name) else { continue };
+
+        if field.disabled {
+            uses_any = true;
+            if !contains(found, field) {
+                found.push(field);
             }
-            found
+        } else {
+            uses_any |= find_within(value, field.shape, found);
         }
-        Value::Array(items) => items.iter().any(has_disabled_name),
+    }
+
+    if !uses_any {
+        Fact::NothingDisabled.record(map);
+    }
+    uses_any
+}
+
+/// Like [`find`], for a value that may also be a list or map of objects.
+fn find_within(value: &Value, shape: Shape, found: &mut Vec<&'static Field>) -> bool {
+    let visit = |uses_any: bool, child: &Value| match shape {
+        Shape::List(element) | Shape::Map(element) => find_within(child, *element, found) || uses_any,
+        _ => uses_any,
+    };
+
+    match (shape, value) {
+        (Shape::Ref(id), value) => find(value, id.get(), found),
+        (_, Value::Array(items)) => items.iter().fold(false, visit),
+        (_, Value::Object(map)) => map.values().fold(false, visit),
         _ => false,
     }
 }
 
-/// Removes a field from every nested value of the type `owner`. Returns whether there was one.
-fn remove(object: &mut Value, ty: &'static Type, owner: &str, field: &str) -> bool {
-    let Value::Object(map) = object else { return false };
-    let mut found = ty.name == owner && map.remove(field).is_some();
+/// Removes the `dropped` fields at any depth.
+fn remove(object: &mut Value, ty: &'static Type, dropped: &[&Field]) {
+    let Value::Object(map) = object else { return };
+    if Fact::NothingDisabled.holds(map) {
+        return;
+    }
 
     map.retain(|name, value| {
-        let removed = ty.field(name).is_some_and(|child| remove_within(value, child.shape, owner, field));
-        found |= removed;
-        // As upstream, a lifecycle that had only the disabled field is dropped with it.
-        !(removed && name == "lifecycle" && value.as_object().is_some_and(api_json::Map::is_empty))
+        let Some(field) = ty.field(name) else { return true };
+        let was_empty = value.as_object().is_some_and(Map::is_empty);
+        remove_within(value, field.shape, dropped);
+
+        // As upstream, a lifecycle that had only a disabled field is dropped with it.
+        let is_emptied = name == "lifecycle" && !was_empty && value.as_object().is_some_and(Map::is_empty);
+        !contains(dropped, field) && !is_emptied
     });
-    found
 }
 
 /// Like [`remove`], for a value that may also be a list or map of objects.
-fn remove_within(value: &mut Value, shape: Shape, owner: &str, field: &str) -> bool {
+fn remove_within(value: &mut Value, shape: Shape, dropped: &[&Field]) {
     let (element, children): (_, Vec<&mut Value>) = match (shape, value) {
-        (Shape::Ref(id), value) => return remove(value, id.get(), owner, field),
+        (Shape::Ref(id), value) => return remove(value, id.get(), dropped),
         (Shape::List(element), Value::Array(items)) => (element, items.iter_mut().collect()),
         (Shape::Map(element), Value::Object(map)) => (element, map.values_mut().collect()),
-        _ => return false,
+        _ => return,
     };
 
-    let mut found = false;
     for child in children {
-        found |= remove_within(child, *element, owner, field);
+        remove_within(child, *element, dropped);
     }
-    found
 }
 
 #[cfg(test)]
@@ -103,9 +165,27 @@ mod tests {
 
     #[test]
     fn every_entry_is_a_field() {
-        for (owner, field) in DISABLED {
-            assert!(type_info::ty(owner).and_then(|ty| ty.field(field)).is_some(), "{owner}.{field}");
+        for (owner, fields) in DISABLED {
+            let ty = type_info::ty(&format!("io.k8s.api.{owner}")).expect(owner);
+            for field in *fields {
+                assert!(ty.field(field).is_some_and(|field| field.disabled), "{owner}.{field}");
+            }
         }
+    }
+
+    #[test]
+    fn drops_a_field_only_from_the_type_that_gates_it() {
+        let mut pod = json!({ "spec": {
+            "containers": [{ "ports": [{ "protocol": "TCP" }], "livenessProbe": { "httpGet": { "protocol": "HTTP2" } } }],
+            "volumes": [{ "emptyDir": { "mode": 448 } }, { "secret": { "items": [{ "mode": 448, "user": 1 }] } }],
+        } });
+        drop_disabled(&POD, &mut pod, None);
+
+        let expected = json!({ "spec": {
+            "containers": [{ "ports": [{ "protocol": "TCP" }], "livenessProbe": { "httpGet": {} } }],
+            "volumes": [{ "emptyDir": {} }, { "secret": { "items": [{ "mode": 448 }] } }],
+        } });
+        assert_eq!(pod, expected);
     }
 
     #[test]

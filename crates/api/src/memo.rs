@@ -40,7 +40,7 @@ pub(crate) enum Fact {
     PodDefaults,
     /// It is FieldsV1 in canonical form.
     FieldSet,
-    /// No field in it has the name of a disabled field.
+    /// It has no disabled field, at any depth.
     NothingDisabled,
 }
 

@@ -1,7 +1,7 @@
 //! Schemas of the built-in types: fields, JSON shapes, protobuf numbers, list types, merge keys and defaults.
 //!
 //! One table drives strict validation, defaulting, strategic merge, apply, OpenAPI and protobuf. `cargo xtask codegen`
-//! generates `type_info.txt`, which is parsed on first use (2,700 lines, about 1 ms, about 400 KiB that is never freed).
+//! generates `type_info.txt`, which is parsed on first use (about 1 ms, about 400 KiB that is never freed).
 //! For the markers, see
 //! [API
 //! conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md)
@@ -51,8 +51,7 @@ pub struct Field {
     pub shape: Shape,
     /// Whether the field is required.
     pub required: bool,
-    /// The protobuf field number. `None` for `apiVersion` and `kind`, which are in the envelope, and for fields newer
-    /// than our protobuf definitions.
+    /// The protobuf field number. `None` for `apiVersion` and `kind`, which are in the envelope.
     pub number: Option<u32>,
     /// Field numbers of the enclosing embedded messages, outermost first. JSON inlines what protobuf nests. Usually
     /// empty.
@@ -74,6 +73,8 @@ pub struct Field {
     pub zero: Option<&'static Value>,
     /// Whether a zero or empty value equals an absent one.
     pub(crate) omits_zero: bool,
+    /// Whether the field is behind a feature gate that is off.
+    pub(crate) disabled: bool,
 }
 
 /// The JSON type of a field or element.
@@ -245,6 +246,7 @@ impl Field {
             by_value: false,
             zero: None,
             omits_zero: matches!(shape, Shape::String | Shape::Bytes | Shape::List(_) | Shape::Map(_)),
+            disabled: false,
         }
     }
 
@@ -274,12 +276,6 @@ impl Field {
         // These defaults are zero values of non-pointer fields, which Go omits when encoding.
         let default = self.default_value().filter(|_| !["minReadySeconds", "name"].contains(&self.name));
         default.or_else(|| self.zero.cloned()).or_else(|| self.by_value.then(|| Value::Object(api_json::Map::new())))
-    }
-
-    /// Returns whether the field is newer than our protobuf definitions, so that protobuf encoding would drop it.
-    #[must_use]
-    pub fn is_newer_than_protobuf(&self) -> bool {
-        self.number.is_none() && !matches!(self.name, "apiVersion" | "kind")
     }
 }
 

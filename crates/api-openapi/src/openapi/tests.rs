@@ -15,7 +15,7 @@ fn group(group: &str, version: &str) -> Vec<Resource> {
 
 /// Asserts the value at a pointer in the core group's v3 document.
 fn check(pointer: &str, expect: Value) {
-    let document = v3(&group("", "v1"), "v1.36.0");
+    let document = v3(&group("", "v1"), "v1");
     assert_eq!(document.pointer(pointer), Some(&expect), "{pointer}");
 }
 
@@ -42,21 +42,21 @@ fn schemas_include_fields_that_clients_need() {
 
 #[test]
 fn metadata_is_not_a_required_field() {
-    let document = v3(&group("", "v1"), "v1.36.0");
+    let document = v3(&group("", "v1"), "v1");
     let config_map = &document["components"]["schemas"]["io.k8s.api.core.v1.ConfigMap"];
     assert!(config_map["description"].is_string() && config_map.get("required").is_none(), "{config_map}");
 }
 
 #[test]
 fn empty_parameter_lists_are_omitted_as_in_go() {
-    let document = v3(&group("", "v1"), "v1.36.0");
+    let document = v3(&group("", "v1"), "v1");
     assert!(document["paths"]["/api/v1/configmaps"]["get"].is_object());
     assert!(!document.to_string().contains(r#""parameters":[]"#));
 }
 
 #[test]
 fn writes_list_their_query_parameters() {
-    let document = v3(&group("", "v1"), "v1.36.0");
+    let document = v3(&group("", "v1"), "v1");
     for (path, method, expected) in [
         (
             "/api/v1/namespaces/{namespace}/configmaps/{name}",
@@ -80,7 +80,7 @@ fn writes_list_their_query_parameters() {
 
 #[test]
 fn operations_are_named_as_generated_clients_expect() {
-    let document = v2(&served(), "v1.36.0");
+    let document = v2(&served(), "v1");
     for (path, method, id) in [
         ("/api/v1/configmaps", "get", "listCoreV1ConfigMapForAllNamespaces"),
         ("/api/v1/namespaces/{namespace}/configmaps", "delete", "deleteCoreV1CollectionNamespacedConfigMap"),
@@ -120,7 +120,7 @@ fn everything() -> Vec<Resource> {
 
 #[test]
 fn every_reference_resolves() {
-    for document in [v3(&everything(), "v1.36.0"), v2(&everything(), "v1.36.0"), v2(&served(), "v1.36.0")] {
+    for document in [v3(&everything(), "v1"), v2(&everything(), "v1"), v2(&served(), "v1")] {
         let mut found = BTreeSet::new();
         collect_references(&document, &mut found);
         assert!(found.len() > 20);
@@ -134,7 +134,7 @@ fn every_reference_resolves() {
 /// checked too.
 #[test]
 fn type_table_and_schemas_agree_on_fields() {
-    let document = v3(&everything(), "v1.36.0");
+    let document = v3(&everything(), "v1");
     let schemas = document["components"]["schemas"].as_object().expect("an object");
 
     let mut compared = 0;
@@ -151,7 +151,7 @@ fn type_table_and_schemas_agree_on_fields() {
 
 #[test]
 fn documents_are_reproducible_and_the_index_names_them() {
-    let render = || serde_json::to_string(&v3(&group("", "v1"), "v1.36.0")).expect("JSON");
+    let render = || serde_json::to_string(&v3(&group("", "v1"), "v1")).expect("JSON");
     assert_eq!(render(), render());
 
     let index = index([(path("", "v1"), "ABC".to_owned()), (path("apps", "v1"), "DEF".to_owned())]);
@@ -169,8 +169,8 @@ fn custom_kinds_have_common_fields() {
             "status": { "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }] },
         }));
         let resources = [Resource::from(kinds[0])];
-        let two = v2(&resources, "v1.36.0");
-        let three = v3(&resources, "v1.36.0");
+        let two = v2(&resources, "v1");
+        let three = v3(&resources, "v1");
         [&two["definitions"], &three["components"]["schemas"]].map(|all| all["com.example.v1.Note"].clone())
     };
 

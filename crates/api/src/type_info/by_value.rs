@@ -23,7 +23,6 @@ const OPTIONAL_BY_VALUE: &[(&str, &str)] = &[
     ("Event", "source"),
     ("IngressServiceBackend", "port"),
     ("IngressStatus", "loadBalancer"),
-    ("LimitedPriorityLevelConfiguration", "limitResponse"),
     ("NetworkPolicySpec", "podSelector"),
     ("NodeDaemonEndpoints", "kubeletEndpoint"),
     ("NodeStatus", "daemonEndpoints"),

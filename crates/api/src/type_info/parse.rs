@@ -32,10 +32,13 @@ pub(super) fn table(text: &'static str) -> Table {
 
     for ((ty, mut fields), number) in types.iter_mut().zip(fields).zip(1..) {
         ty.number = NonZeroU16::new(number);
-        fields.iter_mut().for_each(|field| field.by_value = by_value::is_by_value(ty.name, field));
-        fields.iter_mut().filter(|field| (ty.name, field.name) == GRANULAR).for_each(|field| field.atomic = false);
-        fields.iter_mut().for_each(|field| field.zero = zero_values::written(ty.name, field));
-        fields.iter_mut().for_each(|field| field.omits_zero = omitted::if_zero(ty.name, field));
+        for field in &mut fields {
+            field.disabled = crate::gates::is_disabled(ty.name, field.name);
+            field.by_value = by_value::is_by_value(ty.name, field) && !field.disabled;
+            field.atomic &= (ty.name, field.name) != GRANULAR;
+            field.zero = zero_values::written(ty.name, field);
+            field.omits_zero = omitted::if_zero(ty.name, field);
+        }
         ty.numbered = numbered(&fields);
         ty.fields = fields.into();
     }
@@ -99,6 +102,7 @@ fn field(line: &'static str, names: &[&str], types: &[Type]) -> Field {
         by_value: false,
         zero: None,
         omits_zero: false,
+        disabled: false,
     };
 
     tokens.for_each(|token| parse_attribute(&mut field, token));

@@ -118,9 +118,10 @@ fn tables_are_sorted_and_defaults_are_json() {
 #[test]
 fn every_field_has_a_protobuf_number() {
     let json_only = "io.k8s.apimachinery.pkg.version.Info";
+    let lacks_number = |field: &&Field| field.number.is_none() && !matches!(field.name, "apiVersion" | "kind");
     for ty in types().iter().filter(|ty| ty.name != json_only) {
-        let newer = ty.fields.iter().find(|field| field.is_newer_than_protobuf());
-        assert!(newer.is_none(), "{}: {newer:?} needs an entry in the code generator's protobuf numbers", ty.name);
+        let newer = ty.fields.iter().find(lacks_number);
+        assert!(newer.is_none(), "{}: {newer:?} is newer than the checkout that codegen read", ty.name);
     }
 }
 

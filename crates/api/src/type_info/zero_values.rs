@@ -18,9 +18,7 @@ const TYPES: &[&str] = &[
     "ContainerStateTerminated",
     "ContainerStatus",
     "DaemonEndpoint",
-    "DaemonSetCondition",
     "DaemonSetStatus",
-    "DeploymentCondition",
     "ForNode",
     "ForZone",
     "HorizontalPodAutoscalerCondition",
@@ -34,13 +32,11 @@ const TYPES: &[&str] = &[
     "NodeSystemInfo",
     "PodCondition",
     "PortStatus",
-    "ReplicaSetCondition",
     "ReplicaSetStatus",
     "ReplicationControllerCondition",
     "ReplicationControllerStatus",
     "ResourceMetricStatus",
     "ResourceStatus",
-    "StatefulSetCondition",
     "StatefulSetStatus",
     "VolumeAttachmentStatus",
     "VolumeMountStatus",
@@ -48,6 +44,10 @@ const TYPES: &[&str] = &[
 
 /// Optional fields that are written too. Clients such as KubeSpawner rely on those of Events.
 const OPTIONAL: &[(&str, &[&str])] = &[
+    ("io.k8s.api.apps.v1.DaemonSetCondition", &["status", "type"]),
+    ("io.k8s.api.apps.v1.DeploymentCondition", &["status", "type"]),
+    ("io.k8s.api.apps.v1.ReplicaSetCondition", &["status", "type"]),
+    ("io.k8s.api.apps.v1.StatefulSetCondition", &["status", "type"]),
     ("io.k8s.api.apps.v1.StatefulSetSpec", &["serviceName"]),
     ("io.k8s.api.apps.v1.StatefulSetStatus", &["availableReplicas"]),
     (

@@ -30,6 +30,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let mut token_request = decode::object(&request, options.validation)?;
     decode::check_namespace(&request.target, &mut token_request)?;
+    api::gates::drop_from_type("io.k8s.api.authentication.v1.TokenRequest", &mut token_request, None);
     if token_request["spec"]["expirationSeconds"].is_null() {
         token_request["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
