@@ -8,7 +8,7 @@ set -eu
 release=''
 
 # See https://kubernetes.io/docs/tasks/tools/install-kubectl-linux/.
-kubectl_release=https://dl.k8s.io/release/v1.36.0
+kubectl_release=https://dl.k8s.io/release/v1.37.0
 
 # A download fails if it makes no progress for this many seconds.
 STALL_SECONDS=60

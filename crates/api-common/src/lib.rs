@@ -4,6 +4,6 @@ pub mod client;
 pub mod object;
 pub mod request;
 pub mod status;
-pub mod version;
 
+pub use api::version;
 pub use status::ApiError;

@@ -44,7 +44,7 @@ impl TolerationRef<'_> {
         match self.operator {
             "Exists" => true,
             "" | "Equal" => self.value == taint.value,
-            // `Gt` and `Lt` are disabled in Kubernetes 1.36: the API rejects them, and they match nothing.
+            // `Gt` and `Lt` are behind a feature gate that is off: the API rejects them, and they match nothing.
             _ => false,
         }
     }

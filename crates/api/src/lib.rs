@@ -1,4 +1,4 @@
-//! Kubernetes objects as JSON values (API level 1.36), and all API logic that needs no clock, randomness or I/O.
+//! Kubernetes objects as JSON values, and all API logic that needs no clock, randomness or I/O.
 
 pub mod address;
 pub mod apply;
@@ -34,3 +34,5 @@ pub mod strategic;
 pub mod strict;
 pub mod type_info;
 pub mod yaml;
+
+pub use api_version as version;

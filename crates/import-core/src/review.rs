@@ -8,6 +8,7 @@ mod snapshot;
 mod storage;
 
 use api::meta;
+use api::version::RELEASE;
 use api_json::Value;
 use ingress_classes::ClassInventory;
 pub(crate) use storage::unsupported_volume;
@@ -85,7 +86,7 @@ pub fn unknown_kind(object: &Value) -> Finding {
         return finding(Severity::Failure, format!("Mesh does not include {version}: {advice}"));
     }
     if !is_custom(object) || !group(object).contains('.') {
-        return finding(Severity::Failure, format!("Kubernetes 1.36 does not serve this kind in {version}"));
+        return finding(Severity::Failure, format!("Kubernetes {RELEASE} does not serve this kind in {version}"));
     }
     finding(Severity::Warning, format!("not checked, because the CRD for {version} is missing"))
 }

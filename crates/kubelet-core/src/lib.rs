@@ -1,7 +1,7 @@
 //! The kubelet's decision logic, with no clock or I/O. [`pod::plan`] compares a pod with what is running and returns
 //! the next steps and the pod's status. [`node`] handles pod admission and node status.
 //!
-//! Follows the kubelet of Kubernetes 1.36: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>. Every
+//! Follows upstream's kubelet: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>. Every
 //! decision is derived from the observed state and the persisted [`PodHistory`], so a restarted kubelet resumes where
 //! the previous one stopped.
 //!

@@ -5,7 +5,7 @@
 //! no pod waits for another. Step sequences, status writes and Events run as separate tasks, and each finished sequence
 //! triggers another sync of its pod.
 //!
-//! Follows the kubelet of Kubernetes 1.36: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
+//! Follows upstream's kubelet: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -144,7 +144,7 @@ fn sets_round_trip_and_obey_set_algebra() {
 
 #[test]
 fn names_managers_after_their_user_agent() {
-    let cases = [("kubectl/v1.36 (linux)", "kubectl"), ("", "unknown"), ("a\u{1}b/c", "ab"), ("curl", "curl")];
+    let cases = [("kubectl/v1.30 (linux)", "kubectl"), ("", "unknown"), ("a\u{1}b/c", "ab"), ("curl", "curl")];
     cases.into_iter().for_each(|(agent, manager)| assert_eq!(manager_of_user_agent(agent), manager));
     assert_eq!(manager_of_user_agent(&"é".repeat(100)).len(), MANAGER_MAX);
 }

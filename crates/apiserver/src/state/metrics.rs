@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 
 use crate::flow_control::{FlowControl, LevelUsage};
 use crate::request::route::{Target, Verb};
-use crate::version::GIT_VERSION;
+use crate::version::{GIT_VERSION, MINOR};
 
 /// Upper bounds of the duration buckets, in seconds; a subset of upstream's.
 const BUCKETS: [f64; 10] = [0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.6, 1.0, 5.0, 30.0];
@@ -78,9 +78,6 @@ fn scope(target: &Target) -> &'static str {
         (true, true) => "cluster",
     }
 }
-
-/// The Kubernetes minor version that this server implements.
-const MINOR: u32 = 36;
 
 /// The result of a pod security evaluation of a pod or workload.
 #[derive(Clone, Copy, Debug)]

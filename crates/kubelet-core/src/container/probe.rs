@@ -343,7 +343,7 @@ mod tests {
             &container,
             ip,
         );
-        let headers = [("Host", "h"), ("User-Agent", "kube-probe/1.36"), ("Accept", "*/*")]
+        let headers = [("Host", "h"), ("User-Agent", api::version::PROBE_USER_AGENT), ("Accept", "*/*")]
             .map(|(name, value)| (name.into(), value.into()));
         assert_eq!(
             found,

@@ -107,7 +107,7 @@ async fn call(stream: TcpStream, address: &str, service: &str) -> Result<Bytes, 
     let request = Request::post(format!("http://{address}/grpc.health.v1.Health/Check"))
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
-        .header(header::USER_AGENT, "kube-probe/1.36")
+        .header(header::USER_AGENT, api::version::PROBE_USER_AGENT)
         .body(Full::new(Bytes::from(message(service))))?;
     let (head, body) = sender.send_request(request).await?.into_parts();
     let body = Limited::new(body, OUTPUT_MAX as usize).collect().await.map_err(CallError::Body)?;

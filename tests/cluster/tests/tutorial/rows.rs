@@ -31,7 +31,7 @@ pub(crate) const TOPICS: &[(&str, &[KubectlCase])] = &[
 ];
 
 const SERVICES: &[KubectlCase] = &[
-    row("version -o json", &["\"gitVersion\": \"v1.36"]),
+    row("version -o json", &["\"gitVersion\": \"v1."]),
     row("cluster-info", &["control plane", "https://"]),
     row("create namespace NS", &["created"]),
     row(

@@ -67,7 +67,7 @@
   mesh: [finished with 0]
 
 # Older kubelets
-- quote: name version 1.36 in their `User-Agent`
+- quote: name that version in their `User-Agent`
   cause: header user-agent$
   except: 1\.\d+$
 - quote: each container's `user`, and the pod's `resources` and `allocatedResources`

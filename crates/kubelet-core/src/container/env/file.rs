@@ -1,7 +1,7 @@
 //! `fileKeyRef`: variables from files that containers wrote to one of the pod's volumes.
 //!
 //! A file consists of `NAME='value'` lines, a small subset of shell syntax. Everything between the quotes is the value,
-//! including newlines. The first definition of a name wins. An empty value counts as unset, as in Kubernetes 1.36.
+//! including newlines. The first definition of a name wins. An empty value counts as unset, as upstream.
 //!
 //! See <https://kubernetes.io/docs/tasks/inject-data-application/define-environment-variable-via-file/>.
 

@@ -19,7 +19,7 @@ pub fn check(probe: &Probe, container: &Container, pod_ip: Option<IpAddr>) -> Ch
         let literal = |name: &str| container.env().iter().rfind(|var| var.name() == name).map(|var| var.value());
         Check::Exec { command: strings(exec.command()).iter().map(|word| expand(word, literal)).collect() }
     } else if let Some(get) = probe.http_get_opt() {
-        http(get, container, pod_ip, "kube-probe/1.36")
+        http(get, container, pod_ip, api::version::PROBE_USER_AGENT)
     } else if let Some(tcp) = probe.tcp_socket_opt() {
         let Some(port) = resolve_port(container, tcp.port()) else { return invalid_port(tcp.port()) };
         let Some(host) = host(tcp.host(), pod_ip) else { return no_pod_ip() };
@@ -38,7 +38,7 @@ pub fn hook(handler: &LifecycleHandler, container: &Container, pod_ip: Option<Ip
     if let Some(exec) = handler.exec_opt() {
         HookAction::Check(Check::Exec { command: strings(exec.command()) })
     } else if let Some(get) = handler.http_get_opt() {
-        HookAction::Check(http(get, container, pod_ip, "kube-lifecycle/1.36"))
+        HookAction::Check(http(get, container, pod_ip, api::version::HOOK_USER_AGENT))
     } else if let Some(sleep) = handler.sleep_opt() {
         HookAction::Sleep(seconds(sleep.seconds()))
     } else {
