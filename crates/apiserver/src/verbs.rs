@@ -15,6 +15,7 @@ pub(crate) mod binding;
 mod collection;
 pub mod commit;
 mod component_status;
+mod context;
 mod create;
 mod delete;
 pub(crate) mod eviction;

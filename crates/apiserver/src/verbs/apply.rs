@@ -2,26 +2,19 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 
-use std::sync::Arc;
-
 use api::field::{Errors, Path};
 use api::meta;
 use api_json::Value;
 
+use super::context::WriteContext;
 use super::own_objects::{self, Manifest};
-use super::upsert::{self, UpsertSteps};
-use super::{create, managed_fields};
-use crate::request::options::WriteOptions;
-use crate::request::{Reply, Request, decode};
-use crate::state::ServerState;
+use super::{create, managed_fields, upsert};
+use crate::request::{Reply, decode};
 use crate::status::ApiError;
 
 /// Handles an apply patch.
-pub(super) async fn handle(
-    shared: &Arc<ServerState>,
-    request: &Request,
-    options: &WriteOptions,
-) -> Result<Reply, ApiError> {
+pub(super) async fn handle(cx: WriteContext<'_>) -> Result<Reply, ApiError> {
+    let WriteContext { request, options, .. } = cx;
     if request.query.get("fieldManager").is_none() {
         let mut errors = Errors::new();
         errors.required(&Path::new("fieldManager"), "is required for apply patch");
@@ -31,26 +24,16 @@ pub(super) async fn handle(
     let mut config = decode::object(request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut config)?;
 
-    let steps = UpsertSteps {
-        change: |old: &Value| managed_fields::applied(request, options, Some(old), &config),
-        make: |uid: &str| new_object(request, options, &config, uid),
-        // Apply has already recorded field ownership.
-        own_update: |_, _, _, _| Ok(()),
-        own_create: |_, _, _| Ok(()),
-    };
-    match upsert::handle(shared, request, options, steps).await {
-        Err(error) => own_objects::replace(shared, request, options, Manifest::Applied(config), error).await,
+    let merge = |old: &Value| managed_fields::applied(request, options, Some(old), &config);
+    match upsert::handle(cx, merge, |uid: &str| new_object(cx, &config, uid)).await {
+        Err(error) => own_objects::replace(cx, Manifest::Applied(config), error).await,
         applied => applied,
     }
 }
 
 /// Builds a new object from an apply configuration.
-pub(super) fn new_object(
-    request: &Request,
-    options: &WriteOptions,
-    config: &Value,
-    uid: &str,
-) -> Result<Value, ApiError> {
+pub(super) fn new_object(cx: WriteContext<'_>, config: &Value, uid: &str) -> Result<Value, ApiError> {
+    let WriteContext { request, options, .. } = cx;
     let target = &request.target;
     if target.sub.is_some() || !meta::uid(config).is_empty() {
         return Err(ApiError::not_found(target.kind, &target.name));

@@ -62,7 +62,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         Ok(Step::for_write(Write { guards, ops, reply: Box::new(|_, _| success()) }, hooks))
     };
 
-    commit::run(shared, options.commit_options(), contended, decide).await
+    commit::run(shared, options.commit_options(), contended, None, decide).await
 }
 
 /// Returns a 201 with a plain success Status.

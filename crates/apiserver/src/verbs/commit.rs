@@ -33,8 +33,6 @@ pub struct Write {
 
 /// The result of a decision.
 pub enum Step {
-    /// Run mutating admission on these new and old objects, then decide again.
-    Mutate(Value, Value),
     /// Reply without writing, because the operation would change nothing or cannot be applied. Admission still sees it.
     Skip(Op, Result<Reply, ApiError>),
     /// Write, then reply.
@@ -54,89 +52,95 @@ impl Step {
         }
     }
 
-    /// Returns the operation that validating admission sees, and the object that it sees instead of a deletion.
-    fn reviewed(&self) -> (Option<&Op>, Option<&Value>) {
+    fn reviewed(&self) -> Reviewed<'_> {
         match self {
-            Self::Write(write) | Self::WriteHooks(write, _) => (write.ops.first(), None),
-            Self::Finalize(write, object) => (write.ops.first(), Some(object)),
-            Self::Skip(op, _) => (Some(op), None),
-            Self::Mutate(..) => (None, None),
+            Self::Write(write) | Self::WriteHooks(write, _) => Reviewed { op: write.ops.first(), finalized: None },
+            Self::Finalize(write, object) => Reviewed { op: write.ops.first(), finalized: Some(object) },
+            Self::Skip(op, _) => Reviewed { op: Some(op), finalized: None },
         }
     }
 }
 
-/// The progress of mutating admission, which a create or update goes through before it is validated.
-#[derive(Clone, Copy, Debug)]
-pub enum Mutation<'a> {
-    /// No webhook or policy applies.
-    NotNeeded,
-    /// The decision must return [`Step::Mutate`].
-    Pending,
-    /// The mutated object, and the resource version of the old object that it is based on.
-    Done(&'a Value, &'a str),
+/// The part of a [`Step`] that validating admission sees.
+struct Reviewed<'a> {
+    op: Option<&'a Op>,
+    /// The object that admission sees instead of a deletion.
+    finalized: Option<&'a Value>,
 }
 
-impl Mutation<'_> {
-    /// Discards a result if the old object has changed since. `version` is empty if there is no old object.
-    pub fn based_on(self, version: &str) -> Self {
-        match self {
-            Self::Done(_, base) if base != version => Self::Pending,
-            current => current,
-        }
+/// The objects that mutating admission receives, in served form.
+pub struct Draft {
+    /// The object to mutate.
+    pub new: Value,
+    /// The stored object, or null for a create.
+    pub old: Value,
+}
+
+/// The part of a write that depends on its verb. Each attempt calls `draft`, runs mutating admission, and calls `decide`.
+pub trait Decision: Send {
+    /// Returns the objects for mutating admission, or `None` if the verb has none. It is called only if a webhook or
+    /// policy may apply.
+    ///
+    /// # Errors
+    /// The request's error.
+    fn draft(&mut self, _view: &View) -> Result<Option<Draft>, ApiError> {
+        Ok(None)
+    }
+
+    /// Decides the write. `mutated` is the result of mutating admission, if that ran.
+    ///
+    /// # Errors
+    /// The request's error.
+    fn decide(&mut self, view: &View, mutated: Option<&Value>) -> Result<Step, ApiError>;
+}
+
+/// A decision without mutating admission, such as a deletion's.
+impl<F: FnMut(&View) -> Result<Step, ApiError> + Send> Decision for F {
+    fn decide(&mut self, view: &View, _: Option<&Value>) -> Result<Step, ApiError> {
+        self(view)
     }
 }
 
-/// Runs the write loop without webhooks.
+/// The result of mutating admission. Retries reuse it while the old object is unchanged.
+struct Mutated {
+    object: Value,
+    /// The resource version of the old object. Empty if there is none.
+    base_version: String,
+}
+
+/// Runs the write loop, with the webhooks and policies of `admission` if it is given.
 ///
 /// # Errors
-/// See [`run_with_admission`].
+/// An error from the decision, a webhook or the store. `contended` after too many conflicts.
 pub async fn run(
     shared: &Arc<ServerState>,
     options: CommitOptions,
     contended: impl Fn() -> ApiError + Send,
-    mut decide: impl FnMut(&View) -> Result<Step, ApiError> + Send,
-) -> Result<Reply, ApiError> {
-    run_with_admission(shared, options, contended, None, |view, _| decide(view)).await
-}
-
-/// Runs the write loop with admission webhooks and policies: the mutating ones when the decision requests them, and the
-/// validating ones on its result.
-///
-/// # Errors
-/// An error from the decision, a webhook or the store. `contended` after too many conflicts.
-pub async fn run_with_admission(
-    shared: &Arc<ServerState>,
-    options: CommitOptions,
-    contended: impl Fn() -> ApiError + Send,
     mut admission: Option<DynamicAdmission<'_>>,
-    mut decide: impl FnMut(&View, Mutation<'_>) -> Result<Step, ApiError> + Send,
+    mut decision: impl Decision,
 ) -> Result<Reply, ApiError> {
     let mut freshness = Freshness::Any;
-    // The result of mutating admission and the resource version that it is based on. Retries reuse it while that
-    // version is current.
-    let mut mutated = None::<(Value, String)>;
+    let mut mutated = None;
+
     for _ in 0..MAX_TRIES {
         let view = shared.storage.read(freshness).await?;
-        let has_dynamic_admission = admission.as_ref().is_some_and(|admission| admission.may_apply(shared, &view));
-        let unmutated = if has_dynamic_admission { Mutation::Pending } else { Mutation::NotNeeded };
-        let mut decided = decide(&view, mutated.as_ref().map_or(unmutated, |(new, base)| Mutation::Done(new, base)));
+        let active = admission.as_ref().filter(|admission| admission.may_apply(shared, &view));
+        let has_dynamic_admission = active.is_some();
 
-        // If the decision asks for mutating admission, run it and decide again with its result.
-        let to_mutate = match &mut decided {
-            Ok(Step::Mutate(new, old)) => Some((new.take(), old.take())),
-            _ => None,
-        };
-        if let (Some((new, old)), Some(admission)) = (to_mutate, &admission)
-            && !admission.needs_conversion()
-        {
-            let base = meta::resource_version(&old).to_owned();
-            let result = Box::pin(admission.mutate(shared, &view, &new, &old)).await;
-            // A result that lacked a conversion is discarded, and the loop repeats after the conversion.
-            if !admission.needs_conversion() {
-                let (new, base) = mutated.insert((result?, base));
-                decided = decide(&view, Mutation::Done(new, base));
+        let draft = if has_dynamic_admission { decision.draft(&view) } else { Ok(None) };
+        let decided = match (draft, active) {
+            (Err(error), _) => Err(error),
+            (Ok(Some(draft)), Some(active)) => {
+                match Box::pin(mutate(shared, &view, active, draft, &mut mutated)).await? {
+                    Some(object) => decision.decide(&view, Some(object)),
+                    None => {
+                        convert_pending(shared, Some(active)).await?;
+                        continue;
+                    }
+                }
             }
-        }
+            (Ok(_), _) => decision.decide(&view, None),
+        };
 
         if convert_pending(shared, admission.as_ref()).await? {
             continue;
@@ -169,7 +173,6 @@ pub async fn run_with_admission(
         let write = match step {
             Step::Write(write) | Step::WriteHooks(write, _) | Step::Finalize(write, _) => write,
             Step::Skip(_, outcome) => return outcome,
-            Step::Mutate(..) => return Err(ApiError::internal("the decision ignored the mutated object")),
         };
 
         if options.dry_run {
@@ -183,6 +186,32 @@ pub async fn run_with_admission(
     }
 
     Err(contended())
+}
+
+/// Runs mutating admission on a draft, unless `last` already has the result. Returns `None` if an object must be
+/// converted first.
+async fn mutate<'a>(
+    shared: &Arc<ServerState>,
+    view: &View,
+    admission: &DynamicAdmission<'_>,
+    draft: Draft,
+    last: &'a mut Option<Mutated>,
+) -> Result<Option<&'a Value>, ApiError> {
+    if admission.needs_conversion() {
+        return Ok(None);
+    }
+
+    let base_version = meta::resource_version(&draft.old);
+    if last.as_ref().is_none_or(|last| last.base_version != base_version) {
+        let result = admission.mutate(shared, view, &draft.new, &draft.old).await;
+        // A result that lacked a conversion is discarded.
+        if admission.needs_conversion() {
+            return Ok(None);
+        }
+        *last = Some(Mutated { object: result?, base_version: base_version.to_owned() });
+    }
+
+    Ok(last.as_ref().map(|last| &last.object))
 }
 
 /// Runs the conversions that the last step needed. Returns whether there were any, so that it must be repeated.
@@ -199,14 +228,14 @@ async fn review(
     shared: &ServerState,
     view: &View,
     admission: &mut DynamicAdmission<'_>,
-    (op, finalized): (Option<&Op>, Option<&Value>),
+    reviewed: Reviewed<'_>,
 ) -> Result<(), ApiError> {
-    let Some(op) = op else { return Ok(()) };
+    let Some(op) = reviewed.op else { return Ok(()) };
     let (new, old) = admission.change(view, op)?;
     if admission.needs_conversion() {
         return Ok(());
     }
-    admission.validate(shared, view, Change { new: finalized.unwrap_or(&new), old: &old }).await
+    admission.validate(shared, view, Change { new: reviewed.finalized.unwrap_or(&new), old: &old }).await
 }
 
 /// Returns the current revision of the written object, which a dry run reports unchanged.

@@ -9,11 +9,11 @@ use api::{meta, names};
 use api_json::Value;
 use store::{Guard, View};
 
-use super::commit::{self, Mutation, Step, Write};
+use super::commit::{Decision, Draft, Step, Write};
+use super::context::WriteContext;
 use super::managed_fields;
 use super::own_objects::{self, Manifest};
 use crate::admission::plugins::namespace_lifecycle;
-use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
 use crate::request::options::WriteOptions;
 use crate::request::{Object, Payload, Reply, Request, decode};
@@ -28,38 +28,32 @@ const MAX_NAMES: usize = 8;
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let object = decode::object(&request, options.validation)?;
+    let cx = WriteContext { shared, request: &request, options: &options };
 
-    let manifest = own_objects::may_be_own(request.target.kind, &request.target.namespace).then(|| object.clone());
-    match (create(shared, &request, &options, object).await, manifest) {
-        (Err(error), Some(manifest)) => {
-            own_objects::replace(shared, &request, &options, Manifest::Whole(manifest), error).await
-        }
+    let manifest = own_objects::may_be_own(cx.kind(), &request.target.namespace).then(|| object.clone());
+    match (create(cx, object).await, manifest) {
+        (Err(error), Some(manifest)) => own_objects::replace(cx, Manifest::Whole(manifest), error).await,
         (result, _) => result,
     }
 }
 
 /// Creates a decoded object in its served form.
-pub(crate) async fn create(
-    shared: &Arc<ServerState>,
-    request: &Request,
-    options: &WriteOptions,
-    object: Value,
-) -> Result<Reply, ApiError> {
-    let kind = request.target.kind;
-    if kind.hooks.custom.is_some() && shared.catalogs.current().is_terminating(kind) {
+async fn create(cx: WriteContext<'_>, object: Value) -> Result<Reply, ApiError> {
+    let kind = cx.kind();
+    if kind.hooks.custom.is_some() && cx.shared.catalogs.current().is_terminating(kind) {
         return Err(ApiError::crd_terminating(kind));
     }
 
     let is_name_generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
-    let object = prepare(request, object, &object::uid())?;
+    let object = prepare(cx.request, object, &object::uid())?;
     if !is_name_generated {
-        return create_named(shared, request, options, object, false, managed_fields::record_create).await;
+        return create_named(cx, object, Name::Given).await;
     }
 
     for _ in 0..MAX_NAMES {
         let mut named = object.clone();
         meta::set_name(&mut named, names::generate(meta::generate_name(&object), rand::random()));
-        match create_named(shared, request, options, named, true, managed_fields::record_create).await {
+        match create_named(cx, named, Name::Generated).await {
             Err(error) if error.status.reason == "AlreadyExists" => {}
             settled => return settled,
         }
@@ -67,96 +61,121 @@ pub(crate) async fn create(
     Err(ApiError::name_generation(kind, meta::generate_name(&object)))
 }
 
-/// Creates a prepared object whose name is set.
-pub(super) async fn create_named(
-    shared: &Arc<ServerState>,
-    request: &Request,
-    options: &WriteOptions,
-    object: Value,
-    is_name_generated: bool,
-    record_ownership: RecordOwnership,
-) -> Result<Reply, ApiError> {
-    let kind = request.target.kind;
-    // If the result does not depend on other objects, compute it once instead of on every attempt.
-    let is_independent = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
-    let precomputed = is_independent.then(|| finish(request, options, object.clone(), record_ownership));
-
-    let contended = || ApiError::contended(kind, meta::name(&object));
-    let settle = |view: &View, mutation: Mutation<'_>| {
-        if let (Some(finished), Mutation::NotNeeded) = (&precomputed, mutation) {
-            return decide(shared, view, (request, options), finished.as_ref().map_err(ApiError::clone)?, Vec::new());
-        }
-
-        let mut step =
-            complete_and_decide(shared, view, (request, options), object.clone(), mutation, record_ownership)?;
-        // Mutating admission sees only `generateName`, as upstream.
-        if let (Step::Mutate(new, _), true) = (&mut step, is_name_generated) {
-            meta::set(new, "name", None);
-        }
-        Ok(step)
-    };
-
-    admission::plugins::service_account::default_account::await_default(shared, kind, &object).await;
-    let _quota_lock =
-        admission::plugins::resource_quota::lock_namespace(shared, kind, meta::namespace(&object)).await?;
-
-    let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));
-    let created =
-        commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, settle).await;
-    created.map(|reply| unversioned(kind, options, reply))
+/// The origin of a new object's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Name {
+    /// The client chose it.
+    Given,
+    /// The server made it from `generateName`.
+    Generated,
 }
 
-/// Records field ownership for a new object.
-pub(super) type RecordOwnership = fn(&Request, &WriteOptions, &mut Value) -> Result<(), ApiError>;
+/// Creates a prepared object whose name is set.
+pub(super) async fn create_named(cx: WriteContext<'_>, object: Value, name: Name) -> Result<Reply, ApiError> {
+    let kind = cx.kind();
+    // If the result does not depend on other objects, compute it once instead of on every attempt.
+    let is_independent = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
+    let finished = is_independent.then(|| finish_unmutated(cx, object.clone()));
 
-/// Takes a prepared object through mutating admission, finishes it and decides the write.
-pub(super) fn complete_and_decide(
-    shared: &Arc<ServerState>,
-    view: &View,
-    (request, options): (&Request, &WriteOptions),
-    mut object: Value,
-    mutation: Mutation<'_>,
-    record_ownership: RecordOwnership,
-) -> Result<Step, ApiError> {
-    let kind = request.target.kind;
-    let mutation = mutation.based_on("");
-    if matches!(mutation, Mutation::NotNeeded) && !admission::mutates(kind) {
-        let finished = finish(request, options, object, record_ownership)?;
-        return decide(shared, view, (request, options), &finished, Vec::new());
+    admission::plugins::service_account::default_account::await_default(cx.shared, kind, &object).await;
+    let _quota_lock =
+        admission::plugins::resource_quota::lock_namespace(cx.shared, kind, meta::namespace(&object)).await?;
+
+    let reply = cx.commit(meta::name(&object), Create { cx, object: &object, name, finished }).await?;
+    Ok(unversioned(kind, cx.options, reply))
+}
+
+/// The creation of a prepared object.
+struct Create<'a> {
+    cx: WriteContext<'a>,
+    object: &'a Value,
+    name: Name,
+    /// The stored form if no webhook or policy applies, unless it depends on other objects.
+    finished: Option<Result<Value, ApiError>>,
+}
+
+impl Decision for Create<'_> {
+    fn draft(&mut self, view: &View) -> Result<Option<Draft>, ApiError> {
+        let mut draft = draft(self.cx, view, self.object.clone())?;
+        // Mutating admission sees only `generateName`, as upstream.
+        if self.name == Name::Generated {
+            meta::set(&mut draft.new, "name", None);
+        }
+        Ok(Some(draft))
     }
 
-    // Report a missing namespace before any other error.
-    namespace_lifecycle::check_namespace_active(view, kind, meta::namespace(&object), meta::name(&object))?;
-    // Continue with the object that mutating admission returned. It may have changed the fields that the server
-    // controls, so they are set again.
-    if let Mutation::Done(mutated, _) = mutation {
-        let original = std::mem::take(&mut object);
-        object = prepare(request, mutated.clone(), meta::uid(&original))?;
-        managed_fields::copy(mutated, &mut object);
-        if meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty() {
-            let name = match meta::generate_name(&object) {
-                prefix if prefix == meta::generate_name(&original) => meta::name(&original).to_owned(),
-                prefix => names::generate(prefix, rand::random()),
-            };
-            meta::set_name(&mut object, name);
+    fn decide(&mut self, view: &View, mutated: Option<&Value>) -> Result<Step, ApiError> {
+        match (&self.finished, mutated) {
+            (Some(finished), None) => step(self.cx, view, finished.as_ref().map_err(ApiError::clone)?, Vec::new()),
+            _ => decide(self.cx, view, self.object.clone(), mutated),
         }
-        decode::apply_defaults(kind, &mut object)?;
-    } else {
-        decode::apply_defaults(kind, &mut object)?;
-        // Record ownership first. Fields added by admission have no manager, so a later apply that omits them does not
-        // remove them.
-        record_ownership(request, options, &mut object)?;
+    }
+}
+
+/// Returns a prepared object as mutating webhooks and policies receive it.
+pub(super) fn draft(cx: WriteContext<'_>, view: &View, mut object: Value) -> Result<Draft, ApiError> {
+    check_namespace(cx, view, &object)?;
+    default_and_own(cx, &mut object)?;
+    admission::mutate(&cx.shared.config, view, cx.kind(), &mut object)?;
+
+    for field in ["uid", "creationTimestamp"] {
+        meta::set(&mut object, field, None);
+    }
+    Ok(Draft { new: object, old: Value::Null })
+}
+
+/// Decides the creation of a prepared object. `mutated` is the result of mutating admission on its [`draft`].
+pub(super) fn decide(
+    cx: WriteContext<'_>,
+    view: &View,
+    mut object: Value,
+    mutated: Option<&Value>,
+) -> Result<Step, ApiError> {
+    if mutated.is_none() && !admission::mutates(cx.kind()) {
+        return step(cx, view, &finish_unmutated(cx, object)?, Vec::new());
+    }
+
+    check_namespace(cx, view, &object)?;
+    match mutated {
+        Some(mutated) => object = restore_server_fields(cx, &object, mutated)?,
+        None => default_and_own(cx, &mut object)?,
     }
 
     // The plugins run both before and after the webhooks, so they also see a container that a webhook injects.
-    let guards = admission::mutate(&shared.config, view, kind, &mut object)?;
-    if matches!(mutation, Mutation::Pending) {
-        ["uid", "creationTimestamp"].into_iter().for_each(|field| meta::set(&mut object, field, None));
-        return Ok(Step::Mutate(object, Value::Null));
+    let guards = admission::mutate(&cx.shared.config, view, cx.kind(), &mut object)?;
+    admission::plugins::default_ingress_class::reassign(cx.shared, view, cx.request, &mut object, None);
+
+    normalize(cx, &mut object)?;
+    step(cx, view, &finish(cx, object)?, guards)
+}
+
+/// Reports a missing namespace, which comes before any other error.
+fn check_namespace(cx: WriteContext<'_>, view: &View, object: &Value) -> Result<(), ApiError> {
+    namespace_lifecycle::check_namespace_active(view, cx.kind(), meta::namespace(object), meta::name(object)).map(drop)
+}
+
+/// Records ownership before admission. The fields that admission adds then have no manager, so a later apply that omits
+/// them does not remove them.
+fn default_and_own(cx: WriteContext<'_>, object: &mut Value) -> Result<(), ApiError> {
+    decode::apply_defaults(cx.kind(), object)?;
+    cx.record_ownership(None, object)
+}
+
+/// Returns the result of mutating admission, with the fields that the server controls set again.
+fn restore_server_fields(cx: WriteContext<'_>, original: &Value, mutated: &Value) -> Result<Value, ApiError> {
+    let mut object = prepare(cx.request, mutated.clone(), meta::uid(original))?;
+    managed_fields::copy(mutated, &mut object);
+
+    if meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty() {
+        let name = match meta::generate_name(&object) {
+            prefix if prefix == meta::generate_name(original) => meta::name(original).to_owned(),
+            prefix => names::generate(prefix, rand::random()),
+        };
+        meta::set_name(&mut object, name);
     }
 
-    admission::plugins::default_ingress_class::reassign(shared, view, request, &mut object, None);
-    decide(shared, view, (request, options), &finish(request, options, object, |_, _, _| Ok(()))?, guards)
+    decode::apply_defaults(cx.kind(), &mut object)?;
+    Ok(object)
 }
 
 /// Removes the resource version from the result of a dry-run create.
@@ -187,25 +206,31 @@ pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result
     Ok(object)
 }
 
-/// Defaults and validates the object, and converts it to its stored form.
-fn finish(
-    request: &Request,
-    options: &WriteOptions,
-    mut object: Value,
-    record_ownership: RecordOwnership,
-) -> Result<Value, ApiError> {
-    let kind = request.target.kind;
+/// Returns the stored form of an object that no admission plugin, webhook or policy changes.
+fn finish_unmutated(cx: WriteContext<'_>, mut object: Value) -> Result<Value, ApiError> {
+    normalize(cx, &mut object)?;
+    // Fields that the kind adds afterwards, such as a Job's selector, have no manager.
+    cx.record_ownership(None, &mut object)?;
+    finish(cx, object)
+}
+
+/// Drops what is not stored, and applies the defaults.
+fn normalize(cx: WriteContext<'_>, object: &mut Value) -> Result<(), ApiError> {
     // Validation recognizes a new object by its missing resource version, and only then applies the rules for creation.
-    if options.dry_run || !has_version(&object) {
-        meta::set(&mut object, "resourceVersion", None);
+    if cx.options.dry_run || !has_version(object) {
+        meta::set(object, "resourceVersion", None);
     }
 
-    request.warnings.add(api::object_meta::deduplicate_owners(&mut object));
-    api::gates::drop_disabled(kind, &mut object, None);
-    decode::apply_defaults(kind, &mut object)?;
+    cx.request.warnings.add(api::object_meta::deduplicate_owners(object));
+    api::gates::drop_disabled(cx.kind(), object, None);
+    decode::apply_defaults(cx.kind(), object)
+}
 
-    // Fields that the kind adds, such as a Job's selector, have no manager.
-    record_ownership(request, options, &mut object)?;
+/// Completes and validates a normalized object, and converts it to its stored form.
+fn finish(cx: WriteContext<'_>, mut object: Value) -> Result<Value, ApiError> {
+    let WriteContext { request, .. } = cx;
+    let kind = cx.kind();
+
     (kind.hooks.prepare_create)(&mut object, &Ctx { now: request.now });
     if kind.hooks.custom.is_some() {
         // A status that was dropped on create may still have defaults.
@@ -225,14 +250,9 @@ fn has_version(object: &Value) -> bool {
 
 /// Decides the write, with the precondition that the name is unused. A conflict is returned inside [`Step::Skip`]
 /// instead of as an error, so that validating admission still runs first.
-fn decide(
-    shared: &Arc<ServerState>,
-    view: &View,
-    (request, options): (&Request, &WriteOptions),
-    object: &Value,
-    mut guards: Vec<Guard>,
-) -> Result<Step, ApiError> {
-    let kind = request.target.kind;
+fn step(cx: WriteContext<'_>, view: &View, object: &Value, mut guards: Vec<Guard>) -> Result<Step, ApiError> {
+    let WriteContext { shared, request, options } = cx;
+    let kind = cx.kind();
     let namespace = meta::namespace(object);
     let name = meta::name(object);
     let key = object::key(kind, namespace, name);

@@ -11,7 +11,7 @@ use api::status::Status;
 use api_json::{Value, json};
 use store::{Guard, Op, Record, View};
 
-use super::commit::{self, Mutation, Step, Write};
+use super::commit::{self, Step, Write};
 use super::lifecycle;
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
@@ -54,13 +54,13 @@ pub(super) async fn delete(
     let commit_options = CommitOptions { dry_run: options.dry_run, term: request.term, now: request.now };
 
     let contended = || ApiError::contended(target.kind, &target.name);
-    let decide = |view: &View, _: Mutation<'_>| {
+    let decide = |view: &View| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
         step(shared, view, request, options, record, |_| {})
     };
 
     let admission_chain = Some(DynamicAdmission::new(request, true, options.dry_run));
-    commit::run_with_admission(shared, commit_options, contended, admission_chain, decide).await
+    commit::run(shared, commit_options, contended, admission_chain, decide).await
 }
 
 /// Decides the write for a deletion. If the object is not removed immediately, `annotate` can record the reason on it.

@@ -60,7 +60,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let mut last_budget = None;
     let decided = {
         let decide = |view: &View| step(shared, view, &request, &options, &mut last_budget);
-        commit::run(shared, commit_options, || ApiError::contended(target.kind, &target.name), decide).await
+        commit::run(shared, commit_options, || ApiError::contended(target.kind, &target.name), None, decide).await
     };
 
     match (decided, last_budget) {

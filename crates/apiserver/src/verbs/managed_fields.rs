@@ -13,19 +13,14 @@ use crate::request::options::WriteOptions;
 use crate::request::{Request, decode};
 use crate::status::ApiError;
 
-/// Records the creator as the manager of a new object's fields.
-pub(crate) fn record_create(request: &Request, options: &WriteOptions, object: &mut Value) -> Result<(), ApiError> {
-    with_writer(request, options, |ty, writer| managed::update(None, object, ty, writer))
-}
-
-/// Records the writer as the manager of the fields that it changed.
-pub(crate) fn record_update(
+/// Records the writer as the manager of the fields that it changed, or of all fields if there is no `old` object.
+pub(crate) fn record(
     request: &Request,
     options: &WriteOptions,
-    old: &Value,
+    old: Option<&Value>,
     new: &mut Value,
 ) -> Result<(), ApiError> {
-    with_writer(request, options, |ty, writer| managed::update(Some(old), new, ty, writer))
+    with_writer(request, options, |ty, writer| managed::update(old, new, ty, writer))
 }
 
 /// Replaces the managed fields of `to` with those of `from`.

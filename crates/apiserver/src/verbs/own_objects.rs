@@ -4,8 +4,6 @@
 //! is therefore handled as a create, which overwrites the object in one step. A write that succeeds is an ordinary
 //! change, and makes the object the user's.
 
-use std::sync::Arc;
-
 use api::kinds::Kind;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::runtime_class::RUNTIME_CLASS;
@@ -16,8 +14,9 @@ use api::meta;
 use api_json::Value;
 use store::Freshness;
 
-use super::create::{self, RecordOwnership};
-use super::{apply, managed_fields};
+use super::apply;
+use super::context::WriteContext;
+use super::create::{self, Name};
 use crate::request::attributes::attributes;
 use crate::request::options::WriteOptions;
 use crate::request::route::{Target, Verb};
@@ -66,13 +65,8 @@ pub(super) fn last_applied(request: &Request, patch: &Value) -> Option<Manifest>
 /// # Errors
 /// `error`, unless the object is Mesh's, the user may delete and create it, and the manifest is valid by itself. Then
 /// any error of a create.
-pub(super) async fn replace(
-    shared: &Arc<ServerState>,
-    request: &Request,
-    options: &WriteOptions,
-    manifest: Manifest,
-    error: ApiError,
-) -> Result<Reply, ApiError> {
+pub(super) async fn replace(cx: WriteContext<'_>, manifest: Manifest, error: ApiError) -> Result<Reply, ApiError> {
+    let WriteContext { shared, request, options } = cx;
     let kind = request.target.kind;
     let (Manifest::Whole(submitted) | Manifest::Applied(submitted)) = &manifest;
     let target = Target::new(kind, request.target.namespace.as_str(), meta::name(submitted));
@@ -89,19 +83,14 @@ pub(super) async fn replace(
 
     // Watchers see a modification, so the UID stays.
     let uid = meta::uid(&stored);
-    let record_ownership: RecordOwnership = match &manifest {
-        Manifest::Whole(_) => managed_fields::record_create,
-        // Apply has already recorded field ownership.
-        Manifest::Applied(_) => |_, _, _| Ok(()),
-    };
     let prepared = match manifest {
         Manifest::Whole(whole) => create::prepare(request, whole, uid),
-        Manifest::Applied(config) => apply::new_object(request, options, &config, uid),
+        Manifest::Applied(config) => apply::new_object(cx, &config, uid),
     };
     let Ok(new) = prepared else { return Err(error) };
 
     let options = WriteOptions { replaces: Some(record.modified), ..options.clone() };
-    match Box::pin(create::create_named(shared, request, &options, new, false, record_ownership)).await {
+    match Box::pin(create::create_named(WriteContext { options: &options, ..cx }, new, Name::Given)).await {
         Ok(reply) => Ok(reply.warn([format!("this replaces Mesh's built-in {} {}", kind.kind, target.name)])),
         // A partial manifest was meant as a change of Mesh's object.
         Err(invalid) if invalid.code() == 422 => Err(error),

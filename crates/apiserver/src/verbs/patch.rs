@@ -8,7 +8,8 @@ use api::strict::{DecodeError, Mode};
 use api::{gotext, meta};
 use api_json::Value;
 
-use super::{managed_fields, own_objects, update};
+use super::context::WriteContext;
+use super::{own_objects, update};
 use crate::request::options::WriteOptions;
 use crate::request::{Body, BodyType, Reply, Request, decode};
 use crate::state::ServerState;
@@ -21,11 +22,12 @@ pub(super) const PATCHES_OF_CUSTOM: &[&str] =
 /// Handles a patch request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "PatchOptions")?;
+    let cx = WriteContext { shared, request: &request, options: &options };
     if request.body_type == BodyType::Apply {
-        return super::apply::handle(shared, &request, &options).await;
+        return super::apply::handle(cx).await;
     }
 
-    let patch = match request.body_type {
+    let (patch, duplicates) = match request.body_type {
         // A JSON Patch is parsed from the body when it is applied.
         BodyType::JsonPatch => (Value::Null, Vec::new()),
         // Custom resources have no patch strategy for lists, except in server-side apply.
@@ -38,26 +40,20 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         },
     };
 
-    let change = |old: &Value| patched(&request, &options, &patch, old);
-    let error = match update::change(shared, &request, &options, change, managed_fields::record_update).await {
+    let error = match update::change(cx, |old: &Value| patched(cx, &patch, &duplicates, old)).await {
         Ok(reply) => return Ok(reply),
         Err(error) => error,
     };
 
-    match own_objects::last_applied(&request, &patch.0) {
-        Some(manifest) => own_objects::replace(shared, &request, &options, manifest, error).await,
+    match own_objects::last_applied(&request, &patch) {
+        Some(manifest) => own_objects::replace(cx, manifest, error).await,
         None => Err(error),
     }
 }
 
-/// Applies the patch to `old`, and returns the result. The third argument holds the parsed patch and its
-/// duplicate fields.
-fn patched(
-    request: &Request,
-    options: &WriteOptions,
-    (patch, duplicates): &(Value, Vec<String>),
-    old: &Value,
-) -> Result<Value, ApiError> {
+/// Applies the patch to `old`, and returns the result. `duplicates` are the errors for the patch's duplicate fields.
+fn patched(cx: WriteContext<'_>, patch: &Value, duplicates: &[String], old: &Value) -> Result<Value, ApiError> {
+    let WriteContext { request, options, .. } = cx;
     let target = &request.target;
     let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
 
@@ -78,7 +74,7 @@ fn patched(
     }
 
     let unknown = target.kind.conform(&mut new).map_err(|error| invalid_patch(shown(&new), &error))?;
-    let field_errors = [duplicates.clone(), unknown].concat();
+    let field_errors = [duplicates, &unknown].concat();
     if options.validation == Mode::Strict && !field_errors.is_empty() {
         return Err(invalid_patch(shown(&new), &DecodeError::Strict(field_errors)));
     }

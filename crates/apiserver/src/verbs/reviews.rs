@@ -39,7 +39,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         "SelfSubjectReview" => reviewed["metadata"] = json!({ "creationTimestamp": meta::time(request.now) }),
         "SelfSubjectRulesReview" => {}
         _ => {
-            managed_fields::record_create(&request, &options, &mut sent)?;
+            managed_fields::record(&request, &options, None, &mut sent)?;
             managed_fields::copy(&sent, &mut reviewed);
         }
     }

@@ -10,6 +10,7 @@ use api::kinds::workload::scale;
 use api::{meta, type_info};
 use api_json::{Value, json};
 
+use super::context::WriteContext;
 use super::patch::PATCHES_OF_CUSTOM;
 use super::{get, managed_fields, update};
 use crate::request::options::WriteOptions;
@@ -42,7 +43,7 @@ async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, 
     decode::check_name_and_namespace(&request.target, &mut desired)?;
     validate_scale(request, &desired)?;
     let change = |old: &Value| Ok(with_scale(request.target.kind, old, &desired));
-    update::change(shared, request, &options, change, managed_fields::record_update).await
+    update::change(WriteContext { shared, request, options: &options }, change).await
 }
 
 /// Patches the object's Scale, and writes the result back to the object.
@@ -62,8 +63,7 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
         }
     };
 
-    let record: update::RecordOwnership = if is_apply { |_, _, _, _| Ok(()) } else { managed_fields::record_update };
-    update::change(shared, request, &options, change, record).await
+    update::change(WriteContext { shared, request, options: &options }, change).await
 }
 
 /// Applies the patch to the current scale.

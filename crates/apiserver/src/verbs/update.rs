@@ -10,14 +10,13 @@ use api::kinds::pod::POD;
 use api::kinds::{Ctx, Kind};
 use api::meta;
 use api_json::Value;
-use store::{Guard, Op, Record, View};
+use store::{Guard, Key, Op, Record, View};
 
-use super::commit::{self, Mutation, Step, Write};
-use super::upsert::{self, UpsertSteps};
-use super::{create, lifecycle, managed_fields};
+use super::commit::{Decision, Draft, Step, Write};
+use super::context::WriteContext;
+use super::{create, lifecycle, managed_fields, upsert};
 use crate::admission::plugins::backup_hooks::HookChange;
 use crate::admission::plugins::backup_target;
-use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
 use crate::request::options::WriteOptions;
 use crate::request::route::Verb;
@@ -33,19 +32,13 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     decode::require_name(&request.target, &object)?;
     decode::check_name_and_namespace(&request.target, &mut object)?;
 
-    let change = |_: &Value| Ok(object.clone());
-    if !request.target.kind.hooks.create_on_update || request.target.sub.is_some() {
-        return self::change(shared, &request, &options, change, managed_fields::record_update).await;
+    let cx = WriteContext { shared, request: &request, options: &options };
+    let replace = |_: &Value| Ok(object.clone());
+    if !cx.kind().hooks.create_on_update || request.target.sub.is_some() {
+        return change(cx, replace).await;
     }
 
-    let make = |uid: &str| new_object(&request, object.clone(), uid);
-    let steps = UpsertSteps {
-        change,
-        make,
-        own_update: managed_fields::record_update,
-        own_create: managed_fields::record_create,
-    };
-    upsert::handle(shared, &request, &options, steps).await
+    upsert::handle(cx, replace, |uid: &str| new_object(&request, object.clone(), uid)).await
 }
 
 /// Prepares the object for a PUT that creates it. Its resource version is ignored.
@@ -86,90 +79,104 @@ fn check_version(kind: &Kind, name: &str, object: &Value, stored_version: &str) 
     }
 }
 
-/// Records field ownership after a change. The arguments are the request, its options, and the old and new objects in
-/// served form.
-pub(crate) type RecordOwnership = fn(&Request, &WriteOptions, &Value, &mut Value) -> Result<(), ApiError>;
+/// Computes an object's new served form from the old one. It runs again after each conflict.
+pub(super) trait Edit: Fn(&Value) -> Result<Value, ApiError> + Send + Sync {}
 
-/// Modifies an existing object. `make` computes the new served form from the old one.
-pub(crate) async fn change(
-    shared: &Arc<ServerState>,
-    request: &Request,
-    options: &WriteOptions,
-    make: impl Fn(&Value) -> Result<Value, ApiError> + Send + Sync,
-    record_ownership: RecordOwnership,
-) -> Result<Reply, ApiError> {
-    let target = &request.target;
-    let key = object::key(target.kind, &target.namespace, &target.name);
-    let contended = || ApiError::contended(target.kind, &target.name);
+impl<F: Fn(&Value) -> Result<Value, ApiError> + Send + Sync> Edit for F {}
 
+/// Modifies an existing object.
+pub(super) async fn change(cx: WriteContext<'_>, edit: impl Edit) -> Result<Reply, ApiError> {
+    let target = &cx.request.target;
     let can_increase_usage =
         admission::plugins::resource_quota::can_increase_usage(target.kind, target.sub.map_or("", |sub| sub.name));
     let _quota_lock = if can_increase_usage {
-        admission::plugins::resource_quota::lock_namespace(shared, target.kind, &target.namespace).await?
+        admission::plugins::resource_quota::lock_namespace(cx.shared, target.kind, &target.namespace).await?
     } else {
         None
     };
 
-    let decide = |view: &View, mutation: Mutation<'_>| {
-        let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
-        decide(shared, view, (request, options), record, mutation, &make, record_ownership)
-    };
-    let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));
-    commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, decide).await
+    cx.commit(&target.name, Update::new(cx, edit)).await
 }
 
-/// Decides the update of a stored object. `make` computes the new served form from the old one. If mutating admission
-/// has yet to run, returns [`Step::Mutate`], and the write loop calls this again with the mutated object.
-pub(super) fn decide(
-    shared: &Arc<ServerState>,
-    view: &View,
-    (request, options): (&Request, &WriteOptions),
-    record: &Arc<Record>,
-    mutation: Mutation<'_>,
-    make: impl Fn(&Value) -> Result<Value, ApiError>,
-    record_ownership: RecordOwnership,
-) -> Result<Step, ApiError> {
-    let kind = request.target.kind;
-    let old = request.served(record)?;
-    let make = |old: &Value| {
-        let submitted = make(old)?;
-        admission::plugins::rbac_escalation::check_submitted(shared, request, &submitted, old)?;
-        Ok::<_, ApiError>(submitted)
-    };
+/// The update of the request's target.
+pub(super) struct Update<'a, E> {
+    cx: WriteContext<'a>,
+    key: Key,
+    edit: E,
+}
 
-    let mut new = match mutation.based_on(meta::resource_version(&old)) {
-        Mutation::NotNeeded => {
-            let mut new = prepare(request, &old, make(&old)?)?;
-            record_ownership(request, options, &old, &mut new)?;
-            new
-        }
-        Mutation::Pending => {
-            // Ownership is recorded first, so fields that admission sets have no manager.
-            let mut new = make(&old)?;
-            let mut prepared = prepare(request, &old, new.clone())?;
-            record_ownership(request, options, &old, &mut prepared)?;
-            kind.default(&mut new);
-            managed_fields::copy(&prepared, &mut new);
-            return Ok(Step::Mutate(new, old));
-        }
-        Mutation::Done(mutated, _) => {
+impl<'a, E: Edit> Update<'a, E> {
+    pub(super) fn new(cx: WriteContext<'a>, edit: E) -> Self {
+        let target = &cx.request.target;
+        Self { cx, key: object::key(target.kind, &target.namespace, &target.name), edit }
+    }
+
+    /// Returns whether the object exists.
+    pub(super) fn is_possible(&self, view: &View) -> bool {
+        view.get(&self.key).is_some()
+    }
+
+    fn record<'v>(&self, view: &'v View) -> Result<&'v Arc<Record>, ApiError> {
+        view.get(&self.key).ok_or_else(|| ApiError::not_found(self.cx.kind(), &self.cx.request.target.name))
+    }
+
+    /// Returns the object as the client submitted it.
+    fn submitted(&self, old: &Value) -> Result<Value, ApiError> {
+        let submitted = (self.edit)(old)?;
+        admission::plugins::rbac_escalation::check_submitted(self.cx.shared, self.cx.request, &submitted, old)?;
+        Ok(submitted)
+    }
+}
+
+impl<E: Edit> Decision for Update<'_, E> {
+    fn draft(&mut self, view: &View) -> Result<Option<Draft>, ApiError> {
+        let old = self.cx.request.served(self.record(view)?)?;
+        let mut new = self.submitted(&old)?;
+
+        // Ownership is recorded first, so fields that admission sets have no manager.
+        let mut prepared = prepare(self.cx.request, &old, new.clone())?;
+        self.cx.record_ownership(Some(&old), &mut prepared)?;
+
+        self.cx.kind().default(&mut new);
+        managed_fields::copy(&prepared, &mut new);
+        Ok(Some(Draft { new, old }))
+    }
+
+    fn decide(&mut self, view: &View, mutated: Option<&Value>) -> Result<Step, ApiError> {
+        let request = self.cx.request;
+        let record = self.record(view)?;
+        let old = request.served(record)?;
+
+        let new = if let Some(mutated) = mutated {
             let mut new = mutated.clone();
             decode::check_name_and_namespace(&request.target, &mut new)?;
             let mut new = prepare(request, &old, new)?;
             managed_fields::copy(mutated, &mut new);
             new
-        }
-    };
+        } else {
+            let mut new = prepare(request, &old, self.submitted(&old)?)?;
+            self.cx.record_ownership(Some(&old), &mut new)?;
+            new
+        };
 
-    admission::plugins::default_ingress_class::reassign(shared, view, request, &mut new, Some(&old));
+        step(self.cx, view, record, &old, finish(self.cx, view, &old, new)?)
+    }
+}
+
+/// Completes and validates a prepared object.
+fn finish(cx: WriteContext<'_>, view: &View, old: &Value, mut new: Value) -> Result<Value, ApiError> {
+    let WriteContext { shared, request, .. } = cx;
+    let kind = cx.kind();
+
+    admission::plugins::default_ingress_class::reassign(shared, view, request, &mut new, Some(old));
     if request.body_type == BodyType::Apply {
-        managed_fields::discard_time_only_change(&old, &mut new);
+        managed_fields::discard_time_only_change(old, &mut new);
     }
 
     let mut errors = Errors::new();
-    decode::check_update(kind, request.target.sub.map_or("", |sub| sub.name), &new, &old, &mut errors);
+    decode::check_update(kind, request.target.sub.map_or("", |sub| sub.name), &new, old, &mut errors);
     decode::reject_if_invalid(kind, &request.target.name, &errors)?;
-    step(shared, view, request, record, &old, new)
+    Ok(new)
 }
 
 /// Checks the preconditions, applies defaults, and resets the fields that the request may not change.
@@ -214,15 +221,9 @@ fn carry_over(new: &mut Value, old: &Value) {
 }
 
 /// Decides the write: nothing if the object is unchanged, or a deletion if its last finalizer was removed.
-fn step(
-    shared: &Arc<ServerState>,
-    view: &View,
-    request: &Request,
-    record: &Arc<Record>,
-    old: &Value,
-    new: Value,
-) -> Result<Step, ApiError> {
-    let kind = request.target.kind;
+fn step(cx: WriteContext<'_>, view: &View, record: &Arc<Record>, old: &Value, new: Value) -> Result<Step, ApiError> {
+    let WriteContext { shared, request, .. } = cx;
+    let kind = cx.kind();
     let mut guards = admission::update(shared, view, request, old, &new)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
 
