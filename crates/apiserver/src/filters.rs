@@ -92,7 +92,7 @@ pub(crate) async fn run(
         trail.set_impersonated(&user);
     }
 
-    authorization::check(shared, &user, (head, destination), trail).await.map_err(Rejection::Denied)?;
+    authorization::check(shared, &user, head, destination, trail).await.map_err(Rejection::Denied)?;
     if destination.is_long_running() {
         // An administrator may have allowed anonymous watches.
         session.mark_authenticated();

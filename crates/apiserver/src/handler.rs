@@ -16,7 +16,6 @@ use hyper::upgrade::OnUpgrade;
 use tracing::{Instrument, error};
 
 use crate::aggregation::proxy;
-use crate::credentials::client_certificates::RequestLifetime;
 use crate::filters::{self, Accepted, Rejection, authentication};
 use crate::http::accept::{Encoding, Format};
 use crate::http::body::{self, ReplyBody};
@@ -27,7 +26,7 @@ use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::audit_trail::AuditTrail;
 use crate::request::conversions::Conversions;
 use crate::request::head::{self, Head, Session};
-use crate::request::route::{Target, Verb};
+use crate::request::route::Verb;
 use crate::request::warnings::Warnings;
 use crate::request::{self, Payload, Reply, User, content_type};
 use crate::response::render::Renderer;
@@ -36,7 +35,7 @@ use crate::response::{compress, error_response, header_value, indent, plain};
 use crate::router::{Destination, Route};
 use crate::state::ServerState;
 use crate::status::ApiError;
-use crate::streams::{self, StreamRequest};
+use crate::streams::{self, ResourceRequest};
 use crate::{admin, audit, dashboard_sign_in, discovery, images, monitoring, resource_metrics};
 
 mod large_writes;
@@ -48,6 +47,13 @@ const MAX_DISCARD_BYTES: usize = 256 << 10;
 
 /// Time limit for discarding that body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The parts of a request that follow its head.
+struct RequestBody {
+    body: Incoming,
+    /// Resolves to the raw connection after an upgrade response.
+    upgrade: Option<OnUpgrade>,
+}
 
 /// Handles HTTP requests. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -107,9 +113,10 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     let warnings = Warnings::default();
     let mut trail = AuditTrail::default();
     let span = span::for_request(&route.destination.attributes(&User::default(), &head));
-    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade), (&warnings, &mut trail))
-        .instrument(span)
-        .await;
+    let outcome =
+        dispatch(shared, session, &mut head, &mut route, RequestBody { body, upgrade }, &warnings, &mut trail)
+            .instrument(span)
+            .await;
 
     match &outcome {
         Ok(response) => audit::record_code(&trail, response.status().as_u16()),
@@ -143,9 +150,11 @@ async fn dispatch(
     session: &Session,
     head: &mut Head,
     route: &mut Route,
-    (body, upgrade): (Incoming, Option<OnUpgrade>),
-    (warnings, audit): (&Warnings, &mut AuditTrail),
+    unread: RequestBody,
+    warnings: &Warnings,
+    audit: &mut AuditTrail,
 ) -> Result<Response<ReplyBody>, ApiError> {
+    let RequestBody { body, upgrade } = unread;
     // Taken before authentication, so that a rotation in between still ends the request.
     let token_authority = shared.trust.token_authority.load_full();
     let Accepted { caller, user, seats, timeout } = match filters::run(shared, session, head, route, audit).await {
@@ -169,14 +178,14 @@ async fn dispatch(
     match &route.destination {
         Destination::NonResource => discovery::handle(shared, session.client, head).await,
         Destination::Aggregated { remote, .. } => {
-            Box::pin(proxy::handle(shared, &user, head, remote, (body, upgrade), lifetime)).await
+            Box::pin(proxy::handle(shared, &user, head, remote, body, upgrade, lifetime)).await
         }
         Destination::ResourceMetrics { info, format } => {
             Box::pin(resource_metrics::handle(shared, head, info, *format)).await
         }
         Destination::Monitoring(_) => {
             let deadline = seats.queued_at + timeout;
-            let serving = Box::pin(monitoring::handle(shared, user, head, (body, upgrade), lifetime));
+            let serving = Box::pin(monitoring::handle(shared, user, head, body, upgrade, lifetime));
             tokio::time::timeout_at(deadline, serving).await.map_err(|_| ApiError::timeout())?
         }
         Destination::Admin(operation) => {
@@ -192,29 +201,21 @@ async fn dispatch(
             Box::pin(admin::handle(shared, call, lifetime)).await
         }
         Destination::Images { operation, info } => {
-            Box::pin(images::handle(shared, (&user, lifetime), head, (operation, info), body)).await
+            Box::pin(images::handle(shared, &user, lifetime, head, operation, info, body)).await
         }
         Destination::Resource { target, verb, format } => {
             let target = target.clone();
             let verb = verb.ok_or_else(ApiError::method_not_allowed)?;
+            let mut request = ResourceRequest { user, verb, target, head, body, upgrade, lifetime, warnings, audit };
 
             // Pod logs, exec, port forwarding and proxying last as long as the client wants.
-            if streams::is_stream(&target) {
-                let request = StreamRequest { user, verb, target, head, body, upgrade, lifetime, warnings, audit };
+            if streams::is_stream(&request.target) {
                 return Box::pin(streams::handle(shared, request)).await;
             }
 
             let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
-            let response = handle_resource(
-                shared,
-                (user, lifetime),
-                head,
-                (target, verb, *format),
-                body,
-                timeout,
-                (warnings, audit),
-            )
-            .await?;
+            let upgrade = request.upgrade.take();
+            let response = handle_resource(shared, request, *format, timeout).await?;
             if is_websocket_watch { streams::events::handle(shared, head, upgrade, response) } else { Ok(response) }
         }
     }
@@ -228,13 +229,11 @@ fn discard_body(body: Incoming) {
 /// Handles an authorized request on an object or collection.
 async fn handle_resource(
     shared: &Arc<ServerState>,
-    (user, lifetime): (Arc<User>, RequestLifetime),
-    head: &Head,
-    (target, verb, format): (Target, Verb, Option<Format>),
-    body: Incoming,
+    request: ResourceRequest<'_>,
+    format: Option<Format>,
     timeout: Duration,
-    (warnings, audit): (&Warnings, &AuditTrail),
 ) -> Result<Response<ReplyBody>, ApiError> {
+    let ResourceRequest { user, verb, target, head, body, lifetime, warnings, audit, .. } = request;
     let format = format.ok_or_else(ApiError::not_acceptable)?;
     if verb == Verb::Watch && format.encoding.stream_media_type().is_none() {
         return Err(ApiError::no_such_stream());

@@ -76,16 +76,18 @@ impl Operation {
 /// Handles an authorized request.
 pub(crate) async fn handle(
     shared: &ServerState,
-    (user, lifetime): (&User, RequestLifetime),
+    user: &User,
+    lifetime: RequestLifetime,
     head: &Head,
-    (operation, info): (&Operation, &RequestInfo),
+    operation: &Operation,
+    info: &RequestInfo,
     body: Incoming,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let permit = operation.is_transfer().then(|| shared.images.transfers.try_acquire());
     let _permit = permit.transpose().map_err(|_| ApiError::too_many_requests())?;
 
     let response = tokio::select! {
-        response = execute(shared, user, head, (operation, info), body) => response?,
+        response = execute(shared, user, head, operation, info, body) => response?,
         () = lifetime.ended() => {
             return Err(ApiError::unavailable("the server is shutting down, or the credentials were revoked"));
         }
@@ -97,7 +99,8 @@ async fn execute(
     shared: &ServerState,
     user: &User,
     head: &Head,
-    (operation, info): (&Operation, &RequestInfo),
+    operation: &Operation,
+    info: &RequestInfo,
     body: Incoming,
 ) -> Result<Value, ApiError> {
     let backend =

@@ -77,7 +77,8 @@ pub(crate) async fn handle(
     shared: &Arc<ServerState>,
     user: Arc<User>,
     head: &Head,
-    (body, upgrade): (Incoming, Option<OnUpgrade>),
+    body: Incoming,
+    upgrade: Option<OnUpgrade>,
     lifetime: RequestLifetime,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let (endpoint, rest) = routes::find(&head.segments).ok_or_else(ApiError::no_such_path)?;

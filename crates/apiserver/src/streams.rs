@@ -49,8 +49,8 @@ use crate::status::ApiError;
 /// An idle stream is closed after this time, as upstream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 
-/// An authorized stream request.
-pub(crate) struct StreamRequest<'a> {
+/// An authorized HTTP request for a resource, such as a stream.
+pub(crate) struct ResourceRequest<'a> {
     pub(crate) user: Arc<User>,
     pub(crate) verb: Verb,
     pub(crate) target: Target,
@@ -80,7 +80,7 @@ fn push(list: &mut Value, item: Value) {
 }
 
 /// Requires the `create` verb for `exec`, `attach` and `portforward`, whatever the HTTP method.
-async fn authorize_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
+async fn authorize_connect(shared: &ServerState, req: &ResourceRequest<'_>) -> Result<(), ApiError> {
     let is_exempt = req.target.is_proxy() || req.target.sub.is_some_and(|sub| sub.name == "log");
     if is_exempt || req.verb == Verb::Create {
         return Ok(());
@@ -90,7 +90,7 @@ async fn authorize_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Res
 }
 
 /// Runs admission webhooks and policies for a CONNECT operation. Logs are exempt because they are read-only.
-async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
+async fn admit_connect(shared: &ServerState, req: &ResourceRequest<'_>) -> Result<(), ApiError> {
     let Some(sub) = req.target.sub.filter(|sub| sub.name != "log") else { return Ok(()) };
 
     let mut options = json!({ "apiVersion": "v1", "kind": sub.kind });
@@ -138,7 +138,10 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
 }
 
 /// Handles an authorized stream request.
-pub(crate) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+pub(crate) async fn handle(
+    shared: &Arc<ServerState>,
+    req: ResourceRequest<'_>,
+) -> Result<Response<ReplyBody>, ApiError> {
     // A webhook may record or act on a connection, so it sees only those that are authorized.
     authorize_connect(shared, &req).await?;
     admit_connect(shared, &req).await?;

@@ -33,7 +33,8 @@ pub(crate) async fn handle(
     user: &User,
     head: &Head,
     remote: &ExtensionServer,
-    (body, upgrade): (Incoming, Option<OnUpgrade>),
+    body: Incoming,
+    upgrade: Option<OnUpgrade>,
     lifetime: RequestLifetime,
 ) -> Result<Response<ReplyBody>, ApiError> {
     // Go drops such a parameter. The extension server could then miss a selector that the request was authorized with.

@@ -7,14 +7,14 @@ use api_json::{Value, json};
 pub(super) fn resources(group: &str, version: &str, entries: &[Value]) -> Vec<Value> {
     let (subresources, main_entries): (Vec<&Value>, Vec<&Value>) =
         entries.iter().partition(|entry| text(entry, "/name").contains('/'));
-    main_entries.into_iter().map(|entry| resource((group, version), entry, &subresources)).collect()
+    main_entries.into_iter().map(|entry| resource(group, version, entry, &subresources)).collect()
 }
 
 /// Converts the entry `main`, and nests those of `parts` that are its subresources.
-fn resource(group_version: (&str, &str), main: &Value, parts: &[&Value]) -> Value {
+fn resource(group: &str, version: &str, main: &Value, parts: &[&Value]) -> Value {
     let name = text(main, "/name");
     let mut entry = json!({
-        "resource": name, "responseKind": kind(group_version, main), "singularResource": text(main, "/singularName"),
+        "resource": name, "responseKind": kind(group, version, main), "singularResource": text(main, "/singularName"),
         "scope": if is_true(main, "/namespaced") { "Namespaced" } else { "Cluster" }, "verbs": main["verbs"],
     });
     for list in ["shortNames", "categories"] {
@@ -27,7 +27,7 @@ fn resource(group_version: (&str, &str), main: &Value, parts: &[&Value]) -> Valu
         parts.iter().filter_map(|part| Some((text(part, "/name").strip_prefix(name)?.strip_prefix('/')?, part)));
     let subresources: Vec<Value> = subresources
         .map(|(name, part)| {
-            let response_kind = kind(group_version, part);
+            let response_kind = kind(group, version, part);
             json!({ "subresource": name, "responseKind": response_kind, "verbs": part["verbs"] })
         })
         .collect();
@@ -38,7 +38,7 @@ fn resource(group_version: (&str, &str), main: &Value, parts: &[&Value]) -> Valu
 }
 
 /// Returns the `responseKind` of an entry. Its group and version default to those of the list.
-fn kind((group, version): (&str, &str), entry: &Value) -> Value {
+fn kind(group: &str, version: &str, entry: &Value) -> Value {
     let or = |given: &str, fallback: &str| if given.is_empty() { fallback.to_owned() } else { given.to_owned() };
     let group = or(text(entry, "/group"), group);
     let version = or(text(entry, "/version"), version);

@@ -18,7 +18,8 @@ use crate::status::ApiError;
 pub(super) async fn check(
     shared: &ServerState,
     user: &User,
-    (head, destination): (&Head, &Destination),
+    head: &Head,
+    destination: &Destination,
     trail: &AuditTrail,
 ) -> Result<(), ApiError> {
     let is_served = match destination {

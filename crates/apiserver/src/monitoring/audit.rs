@@ -43,9 +43,14 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         reservations.push(reservation);
         Ok(())
     };
-    let mut warnings =
-        fan_out::all((&*nodes, &req.tenant), &NodeQuery::Audit(query), (fan_out::read, SearchResult::extend), take)
-            .await?;
+    let mut warnings = fan_out::all(
+        &*nodes,
+        &req.tenant,
+        &NodeQuery::Audit(query),
+        &fan_out::Decoder { read: fan_out::read, extend: SearchResult::extend },
+        take,
+    )
+    .await?;
     let found = req.evaluate(move |_| SearchResult::merge(results, merged_limit, true)).await?;
 
     if req.shared.access.audit.get(req.shared).await.is_none() {

@@ -18,7 +18,8 @@ pub(super) enum QueryKind {
 /// The body of a successful response. Its size is charged to `budget`.
 pub(super) fn response(
     value: Value,
-    (kind, grid): (QueryKind, Grid),
+    kind: QueryKind,
+    grid: Grid,
     warnings: &[String],
     budget: &Budget,
 ) -> Result<Vec<u8>, QueryError> {
@@ -142,7 +143,7 @@ mod tests {
     #[test]
     fn each_result_type_is_encoded_as_prometheus_does() {
         let check = |value: Value, kind: QueryKind, result_type: &str, result: api_json::Value| {
-            let body = response(value, (kind, GRID), &["w".to_owned()], &Budget::default()).unwrap();
+            let body = response(value, kind, GRID, &["w".to_owned()], &Budget::default()).unwrap();
             let data = json!({ "resultType": result_type, "result": result });
             let expect = json!({ "status": "success", "data": data, "warnings": ["w"] });
             assert_eq!(serde_json::from_slice::<api_json::Value>(&body).unwrap(), expect);
@@ -167,6 +168,6 @@ mod tests {
         let budget = Budget::default();
         budget.reserve(monitoring_promql::MEMORY_BYTES_MAX - 500).unwrap();
         let rows = vec![row("x", &[Some(1e300)])];
-        assert_eq!(response(Value::Vector(rows), (QueryKind::Range, GRID), &[], &budget), Err(QueryError::TooLarge));
+        assert_eq!(response(Value::Vector(rows), QueryKind::Range, GRID, &[], &budget), Err(QueryError::TooLarge));
     }
 }

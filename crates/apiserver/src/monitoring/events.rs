@@ -148,8 +148,14 @@ pub(super) async fn search(
         Ok(())
     };
     let node_query = monitoring::NodeQuery::Events(log_query.clone());
-    let mut warnings =
-        fan_out::all((&*records, &req.tenant), &node_query, (fan_out::read, SearchResult::extend), take).await?;
+    let mut warnings = fan_out::all(
+        &*records,
+        &req.tenant,
+        &node_query,
+        &fan_out::Decoder { read: fan_out::read, extend: SearchResult::extend },
+        take,
+    )
+    .await?;
     // Another node holds a copy of most of these Events.
     warnings.iter_mut().for_each(|warning| *warning = warning.replacen("data from node", "data held only by node", 1));
 

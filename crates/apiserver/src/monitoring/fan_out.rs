@@ -21,8 +21,13 @@ const MAX_UNREACHABLE: Duration = Duration::from_secs(5);
 /// Number of nodes to query concurrently. Their responses are in memory at the same time.
 const CONCURRENT_NODES: usize = 16;
 
-/// Functions that decode one part of a response and merge it into the previous parts.
-pub(super) type Decoder<T> = (fn(&[u8]) -> Result<T, NodeQueryError>, fn(&mut T, T));
+/// Turns the parts of a node's response into a `T`.
+pub(super) struct Decoder<T> {
+    /// Decodes one part.
+    pub(super) read: fn(&[u8]) -> Result<T, NodeQueryError>,
+    /// Merges a part into the previous ones.
+    pub(super) extend: fn(&mut T, T),
+}
 
 /// Returns a warning if the node has been unreachable for too long to query it.
 pub(super) fn unreachable_warning(node: &Node) -> Option<String> {
@@ -41,9 +46,10 @@ pub(super) fn missing(node: &str, why: &str) -> String {
 /// # Errors
 /// 400 if the query is invalid, and 422 or 429 if the responses do not fit in the tenant's memory.
 pub(super) async fn all<T: Default>(
-    (records, tenant): (&dyn MonitoringBackend, &Arc<Tenant>),
+    records: &dyn MonitoringBackend,
+    tenant: &Arc<Tenant>,
     node_query: &NodeQuery,
-    (read, extend): Decoder<T>,
+    decoder: &Decoder<T>,
     mut take: impl FnMut(T, Reservation) -> Result<(), ApiError>,
 ) -> Result<Vec<String>, ApiError> {
     let _search = match node_query {
@@ -56,8 +62,7 @@ pub(super) async fn all<T: Default>(
     let mut warnings: Vec<String> = unreachable.iter().filter_map(self::unreachable_warning).collect();
 
     let queries = reachable.into_iter().map(|node| async move {
-        let response =
-            timeout(NODE_TIMEOUT, query_node((records, tenant), &node.name, node_query, (read, extend))).await;
+        let response = timeout(NODE_TIMEOUT, query_node(records, tenant, &node.name, node_query, decoder)).await;
         let late = || NodeQueryError::Unreachable(format!("it did not respond within {NODE_TIMEOUT:?}"));
         (node.name, response.unwrap_or_else(|_| Err(Failure::Node(late()))))
     });
@@ -91,16 +96,17 @@ pub(super) struct Encoded {
 /// # Errors
 /// As [`all`].
 pub(super) async fn encoded(
-    from: (&dyn MonitoringBackend, &Arc<Tenant>),
+    records: &dyn MonitoringBackend,
+    tenant: &Arc<Tenant>,
     node_query: &NodeQuery,
 ) -> Result<Encoded, ApiError> {
     let mut nodes = Vec::new();
-    let decoder: Decoder<Vec<Vec<u8>>> = (|part| Ok(vec![part.to_vec()]), |parts, more| parts.extend(more));
+    let decoder: Decoder<Vec<Vec<u8>>> = Decoder { read: |part| Ok(vec![part.to_vec()]), extend: Extend::extend };
     let take = |parts, reservation| {
         nodes.push((parts, reservation));
         Ok(())
     };
-    let warnings = all(from, node_query, decoder, take).await?;
+    let warnings = all(records, tenant, node_query, &decoder, take).await?;
     Ok(Encoded { nodes, warnings })
 }
 
@@ -111,10 +117,11 @@ enum Failure {
 
 /// Queries one node, and merges the parts of its response. Their size is charged to the tenant.
 async fn query_node<T: Default>(
-    (records, tenant): (&dyn MonitoringBackend, &Arc<Tenant>),
+    records: &dyn MonitoringBackend,
+    tenant: &Arc<Tenant>,
     node: &str,
     node_query: &NodeQuery,
-    (read, extend): Decoder<T>,
+    decoder: &Decoder<T>,
 ) -> Result<(T, Reservation), Failure> {
     let mut whole = T::default();
     let mut reservation = tenant.reserve(0).map_err(Failure::Memory)?;
@@ -122,7 +129,7 @@ async fn query_node<T: Default>(
     while let Some(part) = parts.next().await {
         let part = part.map_err(Failure::Node)?;
         reservation.grow(part.len()).map_err(Failure::Memory)?;
-        extend(&mut whole, read(&part).map_err(Failure::Node)?);
+        (decoder.extend)(&mut whole, (decoder.read)(&part).map_err(Failure::Node)?);
     }
     Ok((whole, reservation))
 }

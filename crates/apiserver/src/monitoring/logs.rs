@@ -56,7 +56,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
     }
 
     // Read the first page before responding, so that an invalid query gets an error status.
-    let first = Page::read((&*records, &tenant), log_query, BTreeSet::new()).await?;
+    let first = Page::read(&*records, &tenant, log_query, BTreeSet::new()).await?;
 
     let pages = stream::unfold(Some(Step::Read(Box::new(first))), move |step| {
         let records = records.clone();
@@ -64,7 +64,7 @@ pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyB
         async move {
             let page = match step? {
                 Step::Read(page) => *page,
-                Step::Fetch(log_query, reported) => Page::read((&*records, &tenant), *log_query, reported)
+                Step::Fetch(log_query, reported) => Page::read(&*records, &tenant, *log_query, reported)
                     .await
                     .unwrap_or_else(|error| Page::failed(&error)),
             };
@@ -119,7 +119,8 @@ fn log_query(query: &Query, now: Timestamp) -> Result<LogQuery, ApiError> {
 
 /// Queries all nodes. Returns the merged lines, and warnings about nodes whose lines are missing.
 pub(super) async fn search(
-    from: (&dyn MonitoringBackend, &Arc<Tenant>),
+    records: &dyn MonitoringBackend,
+    tenant: &Arc<Tenant>,
     log_query: &LogQuery,
 ) -> Result<(SearchResult, Vec<String>), ApiError> {
     let limit = log_query.limit;
@@ -132,10 +133,17 @@ pub(super) async fn search(
         found = SearchResult::merge([std::mem::take(&mut found), partial], limit, newest);
         // Merging drops most lines, so only what is left stays charged.
         drop((reservation, merged.take()));
-        merged = Some(from.1.reserve(found.text_bytes())?);
+        merged = Some(tenant.reserve(found.text_bytes())?);
         Ok(())
     };
-    let mut warnings = fan_out::all(from, &node_query, (fan_out::read, SearchResult::extend), take).await?;
+    let mut warnings = fan_out::all(
+        records,
+        tenant,
+        &node_query,
+        &fan_out::Decoder { read: fan_out::read, extend: SearchResult::extend },
+        take,
+    )
+    .await?;
 
     if found.late {
         warnings.push("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
@@ -159,11 +167,12 @@ struct Page {
 impl Page {
     /// Fetches and encodes one page. `reported` holds the warnings that earlier pages have already sent.
     async fn read(
-        from: (&dyn MonitoringBackend, &Arc<Tenant>),
+        records: &dyn MonitoringBackend,
+        tenant: &Arc<Tenant>,
         log_query: LogQuery,
         mut reported: BTreeSet<String>,
     ) -> Result<Self, ApiError> {
-        let (found, warnings) = search(from, &log_query).await?;
+        let (found, warnings) = search(records, tenant, &log_query).await?;
 
         let mut text = Vec::new();
         // Report each warning once.
@@ -178,7 +187,7 @@ impl Page {
         let after =
             last.and_then(|line| line.time.parse::<Timestamp>().ok()?.checked_add(SignedDuration::from_nanos(1)).ok());
         let next = after.map(|after| LogQuery { since: Some(after), ..log_query });
-        Ok(Self { text: from.1.buffer(text)?, next, reported })
+        Ok(Self { text: tenant.buffer(text)?, next, reported })
     }
 }
 

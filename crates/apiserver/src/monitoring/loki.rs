@@ -122,7 +122,7 @@ impl Scope {
         let mut all_warnings = Vec::new();
         if let Some(lines) = &self.lines {
             let records = req.shared.monitoring.records()?;
-            let (found, warnings) = logs::search((&*records, &req.tenant), &with_options(lines)).await?;
+            let (found, warnings) = logs::search(&*records, &req.tenant, &with_options(lines)).await?;
             results.push(found);
             all_warnings = warnings;
         }
@@ -181,7 +181,7 @@ async fn query_lines(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>
     let encoding = req.evaluate(move |budget| {
         let mut data = json!({ "resultType": "streams", "stats": {} });
         data["result"] =
-            streams(found, pipeline.as_ref(), (limit, newest), &|bytes| budget.reserve(bytes).is_ok())?.into();
+            streams(found, pipeline.as_ref(), limit, newest, &|bytes| budget.reserve(bytes).is_ok())?.into();
         Some(Vec::from(render::encode(Encoding::Json, &success((data, all_warnings)))))
     });
     encoding.await?.ok_or_else(|| ApiError::bad_request("the result is too large; use a lower limit or fewer labels"))
@@ -197,7 +197,8 @@ async fn compile(req: &MonitoringRequest<'_>, filters: Vec<Filter>) -> Result<Op
 fn streams(
     mut found: SearchResult,
     pipeline: Option<&Pipeline>,
-    (limit, newest): (usize, bool),
+    limit: usize,
+    newest: bool,
     reserve: &dyn Fn(usize) -> bool,
 ) -> Option<Vec<Value>> {
     if newest {
@@ -305,14 +306,14 @@ mod tests {
         };
         let lines = vec![line("1970-01-01T00:00:01Z", false, "a"), line("1970-01-01T00:00:02Z", true, "b")];
         let found = SearchResult { sources: vec![source], lines, ..SearchResult::default() };
-        let given = json!(streams(found.clone(), None, (5, true), &|_| true));
+        let given = json!(streams(found.clone(), None, 5, true, &|_| true));
         let labels = |stream: &str| json!({ "app": "web", "job": "d/web", "service_name": "web", "namespace": "d", "container": "c", "stream": stream });
         let expect = json!([
             { "stream": labels("stdout"), "values": [["1000000000", "a"]] },
             { "stream": labels("stderr"), "values": [["2000000000", "b"]] },
         ]);
         assert_eq!(given, expect);
-        assert_eq!(json!(streams(found, None, (1, true), &|_| true)), json!([expect[1]]));
+        assert_eq!(json!(streams(found, None, 1, true, &|_| true)), json!([expect[1]]));
     }
 
     #[test]

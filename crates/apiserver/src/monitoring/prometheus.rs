@@ -168,7 +168,7 @@ async fn run(req: &MonitoringRequest<'_>, kind: QueryKind) -> Result<Vec<u8>, Fa
         drop(series);
         budget.release_to(value.bytes());
         warnings.extend(failed_rules.into_iter().chain(encoded.warnings));
-        encode::response(value, (kind, grid), &warnings, budget)
+        encode::response(value, kind, grid, &warnings, budget)
     });
     Ok(evaluating.await??)
 }
@@ -219,7 +219,7 @@ async fn fetch(req: &MonitoringRequest<'_>, sample_query: monitoring_tsdb::Sampl
         return Ok(Encoded::default());
     }
     let records = req.shared.monitoring.records()?;
-    fan_out::encoded((&*records, &req.tenant), &NodeQuery::Metrics(sample_query)).await
+    fan_out::encoded(&*records, &req.tenant, &NodeQuery::Metrics(sample_query)).await
 }
 
 /// Finds the series that `match[]` selects, and builds the response from their labels with `data`.

@@ -101,7 +101,7 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
     })?;
 
     let field_errors = match request.body_type {
-        BodyType::Apply => check_apply_fields(&object, (group, version, name), duplicate, &unknown, mode)?,
+        BodyType::Apply => check_apply_fields(&object, group, version, name, duplicate, &unknown, mode)?,
         BodyType::Yaml if mode == Mode::Strict => match duplicate_keys_error(&duplicate) {
             Some(field_error) => [vec![field_error], unknown].concat(),
             None => unknown,
@@ -110,7 +110,7 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
         _ if duplicate.is_empty() && unknown.is_empty() => Vec::new(),
         _ => strict::in_order(&request.body.to_bytes(), duplicate, unknown),
     };
-    request.warnings.add(apply_field_validation(field_errors, (version, name), mode)?);
+    request.warnings.add(apply_field_validation(field_errors, version, name, mode)?);
     Ok(object)
 }
 
@@ -132,7 +132,9 @@ fn duplicate_keys_error(duplicate: &[String]) -> Option<String> {
 /// mode.
 fn check_apply_fields(
     config: &Value,
-    (group, version, kind): (&str, &str, &str),
+    group: &str,
+    version: &str,
+    kind: &str,
     duplicate: Vec<String>,
     unknown: &[String],
     mode: Mode,
@@ -164,17 +166,19 @@ fn check_apply_fields(
 pub fn conform(
     object: &mut Value,
     type_name: &str,
-    (version, kind): (&str, &str),
+    version: &str,
+    kind: &str,
     mode: Mode,
 ) -> Result<Vec<String>, ApiError> {
     let unknown = strict::conform(object, type_info::ty(type_name)).map_err(|e| e.status(version, kind))?;
-    apply_field_validation(unknown, (version, kind), mode)
+    apply_field_validation(unknown, version, kind, mode)
 }
 
 /// Turns field errors into warnings, or into a 400 in strict mode.
 fn apply_field_validation(
     mut field_errors: Vec<String>,
-    (version, kind): (&str, &str),
+    version: &str,
+    kind: &str,
     mode: Mode,
 ) -> Result<Vec<String>, ApiError> {
     field_errors.truncate(strict::FIELD_WARNINGS_MAX);

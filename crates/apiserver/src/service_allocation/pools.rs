@@ -7,11 +7,17 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Minimum size of the lower band. Ranges of this size or smaller have no lower band.
 const BAND_MIN: u128 = 16;
 
-/// Maximum size of the lower band for addresses, and the divisor of the range size.
-const ADDRESS_BAND: (u128, u128) = (256, 16);
+/// The size of a range's lower band.
+#[derive(Clone, Copy)]
+struct Band {
+    max: u128,
+    /// The band has at most this fraction of the range.
+    divisor: u128,
+}
 
-/// Maximum size of the lower band for node ports, and the divisor of the range size.
-const PORT_BAND: (u128, u128) = (128, 32);
+const ADDRESS_BAND: Band = Band { max: 256, divisor: 16 };
+
+const PORT_BAND: Band = Band { max: 128, divisor: 32 };
 
 /// How many host bits an address range may have.
 const HOST_BITS: std::ops::RangeInclusive<u32> = 2..=64;
@@ -134,13 +140,13 @@ fn number(ip: IpAddr) -> u128 {
 }
 
 /// Returns how many of `count` values form the lower band.
-fn band_size(count: u128, (band_max, band_divisor): (u128, u128)) -> u128 {
-    if count <= BAND_MIN { 0 } else { (count / band_divisor).clamp(BAND_MIN, band_max) }
+fn band_size(count: u128, band: Band) -> u128 {
+    if count <= BAND_MIN { 0 } else { (count / band.divisor).clamp(BAND_MIN, band.max) }
 }
 
 impl Range {
-    fn new(is_ipv4: bool, first: u128, count: u128, band_limits: (u128, u128)) -> Self {
-        Self { is_ipv4, first, count, band: band_size(count, band_limits) }
+    fn new(is_ipv4: bool, first: u128, count: u128, band: Band) -> Self {
+        Self { is_ipv4, first, count, band: band_size(count, band) }
     }
 
     /// Parses a CIDR range. Excludes the first address, and for IPv4 also the last.

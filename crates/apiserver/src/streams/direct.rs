@@ -87,6 +87,6 @@ pub fn connect(
 
     exec::check(&command, is_exec)?;
     let (transport, response) = exec::negotiate(&head)?;
-    exec::spawn_session(client(transport), kubelets, destination, (is_exec, command));
+    exec::spawn_session(client(transport), kubelets, destination, is_exec, command);
     Ok(response)
 }

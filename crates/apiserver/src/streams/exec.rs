@@ -17,7 +17,7 @@ use tracing::debug;
 use super::direct::UpgradedClient;
 use super::session::{self, QUEUE};
 use super::upgrade::{self, Transport};
-use super::{StreamRequest, container};
+use super::{ResourceRequest, container};
 use crate::http::body::ReplyBody;
 use crate::http::query::Query;
 use crate::node_client::kubelet::{self, Command, Kubelets, PodTarget};
@@ -26,7 +26,10 @@ use crate::state::ServerState;
 use crate::status::ApiError;
 
 /// Handles an exec or attach request.
-pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+pub(super) async fn handle(
+    shared: &Arc<ServerState>,
+    req: ResourceRequest<'_>,
+) -> Result<Response<ReplyBody>, ApiError> {
     let is_exec = req.target.sub.is_some_and(|sub| sub.name == "exec");
     let command = command(&req.head.query, is_exec)?;
     let pod = container::pod(shared, &req.target).await?;
@@ -42,7 +45,8 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
         UpgradedClient { transport, upgrade, permit, until: Box::pin(req.lifetime.ended()) },
         kubelets,
         destination,
-        (is_exec, command),
+        is_exec,
+        command,
     );
     Ok(response)
 }
@@ -57,7 +61,8 @@ pub(super) fn spawn_session(
     client: UpgradedClient,
     kubelets: Arc<dyn Kubelets>,
     destination: PodTarget,
-    (is_exec, command): (bool, Command),
+    is_exec: bool,
+    command: Command,
 ) {
     let UpgradedClient { transport, upgrade, permit, until } = client;
     tokio::spawn(async move {

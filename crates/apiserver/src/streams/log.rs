@@ -18,7 +18,7 @@ use http::{Response, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 
 use super::messages::{self, Form};
-use super::{StreamRequest, container, upgrade};
+use super::{ResourceRequest, container, upgrade};
 use crate::http::body::ReplyBody;
 use crate::http::query::Query;
 use crate::node_client::kubelet::{Kubelets, Log, LogOptions, PodTarget, StreamError};
@@ -31,7 +31,10 @@ use crate::status::ApiError;
 const STREAMS: [&str; 3] = ["All", "Stdout", "Stderr"];
 
 /// Handles a log request.
-pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+pub(super) async fn handle(
+    shared: &Arc<ServerState>,
+    req: ResourceRequest<'_>,
+) -> Result<Response<ReplyBody>, ApiError> {
     let query = &req.head.query;
     let options = options(query, &req.target.name, clock::now())?;
 

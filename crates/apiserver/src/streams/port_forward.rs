@@ -23,7 +23,7 @@ use super::session::Idle;
 use super::spdy::{self, Stream};
 use super::upgrade::{self, Transport, UNNAMED};
 use super::websocket::WebSocket;
-use super::{StreamRequest, container};
+use super::{ResourceRequest, container};
 use crate::http::body::ReplyBody;
 use crate::node_client::kubelet::{self, Kubelets, PodTarget};
 use crate::request::head::Head;
@@ -46,7 +46,10 @@ const TUNNEL_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 32 << 10;
 
 /// Handles a port forward request.
-pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+pub(super) async fn handle(
+    shared: &Arc<ServerState>,
+    req: ResourceRequest<'_>,
+) -> Result<Response<ReplyBody>, ApiError> {
     let pod = container::pod(shared, &req.target).await?;
     let destination = kubelet::of_pod(&pod);
     require_node(&destination)?;
@@ -207,7 +210,7 @@ async fn forward_connection(
     let joined = match number {
         Some(number) => {
             let output = Sink::Stream(data.output.clone());
-            splice(kubelets, (destination, number), &mut data.input, &output, idle).await
+            splice(kubelets, destination, number, &mut data.input, &output, idle).await
         }
         None => Err(format!("{port:?} is not a valid port")),
     };
@@ -233,7 +236,8 @@ impl Sink {
 /// Connects to a port and copies data in both directions until the pod closes its side.
 async fn splice(
     kubelets: &dyn Kubelets,
-    (destination, port): (&PodTarget, u16),
+    destination: &PodTarget,
+    port: u16,
     input: &mut mpsc::Receiver<Bytes>,
     output: &Sink,
     idle: &Idle,

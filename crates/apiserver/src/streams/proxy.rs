@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use self::headers::ForwardedHeaders as Headers;
 use self::path::ProxyPath;
-use super::{IDLE_TIMEOUT, StreamRequest};
+use super::{IDLE_TIMEOUT, ResourceRequest};
 use crate::egress::backend;
 use crate::egress::dial::{connect, unreachable};
 use crate::http::body::ReplyBody;
@@ -35,7 +35,10 @@ use crate::status::ApiError;
 const HEAD_BYTES: usize = 64 << 10;
 
 /// Forwards the request and returns the backend's response.
-pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+pub(super) async fn handle(
+    shared: &Arc<ServerState>,
+    req: ResourceRequest<'_>,
+) -> Result<Response<ReplyBody>, ApiError> {
     let backend = backend::find(shared, &req.target).await?;
     let head = req.head;
     let proxy_path = ProxyPath::of(head.uri.path());

@@ -89,7 +89,7 @@ fn patched_scale(request: &Request, options: &WriteOptions, old: &Value) -> Resu
         _ => api::patch::merge(&mut desired, &request.body.to_bytes())?,
     }
 
-    request.warnings.add(decode::conform(&mut desired, scale::TYPE, ("v1", "Scale"), options.validation)?);
+    request.warnings.add(decode::conform(&mut desired, scale::TYPE, "v1", "Scale", options.validation)?);
     decode::check_name_and_namespace(&request.target, &mut desired)?;
     Ok(desired)
 }

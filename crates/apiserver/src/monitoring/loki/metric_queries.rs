@@ -34,12 +34,12 @@ pub(super) async fn instant(req: &MonitoringRequest<'_>, query: &str) -> Result<
     let now = clock::now();
     let at = times::time(&req.query, "time", now)?.unwrap_or(now);
     let grid = Grid { start: at.as_millisecond(), step: 1, count: 1 };
-    run(req, query, (QueryKind::Instant, grid)).await
+    run(req, query, QueryKind::Instant, grid).await
 }
 
 /// Evaluates a range query.
 pub(super) async fn range(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
-    run(req, query, (QueryKind::Range, grid(req)?)).await
+    run(req, query, QueryKind::Range, grid(req)?).await
 }
 
 /// Returns the steps of a range query, in milliseconds. The default step is at least one second.
@@ -72,7 +72,7 @@ pub(super) async fn volume(req: &MonitoringRequest<'_>, query: &str) -> Result<V
     let (since, until) = span(req)?;
     let range = until.duration_since(since).as_secs().max(1);
     let grid = Grid { start: until.as_millisecond(), step: 1, count: 1 };
-    run(req, &volume_query(req, query, range)?, (QueryKind::Instant, grid)).await
+    run(req, &volume_query(req, query, range)?, QueryKind::Instant, grid).await
 }
 
 /// Like [`volume`], but for each step.
@@ -91,7 +91,7 @@ fn volume_query(req: &MonitoringRequest<'_>, query: &str, seconds: i64) -> Resul
 }
 
 /// Fetches the counts of each range aggregation in the query, evaluates the rest as PromQL, and encodes the result.
-async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind, Grid)) -> Result<Vec<u8>, ApiError> {
+async fn run(req: &MonitoringRequest<'_>, query: &str, kind: QueryKind, grid: Grid) -> Result<Vec<u8>, ApiError> {
     let (promql, counts) = logql::parse_metric_query(query).map_err(|error| parse_error(&error))?;
     let bad_query = |error: QueryError| ApiError::bad_request(error.to_string());
     let parsed = Query::parse(&promql).map_err(bad_query)?;
@@ -104,7 +104,7 @@ async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind,
     let mut fetched = Vec::new();
     for counted in counts {
         let labels = counted.by.clone().unwrap_or_else(|| named.iter().map(|word| (*word).to_owned()).collect());
-        fetched.push(fetch(req, counted, (level, labels), grid).await?);
+        fetched.push(fetch(req, counted, level, labels, grid).await?);
     }
 
     let evaluating = req.evaluate(move |budget| {
@@ -122,7 +122,7 @@ async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind,
             // The metric name is only an internal placeholder.
             rows.iter_mut().for_each(|row| drop(row.labels.remove(NAME)));
         }
-        encode::response(value, (kind, grid), &Vec::from_iter(warnings), budget)
+        encode::response(value, kind, grid, &Vec::from_iter(warnings), budget)
     });
     evaluating.await?.map_err(bad_query)
 }
@@ -146,7 +146,8 @@ struct Fetched {
 async fn fetch(
     req: &MonitoringRequest<'_>,
     counted: RangeAggregation,
-    (level, labels): (Option<&'static str>, Vec<String>),
+    level: Option<&'static str>,
+    labels: Vec<String>,
     grid: Grid,
 ) -> Result<Fetched, ApiError> {
     let RangeAggregation { matchers, filters, range, offset, bytes, per_second, by, .. } = counted;
@@ -169,7 +170,7 @@ async fn fetch(
     if let Some(selected) = scope.lines {
         let node_query = monitoring::NodeQuery::Counts(CountQuery { lines: selected, ..count.clone() });
         let records = req.shared.monitoring.records()?;
-        lines = fan_out::encoded((&*records, &req.tenant), &node_query).await?;
+        lines = fan_out::encoded(&*records, &req.tenant, &node_query).await?;
     }
 
     if let (Some(selected), Some((since, until))) = (scope.events, Tally::span(&count)) {

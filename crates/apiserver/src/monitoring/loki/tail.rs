@@ -42,7 +42,7 @@ pub(in crate::monitoring) async fn messages(req: MonitoringRequest<'_>) -> Resul
             LogUpdate::Warning(_) => None,
         })
     });
-    let (first, _) = logs::search((&*records, &req.tenant), &history_query).await?;
+    let (first, _) = logs::search(&*records, &req.tenant, &history_query).await?;
     let first = encode(first, pipeline.clone()).await.map(|first| req.tenant.buffer(first.into())).transpose()?;
     let all = stream::iter(first).chain(live.filter_map(move |found| {
         let _held = &permit;
@@ -72,7 +72,7 @@ async fn encode(found: SearchResult, pipeline: Option<Arc<Pipeline>>) -> Option<
 fn message(found: SearchResult, pipeline: Option<&Pipeline>) -> Option<Bytes> {
     let used = Cell::new(0);
     let reserve = |bytes: usize| used.replace(used.get() + bytes) + bytes <= OUTPUT_BYTES_MAX;
-    let streams = streams(found, pipeline, (usize::MAX, false), &reserve).filter(|streams| !streams.is_empty())?;
+    let streams = streams(found, pipeline, usize::MAX, false, &reserve).filter(|streams| !streams.is_empty())?;
     Some(json!({ "streams": streams }).to_string().into())
 }
 

@@ -114,7 +114,7 @@ async fn connect(
     for channel in [&data, &error] {
         channel.write(Bytes::copy_from_slice(&port.to_le_bytes())).await;
     }
-    if let Err(why) = splice(&*kubelets, (&destination, port), &mut from, &Sink::Channel(data), &idle).await {
+    if let Err(why) = splice(&*kubelets, &destination, port, &mut from, &Sink::Channel(data), &idle).await {
         error.write(forward_error(&destination, &port.to_string(), &why)).await;
     }
 }
