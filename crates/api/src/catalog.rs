@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
+use crate::additions;
 use crate::kinds::{GROUPS, KINDS, Kind};
 
 /// Group, version, and resource or kind name.
@@ -16,6 +17,7 @@ type LookupKey = (&'static str, &'static str, &'static str);
 pub struct Catalog {
     groups: Vec<Group>,
     kinds: Vec<&'static Kind>,
+    has_additions: bool,
     by_resource: HashMap<LookupKey, &'static Kind>,
     by_kind: HashMap<LookupKey, &'static Kind>,
 }
@@ -40,9 +42,19 @@ impl Catalog {
     /// Builds a catalog of the built-in kinds plus `custom`. Custom kinds in built-in groups are ignored.
     #[must_use]
     pub fn with(custom: impl IntoIterator<Item = &'static Kind>) -> Self {
-        let groups = GROUPS.iter().map(|group| Group { name: group.name, versions: group.versions.to_vec() }).collect();
-        let mut catalog = Self { groups, ..Self::default() };
-        KINDS.iter().for_each(|kind| catalog.add(kind));
+        Self::new(custom, true)
+    }
+
+    /// Like [`Self::with`], but the kinds in [`additions`] are included only if `has_additions` is set.
+    #[must_use]
+    pub fn new(custom: impl IntoIterator<Item = &'static Kind>, has_additions: bool) -> Self {
+        let mut catalog = Self { has_additions, ..Self::default() };
+        for kind in KINDS.iter().filter(|kind| has_additions || !additions::is_new(kind)) {
+            catalog.add(kind);
+        }
+
+        let groups = GROUPS.iter().filter(|group| catalog.kinds.iter().any(|kind| kind.group == group.name));
+        catalog.groups = groups.map(|group| Group { name: group.name, versions: group.versions.to_vec() }).collect();
 
         let mut added: BTreeMap<&str, Vec<&'static str>> = BTreeMap::new();
         for kind in custom {
@@ -70,6 +82,12 @@ impl Catalog {
             self.kinds.push(kind);
         }
         self.by_kind.insert((kind.group, kind.version, kind.kind), kind);
+    }
+
+    /// Returns whether the catalog has the kinds in [`additions`].
+    #[must_use]
+    pub fn has_additions(&self) -> bool {
+        self.has_additions
     }
 
     /// Returns the groups in discovery order.

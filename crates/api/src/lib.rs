@@ -1,5 +1,6 @@
 //! Kubernetes objects as JSON values, and all API logic that needs no clock, randomness or I/O.
 
+pub mod additions;
 pub mod address;
 pub mod apply;
 pub mod bounds;

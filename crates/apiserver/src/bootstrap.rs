@@ -6,7 +6,7 @@
 //! runs are safe.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use api::kinds::api_service::{self, API_SERVICE};
 use api::kinds::config_map::CONFIG_MAP;
@@ -53,7 +53,7 @@ const AUTHENTICATION: &str = "extension-apiserver-authentication";
 const RUNTIME_CLASSES: [&str; 10] =
     ["crun", "lunatic", "nvidia", "nvidia-experimental", "slight", "spin", "wasmedge", "wasmer", "wasmtime", "wws"];
 
-/// The store keys of the objects that [`ApiServer::restore_system_objects`] recreates.
+/// The store keys of the objects that [`ApiServer::restore_system_objects`] recreates, except for APIServices.
 static SYSTEM_KEYS: LazyLock<Vec<Key>> = LazyLock::new(system_keys);
 
 impl ApiServer {
@@ -100,7 +100,8 @@ impl ApiServer {
     /// # Errors
     /// See [`Self::bootstrap`].
     pub async fn restore_system_objects(&self, view: &View, client_ca_pem: &str) -> Result<(), ApiError> {
-        if SYSTEM_KEYS.iter().all(|key| view.get(key).is_some()) {
+        let has_api_service = |service: &Value| view.get(&object::key(&API_SERVICE, "", meta::name(service))).is_some();
+        if SYSTEM_KEYS.iter().all(|key| view.get(key).is_some()) && self.api_services().iter().all(has_api_service) {
             return Ok(());
         }
 
@@ -115,9 +116,38 @@ impl ApiServer {
         let tracking = json!({ "metadata": { "name": TRACKING }, "data": { "since": today } });
         ensure(client, &CONFIG_MAP, "kube-system", TRACKING, tracking).await?;
 
-        ensure_api_services(client).await?;
+        let services = self.api_services();
+        let creations =
+            services.iter().map(|service| ensure(client, &API_SERVICE, "", meta::name(service), service.clone()));
+        try_join_all(creations).await?;
+
         ensure_flow_control_defaults(client).await?;
         publish_cas(client, client_ca_pem, self.front_proxy().as_deref()).await
+    }
+
+    /// Returns an APIService for each built-in group version that is served.
+    fn api_services(&self) -> Vec<Value> {
+        let catalog = Arc::clone(&self.catalog().borrow());
+        let mut services = Vec::new();
+
+        // The APIService group itself does not need one.
+        for group in
+            GROUPS.iter().filter(|group| group.name != API_SERVICE.group && catalog.group(group.name).is_some())
+        {
+            // The preferred version is listed first, and gets the highest `versionPriority`.
+            for (version, rank) in group.versions.iter().rev().zip(1..) {
+                let name = api_service::name_of(group.name, version);
+                services.push(json!({
+                    "metadata": { "name": name, "labels": { api_service::AUTOMANAGED: "onstart" } },
+                    "spec": {
+                        "group": group.name, "version": version,
+                        "groupPriorityMinimum": group.priority, "versionPriority": 15 * rank,
+                    },
+                }));
+            }
+        }
+
+        services
     }
 
     fn bootstrap_client(&self) -> Client {
@@ -128,12 +158,6 @@ impl ApiServer {
 fn system_keys() -> Vec<Key> {
     let mut keys = Vec::from(NAMESPACES.map(|name| object::key(&NAMESPACE, "", name)));
     keys.extend([TRACKING, AUTHENTICATION].map(|name| object::key(&CONFIG_MAP, "kube-system", name)));
-
-    for group in GROUPS.iter().filter(|group| group.name != API_SERVICE.group) {
-        let names = group.versions.iter().map(|version| api_service::name_of(group.name, version));
-        keys.extend(names.map(|name| object::key(&API_SERVICE, "", &name)));
-    }
-
     keys.extend(flow_control_objects().map(|(kind, default)| object::key(kind, "", meta::name(&default))));
     keys
 }
@@ -193,28 +217,6 @@ async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy
     }
 
     client.update(&CONFIG_MAP, "", &object).await.map(drop)
-}
-
-/// Creates an APIService for each built-in group version.
-async fn ensure_api_services(client: &Client) -> Result<(), ApiError> {
-    // The APIService group itself does not need one.
-    let groups = GROUPS.iter().filter(|group| group.name != API_SERVICE.group);
-    let entries = groups.flat_map(|group| {
-        // The preferred version is listed first, and gets the highest `versionPriority`.
-        let versions = group.versions.iter().rev().zip(1..);
-        versions.map(move |(version, version_rank)| (group.name, *version, group.priority, 15 * version_rank))
-    });
-
-    try_join_all(entries.map(|(group, version, priority, version_rank): (_, _, _, i64)| async move {
-        let name = api_service::name_of(group, version);
-        let object = json!({
-            "metadata": { "name": name, "labels": { api_service::AUTOMANAGED: "onstart" } },
-            "spec": { "group": group, "version": version, "groupPriorityMinimum": priority, "versionPriority": version_rank },
-        });
-        ensure(client, &API_SERVICE, "", &name, object).await
-    }))
-    .await
-    .map(drop)
 }
 
 fn flow_control_objects() -> impl Iterator<Item = (&'static Kind, Value)> {

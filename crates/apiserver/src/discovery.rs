@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use api::catalog::Catalog;
 use api_json::{Value, json};
 use http::{Method, Response};
 
@@ -12,7 +13,7 @@ use crate::request::head::Head;
 use crate::response::{indent, plain, render};
 use crate::state::ServerState;
 use crate::status::ApiError;
-use crate::version::GIT_VERSION;
+use crate::version::{GIT_VERSION, MINOR};
 
 mod convert;
 pub mod groups;
@@ -50,7 +51,7 @@ pub(crate) async fn handle(
     let served = shared.catalogs.current();
     match segments.as_slice() {
         [] => document_response(head, &json!({ "paths": PATHS })).map(indent::always),
-        ["version"] => document_response(head, &version()).map(indent::always),
+        ["version"] => document_response(head, &version(&served.catalog)).map(indent::always),
         ["healthz" | "livez" | "readyz", ..] => health(shared, head, &segments).await,
         ["metrics"] => Ok(metrics(shared.metrics.text(&shared.flow))),
         ["metrics", "slis"] => Ok(metrics(shared.health.slis())),
@@ -86,10 +87,12 @@ fn document_or_not_found(head: &Head, document: Option<Value>) -> Result<Respons
     document_response(head, &document.ok_or_else(ApiError::no_such_path)?)
 }
 
-fn version() -> Value {
+fn version(catalog: &Catalog) -> Value {
+    // As upstream during an upgrade, a server that withholds its release's additions emulates the release before.
+    let emulated = if catalog.has_additions() { MINOR } else { MINOR - 1 };
     json!({
-        "major": "1", "minor": "36", "emulationMajor": "1", "emulationMinor": "36",
-        "minCompatibilityMajor": "1", "minCompatibilityMinor": "35",
+        "major": "1", "minor": MINOR.to_string(), "emulationMajor": "1", "emulationMinor": emulated.to_string(),
+        "minCompatibilityMajor": "1", "minCompatibilityMinor": (emulated - 1).to_string(),
         "gitVersion": GIT_VERSION, "gitCommit": "", "gitTreeState": "clean",
         "buildDate": "1970-01-01T00:00:00Z", "goVersion": "", "compiler": "rustc",
         "platform": format!("linux/{}", if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }),

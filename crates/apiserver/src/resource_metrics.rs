@@ -1,5 +1,5 @@
 //! A built-in `metrics.k8s.io` API, compatible with metrics-server. Usage is fetched from the nodes only on demand. See
-//! <https://github.com/kubernetes/metrics/tree/master/pkg/apis/metrics/v1beta1>.
+//! <https://github.com/kubernetes/metrics/tree/master/pkg/apis/metrics>.
 //!
 //! An APIService for another server takes precedence. The built-in API has no APIService of its own, because that would
 //! conflict with installing metrics-server.
@@ -32,7 +32,8 @@ use crate::status::ApiError;
 
 pub(crate) const GROUP: &str = "metrics.k8s.io";
 
-pub(crate) const VERSION: &str = "v1beta1";
+/// The versions in order of preference. They have the same schema.
+const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 /// A resource in the group.
 struct MetricsResource {
@@ -53,19 +54,31 @@ const RESOURCES: &[MetricsResource] = &[
 
 /// Returns whether a path belongs to this API, unless an extension server takes precedence.
 pub(crate) fn is_metrics_path(segments: &[String]) -> bool {
-    matches!(segments, [root, group, version, _, ..] if root == "apis" && group == GROUP && version == VERSION)
+    let [root, group, version, _, ..] = segments else { return false };
+    root == "apis" && group == GROUP && VERSIONS.contains(&version.as_str())
 }
 
-/// Returns the discovery data.
-pub(crate) fn discovery() -> GroupDiscovery {
+/// Returns the discovery data of the versions that the `extensions` do not replace.
+pub(crate) fn discovery(extensions: &[GroupDiscovery]) -> Vec<GroupDiscovery> {
     let describe = |entry: &MetricsResource| {
         json!({
             "name": entry.of.plural, "singularName": "", "namespaced": entry.of.namespaced, "kind": entry.kind,
             "verbs": ["get", "list"],
         })
     };
-    let resources = Some(RESOURCES.iter().map(describe).collect());
-    GroupDiscovery { group: GROUP.to_owned(), version: VERSION.to_owned(), resources, document: None }
+    let offer = |version: &str| GroupDiscovery {
+        group: GROUP.to_owned(),
+        version: version.to_owned(),
+        resources: Some(RESOURCES.iter().map(describe).collect()),
+        is_addition: version == "v1",
+        document: None,
+    };
+
+    // Clients prefer `v1`. Beside a server that has only `v1beta1`, it would hide that server's metrics from them.
+    let replaced: Vec<&str> =
+        extensions.iter().filter(|offer| offer.group == GROUP).map(|offer| offer.version.as_str()).collect();
+    let is_offered = |version: &&str| !replaced.contains(version) && !replaced.contains(&"v1beta1");
+    VERSIONS.into_iter().filter(is_offered).map(offer).collect()
 }
 
 /// Handles a metrics request.
@@ -87,7 +100,7 @@ pub(crate) async fn read(shared: &Arc<ServerState>, info: &RequestInfo, query: &
         entry.filter(|entry| entry.of.namespaced || info.namespace.is_empty()).ok_or_else(ApiError::no_such_path)?;
     let now = clock::now();
     match info.verb.as_str() {
-        "list" => list(shared, entry, (info, query), now).await,
+        "list" => list(shared, entry, info, query, now).await,
         "get" if !entry.of.namespaced || !info.namespace.is_empty() => get(shared, entry, info, now).await,
         "get" => Err(ApiError::no_such_path()),
         _ => Err(ApiError::method_not_allowed()),
@@ -97,7 +110,8 @@ pub(crate) async fn read(shared: &Arc<ServerState>, info: &RequestInfo, query: &
 async fn list(
     shared: &Arc<ServerState>,
     entry: &MetricsResource,
-    (info, query): (&RequestInfo, &Query),
+    info: &RequestInfo,
+    query: &Query,
     now: Timestamp,
 ) -> Result<Value, ApiError> {
     let selection = Selection::of(entry.of, &info.namespace, query)?;
@@ -109,7 +123,7 @@ async fn list(
         records.filter_map(|record| Some(with_metadata((entry.find)(&usage, record)?, record, now))).collect();
 
     let kind = format!("{}List", entry.kind);
-    let version = format!("{GROUP}/{VERSION}");
+    let version = format!("{GROUP}/{}", info.version);
     Ok(json!({ "kind": kind, "apiVersion": version, "metadata": {}, "items": items }))
 }
 
@@ -134,7 +148,7 @@ async fn get(
 
     let mut object = with_metadata(found, record, now);
     object["kind"] = entry.kind.into();
-    object["apiVersion"] = format!("{GROUP}/{VERSION}").into();
+    object["apiVersion"] = format!("{GROUP}/{}", info.version).into();
     Ok(object)
 }
 

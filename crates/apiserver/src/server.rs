@@ -83,7 +83,7 @@ impl ApiServer {
         let share = Share { files_max: config.max_connections, ..SHARE };
 
         let pools = Pools::new(&config.service_ranges, &config.service_node_ports)?;
-        let catalogs = Catalogs::new(resource_metrics::discovery());
+        let catalogs = Catalogs::new(resource_metrics::discovery(&[]));
         let shared =
             Arc::new(ServerState::new(storage, config, pools, tokens, catalogs, secrets.serving_ca_pem.clone()));
 

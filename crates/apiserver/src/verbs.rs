@@ -10,6 +10,7 @@ use crate::request::{Reply, Request};
 use crate::state::ServerState;
 use crate::status::ApiError;
 
+mod additions;
 mod apply;
 pub(crate) mod binding;
 mod collection;

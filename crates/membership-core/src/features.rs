@@ -6,8 +6,9 @@
 //! [`level`] before creating a command or message that an older release does not understand.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use store::{Command, Guard, Op, Revision, View};
+use store::{Command, Guard, Op, Record, Revision, View};
 
 use crate::id::NodeId;
 use crate::keys;
@@ -29,7 +30,8 @@ pub const OLDEST: u32 = 1;
 /// 5. Relays, and members' reachability and sites.
 /// 6. Signed gossip records. Members report this level, but it is never activated.
 /// 7. Leases and replicas of local volumes, and gossip that carries the membership. This level is also only reported.
-pub const NEWEST: u32 = 7;
+/// 8. The kinds and fields that Kubernetes 1.37 adds.
+pub const NEWEST: u32 = 8;
 
 /// The level that the previous release reports. A node that supports less cannot join.
 pub const OLDEST_PEER: u32 = 7;
@@ -40,6 +42,10 @@ pub const AUTOMATIC: u32 = 4;
 
 /// From this level on, every member can use relays. It is activated when a member first needs it.
 pub const RELAYS: u32 = 5;
+
+/// From this level on, every member understands `api::additions`. They are served once the level is [`available`], and
+/// the first write that depends on one activates it.
+pub const API_ADDITIONS: u32 = 8;
 
 /// Members that support this level grant and obey the leases of local volumes, and store their replicas.
 pub const VOLUME_FAILOVER: u32 = 7;
@@ -91,7 +97,12 @@ pub fn raise(members: impl IntoIterator<Item = NodeId>, known: &BTreeMap<NodeId,
 
 /// Returns the precondition and operation that activate a level, unless the level changes concurrently.
 pub fn activate(view: &View, level: u32) -> (Guard, Op) {
-    (Guard::Flag(FLAG.into(), view.flag(FLAG).into()), set_level(level))
+    (unchanged(view), set_level(level))
+}
+
+/// Returns the precondition that the active level is still the one in `view`.
+pub fn unchanged(view: &View) -> Guard {
+    Guard::Flag(FLAG.into(), view.flag(FLAG).into())
 }
 
 /// Makes a command also activate `needed` if that is above the active level. No member may be [`lacking`] it.
@@ -101,6 +112,16 @@ pub fn require(view: &View, needed: u32, command: &mut Command) {
         command.guards.push(guard);
         command.ops.push(op);
     }
+}
+
+/// Returns whether a level is active, or could be activated because every member supports it.
+pub fn available(view: &View, needed: u32) -> bool {
+    // This avoids decoding the members, because requests for unknown paths call it.
+    let supports = |member: &Arc<Record>| {
+        let reported = view.get(&member.key.replacen(keys::MEMBERS, keys::FEATURES, 1));
+        reported.and_then(|record| decode::<u32>(record)).is_some_and(|level| level >= needed)
+    };
+    level(view) >= needed || view.range(keys::MEMBERS, None).all(supports)
 }
 
 /// Returns the names of the members that do not support `level`, or have not reported their level yet.
@@ -184,6 +205,7 @@ mod tests {
 
         assert_eq!([1, 2, 3].map(|id| supports(&reported, NodeId(id), 5)), [true, false, false]);
         assert_eq!(lacking(&view, 5), ["n2", "n3"]);
+        assert!(!available(&view, 4), "a member has not reported its level");
     }
 
     #[test]

@@ -112,7 +112,7 @@ fn explain(kubectl: &Kubectl) -> Result<()> {
         let columns: Vec<&str> = line.split_whitespace().collect();
         let [name, .., version, _, _] = columns.as_slice() else { continue };
         // Resource metrics are read-only and have no schema.
-        if *version == "metrics.k8s.io/v1beta1" {
+        if version.starts_with("metrics.k8s.io/") {
             continue;
         }
         let command = format!("explain {name} --recursive --api-version={version}");

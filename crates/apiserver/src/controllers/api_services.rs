@@ -72,14 +72,12 @@ async fn probe_all(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
         group: remote.group.clone(),
         version: remote.version.clone(),
         resources: result.as_ref().ok().map(|(resources, _)| resources.clone()),
+        is_addition: false,
         document: result.as_ref().ok().and_then(|(_, document)| document.clone()),
     }));
 
     // An APIService for `metrics.k8s.io` takes precedence over the built-in API.
-    let built_in = resource_metrics::discovery();
-    if !discovered.iter().any(|offer| (&offer.group, &offer.version) == (&built_in.group, &built_in.version)) {
-        discovered.push(built_in);
-    }
+    discovered.extend(resource_metrics::discovery(&discovered));
     shared.catalogs.set_extensions(discovered);
 
     for (remote, result) in remotes.iter().zip(&results) {

@@ -58,7 +58,7 @@ pub(super) fn group(served: &Served, name: &str) -> Option<Value> {
 fn named_groups(served: &Served) -> Vec<(&str, Vec<&str>)> {
     let local = served.catalog.groups().iter().filter(|group| !group.name.is_empty());
     let mut groups: Vec<(&str, Vec<&str>)> = local.map(|group| (group.name, group.versions.clone())).collect();
-    for offer in served.extensions.iter() {
+    for offer in served.extensions.iter().filter(|offer| !offer.is_addition || served.catalog.has_additions()) {
         match groups.iter_mut().find(|(name, _)| *name == offer.group) {
             Some((_, versions)) if versions.contains(&offer.version.as_str()) => {}
             Some((_, versions)) => versions.push(&offer.version),

@@ -13,6 +13,7 @@ use api::{custom, meta};
 use api_json::Value;
 use arc_swap::ArcSwap;
 use futures::StreamExt;
+use membership_core::{features, keys};
 use parking_lot::Mutex;
 use store::{Freshness, Revision, Scope, View};
 use tokio::sync::watch;
@@ -90,11 +91,12 @@ struct CatalogSource {
 }
 
 impl Catalogs {
-    /// Starts with the built-in kinds and `extra_group`, the API group that this server implements without kinds.
-    pub(crate) fn new(extra_group: GroupDiscovery) -> Self {
-        let catalog = Catalog::built_in();
+    /// Starts with the built-in kinds that every member has, and with the group versions that this server
+    /// implements without kinds.
+    pub(crate) fn new(extensions: Vec<GroupDiscovery>) -> Self {
+        let catalog = Arc::new(Catalog::new([], false));
         Self {
-            current: ArcSwap::from_pointee(Served::new(catalog.clone(), Arc::new(vec![extra_group]), Arc::default())),
+            current: ArcSwap::from_pointee(Served::new(catalog.clone(), Arc::new(extensions), Arc::default())),
             seen: Mutex::default(),
             changed: watch::Sender::new(catalog),
             v3: documents::V3Cache::default(),
@@ -113,7 +115,7 @@ impl Catalogs {
         self.changed.subscribe()
     }
 
-    /// Rebuilds the catalog from the CRDs in `view`, unless a newer view has been applied.
+    /// Rebuilds the catalog from the CRDs and the members' feature levels in `view`, unless a newer view has been applied.
     pub fn refresh(&self, view: &View) {
         let mut seen = self.seen.lock();
         if view.revision() < seen.at {
@@ -124,7 +126,11 @@ impl Catalogs {
         let prefix = object::prefix(&CUSTOM_RESOURCE_DEFINITION, "");
         let records = || view.range(&prefix, None);
         let is_same = |(known, record): (&Definition, &Arc<store::Record>)| known.is(record);
-        if records().count() == seen.definitions.len() && seen.definitions.iter().zip(records()).all(is_same) {
+        let has_additions = features::available(view, features::API_ADDITIONS);
+        if has_additions == self.current.load().catalog.has_additions()
+            && records().count() == seen.definitions.len()
+            && seen.definitions.iter().zip(records()).all(is_same)
+        {
             return;
         }
 
@@ -136,8 +142,8 @@ impl Catalogs {
             seen.definitions.push(unchanged.unwrap_or_else(|| Definition::read(record)));
         }
 
-        let catalog =
-            Arc::new(Catalog::with(seen.definitions.iter().flat_map(|definition| definition.kinds.iter().copied())));
+        let custom = seen.definitions.iter().flat_map(|definition| definition.kinds.iter().copied());
+        let catalog = Arc::new(Catalog::new(custom, has_additions));
         let terminating: Arc<[String]> =
             seen.definitions.iter().filter_map(|definition| definition.terminating.clone()).collect();
 
@@ -181,9 +187,15 @@ pub(crate) async fn newest_target(shared: &ServerState, segments: &[String]) -> 
     target(shared, segments)
 }
 
-/// Keeps the catalog in sync with the CRDs in the store.
+/// Keeps the catalog in sync with the store.
 pub(crate) async fn run_sync(shared: Arc<ServerState>) {
-    let scope = Scope { prefix: object::prefix(&CUSTOM_RESOURCE_DEFINITION, ""), index: None };
+    let definitions = Scope { prefix: object::prefix(&CUSTOM_RESOURCE_DEFINITION, ""), index: None };
+    let levels = Scope { prefix: keys::FEATURES.into(), index: None };
+    tokio::join!(follow(&shared, definitions), follow(&shared, levels));
+}
+
+/// Refreshes the catalog after each change in `scope`, until the server closes.
+async fn follow(shared: &ServerState, scope: Scope) {
     loop {
         if let Ok(view) = shared.storage.read(Freshness::Any).await {
             shared.catalogs.refresh(&view);
@@ -212,6 +224,8 @@ pub(crate) struct GroupDiscovery {
     pub(crate) version: String,
     /// Resources and subresources, or `None` while the server is unavailable.
     pub(crate) resources: Option<Vec<Value>>,
+    /// Whether it is listed only together with [`api::additions`].
+    pub(crate) is_addition: bool,
     /// The OpenAPI document, if the server has one.
     pub(crate) document: Option<Arc<Document>>,
 }

@@ -11,8 +11,8 @@ use store::{Guard, View};
 
 use super::commit::{Decision, Draft, Step, Write};
 use super::context::WriteContext;
-use super::managed_fields;
 use super::own_objects::{self, Manifest};
+use super::{additions, managed_fields};
 use crate::admission::plugins::namespace_lifecycle;
 use crate::admission::{self};
 use crate::request::options::WriteOptions;
@@ -302,5 +302,8 @@ fn step(cx: WriteContext<'_>, view: &View, object: &Value, mut guards: Vec<Guard
     ops.extend(allocation_ops);
     ops.extend(quota_ops);
     ops.extend(saved_node_op);
-    Ok(Step::Write(Write { guards, ops, reply }))
+
+    let mut write = Write { guards, ops, reply };
+    additions::admit(view, kind, &object, None, &mut write)?;
+    Ok(Step::Write(write))
 }

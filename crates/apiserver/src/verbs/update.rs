@@ -14,7 +14,7 @@ use store::{Guard, Key, Op, Record, View};
 
 use super::commit::{Decision, Draft, Step, Write};
 use super::context::WriteContext;
-use super::{create, lifecycle, managed_fields, upsert};
+use super::{additions, create, lifecycle, managed_fields, upsert};
 use crate::admission::plugins::backup_hooks::HookChange;
 use crate::admission::plugins::backup_target;
 use crate::admission::{self};
@@ -261,8 +261,11 @@ fn step(cx: WriteContext<'_>, view: &View, record: &Arc<Record>, old: &Value, ne
     ops.extend(allocation_ops);
     ops.extend(quota_ops);
 
+    let mut write = Write { guards, ops, reply };
+    additions::admit(view, kind, &new, Some(old), &mut write)?;
+
     let hooks = if std::ptr::eq(kind, &POD) { HookChange::between(request, old, &new) } else { None };
-    Ok(Step::for_write(Write { guards, ops, reply }, hooks))
+    Ok(Step::for_write(write, hooks))
 }
 
 /// Returns the kind's warnings about the updated object.

@@ -61,6 +61,15 @@ impl Respond<Admit> for Admitter {
             return Err(JoinRejection::OtherCluster { ours: cluster.id, theirs: theirs.clone() });
         }
 
+        // The node would stop as soon as it saw the level, and remain as a member that is always down.
+        if arrival.details.features < features::level(&view) {
+            return Err(JoinRejection::Invalid(format!(
+                "the cluster uses features that the joining node's release lacks: install mesh {} on it, and run the \
+                 same command again",
+                env!("CARGO_PKG_VERSION")
+            )));
+        }
+
         let lacking_relays = features::lacking(&view, features::RELAYS);
         let candidate = candidate(&request, &arrival, initial_reachability(&request, &arrival, &lacking_relays));
         let (member, mut command) = match membership_core::admit(&view, &candidate, unix_now(), request_id()) {

@@ -31,6 +31,10 @@ pub(super) fn barrier(request: &JoinRequest, arrival: &Arrival) -> Option<Barrie
 pub(super) fn record(view: &View, command: &mut Command, joiner: &Member, arrival: &Arrival, entry: Option<NodeId>) {
     let details = &arrival.details;
     command.ops.push(features::report(joiner.id, details.features));
+    if details.features < features::NEWEST {
+        // A concurrent write could activate a level that the node lacks.
+        command.guards.push(features::unchanged(view));
+    }
 
     // Only a node that could become a voter is trusted to name an address that all members will dial.
     let is_trusted = joiner.voter.may_vote() && !is_private(details.dialed.ip()) && details.dialed.port() != 0;

@@ -31,13 +31,25 @@ pub fn validate(template: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// A pod template inside an object.
+pub(crate) struct Located<'a> {
+    pub(crate) path: &'static str,
+    pub(crate) template: &'a Value,
+}
+
+/// Returns the pod template of an object of any built-in kind, if it has one.
+pub(crate) fn find(object: &Value) -> Option<Located<'_>> {
+    ["spec.template", "spec.jobTemplate.spec.template", "template"].into_iter().find_map(|path| {
+        let template = path.split('.').try_fold(object, |parent, field| parent.get(field))?;
+        Some(Located { path, template })
+    })
+}
+
 /// The [`validate_ratcheted`](crate::kinds::Hooks::validate_ratcheted) hook of every kind that has a pod template.
 pub fn validate_ratcheted(object: &Value, errors: &mut Errors) {
-    for path in ["spec.template", "spec.jobTemplate.spec.template", "template"] {
-        if let Some(template) = path.split('.').try_fold(object, |parent, field| parent.get(field)) {
-            let path = Path::new(path);
-            super::validate::ratcheted::check(template, &path.child("annotations"), &path.child("spec"), errors);
-            super::validate::profiles::check_against_fields(template, &path.child("spec"), errors);
-        }
-    }
+    let Some(Located { path, template }) = find(object) else { return };
+
+    let path = Path::new(path);
+    super::validate::ratcheted::check(template, &path.child("annotations"), &path.child("spec"), errors);
+    super::validate::profiles::check_against_fields(template, &path.child("spec"), errors);
 }
