@@ -51,13 +51,21 @@ const BASE: Subresource = Subresource::status("Pod", TYPE, writable::NOTHING);
 
 const OBSERVED_GENERATION: &str = "observedGeneration";
 
-/// Restores the QoS class and the observed generations if they are missing, because older clients drop them.
+const CLAIM_STATUSES: &str = "resourceClaimStatuses";
+
+/// Restores the QoS class, the claim statuses and the observed generations if they are missing, because older clients
+/// drop them.
 fn restore_omitted_status(new: &mut Value, old: &Value) {
     let Some(status) = child(new, "status") else { return };
-    for field in ["qosClass", OBSERVED_GENERATION] {
+    for field in ["qosClass", CLAIM_STATUSES, "extendedResourceClaimStatus", OBSERVED_GENERATION] {
         if let Some(stored) = old["status"].get(field) {
             status.entry(field).or_insert_with(|| stored.clone());
         }
+    }
+
+    // An empty list is how a client clears the field.
+    if status.get(CLAIM_STATUSES).and_then(Value::as_array).is_some_and(|list| list.is_empty()) {
+        status.remove(CLAIM_STATUSES);
     }
 
     // A type may occur more than once. Such conditions are paired in order.

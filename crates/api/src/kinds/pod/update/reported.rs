@@ -5,8 +5,9 @@
 use std::collections::BTreeSet;
 
 use api_json::Value;
+use api_views::{ContainerStatus, LinuxContainerUser, Pod};
 
-use super::super::validate::primitives::{id, label, subdomain};
+use super::super::validate::primitives::{id, label, subdomain, within};
 use crate::field::{Errors, Path};
 use crate::kinds::read::{indexed, items, text, texts};
 
@@ -39,7 +40,9 @@ pub(super) fn check(pod: &Value, errors: &mut Errors) {
         for (index, status) in items(&pod["status"][list], "").iter().enumerate() {
             let path = STATUS.child(list);
             let path = path.index(index);
-            user(pod, &status["user"]["linux"], &path.child("user").child("linux"), errors);
+            if let Some(linux) = ContainerStatus::of(status).user().linux_opt() {
+                user(Pod::of(pod), linux, &path.child("user").child("linux"), errors);
+            }
 
             let resources = items(status, "/allocatedResourcesStatus");
             let path = path.child("allocatedResourcesStatus");
@@ -124,15 +127,15 @@ fn requests(container: &Value, resource: &str) -> bool {
     container["resources"]["requests"].get(resource).is_some()
 }
 
-fn user(pod: &Value, linux: &Value, path: &Path<'_>, errors: &mut Errors) {
-    if linux.is_object() && text(pod, "/spec/os/name") == "windows" {
+fn user(pod: &Pod, linux: &LinuxContainerUser, path: &Path<'_>, errors: &mut Errors) {
+    if pod.spec().os().name() == "windows" {
         return errors.forbidden(path, "cannot be set for a windows pod");
     }
 
-    for field in ["uid", "gid"] {
-        id(linux.get(field), &path.child(field), errors);
-    }
-    for (index, group) in items(&linux["supplementalGroups"], "").iter().enumerate() {
+    // An image can name a user whose ID no spec could request. Upstream makes no such exception for groups.
+    within(linux.uid(), (0, u32::MAX.into()), &path.child("uid"), errors);
+    id(Some(&linux.gid().into()), &path.child("gid"), errors);
+    for (index, group) in linux.supplemental_groups().iter().enumerate() {
         id(Some(group), &path.child("supplementalGroups").index(index), errors);
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn optional(value: Option<&Value>, allowed: &[&str], path: &Path<'_>,
 }
 
 /// Checks that a number is within an inclusive range.
-pub(super) fn within(value: i64, (low, high): (i64, i64), path: &Path<'_>, errors: &mut Errors) {
+pub(in super::super) fn within(value: i64, (low, high): (i64, i64), path: &Path<'_>, errors: &mut Errors) {
     if !(low..=high).contains(&value) {
         errors.invalid(path, value, format!("must be between {low} and {high}, inclusive"));
     }
