@@ -1,4 +1,4 @@
-//! Validation shared by DeviceClass, ResourceClaim and ResourceSlice: selectors, configuration, names and taints.
+//! Validation shared by the kinds of resource.k8s.io: selectors, configuration, names and taints.
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use api_cel::{EXPRESSION_COST_MAX, Extension, Type};
 use api_json::Value;
+use api_views::DeviceTaint;
 
 use super::pod::validate::remote::driver;
 use super::read::{items, text};
@@ -31,7 +32,7 @@ const CONDITIONS_MAX: usize = 4;
 const EFFECTS: &[&str] = &["NoExecute", "NoSchedule", "None"];
 
 /// Returns the list if it is within the limit. Otherwise reports an error and returns an empty list.
-pub(super) fn bounded<'a>(all: &'a [Value], max_length: usize, path: &Path<'_>, errors: &mut Errors) -> &'a [Value] {
+pub(super) fn bounded<'a, T>(all: &'a [T], max_length: usize, path: &Path<'_>, errors: &mut Errors) -> &'a [T] {
     if all.len() <= max_length {
         return all;
     }
@@ -161,10 +162,9 @@ pub(super) fn fully_qualified(name: &str, path: &Path<'_>, errors: &mut Errors) 
 }
 
 /// Validates a device taint.
-pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let key = text(taint, "/key");
-    let value = text(taint, "/value");
-    let effect = text(taint, "/effect");
+pub(super) fn taint(taint: &DeviceTaint, path: &Path<'_>, errors: &mut Errors) {
+    let key = taint.key();
+    let value = taint.value();
 
     for why in names::qualified_name(key) {
         errors.invalid(&path.child("key"), key, why);
@@ -172,7 +172,7 @@ pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
     for why in names::label_value(value) {
         errors.invalid(&path.child("value"), value, why);
     }
-    match effect {
+    match taint.effect() {
         "" => errors.required(&path.child("effect"), ""),
         known if EFFECTS.contains(&known) => {}
         other => errors.not_supported(&path.child("effect"), other, EFFECTS),

@@ -30,6 +30,12 @@ pub static RESOURCE_SLICE: Kind = Kind {
     fields: &[
         SelectableField { label: "spec.driver", stored: "spec.driver", pointers: &["/spec/driver"], default: "" },
         SelectableField { label: "spec.nodeName", stored: "spec.nodeName", pointers: &["/spec/nodeName"], default: "" },
+        SelectableField {
+            label: "spec.pool.name",
+            stored: "spec.pool.name",
+            pointers: &["/spec/pool/name"],
+            default: "",
+        },
     ],
     indexes: &[
         Index { name: OWNER_INDEX, values: owner_uids },
@@ -54,6 +60,7 @@ pub static RESOURCE_SLICE: Kind = Kind {
         prepare_update,
         stamp: |new, _, ctx| stamp_taints(new, ctx),
         validate,
+        validate_ratcheted,
         validate_update,
         ..Hooks::NONE
     },
@@ -118,6 +125,17 @@ fn validate(slice: &Value, errors: &mut Errors) {
     }
 
     devices(spec, errors);
+}
+
+fn validate_ratcheted(slice: &Value, errors: &mut Errors) {
+    let devices = SPEC.child("devices");
+    for (index, device) in api_views::ResourceSlice::of(slice).spec().devices().iter().enumerate() {
+        let path = devices.index(index);
+        let path = path.child("capacity");
+        for (name, capacity) in device.capacity() {
+            policy::validate_precision(api_views::DeviceCapacity::of(capacity), &path.key(name), errors);
+        }
+    }
 }
 
 fn devices(spec: &Value, errors: &mut Errors) {
@@ -198,6 +216,7 @@ mod tests {
 
         let mut errors = Errors::new();
         validate(&slice, &mut errors);
+        validate_ratcheted(&slice, &mut errors);
         let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
         assert_eq!(messages.len(), expect.len(), "{messages:#?}");
         messages
@@ -218,6 +237,22 @@ mod tests {
         check(per_device(json!({ "name": "x", "allNodes": true })), &[]);
         check(per_device(json!({ "name": "x" })), &["spec.devices[0]: Required value"]);
         check(json!({ "nodeName": "n", "devices": [{ "name": "x", "allNodes": true }] }), &["can only be set if"]);
+    }
+
+    #[test]
+    fn range_may_have_three_decimal_places() {
+        let with = |default: &str, range: Value| {
+            let policy = json!({ "default": default, "validRange": range });
+            let capacity = json!({ "c": { "value": "20P", "requestPolicy": policy } });
+            json!({ "nodeName": "n", "devices": [{ "name": "x", "allowMultipleAllocations": true, "capacity": capacity }] })
+        };
+
+        check(with("300m", json!({ "min": "100m", "step": "100m", "max": "1500m" })), &[]);
+        check(with("250m", json!({ "min": "100m", "step": "100m" })), &["not a multiple"]);
+        check(with("1500m", json!({ "min": "1", "step": "1" })), &["not a multiple"]);
+        check(with("1", json!({ "min": "100u" })), &["validRange.min: Invalid value: \"100u\": value cannot be"]);
+        check(with("1", json!({ "min": "100m", "max": "10P" })), &["validRange.max: Invalid value"]);
+        check(with("1", json!({ "min": "1", "max": "10P" })), &[]);
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub struct Selection {
     pub scope: Scope,
     labels: Option<Labels>,
     fields: Option<Fields>,
+    /// The storage version, if it is built in.
+    built_in: Option<&'static Kind>,
     /// Whether a selected field may be missing from stored records, because it belongs to another version or was added
     /// to the CRD later. Records must then be converted before they are matched.
     pub needs_conversion: bool,
@@ -66,14 +68,15 @@ impl Selection {
             fields.iter().flat_map(|fields| &fields.0).any(|requirement| !is_metadata(&requirement.field));
         let needs_conversion = selects_own_field
             && kind.hooks.custom.is_some_and(|custom| custom.has_changed || !std::ptr::eq(kind.stored(), kind));
-        Ok(Self { scope: Scope { prefix, index }, labels, fields, needs_conversion })
+        let built_in = kind.hooks.custom.is_none().then(|| kind.stored());
+        Ok(Self { scope: Scope { prefix, index }, labels, fields, built_in, needs_conversion })
     }
 
     /// Selects a whole collection.
     #[must_use]
     pub fn all(kind: &'static Kind, namespace: &str) -> Self {
         let scope = Scope { prefix: object::prefix(kind, namespace), index: None };
-        Self { scope, labels: None, fields: None, needs_conversion: false }
+        Self { scope, labels: None, fields: None, built_in: None, needs_conversion: false }
     }
 
     /// Returns whether everything in the scope is selected.
@@ -92,7 +95,19 @@ impl Selection {
     #[must_use]
     pub fn matches(&self, record: &Record) -> bool {
         self.labels.as_ref().is_none_or(|labels| labels.matches(&record.labels))
-            && self.fields.as_ref().is_none_or(|fields| fields.matches(&record.fields))
+            && self.fields.as_ref().is_none_or(|fields| self.matches_fields(fields, record))
+    }
+
+    /// A record has the fields that were selectable in the release that wrote it. Others are read from its body.
+    fn matches_fields(&self, fields: &Fields, record: &Record) -> bool {
+        let is_recorded = |name: &str| record.fields.iter().any(|(field, _)| **field == *name);
+
+        match self.built_in {
+            Some(kind) if !fields.0.iter().all(|requirement| is_recorded(&requirement.field)) => {
+                fields.matches(&object::fields(kind, &object::decode(record)))
+            }
+            _ => fields.matches(&record.fields),
+        }
     }
 }
 

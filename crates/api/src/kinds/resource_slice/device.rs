@@ -61,7 +61,7 @@ pub(super) fn validate(device: &Value, per_device: bool, path: &Path<'_>, errors
     let list = path.child("taints");
     let taints = bounded(items(device, "/taints"), TAINTS_MAX, &list, errors);
     for (index, entry) in taints.iter().enumerate() {
-        taint(entry, &list.index(index), errors);
+        taint(api_views::DeviceTaint::of(entry), &list.index(index), errors);
     }
 
     let list = path.child("consumesCounters");

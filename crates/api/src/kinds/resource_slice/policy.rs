@@ -3,6 +3,7 @@
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#consumable-capacity>.
 
 use api_json::Value;
+use api_views::DeviceCapacity;
 
 use crate::field::{Errors, Path};
 use crate::kinds::device::bounded;
@@ -11,6 +12,9 @@ use crate::quantity::Quantity;
 
 /// Maximum number of `validValues`.
 const VALUES_MAX: usize = 10;
+
+const NANOS_PER_MILLI: i128 = 1_000_000;
+const NANOS_PER_UNIT: i128 = 1_000_000_000;
 
 /// Validates a capacity. `is_shared` is the device's `allowMultipleAllocations`.
 pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, errors: &mut Errors) {
@@ -40,6 +44,26 @@ pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, error
             between(range, &default_value, total.as_ref(), &path.child("validRange"), errors)
         }
         (true, None, _) => {}
+    }
+}
+
+/// Checks that a range with a fraction can be computed in 64-bit thousandths, as upstream's scheduler does.
+pub(super) fn validate_precision(capacity: &DeviceCapacity, path: &Path<'_>, errors: &mut Errors) {
+    let policy = capacity.request_policy();
+    let Some(range) = policy.valid_range_opt() else { return };
+    let fields = [("default", policy.default()), ("min", range.min()), ("max", range.max()), ("step", range.step())];
+    let amounts: Vec<(&str, Quantity)> =
+        fields.into_iter().filter_map(|(field, text)| Some((field, text.parse().ok()?))).collect();
+    if amounts.iter().all(|(_, amount)| amount.nanos() % NANOS_PER_UNIT == 0) {
+        return;
+    }
+
+    let path = path.child("requestPolicy");
+    let path = path.child("validRange");
+    for (field, amount) in amounts {
+        if i128::from(amount.milli_value()) * NANOS_PER_MILLI != amount.nanos() {
+            errors.invalid(&path.child(field), amount.to_string(), "value cannot be represented as a milli value");
+        }
     }
 }
 
