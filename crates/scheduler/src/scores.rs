@@ -9,6 +9,7 @@ mod images;
 mod least_allocated;
 mod node_affinity;
 mod spreading;
+mod storage_capacity;
 mod taints;
 
 /// The maximum score of one plugin.
@@ -27,6 +28,7 @@ const SCORES: &[Score] = &[
     taints::SCORE,
     node_affinity::SCORE,
     least_allocated::SCORE,
+    storage_capacity::SCORE,
     spreading::SCORE,
     affinity::SCORE,
     balance::SCORE,

@@ -17,7 +17,7 @@ mod volume;
 
 pub(crate) use class::Class;
 pub(crate) use drivers::Drivers;
-pub(crate) use pod_volumes::PodVolumes;
+pub(crate) use pod_volumes::{ClassUsage, PodVolumes};
 pub(crate) use volume::Volume;
 
 /// The storage state that volume filters use.

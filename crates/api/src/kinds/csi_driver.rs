@@ -78,7 +78,9 @@ const TOKEN_SECONDS: (i64, i64) = (600, 1 << 32);
 
 fn default(driver: &mut Value) {
     fill(driver, "attachRequired", true);
-    for field in ["podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount"] {
+    for field in
+        ["podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount", "preventPodSchedulingIfMissing"]
+    {
         fill(driver, field, false);
     }
     fill(driver, "fsGroupPolicy", "ReadWriteOnceWithFSType");
@@ -170,6 +172,7 @@ mod tests {
         (CSI_DRIVER.hooks.default)(&mut driver);
         assert_eq!(driver["spec"]["fsGroupPolicy"], "ReadWriteOnceWithFSType");
         assert_eq!(driver["spec"]["volumeLifecycleModes"], json!(["Persistent"]));
+        assert_eq!(driver["spec"]["preventPodSchedulingIfMissing"], false);
 
         let mut errors = Errors::new();
         validate(&driver, &mut errors);

@@ -1,15 +1,13 @@
 //! A pod's PVCs, resolved once per scheduling attempt.
 //! Spec: VolumeBinding in <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::kinds::persistent_volume::fit;
 use api::meta;
-use api::quantity::Quantity;
-use api_json::Value;
 use api_views::{OwnerReference, PersistentVolumeClaim};
 
-use super::drivers::is_in_zone;
+use super::drivers::{is_in_zone, requested_bytes};
 use super::{Choice, Class, Drivers, Storage, Volume, bound, is_single_pod};
 use crate::node::Node;
 use crate::pod::Pod;
@@ -61,6 +59,13 @@ pub(crate) struct PodVolumes<'a> {
     exclusive: Vec<&'a PersistentVolumeClaim>,
 }
 
+/// The bytes that a pod requests of one storage class, and the bytes that they are taken from.
+#[derive(Debug, Default)]
+pub(crate) struct ClassUsage {
+    pub(crate) requested: i64,
+    pub(crate) capacity: i64,
+}
+
 /// An unbound claim with delayed binding.
 struct DelayedClaim<'a> {
     key: String,
@@ -108,7 +113,7 @@ impl<'a> PodVolumes<'a> {
             return Err(ClaimError::UnboundImmediate);
         }
 
-        volumes.waiting.sort_by_key(|delayed| delayed.claim.spec().resources().requests().get("storage").map(size));
+        volumes.waiting.sort_by_key(|delayed| requested_bytes(delayed.claim));
         Ok(volumes)
     }
 
@@ -126,6 +131,42 @@ impl<'a> PodVolumes<'a> {
 
         let mut taken = BTreeSet::new();
         self.waiting.iter().map(|delayed| delayed.on(node, &mut taken)).collect()
+    }
+
+    /// Returns whether the pod has claims whose volume depends on the node.
+    pub(crate) fn has_unbound(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Returns the usage of each class by the pod's unbound claims on a feasible node. As upstream, volumes to be
+    /// provisioned count only if no claim is bound to an existing volume.
+    pub(crate) fn usage_on(&self, node: &Node) -> Vec<ClassUsage> {
+        let mut existing: BTreeMap<&str, ClassUsage> = BTreeMap::new();
+        let mut provisioned: BTreeMap<&str, ClassUsage> = BTreeMap::new();
+
+        for (delayed, choice) in self.waiting.iter().zip(self.on(node).unwrap_or_default()) {
+            let class = fit::class(delayed.claim.as_value()).unwrap_or_default();
+            let usage = match choice {
+                Choice::Bind { volume: name, .. } => {
+                    let volume = delayed.candidates.iter().find(|volume| volume.name() == name);
+                    let usage = existing.entry(class).or_default();
+                    usage.capacity = usage.capacity.saturating_add(volume.map_or(0, |volume| volume.capacity_bytes()));
+                    usage
+                }
+                Choice::Provision { .. } => {
+                    let free = delayed.drivers.free_bytes(&delayed.class.provisioner, delayed.claim, node);
+                    let Some(free) = free else { continue };
+                    // The claims of one class share its free space, so this is not a sum.
+                    let usage = provisioned.entry(class).or_default();
+                    usage.capacity = free;
+                    usage
+                }
+            };
+            usage.requested = usage.requested.saturating_add(requested_bytes(delayed.claim));
+        }
+
+        let classes = if existing.is_empty() { provisioned } else { existing };
+        classes.into_values().collect()
     }
 
     /// Returns whether `other` needs one of the pod's ReadWriteOncePod claims.
@@ -177,15 +218,10 @@ impl<'a> DelayedClaim<'a> {
         if self.is_assumed || !self.class.provisions_for(node) {
             return Err(VolumeConflict::NoneAvailable);
         }
-        if !self.has_capacity(node) {
+        if !self.drivers.has_capacity(&self.class.provisioner, self.claim, node) {
             return Err(VolumeConflict::NoCapacity);
         }
         Ok(Choice::Provision { claim: self.key.clone() })
-    }
-
-    fn has_capacity(&self, node: &Node) -> bool {
-        let class = fit::class(self.claim.as_value()).unwrap_or_default();
-        self.drivers.has_capacity(&self.class.provisioner, class, self.claim, node)
     }
 }
 
@@ -216,8 +252,4 @@ fn resolve_claim<'a>(
         return Err(ClaimError::NotOwned { claim: key.to_owned(), pod: pod.key() });
     }
     Ok(claim)
-}
-
-fn size(amount: &Value) -> i64 {
-    Quantity::from_json(amount).map_or(0, |amount| amount.value())
 }

@@ -250,6 +250,94 @@ fn respects_storage_capacity() {
 }
 
 #[test]
+fn required_driver_must_be_on_the_node() {
+    let missing = r#"{"example.com/x CSI driver is not installed on the node": 1}"#;
+    let driver = |required: bool| Some(json!({ "spec": { "preventPodSchedulingIfMissing": required } }));
+    let node = |driver: &str| Some(json!({ "spec": { "drivers": [{ "name": driver }] } }));
+    let cases = [
+        (None, None, true),
+        (driver(false), None, true),
+        (driver(true), None, false),
+        (driver(true), node("example.com/other"), false),
+        (driver(true), node("example.com/x"), true),
+        (driver(true), None, false),
+        (None, node("example.com/other"), true),
+    ];
+
+    let (bound_claim, mut volume) = bound("b");
+    volume["spec"]["csi"] = json!({ "driver": "example.com/x", "volumeHandle": "v" });
+    for claim in [bound_claim, claim("make-on-b", "1", &json!({}))] {
+        // Each case replaces the previous objects.
+        let mut snapshot = cluster();
+        snapshot.remove_node("a");
+        snapshot.storage.set_volume("v", Some(volume.clone()));
+        snapshot.storage.set_claim("n/c", Some(claim));
+
+        for (driver, node, fits) in &cases {
+            snapshot.storage.set_driver("CSIDriver", "example.com/x", driver.as_ref());
+            snapshot.storage.set_driver("CSINode", "b", node.as_ref());
+            let outcome = outcome(&snapshot);
+            assert!(
+                if *fits { outcome.starts_with('b') } else { outcome == missing },
+                "{driver:?} {node:?}: {outcome}"
+            );
+        }
+    }
+}
+
+#[test]
+fn prefers_the_node_with_more_free_storage() {
+    for (on_a, on_b, expected) in [("10Gi", "50Gi", "b: make"), ("50Gi", "10Gi", "a: make")] {
+        let mut snapshot = cluster();
+        snapshot.storage.set_driver(
+            "CSIDriver",
+            "example.com/x",
+            Some(&json!({ "spec": { "storageCapacity": true } })),
+        );
+        for (node, free) in [("a", on_a), ("b", on_b)] {
+            let topology = json!({ "matchLabels": { "kubernetes.io/hostname": node } });
+            let capacity = json!({ "storageClassName": "make", "capacity": free, "maximumVolumeSize": "5Gi", "nodeTopology": topology });
+            snapshot.storage.set_driver("CSIStorageCapacity", node, Some(&capacity));
+        }
+
+        snapshot.storage.set_claim("n/c", Some(claim("make", "5Gi", &json!({}))));
+        assert_eq!(outcome(&snapshot), expected);
+    }
+}
+
+#[test]
+fn prefers_the_node_with_the_larger_volume() {
+    for (on_a, on_b, expected) in [("10Gi", "50Gi", "b: volume w"), ("50Gi", "10Gi", "a: volume v")] {
+        let volumes = [volume("v", on_a, "a", &json!({})), volume("w", on_b, "b", &json!({}))];
+        check(Some(claim("wait", "5Gi", &json!({}))), &volumes, expected);
+    }
+}
+
+#[test]
+fn claims_of_one_class_share_its_free_storage() {
+    let mut snapshot = cluster();
+    snapshot.storage.set_driver("CSIDriver", "example.com/x", Some(&json!({ "spec": { "storageCapacity": true } })));
+    let capacity = json!({ "storageClassName": "make", "capacity": "100", "nodeTopology": {} });
+    snapshot.storage.set_driver("CSIStorageCapacity", "all", Some(&capacity));
+    snapshot.storage.set_claim("n/c", Some(claim("make", "10", &json!({}))));
+    snapshot.storage.set_claim("n/d", Some(claim("make", "20", &json!({}))));
+    snapshot.storage.set_claim("n/e", Some(claim("wait", "1", &json!({}))));
+    snapshot.storage.set_volume("v", Some(volume("v", "4", "a", &json!({}))));
+
+    let usage = |claims: &[&str]| {
+        let volumes: Vec<Value> =
+            claims.iter().map(|name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } })).collect();
+        let pod = Pod::read(
+            &json!({ "metadata": { "name": "p", "namespace": "n", "uid": "p" }, "spec": { "volumes": volumes } }),
+        );
+        let usage = PodVolumes::of(&pod.unwrap(), &snapshot).unwrap().usage_on(snapshot.node("a").unwrap());
+        usage.iter().map(|class| format!("{} of {}", class.requested, class.capacity)).collect::<Vec<_>>()
+    };
+    assert_eq!(usage(&["c", "d"]), ["30 of 100"]);
+    assert_eq!(usage(&["c", "d", "e"]), ["1 of 4"], "an existing volume takes precedence");
+}
+
+#[test]
 fn respects_volume_zone() {
     let node = |zone: &str| {
         let labels = json!({ "topology.kubernetes.io/zone": zone });

@@ -7,6 +7,7 @@ use api::meta;
 use api_json::Value;
 use api_views::PersistentVolume;
 
+use super::drivers::storage_bytes;
 use crate::node::Node;
 use crate::terms::NodeTerm;
 
@@ -37,6 +38,10 @@ impl Volume {
 
     pub(super) fn class(&self) -> &str {
         fit::class(self.object.as_value()).unwrap_or_default()
+    }
+
+    pub(super) fn capacity_bytes(&self) -> i64 {
+        storage_bytes(self.object.spec().capacity())
     }
 
     /// Returns whether the volume can still be bound.
