@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use api_json::{Value, json};
+use api_views::{CSIDriver, CSIDriverSpec, StorageTokenRequest};
 
 use super::columns::{AGE, NAME};
-use super::read::{is_true, items, text};
 use super::workload::{fill, prepare_update};
 use super::{Column, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
@@ -39,13 +39,13 @@ pub static CSI_DRIVER: Kind = Kind {
 const COLUMNS: &[Column] = &[
     NAME,
     Column::flag("AttachRequired", "Whether volumes must be attached before they are mounted.", |driver, _| {
-        is_true(driver, "/spec/attachRequired").into()
+        spec(driver).attach_required().into()
     }),
     Column::flag("PodInfoOnMount", "Whether the driver receives pod information on mount.", |driver, _| {
-        is_true(driver, "/spec/podInfoOnMount").into()
+        spec(driver).pod_info_on_mount().into()
     }),
     Column::flag("StorageCapacity", "Whether the driver reports storage capacity.", |driver, _| {
-        is_true(driver, "/spec/storageCapacity").into()
+        spec(driver).storage_capacity().into()
     }),
     Column::text(
         "TokenRequests",
@@ -53,15 +53,15 @@ const COLUMNS: &[Column] = &[
         0,
         |driver, _| {
             let audiences: Vec<&str> =
-                items(driver, "/spec/tokenRequests").iter().map(|one| text(one, "/audience")).collect();
+                spec(driver).token_requests().iter().map(StorageTokenRequest::audience).collect();
             if audiences.is_empty() { "<unset>".into() } else { audiences.join(",").into() }
         },
     ),
     Column::flag("RequiresRepublish", "Whether NodePublishVolume is called periodically.", |driver, _| {
-        is_true(driver, "/spec/requiresRepublish").into()
+        spec(driver).requires_republish().into()
     }),
     Column::text("Modes", "The supported volume lifecycle modes.", 0, |driver, _| {
-        let modes = items(driver, "/spec/volumeLifecycleModes").iter().filter_map(Value::as_str);
+        let modes = spec(driver).volume_lifecycle_modes().iter().filter_map(Value::as_str);
         modes.collect::<Vec<_>>().join(",").into()
     }),
     AGE,
@@ -76,6 +76,10 @@ const MODES: &[&str] = &["Persistent", "Ephemeral"];
 /// Minimum and maximum token lifetime, in seconds.
 const TOKEN_SECONDS: (i64, i64) = (600, 1 << 32);
 
+fn spec(driver: &Value) -> &CSIDriverSpec {
+    CSIDriver::of(driver).spec()
+}
+
 fn default(driver: &mut Value) {
     fill(driver, "attachRequired", true);
     for field in
@@ -84,19 +88,19 @@ fn default(driver: &mut Value) {
         fill(driver, field, false);
     }
     fill(driver, "fsGroupPolicy", "ReadWriteOnceWithFSType");
-    if items(driver, "/spec/volumeLifecycleModes").is_empty() {
+    if spec(driver).volume_lifecycle_modes().is_empty() {
         driver["spec"]["volumeLifecycleModes"] = json!(["Persistent"]);
     }
 }
 
 fn validate(driver: &Value, errors: &mut Errors) {
-    let policy = text(driver, "/spec/fsGroupPolicy");
+    let policy = spec(driver).fs_group_policy();
     if !POLICIES.contains(&policy) {
         errors.not_supported(&SPEC.child("fsGroupPolicy"), policy, POLICIES);
     }
 
-    tokens(items(driver, "/spec/tokenRequests"), errors);
-    for mode in items(driver, "/spec/volumeLifecycleModes").iter().filter_map(Value::as_str) {
+    tokens(spec(driver).token_requests(), errors);
+    for mode in spec(driver).volume_lifecycle_modes().iter().filter_map(Value::as_str) {
         if !MODES.contains(&mode) {
             errors.not_supported(&SPEC.child("volumeLifecycleModes"), mode, MODES);
         }
@@ -106,40 +110,40 @@ fn validate(driver: &Value, errors: &mut Errors) {
 fn warnings(driver: &Value) -> Vec<String> {
     const WARNING: &str = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to \
                            prevent possible logging of tokens in volume attributes";
-    let spec = &driver["spec"];
-    let applies = !spec["tokenRequests"].is_null() && spec["serviceAccountTokenInSecrets"].is_null();
+    let spec = spec(driver);
+    let applies = !spec.token_requests().is_empty() && spec.service_account_token_in_secrets_opt().is_none();
     applies.then(|| WARNING.to_owned()).into_iter().collect()
 }
 
 fn validate_ratcheted(driver: &Value, errors: &mut Errors) {
     const PERIOD: &str = "nodeAllocatableUpdatePeriodSeconds";
     const IN_SECRETS: &str = "serviceAccountTokenInSecrets";
-    let spec = &driver["spec"];
+    let spec = spec(driver);
 
-    if let Some(seconds) = spec[PERIOD].as_i64().filter(|seconds| *seconds < 10) {
+    if let Some(seconds) = spec.node_allocatable_update_period_seconds_opt().filter(|seconds| *seconds < 10) {
         errors.invalid(&SPEC.child(PERIOD), seconds, "must be greater than or equal to 10 seconds");
     }
-    if let Some(value) = spec.get(IN_SECRETS).filter(|_| items(spec, "/tokenRequests").is_empty()) {
+    if let Some(value) = spec.service_account_token_in_secrets_opt().filter(|_| spec.token_requests().is_empty()) {
         errors.invalid(
             &SPEC.child(IN_SECRETS),
-            value.clone(),
+            value,
             format!("{IN_SECRETS} is set but no tokenRequests are specified"),
         );
     }
 }
 
-fn tokens(requests: &[Value], errors: &mut Errors) {
+fn tokens(requests: &[StorageTokenRequest], errors: &mut Errors) {
     let mut seen = BTreeSet::new();
     let parent = SPEC.child("tokenRequests");
     for (index, request) in requests.iter().enumerate() {
         let path = parent.index(index);
-        let audience = text(request, "/audience");
+        let audience = request.audience();
         if !seen.insert(audience) {
             errors.duplicate(&path.child("audience"), audience);
             continue;
         }
 
-        let Some(seconds) = request.get("expirationSeconds").and_then(Value::as_i64) else { continue };
+        let Some(seconds) = request.expiration_seconds_opt() else { continue };
         let (min_seconds, max_seconds) = TOKEN_SECONDS;
         if seconds < min_seconds {
             let why = "may not specify a duration less than 10 minutes";
@@ -154,11 +158,18 @@ fn tokens(requests: &[Value], errors: &mut Errors) {
 
 /// The misspelled path `attachedRequired` matches upstream.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
-    for (field, reported) in [("attachRequired", "attachedRequired"), ("volumeLifecycleModes", "volumeLifecycleModes")]
-    {
-        if new["spec"].get(field) != old["spec"].get(field) {
-            errors.invalid(&SPEC.child(reported), new["spec"][field].clone(), "field is immutable");
-        }
+    let new = spec(new);
+    let old = spec(old);
+
+    if new.attach_required_opt() != old.attach_required_opt() {
+        errors.invalid(&SPEC.child("attachedRequired"), new.attach_required(), "field is immutable");
+    }
+    if new.volume_lifecycle_modes() != old.volume_lifecycle_modes() {
+        errors.invalid(
+            &SPEC.child("volumeLifecycleModes"),
+            new.volume_lifecycle_modes().to_vec(),
+            "field is immutable",
+        );
     }
 }
 

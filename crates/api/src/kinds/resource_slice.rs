@@ -3,12 +3,13 @@
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#resourceslice>.
 
 use api_json::Value;
+use api_views::{Device, DeviceCapacity, NodeSelector, ResourceSlice, ResourceSliceSpec};
 
 use super::columns::{AGE, NAME};
 use super::device::{bounded, distinct, pool};
 use super::pod::validate::remote::driver;
 use super::pod::validate::scheduling::node_selector;
-use super::read::{items, owner_uids, text};
+use super::read::owner_uids;
 use super::resource_claim::POOL_INDEX;
 use super::workload::prepare_update;
 use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, SelectableField, Storage};
@@ -41,18 +42,14 @@ pub static RESOURCE_SLICE: Kind = Kind {
         Index { name: OWNER_INDEX, values: owner_uids },
         Index {
             name: POOL_INDEX,
-            values: |slice| vec![format!("{}/{}", text(slice, "/spec/driver"), text(slice, "/spec/pool/name"))],
+            values: |slice| vec![format!("{}/{}", spec(slice).driver(), spec(slice).pool().name())],
         },
     ],
     columns: &[
         NAME,
-        Column::text("Node", "The node that provides the devices.", 0, |slice, _| text(slice, "/spec/nodeName").into()),
-        Column::text("Driver", "The driver that manages the devices.", 0, |slice, _| {
-            text(slice, "/spec/driver").into()
-        }),
-        Column::text("Pool", "The pool that the devices belong to.", 0, |slice, _| {
-            text(slice, "/spec/pool/name").into()
-        }),
+        Column::text("Node", "The node that provides the devices.", 0, |slice, _| spec(slice).node_name().into()),
+        Column::text("Driver", "The driver that manages the devices.", 0, |slice, _| spec(slice).driver().into()),
+        Column::text("Pool", "The pool that the devices belong to.", 0, |slice, _| spec(slice).pool().name().into()),
         AGE,
     ],
     hooks: Hooks {
@@ -75,6 +72,18 @@ const DEVICES_MAX: [usize; 2] = [128, 64];
 /// Maximum number of counter sets in a slice.
 const SETS_MAX: usize = 8;
 
+/// The fields with which a slice or a device names the nodes that have access.
+struct NodeSelection<'a> {
+    node_name: Option<&'a str>,
+    node_selector: Option<&'a NodeSelector>,
+    all_nodes: Option<bool>,
+    per_device: Option<bool>,
+}
+
+fn spec(slice: &Value) -> &ResourceSliceSpec {
+    ResourceSlice::of(slice).spec()
+}
+
 fn prepare_create(slice: &mut Value, ctx: &Ctx) {
     meta::set_generation(slice, 1);
     stamp_taints(slice, ctx);
@@ -90,28 +99,34 @@ fn stamp_taints(slice: &mut Value, ctx: &Ctx) {
 }
 
 fn validate(slice: &Value, errors: &mut Errors) {
-    let spec = &slice["spec"];
-    driver(text(spec, "/driver"), &SPEC.child("driver"), errors);
+    let spec = spec(slice);
+    driver(spec.driver(), &SPEC.child("driver"), errors);
 
     let path = SPEC.child("pool");
-    pool(text(spec, "/pool/name"), &path.child("name"), errors);
-    let number = |field: &str| spec["pool"][field].as_i64().unwrap_or_default();
-    if number("resourceSliceCount") <= 0 {
-        errors.invalid(&path.child("resourceSliceCount"), number("resourceSliceCount"), "must be greater than zero");
+    pool(spec.pool().name(), &path.child("name"), errors);
+    let slice_count = spec.pool().resource_slice_count();
+    if slice_count <= 0 {
+        errors.invalid(&path.child("resourceSliceCount"), slice_count, "must be greater than zero");
     }
-    if number("generation") < 0 {
-        errors.invalid(&path.child("generation"), number("generation"), "must be greater than or equal to zero");
+    let generation = spec.pool().generation();
+    if generation < 0 {
+        errors.invalid(&path.child("generation"), generation, "must be greater than or equal to zero");
     }
 
-    if let Some(selector) = spec.get("nodeSelector").filter(|selector| items(selector, "/nodeSelectorTerms").len() != 1)
-    {
+    if let Some(selector) = spec.node_selector_opt().filter(|selector| selector.node_selector_terms().len() != 1) {
         let path = SPEC.child("nodeSelector");
-        let terms = selector["nodeSelectorTerms"].clone();
+        let terms = selector.as_value()["nodeSelectorTerms"].clone();
         errors.invalid(&path.child("nodeSelectorTerms"), terms, "must have exactly one node selector term");
     }
 
+    let selection = NodeSelection {
+        node_name: spec.node_name_opt(),
+        node_selector: spec.node_selector_opt(),
+        all_nodes: spec.all_nodes_opt(),
+        per_device: spec.per_device_node_selection_opt(),
+    };
     let why = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
-    match node_selection(spec, &["allNodes", "perDeviceNodeSelection"], &SPEC, errors).as_slice() {
+    match selection.validate(&SPEC, errors).as_slice() {
         [] => errors.required(&SPEC, why),
         [_] => {}
         several => {
@@ -120,7 +135,7 @@ fn validate(slice: &Value, errors: &mut Errors) {
         }
     }
 
-    if spec.get("sharedCounters").is_some() && spec.get("devices").is_some() {
+    if !spec.shared_counters().is_empty() && !spec.devices().is_empty() {
         errors.invalid(&SPEC, "", "only one of `sharedCounters` or `devices` is allowed");
     }
 
@@ -129,77 +144,83 @@ fn validate(slice: &Value, errors: &mut Errors) {
 
 fn validate_ratcheted(slice: &Value, errors: &mut Errors) {
     let devices = SPEC.child("devices");
-    for (index, device) in api_views::ResourceSlice::of(slice).spec().devices().iter().enumerate() {
+    for (index, device) in spec(slice).devices().iter().enumerate() {
         let path = devices.index(index);
         let path = path.child("capacity");
         for (name, capacity) in device.capacity() {
-            policy::validate_precision(api_views::DeviceCapacity::of(capacity), &path.key(name), errors);
+            policy::validate_precision(DeviceCapacity::of(capacity), &path.key(name), errors);
         }
     }
 }
 
-fn devices(spec: &Value, errors: &mut Errors) {
+fn devices(spec: &ResourceSliceSpec, errors: &mut Errors) {
     let path = SPEC.child("devices");
-    let all = items(spec, "/devices");
     // A slice may hold fewer devices if any of them has taints or consumes counters.
-    let is_rich = |entry: &Value| !items(entry, "/taints").is_empty() || !items(entry, "/consumesCounters").is_empty();
-    let max_devices = DEVICES_MAX[usize::from(all.iter().any(is_rich))];
-    let per_device = spec["perDeviceNodeSelection"] == true;
+    let is_rich = |entry: &Device| !entry.taints().is_empty() || !entry.consumes_counters().is_empty();
+    let max_devices = DEVICES_MAX[usize::from(spec.devices().iter().any(is_rich))];
 
-    let all = bounded(all, max_devices, &path, errors);
+    let all = bounded(spec.devices(), max_devices, &path, errors);
     for (index, entry) in all.iter().enumerate() {
-        device::validate(entry, per_device, &path.index(index), errors);
+        device::validate(entry, spec.per_device_node_selection(), &path.index(index), errors);
     }
-    distinct(all.iter().map(|entry| text(entry, "/name")), &path, errors);
+    distinct(all.iter().map(Device::name), &path, errors);
 
     let path = SPEC.child("sharedCounters");
-    let sets = bounded(items(spec, "/sharedCounters"), SETS_MAX, &path, errors);
+    let sets = bounded(spec.shared_counters(), SETS_MAX, &path, errors);
     for (index, set) in sets.iter().enumerate() {
-        device::counters(set, "name", &path.index(index), errors);
+        let path = path.index(index);
+        device::counter_set_name(set.name(), &path.child("name"), errors);
+        device::counters(set.counters(), &path.child("counters"), errors);
     }
-    distinct(sets.iter().map(|set| text(set, "/name")), &path, errors);
+    distinct(sets.iter().map(|set| set.name()), &path, errors);
 }
 
-/// Validates the node selection fields and returns the quoted names of those that are set. `flags` are boolean fields
-/// that must be true if set.
-fn node_selection(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Errors) -> Vec<String> {
-    let mut given = Vec::new();
-    if let Some(name) = of.get("nodeName").and_then(Value::as_str) {
-        let path = path.child("nodeName");
-        if name.is_empty() {
-            errors.invalid(&path, "", "must be either unset or set to a non-empty string");
-        } else {
-            names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&path, name, why));
-            given.push("`nodeName`".to_owned());
+impl NodeSelection<'_> {
+    /// Validates the fields and returns the quoted names of those that are set.
+    fn validate(&self, path: &Path<'_>, errors: &mut Errors) -> Vec<String> {
+        let mut given = Vec::new();
+        if let Some(name) = self.node_name {
+            let path = path.child("nodeName");
+            if name.is_empty() {
+                errors.invalid(&path, "", "must be either unset or set to a non-empty string");
+            } else {
+                names::dns1123_subdomain(name).into_iter().for_each(|why| errors.invalid(&path, name, why));
+                given.push("`nodeName`".to_owned());
+            }
         }
-    }
 
-    if let Some(selector) = of.get("nodeSelector") {
-        given.push("`nodeSelector`".to_owned());
-        node_selector(selector, &path.child("nodeSelector"), errors);
-    }
-
-    for field in flags {
-        match of.get(*field) {
-            None => {}
-            Some(Value::Bool(true)) => given.push(format!("`{field}`")),
-            Some(_) => errors.invalid(&path.child(field), false, "must be either unset or set to true"),
+        if let Some(selector) = self.node_selector {
+            given.push("`nodeSelector`".to_owned());
+            node_selector(selector.as_value(), &path.child("nodeSelector"), errors);
         }
-    }
 
-    given
+        for (field, flag) in [("allNodes", self.all_nodes), ("perDeviceNodeSelection", self.per_device)] {
+            match flag {
+                None => {}
+                Some(true) => given.push(format!("`{field}`")),
+                Some(false) => errors.invalid(&path.child(field), false, "must be either unset or set to true"),
+            }
+        }
+
+        given
+    }
 }
 
 /// The pool name, driver and node name are immutable; the devices may change.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
+    let new = spec(new);
+    let old = spec(old);
     let pool = SPEC.child("pool");
     let fields = [
-        (pool.child("name"), "/spec/pool/name"),
-        (SPEC.child("driver"), "/spec/driver"),
-        (SPEC.child("nodeName"), "/spec/nodeName"),
+        (pool.child("name"), new.pool().name(), old.pool().name()),
+        (SPEC.child("driver"), new.driver(), old.driver()),
+        (SPEC.child("nodeName"), new.node_name(), old.node_name()),
     ];
-    for (path, pointer) in fields.into_iter().filter(|(_, pointer)| text(new, pointer) != text(old, pointer)) {
-        errors.invalid(&path, text(new, pointer), "field is immutable");
+
+    for (path, after, before) in fields {
+        if after != before {
+            errors.invalid(&path, after, "field is immutable");
+        }
     }
 }
 

@@ -3,11 +3,10 @@
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#consumable-capacity>.
 
 use api_json::Value;
-use api_views::DeviceCapacity;
+use api_views::{CapacityRequestPolicyRange, DeviceCapacity};
 
 use crate::field::{Errors, Path};
 use crate::kinds::device::bounded;
-use crate::kinds::read::items;
 use crate::quantity::Quantity;
 
 /// Maximum number of `validValues`.
@@ -17,17 +16,17 @@ const NANOS_PER_MILLI: i128 = 1_000_000;
 const NANOS_PER_UNIT: i128 = 1_000_000_000;
 
 /// Validates a capacity. `is_shared` is the device's `allowMultipleAllocations`.
-pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, errors: &mut Errors) {
-    let Some(policy) = capacity.get("requestPolicy") else { return };
+pub(super) fn validate(capacity: &DeviceCapacity, is_shared: bool, path: &Path<'_>, errors: &mut Errors) {
+    let Some(policy) = capacity.request_policy_opt() else { return };
     let path = path.child("requestPolicy");
     if !is_shared {
         return errors.forbidden(&path, "allowMultipleAllocations must be true");
     }
 
-    let total = amount(capacity, "value");
-    let default_value = amount(policy, "default");
-    let values = items(policy, "/validValues");
-    let range = policy.get("validRange");
+    let total = amount(capacity.value());
+    let default_value = amount(policy.default());
+    let values = policy.valid_values();
+    let range = policy.valid_range_opt();
     let required = |field: &str| format!("required when {field} is defined");
 
     match (values.is_empty(), range, default_value) {
@@ -53,7 +52,7 @@ pub(super) fn validate_precision(capacity: &DeviceCapacity, path: &Path<'_>, err
     let Some(range) = policy.valid_range_opt() else { return };
     let fields = [("default", policy.default()), ("min", range.min()), ("max", range.max()), ("step", range.step())];
     let amounts: Vec<(&str, Quantity)> =
-        fields.into_iter().filter_map(|(field, text)| Some((field, text.parse().ok()?))).collect();
+        fields.into_iter().filter_map(|(field, text)| Some((field, amount(text)?))).collect();
     if amounts.iter().all(|(_, amount)| amount.nanos() % NANOS_PER_UNIT == 0) {
         return;
     }
@@ -67,8 +66,8 @@ pub(super) fn validate_precision(capacity: &DeviceCapacity, path: &Path<'_>, err
     }
 }
 
-fn amount(of: &Value, field: &str) -> Option<Quantity> {
-    Quantity::from_json(of.get(field)?).ok()
+fn amount(text: &str) -> Option<Quantity> {
+    text.parse().ok()
 }
 
 /// Validates `validValues`: ascending, distinct, within the `total` capacity, and including the default.
@@ -96,8 +95,14 @@ fn choice(values: &[Value], default_value: &Quantity, total: Option<&Quantity>, 
 
 /// Validates `validRange`: its bounds and step must fit the `total` capacity, and the default and maximum must lie on a
 /// step.
-fn between(range: &Value, default_value: &Quantity, total: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
-    let [min, max, step] = ["min", "max", "step"].map(|field| amount(range, field));
+fn between(
+    range: &CapacityRequestPolicyRange,
+    default_value: &Quantity,
+    total: Option<&Quantity>,
+    path: &Path<'_>,
+    errors: &mut Errors,
+) {
+    let [min, max, step] = [range.min(), range.max(), range.step()].map(amount);
     let Some(min) = min else { return errors.required(&path.child("min"), "required when validRange is defined") };
     let mut report_if = |field: &str, is_wrong: bool, value: &Quantity, why: String| {
         if is_wrong {
