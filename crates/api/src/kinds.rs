@@ -37,6 +37,7 @@ pub mod daemon_set;
 pub mod deployment;
 mod device;
 pub mod device_class;
+pub mod device_taint_rule;
 pub mod endpoint_slice;
 pub mod endpoints;
 pub mod event;

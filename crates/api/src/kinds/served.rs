@@ -3,11 +3,11 @@
 use super::{
     Kind, access_review, admission_policy, api_service, certificate_signing_request, component_status, config_map,
     controller_revision, cron_job, csi_driver, csi_node, csi_storage_capacity, custom_resource_definition, daemon_set,
-    deployment, device_class, endpoint_slice, endpoints, event, flow_control, horizontal_pod_autoscaler, ingress,
-    ingress_class, ip_address, job, lease, limit_range, namespace, network_policy, node, persistent_volume,
-    persistent_volume_claim, pod, pod_disruption_budget, pod_template, priority_class, rbac, replica_set,
-    replication_controller, resource_claim, resource_quota, resource_slice, runtime_class, secret, self_subject_review,
-    service, service_account, service_cidr, stateful_set, storage_class, token, volume_attachment,
+    deployment, device_class, device_taint_rule, endpoint_slice, endpoints, event, flow_control,
+    horizontal_pod_autoscaler, ingress, ingress_class, ip_address, job, lease, limit_range, namespace, network_policy,
+    node, persistent_volume, persistent_volume_claim, pod, pod_disruption_budget, pod_template, priority_class, rbac,
+    replica_set, replication_controller, resource_claim, resource_quota, resource_slice, runtime_class, secret,
+    self_subject_review, service, service_account, service_cidr, stateful_set, storage_class, token, volume_attachment,
     volume_attributes_class, webhook_configuration,
 };
 
@@ -115,6 +115,7 @@ pub const KINDS: &[&Kind] = &[
     &flow_control::PRIORITY_LEVEL_CONFIGURATION,
     &runtime_class::RUNTIME_CLASS,
     &device_class::DEVICE_CLASS,
+    &device_taint_rule::DEVICE_TAINT_RULE,
     &resource_claim::RESOURCE_CLAIM,
     &resource_claim::RESOURCE_CLAIM_TEMPLATE,
     &resource_slice::RESOURCE_SLICE,

@@ -151,7 +151,7 @@ fn set_propagation_finalizer(object: &mut Value, propagation: Option<Propagation
 }
 
 /// Kinds whose deletion returns the object instead of a Status. Upstream is inconsistent here.
-const RETURNED: [(&str, &str); 15] = [
+const RETURNED: [(&str, &str); 16] = [
     ("", "persistentvolumeclaims"),
     ("", "persistentvolumes"),
     ("", "podtemplates"),
@@ -159,6 +159,7 @@ const RETURNED: [(&str, &str); 15] = [
     ("", "serviceaccounts"),
     ("", "services"),
     ("resource.k8s.io", "deviceclasses"),
+    ("resource.k8s.io", "devicetaintrules"),
     ("resource.k8s.io", "resourceclaims"),
     ("resource.k8s.io", "resourceclaimtemplates"),
     ("resource.k8s.io", "resourceslices"),

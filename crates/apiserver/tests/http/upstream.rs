@@ -7,6 +7,7 @@ use crate::custom::{define, version};
 use crate::wire::{Connection, Protocol, check, http_request};
 
 mod dependent_fields;
+mod devices;
 mod ownership;
 mod subresources;
 mod validation;

@@ -107,6 +107,15 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         ],
     ),
     (
+        // Upstream has these rules in the role above. Released roles keep their rules.
+        "device-taint-rule-controller",
+        &[
+            on(READ, "", "pods"),
+            on(READ, "resource.k8s.io", "devicetaintrules,resourceclaims,resourceslices"),
+            on("update", "resource.k8s.io", "devicetaintrules/status"),
+        ],
+    ),
+    (
         "disruption-controller",
         &[
             on(READ, "apps,extensions", "deployments,replicasets"),

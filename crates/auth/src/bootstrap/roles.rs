@@ -159,6 +159,8 @@ pub const SYSTEM_ROLES: &[RoleSpec] = &[
     role("system:kube-scheduler:devices", &[on("create,delete", "resource.k8s.io", "resourceclaims")]),
     // Upstream has this rule in the roles of the scheduler and the claim controller. Released roles keep their rules.
     role("system:resource-claim-binder", &[on("patch,update", "resource.k8s.io", "resourceclaims/binding")]),
+    // Upstream has this rule in the scheduler's role.
+    role("system:device-taint-rule-reader", &[on(READ, "resource.k8s.io", "devicetaintrules")]),
     // Deletes the metrics Services once nothing scrapes them.
     role("system:metrics-services-cleaner", &[on("delete", "", "endpoints,services")]),
     // Additional schedulers are bound to this role as well as to the one above.
@@ -241,6 +243,7 @@ pub const BINDINGS: &[BindingSpec] = &[
     cluster("system:kube-dns", &[("ServiceAccount", "kube-dns")]),
     cluster("system:kube-scheduler", &[SCHEDULER]),
     cluster("system:kube-scheduler:devices", &[SCHEDULER]),
+    cluster("system:device-taint-rule-reader", &[SCHEDULER, ("ServiceAccount", "device-taint-eviction-controller")]),
     cluster("system:resource-claim-binder", &[SCHEDULER, ("ServiceAccount", "resource-claim-controller")]),
     cluster("system:metrics-services-cleaner", &[("ServiceAccount", "cluster-services-controller")]),
     cluster("system:volume-scheduler", &[SCHEDULER]),

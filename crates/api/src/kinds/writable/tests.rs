@@ -28,7 +28,8 @@ const CASES: &[Case] = &[
         metadata: "",
     },
     Case {
-        subresources: "resourceclaims/status servicecidrs/status validatingadmissionpolicies/status \
+        subresources: "devicetaintrules/status resourceclaims/status \
+                       servicecidrs/status validatingadmissionpolicies/status \
                        volumeattachments/status",
         fields: "/status",
         metadata: "generateName deletionGracePeriodSeconds",
