@@ -1,4 +1,4 @@
-//! The [`Round`] methods for dynamic resource allocation: ResourceSlices, DeviceClasses and ResourceClaims.
+//! The [`Round`] methods for dynamic resource allocation: the kinds of resource.k8s.io.
 
 use api_json::Value;
 use api_views::{Pod, ResourceClaim};
@@ -31,6 +31,7 @@ impl Round {
         match kind {
             "ResourceSlice" => devices.set_slice(key, object.as_ref()),
             "DeviceClass" => devices.set_class(key, object.as_ref()),
+            "DeviceTaintRule" => devices.set_taint_rule(key, object.as_ref()),
             _ => {
                 devices.set_claim(key, object);
                 self.bind_waiting_for(&wait_key(key));

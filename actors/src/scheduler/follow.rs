@@ -7,6 +7,7 @@ use api::kinds::csi_driver::CSI_DRIVER;
 use api::kinds::csi_node::CSI_NODE;
 use api::kinds::csi_storage_capacity::CSI_STORAGE_CAPACITY;
 use api::kinds::device_class::DEVICE_CLASS;
+use api::kinds::device_taint_rule::DEVICE_TAINT_RULE;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
@@ -23,7 +24,7 @@ use store::{Event, Record, Scope, Storage, View};
 use supervisor::Error;
 
 /// The kinds that affect scheduling. Pods come last, so that their dependencies are already loaded.
-pub(super) const KINDS: [&Kind; 13] = [
+pub(super) const KINDS: [&Kind; 14] = [
     &NAMESPACE,
     &NODE,
     &CSI_NODE,
@@ -33,6 +34,7 @@ pub(super) const KINDS: [&Kind; 13] = [
     &PERSISTENT_VOLUME,
     &PERSISTENT_VOLUME_CLAIM,
     &DEVICE_CLASS,
+    &DEVICE_TAINT_RULE,
     &RESOURCE_SLICE,
     &RESOURCE_CLAIM,
     &POD_DISRUPTION_BUDGET,

@@ -13,7 +13,7 @@ pub(super) enum Hint {
     ResourcesFreed,
     /// A PersistentVolumeClaim, volume, StorageClass or CSI driver changed.
     Storage,
-    /// A ResourceClaim or ResourceSlice changed.
+    /// A ResourceClaim, ResourceSlice or DeviceTaintRule changed.
     Devices,
     /// A DeviceClass changed. It can provide an extended resource.
     DeviceClass,

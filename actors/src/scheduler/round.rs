@@ -167,7 +167,7 @@ impl Round {
             kind @ ("CSINode" | "CSIDriver" | "CSIStorageCapacity") => {
                 self.on_driver_change(kind, &change.key, object.as_ref())
             }
-            kind @ ("ResourceSlice" | "DeviceClass" | "ResourceClaim") => {
+            kind @ ("ResourceSlice" | "DeviceClass" | "DeviceTaintRule" | "ResourceClaim") => {
                 self.on_device_change(kind, &change.key, object)
             }
             _ => self.on_class_change(&change.key, object.as_ref()),

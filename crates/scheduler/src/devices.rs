@@ -3,12 +3,12 @@
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 //!
 //! The state is updated incrementally, like the snapshot that holds it. `pod_claims` finds a pod's claims, `search`
-//! finds devices on a node, and `result` builds the allocation. Features that are disabled in Kubernetes 1.36, such as
-//! DeviceTaintRule, are not implemented.
+//! finds devices on a node, and `result` builds the allocation.
 
 use std::collections::HashMap;
 
 use api_json::Value;
+use api_views::DeviceTaintRule;
 use serde::Deserialize;
 
 mod capacity;
@@ -21,6 +21,7 @@ mod result;
 mod search;
 mod selector;
 mod slice;
+mod taint_rules;
 
 use capacity::Consumed;
 use claim::{Allocation, Claim};
@@ -30,16 +31,18 @@ pub use extended::GeneratedClaim;
 pub(crate) use pod_claims::PodClaims;
 use pool::Pools;
 use slice::Slice;
+use taint_rules::TaintRules;
 
 use crate::delta::Delta;
 
-/// The scheduler's cache of ResourceSlices, DeviceClasses, ResourceClaims and allocations.
+/// The scheduler's cache of ResourceSlices, DeviceClasses, DeviceTaintRules, ResourceClaims and allocations.
 #[derive(Clone, Debug, Default)]
 pub struct Devices {
     /// Keyed by namespace and name.
     claims: HashMap<String, Claim>,
     classes: HashMap<String, Class>,
     pools: Pools,
+    taint_rules: TaintRules,
     taken: AllocatedDevices,
     /// The assumed allocations whose write has not been observed yet, by claim.
     assumed: HashMap<String, Allocation>,
@@ -96,6 +99,11 @@ impl Devices {
     /// Adds, updates or removes a ResourceSlice.
     pub fn set_slice(&mut self, name: &str, slice: Option<&Value>) {
         self.pools.set(name, slice.and_then(Slice::read));
+    }
+
+    /// Adds, updates or removes a DeviceTaintRule.
+    pub fn set_taint_rule(&mut self, name: &str, rule: Option<&Value>) {
+        self.taint_rules.set(name, rule.map(DeviceTaintRule::of));
     }
 
     /// Adds, updates or removes a DeviceClass.

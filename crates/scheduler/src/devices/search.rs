@@ -8,6 +8,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::kinds::device_taint_rule::DeviceId;
 use api::quantity::Quantity;
 
 use super::Devices;
@@ -207,8 +208,11 @@ impl Offer<'_> {
             return false;
         }
 
-        self.device.blocking.iter().all(|taint| subrequest.tolerates(taint))
-            && self.share(devices, subrequest, [].iter()).is_some()
+        let spec = &self.slice.spec;
+        let id = DeviceId { driver: &spec.driver, pool: &spec.pool.name, device: &self.device.name };
+        let mut taints = self.device.blocking.iter().chain(devices.taint_rules.of_device(id));
+
+        taints.all(|taint| subrequest.tolerates(taint)) && self.share(devices, subrequest, [].iter()).is_some()
     }
 
     /// Returns what a subrequest consumes of the device, or `None` if it does not fit beside the allocated and the

@@ -291,6 +291,37 @@ fn respects_device_taints() {
 }
 
 #[test]
+fn respects_taint_rules() {
+    let slices = [slice(gpus(&["x", "x"]), &json!({}))];
+    let taint_rule = |effect: &str, selector: &Value| json!({ "spec": { "deviceSelector": selector, "taint": { "key": "broken", "effect": effect } } });
+    let cases = [
+        ("NoSchedule", json!({ "device": "0" }), "a: 1"),
+        ("NoExecute", json!({ "driver": "d", "pool": "p", "device": "0" }), "a: 1"),
+        ("NoSchedule", json!({ "pool": "p" }), NONE),
+        ("NoSchedule", json!({ "driver": "d" }), NONE),
+        ("NoSchedule", json!({}), NONE),
+        ("NoSchedule", json!({ "driver": "other", "pool": "p" }), "a: 0"),
+        ("NoSchedule", json!({ "pool": "other" }), "a: 0"),
+        ("NoSchedule", Value::Null, "a: 0"),
+        ("None", json!({}), "a: 0"),
+    ];
+
+    // Each case replaces the previous rule.
+    let mut strict = world(&slices, &[claim(&json!({}))]);
+    let mut tolerant = world(&slices, &[claim(&json!({ "tolerations": [{ "key": "broken", "operator": "Exists" }] }))]);
+    for (effect, selector, expected) in cases {
+        strict.devices.set_taint_rule("r", Some(&taint_rule(effect, &selector)));
+        check(&strict, 1, expected);
+        tolerant.devices.set_taint_rule("r", Some(&taint_rule(effect, &selector)));
+        check(&tolerant, 1, "a: 0");
+    }
+
+    strict.devices.set_taint_rule("r", Some(&taint_rule("NoSchedule", &json!({}))));
+    strict.devices.set_taint_rule("r", None);
+    check(&strict, 1, "a: 0");
+}
+
+#[test]
 fn admin_access_does_not_consume_device() {
     let slices = [slice(gpus(&["x"]), &json!({}))];
     let watch = || claim(&json!({ "adminAccess": true, "allocationMode": "All" }));
@@ -344,6 +375,26 @@ fn shares_consumable_capacity() {
     assert_eq!(taken(&[of("5"), of("6")]), None);
     assert_eq!(taken(&[of("8")]), None);
     assert_eq!(taken(&[claim(&json!({ "deviceClassName": "any" }))]).as_deref(), Some("1"));
+}
+
+#[test]
+fn rounds_fractional_requests_up_to_a_step() {
+    let policy = json!({ "default": "100m", "validRange": { "min": "100m", "max": "700m", "step": "200m" } });
+    let capacity = json!({ "cores": { "value": "1", "requestPolicy": policy } });
+    let slices = [slice(json!([{ "name": "0", "allowMultipleAllocations": true, "capacity": capacity }]), &json!({}))];
+    let of = |cores: &str| claim(&json!({ "deviceClassName": "any", "capacity": { "requests": { "cores": cores } } }));
+
+    for (requested, expected) in [("50m", Some("100m")), ("300m", Some("300m")), ("301m", Some("500m")), ("701m", None)]
+    {
+        let allocation = place(&pod(1), &world(&slices, &[of(requested)]))
+            .ok()
+            .and_then(|mut placement| placement.grants.remove(0).allocation);
+        let consumed =
+            allocation.as_ref().and_then(|one| one["devices"]["results"][0]["consumedCapacity"]["cores"].as_str());
+        assert_eq!(consumed, expected, "{requested}");
+    }
+    check(&world(&slices, &[of("400m"), of("400m")]), 2, "a: 0 0");
+    check(&world(&slices, &[of("400m"), of("501m")]), 2, NONE);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use api::kinds::csi_driver::CSI_DRIVER;
 use api::kinds::csi_node::CSI_NODE;
 use api::kinds::csi_storage_capacity::CSI_STORAGE_CAPACITY;
 use api::kinds::device_class::DEVICE_CLASS;
+use api::kinds::device_taint_rule::DEVICE_TAINT_RULE;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
@@ -23,7 +24,7 @@ use crate::node::Node;
 type Setter = fn(&mut ClusterSnapshot, &str, Value);
 
 /// The kinds that the filters read, except for pods.
-const KINDS: [(&Kind, Setter); 11] = [
+const KINDS: [(&Kind, Setter); 12] = [
     (&NAMESPACE, |snapshot, name, object| {
         let labels = meta::labels(&object).map(|(key, value)| (key.to_owned(), value.to_owned()));
         snapshot.set_namespace(name, labels.collect());
@@ -42,6 +43,7 @@ const KINDS: [(&Kind, Setter); 11] = [
     (&PERSISTENT_VOLUME, |snapshot, key, object| snapshot.storage.set_volume(key, Some(object))),
     (&PERSISTENT_VOLUME_CLAIM, |snapshot, key, object| snapshot.storage.set_claim(key, Some(object))),
     (&DEVICE_CLASS, |snapshot, key, object| snapshot.devices.set_class(key, Some(&object))),
+    (&DEVICE_TAINT_RULE, |snapshot, key, object| snapshot.devices.set_taint_rule(key, Some(&object))),
     (&RESOURCE_SLICE, |snapshot, key, object| snapshot.devices.set_slice(key, Some(&object))),
     (&RESOURCE_CLAIM, |snapshot, key, object| snapshot.devices.set_claim(key, Some(object))),
 ];
