@@ -103,6 +103,7 @@ pub const CONTROLLERS: &[Controller] = &[
     daemon_set::CONTROLLER,
     deployment::CONTROLLER,
     device_taint_eviction::CONTROLLER,
+    device_taint_eviction::RULE_STATUS,
     disruption::CONTROLLER,
     ephemeral_volume::CONTROLLER,
     garbage_collector::CONTROLLER,

@@ -36,6 +36,7 @@ listers! {
     CSIDriver: kinds::csi_driver::CSI_DRIVER, csi_drivers;
     CustomResourceDefinition: kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION, custom_resource_definitions;
     Deployment: kinds::deployment::DEPLOYMENT, deployments;
+    DeviceTaintRule: kinds::device_taint_rule::DEVICE_TAINT_RULE, device_taint_rules;
     Endpoints: kinds::endpoints::ENDPOINTS, endpoints;
     EndpointSlice: kinds::endpoint_slice::ENDPOINT_SLICE, endpoint_slices;
     Ingress: kinds::ingress::INGRESS, ingresses;

@@ -2,20 +2,25 @@
 //! Spec:
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#device-taints-and-tolerations>.
 //!
-//! DeviceTaintRule is not implemented; it is disabled in Kubernetes 1.36.
+//! A taint comes from the device's ResourceSlice or from a DeviceTaintRule.
 
+use api::kinds::device_taint_rule::{DEVICE_TAINT_RULE, EFFECT_INDEX, selects};
 use api::kinds::resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of};
 use api::kinds::resource_slice::RESOURCE_SLICE;
 use api::meta;
 use api_views::{
-    DeviceRequestAllocationResult, DeviceTaint, Pod, ResourceClaim, ResourceClaimConsumerReference, ResourceSlice,
-    Taint, Toleration,
+    DeviceRequestAllocationResult, DeviceTaint, DeviceTaintRule, Pod, ResourceClaim, ResourceClaimConsumerReference,
+    ResourceSlice, Taint, Toleration,
 };
 use jiff::{SignedDuration, Timestamp};
 
 use crate::resource_ext::ResourceExt;
 use crate::taint_eviction::{Evictor, evict};
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
+
+mod rule_status;
+
+pub use rule_status::RULE_STATUS;
 
 /// The device taint eviction controller.
 pub const CONTROLLER: Controller = Controller {
@@ -24,6 +29,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kinds: Kinds::One(&RESOURCE_CLAIM), keys: change::itself },
         Watch { kinds: Kinds::One(&RESOURCE_SLICE), keys: of_slices },
+        Watch { kinds: Kinds::One(&DEVICE_TAINT_RULE), keys: of_rules },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile,
@@ -36,8 +42,31 @@ const MANAGER: Evictor = Evictor {
     message: "Device Taint manager: deleting due to NoExecute taint",
 };
 
+const NO_EXECUTE: &str = "NoExecute";
+
 fn evicts(taint: &&DeviceTaint) -> bool {
-    taint.effect() == "NoExecute"
+    taint.effect() == NO_EXECUTE
+}
+
+fn allocated_devices(claim: &ResourceClaim) -> &[DeviceRequestAllocationResult] {
+    claim.status().allocation().devices().results()
+}
+
+fn selects_any(rule: &DeviceTaintRule, claim: &ResourceClaim) -> bool {
+    allocated_devices(claim).iter().any(|device| selects(rule, device.into()))
+}
+
+/// Enqueues the claims with a device that a new or changed NoExecute rule selects.
+fn of_rules(change: &dyn Change, keys: &mut Vec<Key>) {
+    let Some(rule) = change.after_as::<DeviceTaintRule>().filter(|rule| evicts(&rule.spec().taint())) else { return };
+    if change.before_as::<DeviceTaintRule>().is_some_and(|before| before.spec() == rule.spec()) {
+        return;
+    }
+
+    // A rule has no namespace, so this lists the claims of all namespaces.
+    let claims = change.list::<ResourceClaim>();
+    let tainted = claims.iter().filter(|claim| selects_any(&rule, claim));
+    keys.extend(tainted.map(|claim| Key::new(claim.namespace(), claim.name())));
 }
 
 /// Enqueues the claims with devices in the slice's pool, if a device in the slice has a NoExecute taint.
@@ -61,8 +90,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         return plan;
     }
 
-    let devices = claim.status().allocation().devices().results();
-    let until = devices.iter().filter_map(|device| eviction_time(view, device, now)).min();
+    let rules: Vec<_> = view.device_taint_rules().by_index(EFFECT_INDEX, NO_EXECUTE).collect();
+    let until = allocated_devices(&claim).iter().filter_map(|device| eviction_time(view, device, &rules, now)).min();
     match until {
         Some(at) if at <= now => {
             let pods = consumers.iter().filter_map(|consumer| pod_of(view, &key.namespace, consumer));
@@ -84,14 +113,22 @@ fn pod_of(view: &dyn View, namespace: &str, consumer: &ResourceClaimConsumerRefe
 }
 
 /// Returns when the claim stops tolerating the allocated device's taints.
-fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult, now: Timestamp) -> Option<Timestamp> {
+fn eviction_time(
+    view: &dyn View,
+    allocated: &DeviceRequestAllocationResult,
+    rules: &[DeviceTaintRule],
+    now: Timestamp,
+) -> Option<Timestamp> {
     let slices: Vec<_> = view.resource_slices().by_index(POOL_INDEX, &pool_of(allocated.as_value())).collect();
-    let generation = |slice: &ResourceSlice| slice.spec().pool().generation_opt();
-    let newest = slices.iter().map(generation).max()?;
-    let current = slices.iter().filter(|slice| generation(slice) == newest);
-    let device = current.flat_map(|slice| slice.spec().devices()).find(|device| device.name() == allocated.device())?;
+    let generation = |slice: &ResourceSlice| slice.spec().pool().generation();
+    let newest = slices.iter().map(generation).max();
+    let current = slices.iter().filter(|slice| Some(generation(slice)) == newest);
+    let device = current.flat_map(|slice| slice.spec().devices()).find(|device| device.name() == allocated.device());
 
-    device.taints().iter().filter(evicts).filter_map(|taint| tolerated_until(view, allocated, taint, now)).min()
+    // A rule applies even if the driver no longer publishes the device.
+    let published = device.into_iter().flat_map(|device| device.taints());
+    let added = rules.iter().filter(|rule| selects(rule, allocated.into())).map(|rule| rule.spec().taint());
+    published.chain(added).filter(evicts).filter_map(|taint| tolerated_until(view, allocated, taint, now)).min()
 }
 
 /// Returns when the claim stops tolerating one taint, or `None` if it never does.
@@ -161,6 +198,43 @@ mod tests {
         check("NoExecute", json!([]), true, None);
         check("NoExecute", exists(Value::Null), false, None);
         check("NoExecute", exists(json!(5)), false, Some(5));
+    }
+
+    #[test]
+    fn rule_evicts_from_the_devices_that_it_selects() {
+        let tolerate =
+            |seconds: Option<i64>| json!([{ "key": "r", "operator": "Exists", "tolerationSeconds": seconds }]);
+        // The effect, the selector, the claim's tolerations, and when the pod is evicted.
+        let cases = [
+            ("NoExecute", json!({}), json!([]), Some(0)),
+            ("NoExecute", json!({ "driver": "d", "pool": "p", "device": "1" }), json!([]), Some(0)),
+            ("NoExecute", json!({ "device": "0" }), json!([]), None),
+            ("NoExecute", Value::Null, json!([]), None),
+            ("NoExecute", json!({}), tolerate(None), None),
+            ("NoExecute", json!({}), tolerate(Some(5)), Some(7)),
+            ("NoSchedule", json!({}), json!([]), None),
+            ("None", json!({}), json!([]), None),
+        ];
+
+        for (effect, selector, tolerations, expected) in cases {
+            let taint = json!({ "key": "r", "effect": effect, "timeAdded": "1970-01-01T00:00:02Z" });
+            let rule = json!({ "spec": { "deviceSelector": selector, "taint": taint } });
+            let world = world("None", tolerations, json!({ "resource": "pods", "name": "a", "uid": "u-a" }));
+            let world = world.with(&DEVICE_TAINT_RULE, "", "r", rule.clone());
+            let evicted_at = |world: &World| {
+                let plan = world.plan(&CONTROLLER, &Key::new("n", "c"));
+                if plan.actions.is_empty() { plan.wake_at.map(Timestamp::as_second) } else { Some(0) }
+            };
+
+            let woken = |before| world.enqueued(&CONTROLLER, &DEVICE_TAINT_RULE, "", "r", before, Some(rule.clone()));
+            assert!(expected.is_none() || woken(None) == [Key::new("n", "c")], "{rule}");
+            assert_eq!(woken(Some(rule.clone())), [], "{rule}");
+
+            assert_eq!(evicted_at(&world), expected, "{rule}");
+            let world = world.without(&RESOURCE_SLICE, "", "s");
+            assert_eq!(evicted_at(&world), expected, "without the slice: {rule}");
+            assert_eq!(evicted_at(&world.without(&DEVICE_TAINT_RULE, "", "r")), None, "after deleting {rule}");
+        }
     }
 
     #[test]
