@@ -131,6 +131,7 @@ pub const CONTROLLERS: &[Controller] = &[
     stateful_set::CONTROLLER,
     storage_protection::ATTRIBUTES,
     storage_protection::CLAIMS,
+    storage_protection::UNUSED,
     storage_protection::VOLUMES,
     taint_eviction::CONTROLLER,
     ttl_after_finished::CONTROLLER,

@@ -56,6 +56,24 @@ const GONE: &[KubectlCase] = &[
     becomes("get csinode node-2 -o jsonpath={.spec.drivers}", &["!csi.mesh.test"]),
 ];
 
+const REQUIRED: &[KubectlCase] = &[
+    becomes("get csinode node-1 -o jsonpath={.spec.drivers}", &["!csi.mesh.test"]),
+    row(r#"patch csidriver csi.mesh.test -p '{"spec":{"preventPodSchedulingIfMissing":true}}'"#, &["patched"]),
+    with("apply -f -", WRITER, &["pod/writer created"]),
+    becomes(
+        "get pod writer -o jsonpath={.status.conditions}",
+        &["csi.mesh.test CSI driver is not installed on the node"],
+    ),
+    with("apply -f -", DRIVER, &["daemonset.apps/csi-driver created"]),
+    row("wait --for=condition=Ready pod/writer --timeout=40s", &["met"]),
+];
+
+const UNUSED: &[KubectlCase] = &[
+    row("wait --for=condition=Unused=False pvc/data --timeout=60s", &["met"]),
+    row("delete pod writer --timeout=60s", &["deleted"]),
+    row("wait --for=condition=Unused pvc/data --timeout=60s", &["met"]),
+];
+
 /// Does what external-provisioner, external-resizer and external-attacher do, until dropped.
 struct Sidecars {
     stop: Option<Sender<()>>,
@@ -243,6 +261,9 @@ fn csi_volumes_follow_their_pods() {
         killed_in_between(&sandbox, &kubectl)
     });
     step("pods can be deleted while the driver rejects calls", || driver_rejects_calls(&sandbox, &kubectl));
+    step("the driver is uninstalled", || all(GONE, &kubectl));
+    step("a pod waits until a required driver is installed", || all(REQUIRED, &kubectl));
+    step("its claim becomes unused when it is deleted", || all(UNUSED, &kubectl));
     step("everything is cleaned up", || {
         all(GONE, &kubectl)?;
         let left = [mounted(&sandbox, "node-1"), mounted(&sandbox, "node-2")].concat();

@@ -302,6 +302,11 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         &[on("get,list,update,watch", "", "persistentvolumeclaims"), on(READ, "", "pods"), EVENTS],
     ),
     (
+        // Upstream has these rules in the role above. Released roles keep their rules.
+        "pvc-unused-controller",
+        &[on(READ, "", "persistentvolumeclaims,pods"), on("update", "", "persistentvolumeclaims/status")],
+    ),
+    (
         "resource-claim-controller",
         &[
             on(READ, "", "pods"),

@@ -20,6 +20,10 @@ use crate::view::Object;
 use crate::workload::{is_bound, is_controlled_by};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
+mod unused;
+
+pub use unused::UNUSED;
+
 /// The PVC protection controller.
 pub const CLAIMS: Controller = Controller {
     name: "persistentvolumeclaim-protection-controller",
