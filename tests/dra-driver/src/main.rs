@@ -21,6 +21,7 @@ use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::Status;
 use tonic::body::Body;
+use tonic::codegen::tokio_stream::{self, StreamExt};
 use tonic_prost::ProstCodec;
 
 mod api;
@@ -37,13 +38,21 @@ const REGISTRY: &str = "/registration";
 struct Driver {
     name: String,
     node: String,
+    device_count: usize,
+    /// The one version of the health service that it serves, such as `v1.DRAResourceHealth`.
+    health_service: String,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let variable = |name: &'static str| std::env::var(name).context(name);
-    let driver = Arc::new(Driver { name: variable("DRIVER_NAME")?, node: variable("NODE_NAME")? });
-    publish(&driver, variable("DEVICES")?.parse()?).await?;
+    let driver = Arc::new(Driver {
+        name: variable("DRIVER_NAME")?,
+        node: variable("NODE_NAME")?,
+        device_count: variable("DEVICES")?.parse()?,
+        health_service: std::env::var("HEALTH_SERVICE").unwrap_or_else(|_| "v1.DRAResourceHealth".to_owned()),
+    });
+    publish(&driver).await?;
     let plugin = listen(&Path::new(PLUGIN).join("dra.sock"))?;
     let socket = Path::new(REGISTRY).join(format!("{}-reg.sock", driver.name));
     let registry = listen(&socket)?;
@@ -58,13 +67,13 @@ async fn main() -> Result<()> {
 }
 
 /// Publishes the node's devices, replacing the previous ResourceSlice.
-async fn publish(driver: &Driver, count: usize) -> Result<()> {
+async fn publish(driver: &Driver) -> Result<()> {
     let device = |at: usize| {
         let attributes = json!({ "index": { "int": at }, "model": { "string": "LATEST-GPU-MODEL" }, "driverVersion": { "version": "1.0.0" } });
         json!({ "name": format!("gpu-{at}"), "attributes": attributes, "capacity": { "memory": { "value": "80Gi" } } })
     };
     let name = format!("{}-{}", driver.node, driver.name);
-    let devices = (0..count).map(device).collect::<Vec<_>>();
+    let devices = (0..driver.device_count).map(device).collect::<Vec<_>>();
     let pool = json!({ "name": driver.node, "generation": 1, "resourceSliceCount": 1 });
     let slice = json!({
         "apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": { "name": name },
@@ -100,7 +109,7 @@ async fn handle(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
     match request.uri().path() {
         "/pluginregistration.Registration/GetInfo" => {
             let endpoint = format!("/var/lib/kubelet/plugins/{}/dra.sock", driver.name);
-            let versions = vec!["v1.DRAPlugin".to_owned()];
+            let versions = vec!["v1.DRAPlugin".to_owned(), driver.health_service.clone()];
             let info = wire::Info { kind: "DRAPlugin".to_owned(), name: driver.name.clone(), endpoint, versions };
             reply(request, |_: wire::Empty| async { Ok(info) }).await
         }
@@ -117,8 +126,29 @@ async fn handle(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
         "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/NodeUnprepareResources" => {
             reply(request, move |message| async move { claims::unprepare(driver, message) }).await
         }
+        path if path == format!("/{}/NodeWatchResources", driver.health_service) => {
+            report_health(driver, request).await
+        }
         other => Status::unimplemented(format!("unknown method {other}")).into_http(),
     }
+}
+
+/// Reports every device as healthy for a day, with the service's name as the message, and keeps the stream open.
+async fn report_health(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
+    let health = |index: usize| wire::DeviceHealth {
+        device: Some(wire::DeviceId { pool: driver.node.clone(), device: format!("gpu-{index}") }),
+        health: 1,
+        timeout_seconds: 24 * 60 * 60,
+        message: driver.health_service.clone(),
+    };
+    let reports = wire::HealthReports { devices: (0..driver.device_count).map(health).collect() };
+
+    let watch = tower::service_fn(move |_: tonic::Request<wire::Empty>| {
+        let stream = tokio_stream::once(Ok::<_, Status>(reports.clone())).chain(tokio_stream::pending());
+        std::future::ready(Ok::<_, Status>(tonic::Response::new(stream)))
+    });
+    let codec: ProstCodec<wire::HealthReports, wire::Empty> = ProstCodec::default();
+    tonic::server::Grpc::new(codec).server_streaming(watch, request).await
 }
 
 async fn reply<Q, A, F>(request: Request<Incoming>, method: impl FnOnce(Q) -> F) -> Response<Body>

@@ -62,6 +62,34 @@ pub(crate) struct UnprepareResult {
     pub(crate) error: String,
 }
 
+/// One message of the health stream.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct HealthReports {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) devices: Vec<DeviceHealth>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct DeviceHealth {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) device: Option<DeviceId>,
+    /// 1 is healthy and 2 is unhealthy.
+    #[prost(int32, tag = "2")]
+    pub(crate) health: i32,
+    #[prost(int64, tag = "4")]
+    pub(crate) timeout_seconds: i64,
+    #[prost(string, tag = "5")]
+    pub(crate) message: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct DeviceId {
+    #[prost(string, tag = "1")]
+    pub(crate) pool: String,
+    #[prost(string, tag = "2")]
+    pub(crate) device: String,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Empty {}
 

@@ -33,6 +33,9 @@ const VERSIONS: &[ApiVersion] = &[
     },
 ];
 
+/// The service that a driver lists among its versions if it reports device health through `v1`.
+const HEALTH_V1: &str = "v1.DRAResourceHealth";
+
 /// A registered DRA driver.
 #[derive(Clone, Debug)]
 pub(super) struct Driver {
@@ -40,6 +43,8 @@ pub(super) struct Driver {
     /// The endpoint that the driver advertised.
     pub(super) endpoint: String,
     version: &'static ApiVersion,
+    /// The path of `NodeWatchResources`.
+    health_method: &'static str,
 }
 
 impl Driver {
@@ -47,7 +52,12 @@ impl Driver {
     pub(super) fn of(socket: PluginClient, info: &PluginInfo) -> Result<Self, RegistrationError> {
         for version in VERSIONS {
             if info.versions.iter().any(|name| name == version.name) {
-                return Ok(Self { socket, endpoint: info.endpoint.clone(), version });
+                return Ok(Self {
+                    socket,
+                    endpoint: info.endpoint.clone(),
+                    version,
+                    health_method: health_method(&info.versions),
+                });
             }
         }
 
@@ -82,7 +92,7 @@ impl Driver {
 
     /// Calls `NodeWatchResources`, which is optional and streams the health of the driver's devices.
     pub(super) async fn watch_health(&self) -> Result<Streaming<HealthResponse>, Status> {
-        self.socket.stream("/v1alpha1.DRAResourceHealth/NodeWatchResources", HealthRequest {}).await
+        self.socket.stream(self.health_method, HealthRequest {}).await
     }
 
     /// Calls `NodeUnprepareResources` for a claim.
@@ -98,5 +108,14 @@ impl Driver {
             return Err(DraError::Driver { method, claim: record.name.clone(), message: result.error });
         }
         Ok(())
+    }
+}
+
+/// Prefers `v1`, which has the same messages as `v1alpha1`. That one is tried even if the driver does not list it.
+fn health_method(services: &[String]) -> &'static str {
+    if services.iter().any(|name| name == HEALTH_V1) {
+        "/v1.DRAResourceHealth/NodeWatchResources"
+    } else {
+        "/v1alpha1.DRAResourceHealth/NodeWatchResources"
     }
 }
