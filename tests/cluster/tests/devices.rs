@@ -8,6 +8,8 @@ use anyhow::{Result, ensure};
 use cluster::{Kubectl, KubectlCase, Sandbox, becomes, device_driver, eventually, row, step, with};
 use testkit::image::Image;
 
+mod taint_rules;
+
 const DRIVER: &str = include_str!("devices/driver.yaml");
 
 const PODS: &str = include_str!("devices/pods.yaml");
