@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 
 use api_json::{Value, json};
+use api_views::CustomResourceDefinition;
 
 use super::api_service::name_of;
-use super::read::{child, is_true, items, owner_uids, text};
+use super::read::{child, owner_uids};
 use super::{
     ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, Subresource, columns, workload, writable,
 };
@@ -65,26 +66,27 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
 };
 
 fn versions(definition: &Value) -> Vec<String> {
-    let name = |version: &Value| name_of(text(definition, "/spec/group"), text(version, "/name"));
-    items(definition, "/spec/versions").iter().map(name).collect()
+    let spec = CustomResourceDefinition::of(definition).spec();
+    spec.versions().iter().map(|version| name_of(spec.group(), version.name())).collect()
 }
 
 /// Returns all requested and accepted names of a CRD, qualified by its group.
 #[must_use]
 pub fn names(definition: &Value) -> Vec<String> {
-    let of = |names: &Value| {
-        let short = items(names, "/shortNames").iter().filter_map(Value::as_str);
-        let named = ["/plural", "/singular", "/kind", "/listKind"].map(|field| text(names, field));
-        let all = named.into_iter().chain(short).filter(|name| !name.is_empty());
-        all.map(|name| format!("{name}.{}", text(definition, "/spec/group"))).collect::<Vec<_>>()
-    };
+    let definition = CustomResourceDefinition::of(definition);
+    let group = definition.spec().group();
 
-    let both = ["/spec/names", "/status/acceptedNames"].into_iter().filter_map(|at| definition.pointer(at));
-    both.flat_map(of).collect::<BTreeSet<_>>().into_iter().collect()
+    let mut qualified = BTreeSet::new();
+    for names in [definition.spec().names(), definition.status().accepted_names()] {
+        let short = names.short_names().iter().filter_map(Value::as_str);
+        let all = [names.plural(), names.singular(), names.kind(), names.list_kind()].into_iter().chain(short);
+        qualified.extend(all.filter(|name| !name.is_empty()).map(|name| format!("{name}.{group}")));
+    }
+    qualified.into_iter().collect()
 }
 
 fn default(definition: &mut Value) {
-    let kind = text(definition, "/spec/names/kind").to_owned();
+    let kind = CustomResourceDefinition::of(definition).spec().names().kind().to_owned();
     let Some(spec) = definition.get_mut("spec") else { return };
 
     if let Some(names) = child(spec, "names").filter(|_| !kind.is_empty()) {
@@ -103,10 +105,8 @@ fn default(definition: &mut Value) {
 }
 
 fn stored_version(definition: &Value) -> Option<&str> {
-    items(definition, "/spec/versions")
-        .iter()
-        .find(|version| is_true(version, "/storage"))
-        .map(|one| text(one, "/name"))
+    let versions = CustomResourceDefinition::of(definition).spec().versions();
+    Some(versions.iter().find(|version| version.storage())?.name())
 }
 
 fn prepare_create(definition: &mut Value, _: &Ctx) {
@@ -123,7 +123,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
 /// Adds the storage version to `status.storedVersions`. Earlier versions stay listed until a client removes them.
 fn record_stored_version(new: &mut Value) {
     let Some(stored) = stored_version(new).map(Value::from) else { return };
-    if items(new, "/status/storedVersions").contains(&stored) {
+    if CustomResourceDefinition::of(new).status().stored_versions().contains(&stored) {
         return;
     }
 
@@ -136,7 +136,7 @@ fn record_stored_version(new: &mut Value) {
 
 /// Refills `storedVersions` if a status update left it empty.
 fn refill_stored_versions(new: &mut Value, _: &Value) {
-    if items(new, "/status/storedVersions").is_empty() {
+    if CustomResourceDefinition::of(new).status().stored_versions().is_empty() {
         record_stored_version(new);
     }
 }

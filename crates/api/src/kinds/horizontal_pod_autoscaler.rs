@@ -3,11 +3,12 @@
 //! See <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
 
 use api_json::{Map, Value, json};
+use api_views::{HorizontalPodAutoscaler, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus};
 use jiff::Timestamp;
 
 use super::columns::{AGE, NAME, NONE, UNKNOWN};
-use super::read::{carry_over, child, items, plain, text};
-use super::workload::{count, fill, not_negative};
+use super::read::{carry_over, child};
+use super::workload::{fill, not_negative};
 use super::{Column, Ctx, Hooks, Kind, OtherVersion, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 
@@ -44,7 +45,7 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     }),
     columns: &[
         NAME,
-        Column::text("Reference", "The scaled object.", 0, |autoscaler, _| reference(autoscaler).into()),
+        COLUMNS[1],
         Column { cell: |autoscaler, _| v1::targets(autoscaler).into(), ..COLUMNS[2] },
         COLUMNS[3],
         COLUMNS[4],
@@ -123,10 +124,10 @@ const COLUMNS: &[Column] = &[
     Column::text("Targets", "Current and target values of the metrics.", 0, |autoscaler, _| targets(autoscaler).into()),
     Column::text("MinPods", "The minimum number of replicas.", 0, min_replicas),
     Column::text("MaxPods", "The maximum number of replicas.", 0, |autoscaler, _| {
-        count(autoscaler, "/spec/maxReplicas").into()
+        HorizontalPodAutoscaler::of(autoscaler).spec().max_replicas().into()
     }),
     Column::text("Replicas", "The current number of replicas.", 0, |autoscaler, _| {
-        count(autoscaler, "/status/currentReplicas").into()
+        HorizontalPodAutoscaler::of(autoscaler).status().current_replicas().into()
     }),
     AGE,
 ];
@@ -134,21 +135,28 @@ const COLUMNS: &[Column] = &[
 /// Maximum number of targets shown in a cell.
 const SHOWN: usize = 2;
 
+/// The cell for a missing target.
+const AUTO: &str = "<auto>";
+
 /// Default target CPU utilization, in percent.
 const DEFAULT_UTILIZATION: i64 = 80;
 
 fn min_replicas(autoscaler: &Value, _: Timestamp) -> Value {
-    autoscaler.pointer("/spec/minReplicas").map_or_else(|| "<unset>".into(), |number| plain(number).into())
+    let min = HorizontalPodAutoscaler::of(autoscaler).spec().min_replicas_opt();
+    min.map_or_else(|| "<unset>".into(), |min| min.to_string().into())
 }
 
 fn reference(autoscaler: &Value) -> String {
-    format!("{}/{}", text(autoscaler, "/spec/scaleTargetRef/kind"), text(autoscaler, "/spec/scaleTargetRef/name"))
+    let target = HorizontalPodAutoscaler::of(autoscaler).spec().scale_target_ref();
+    format!("{}/{}", target.kind(), target.name())
 }
 
 fn targets(autoscaler: &Value) -> String {
-    let current = items(autoscaler, "/status/currentMetrics");
-    let all: Vec<String> =
-        items(autoscaler, "/spec/metrics").iter().enumerate().map(|(at, spec)| target(spec, current.get(at))).collect();
+    let autoscaler = HorizontalPodAutoscaler::of(autoscaler);
+    let current = autoscaler.status().current_metrics();
+    let metrics = autoscaler.spec().metrics().iter().enumerate();
+
+    let all: Vec<String> = metrics.map(|(index, spec)| target(spec, current.get(index))).collect();
     match all.len() {
         0 => NONE.to_owned(),
         many if many > SHOWN => format!("{} + {} more...", all[..SHOWN].join(", "), many - SHOWN),
@@ -157,32 +165,36 @@ fn targets(autoscaler: &Value) -> String {
 }
 
 /// Formats one metric as `current/target`.
-fn target(spec: &Value, status: Option<&Value>) -> String {
-    let Some((field, _)) = SOURCES.iter().find(|(_, metric_type)| *metric_type == text(spec, "/type")) else {
-        return "<unknown type>".to_owned();
-    };
+fn target(spec: &MetricSpec, status: Option<&MetricStatus>) -> String {
+    let status = status.unwrap_or_else(|| MetricStatus::of(&Value::Null));
+    match spec.type_() {
+        "Resource" => resource_usage(spec.resource().name(), spec.resource().target(), status.resource().current()),
+        "ContainerResource" => {
+            let source = spec.container_resource();
+            resource_usage(source.name(), source.target(), status.container_resource().current())
+        }
+        "Pods" => metric_value(spec.pods().target(), status.pods().current(), ""),
+        "Object" => metric_value(spec.object().target(), status.object().current(), " (avg)"),
+        "External" => metric_value(spec.external().target(), status.external().current(), " (avg)"),
+        _ => "<unknown type>".to_owned(),
+    }
+}
 
-    let desired = &spec[field]["target"];
-    let current = status.map(|status| &status[field]["current"]);
-    let amount_in = |value: Option<&Value>, name: &str| value.and_then(|value| value.get(name)).map(plain);
-    // Matches `resource` and `containerResource`.
-    let is_resource = field.ends_with("esource");
-    // The field that holds the amounts, their unit, and the text that follows the pair.
-    let (name, unit, suffix) = match (amount_in(Some(desired), "averageValue").is_some(), is_resource) {
-        (true, true) => ("averageValue", "", ""),
-        (true, false) => ("averageValue", "", if *field == "pods" { "" } else { " (avg)" }),
-        (false, true) => ("averageUtilization", "%", ""),
-        (false, false) => ("value", "", ""),
-    };
+fn resource_usage(name: &str, target: &MetricTarget, current: &MetricValueStatus) -> String {
+    if target.average_value_opt().is_some() {
+        return format!("{name}: {}", metric_value(target, current, ""));
+    }
 
-    let with_unit =
-        |value: Option<String>, none: &str| value.map_or_else(|| none.to_owned(), |value| format!("{value}{unit}"));
-    let pair = format!(
-        "{}/{}{suffix}",
-        with_unit(amount_in(current, name), UNKNOWN),
-        with_unit(amount_in(Some(desired), name), "<auto>")
-    );
-    if is_resource { format!("{}: {pair}", text(&spec[field], "/name")) } else { pair }
+    let percent = |value: Option<i64>, none: &str| value.map_or_else(|| none.to_owned(), |value| format!("{value}%"));
+    let current = percent(current.average_utilization_opt(), UNKNOWN);
+    format!("{name}: {current}/{}", percent(target.average_utilization_opt(), AUTO))
+}
+
+fn metric_value(target: &MetricTarget, current: &MetricValueStatus, average_suffix: &str) -> String {
+    match target.average_value_opt() {
+        Some(average) => format!("{}/{average}{average_suffix}", current.average_value_opt().unwrap_or(UNKNOWN)),
+        None => format!("{}/{}", current.value_opt().unwrap_or(UNKNOWN), target.value_opt().unwrap_or(AUTO)),
+    }
 }
 
 /// Metric sources, as field name and `type` value.
@@ -196,7 +208,7 @@ const SOURCES: &[(&str, &str)] = &[
 
 fn default(autoscaler: &mut Value) {
     fill(autoscaler, "minReplicas", 1);
-    if items(autoscaler, "/spec/metrics").is_empty() {
+    if HorizontalPodAutoscaler::of(autoscaler).spec().metrics().is_empty() {
         autoscaler["spec"]["metrics"] = json!([cpu_metric(DEFAULT_UTILIZATION)]);
     }
 

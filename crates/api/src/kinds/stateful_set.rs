@@ -3,10 +3,11 @@
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/stateful-set-v1/>.
 
 use api_json::{Value, json};
+use api_views::{StatefulSet, StatefulSetUpdateStrategy};
 
 use super::columns::{AGE, NAME};
-use super::read::{child, items, text};
-use super::workload::{self, CONTAINERS, IMAGES, count, fill, percent, scale};
+use super::read::child;
+use super::workload::{self, CONTAINERS, IMAGES, fill, percent, scale};
 use super::{
     ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, persistent_volume_claim,
     writable,
@@ -58,7 +59,8 @@ const SUBRESOURCES: &[Subresource] =
 const COLUMNS: &[Column] = &[
     NAME,
     Column::text("Ready", "Ready pods out of the desired number.", 0, |object, _| {
-        format!("{}/{}", count(object, "/status/readyReplicas"), count(object, "/spec/replicas")).into()
+        let set = StatefulSet::of(object);
+        format!("{}/{}", set.status().ready_replicas(), set.spec().replicas()).into()
     }),
     AGE,
     CONTAINERS,
@@ -67,8 +69,6 @@ const COLUMNS: &[Column] = &[
 
 /// Default `revisionHistoryLimit`.
 const HISTORY: i64 = 10;
-
-const MAX_UNAVAILABLE: &str = "/spec/updateStrategy/rollingUpdate/maxUnavailable";
 
 fn default(object: &mut Value) {
     fill(object, "podManagementPolicy", "OrderedReady");
@@ -96,7 +96,7 @@ fn default(object: &mut Value) {
 /// Defaults the type to `RollingUpdate`. The partition defaults to 0 if `rollingUpdate` is set or the type was
 /// defaulted.
 fn default_strategy(strategy: &mut Value) {
-    if text(strategy, "/type").is_empty() {
+    if StatefulSetUpdateStrategy::of(strategy).type_().is_empty() {
         strategy["type"] = "RollingUpdate".into();
         child(strategy, "rollingUpdate");
     }
@@ -128,27 +128,28 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
 /// gate is off, so manifests with any value work there.
 #[must_use]
 pub fn max_unavailable(set: &Value) -> Option<&Value> {
-    set.pointer(MAX_UNAVAILABLE).filter(|value| {
+    StatefulSet::of(set).spec().update_strategy().rolling_update().max_unavailable_opt().filter(|value| {
         let number = percent::plain(value);
         number > 0 && (value.is_number() || number <= 100)
     })
 }
 
 fn warnings(object: &Value) -> Vec<String> {
+    let spec = StatefulSet::of(object).spec();
     let mut messages = workload::warnings(object);
-    if object.pointer(MAX_UNAVAILABLE).is_some() && max_unavailable(object).is_none() {
+    if spec.update_strategy().rolling_update().max_unavailable_opt().is_some() && max_unavailable(object).is_none() {
         let why = "ignored, because it is not a positive number or a percentage from 1% to 100%";
         messages.push(format!("spec.updateStrategy.rollingUpdate.maxUnavailable: {why}"));
     }
 
     let list = workload::SPEC.child("volumeClaimTemplates");
-    for (index, claim) in items(object, "/spec/volumeClaimTemplates").iter().enumerate() {
-        if let Some(spec) = claim.get("spec") {
-            persistent_volume_claim::spec_warnings(spec, &list.index(index), &mut messages);
+    for (index, claim) in spec.volume_claim_templates().iter().enumerate() {
+        if let Some(claim_spec) = claim.spec_opt() {
+            persistent_volume_claim::spec_warnings(claim_spec.as_value(), &list.index(index), &mut messages);
         }
     }
 
-    if workload::count(object, "/spec/revisionHistoryLimit") < 0 {
+    if spec.revision_history_limit() < 0 {
         let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
         messages.push(format!("spec.revisionHistoryLimit: {why}"));
     }

@@ -1,6 +1,7 @@
 //! Tests of autoscaler defaults, validation, version conversion and Table cells.
 
 use super::*;
+use crate::kinds::read::{items, text};
 
 fn defaulted(spec: Value) -> Value {
     let mut one = json!({ "apiVersion": "autoscaling/v2", "metadata": { "name": "a" }, "spec": spec });

@@ -1,9 +1,12 @@
 //! Validation of HorizontalPodAutoscalers, with upstream's field paths and messages.
 
 use api_json::Value;
+use api_views::{
+    CrossVersionObjectReference, HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler, MetricIdentifier,
+    MetricSpec, MetricTarget,
+};
 
 use super::super::pod::validate::resources::container_name;
-use super::super::read::{items, text};
 use super::SOURCES;
 use crate::field::{Errors, Path};
 use crate::names;
@@ -19,9 +22,9 @@ const WINDOW_MAX: i64 = 3600;
 
 /// Validates an autoscaler.
 pub(super) fn autoscaler(hpa: &Value, errors: &mut Errors) {
-    let number = |field: &str| hpa["spec"].get(field).and_then(Value::as_i64);
-    let min = number("minReplicas");
-    let max = number("maxReplicas").unwrap_or_default();
+    let spec = HorizontalPodAutoscaler::of(hpa).spec();
+    let min = spec.min_replicas_opt();
+    let max = spec.max_replicas();
 
     if let Some(min) = min.filter(|min| *min < 1) {
         errors.invalid(&SPEC.child("minReplicas"), min, "must be greater than or equal to 1");
@@ -37,61 +40,59 @@ pub(super) fn autoscaler(hpa: &Value, errors: &mut Errors) {
         errors.invalid(&path, max, "must be greater than or equal to `minReplicas`");
     }
 
-    let target = &hpa["spec"]["scaleTargetRef"];
+    let target = spec.scale_target_ref();
     let path = SPEC.child("scaleTargetRef");
     reference(target, &path, errors);
     // ReplicationController is the only scalable kind in the core group.
-    if text(target, "/kind") != "ReplicationController" && !text(target, "/apiVersion").contains('/') {
-        let why = "apiVersion must specify API group";
-        errors.invalid(&path.child("apiVersion"), text(target, "/apiVersion"), why);
+    if target.kind() != "ReplicationController" && !target.api_version().contains('/') {
+        errors.invalid(&path.child("apiVersion"), target.api_version(), "apiVersion must specify API group");
     }
 
     let path = SPEC.child("metrics");
-    for (index, entry) in items(hpa, "/spec/metrics").iter().enumerate() {
+    for (index, entry) in spec.metrics().iter().enumerate() {
         metric(entry, &path.index(index), errors);
     }
 
-    let can_scale_to_zero =
-        items(hpa, "/spec/metrics").iter().any(|entry| ["Object", "External"].contains(&text(entry, "/type")));
+    let can_scale_to_zero = spec.metrics().iter().any(|entry| ["Object", "External"].contains(&entry.type_()));
     if min == Some(0) && !can_scale_to_zero {
         let why = "must specify at least one Object or External metric to support scaling to zero replicas";
         errors.forbidden(&path, why);
     }
 
     let path = SPEC.child("behavior");
-    for direction in ["scaleUp", "scaleDown"] {
-        if let Some(rules) = hpa.pointer(&format!("/spec/behavior/{direction}")).filter(|rules| rules.is_object()) {
-            behavior(rules, &path.child(direction), errors);
-        }
+    if let Some(rules) = spec.behavior().scale_up_opt() {
+        behavior(rules, &path.child("scaleUp"), errors);
+    }
+    if let Some(rules) = spec.behavior().scale_down_opt() {
+        behavior(rules, &path.child("scaleDown"), errors);
     }
 }
 
-fn reference(target: &Value, path: &Path<'_>, errors: &mut Errors) {
-    for field in ["kind", "name"] {
-        name(target, field, "", path, errors);
+fn reference(target: &CrossVersionObjectReference, path: &Path<'_>, errors: &mut Errors) {
+    path_segment(target.kind(), "", &path.child("kind"), errors);
+    path_segment(target.name(), "", &path.child("name"), errors);
+}
+
+/// Checks that a name is a valid path segment. `missing` is the message if it is empty.
+fn path_segment(name: &str, missing: &str, path: &Path<'_>, errors: &mut Errors) {
+    match name {
+        "" => errors.required(path, missing),
+        name => names::path_segment(name).into_iter().for_each(|why| errors.invalid(path, name, why)),
     }
 }
 
-/// Checks that a name is a valid path segment.
-fn name(of: &Value, field: &str, missing: &str, path: &Path<'_>, errors: &mut Errors) {
-    let path = path.child(field);
-    match of.get(field).and_then(Value::as_str).unwrap_or_default() {
-        "" => errors.required(&path, missing),
-        name => names::path_segment(name).into_iter().for_each(|why| errors.invalid(&path, name, why)),
-    }
-}
-
-fn metric(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let metric_type = text(spec, "/type");
+fn metric(spec: &MetricSpec, path: &Path<'_>, errors: &mut Errors) {
+    let metric_type = spec.type_();
     if metric_type.is_empty() {
         errors.required(&path.child("type"), "must specify a metric source type");
     }
 
     let expected = SOURCES.iter().find(|(_, known)| *known == metric_type).map(|(field, _)| *field);
-    let given: Vec<&str> = SOURCES.iter().map(|(field, _)| *field).filter(|field| spec.get(*field).is_some()).collect();
+    let is_set = |field: &&str| spec.as_value().get(*field).is_some();
+    let given: Vec<&str> = SOURCES.iter().map(|(field, _)| *field).filter(is_set).collect();
     // If several sources are set, validate only the first. Setting several is an error of its own.
     if let Some(first) = given.first() {
-        source(first, &spec[*first], &path.child(first), errors);
+        source(first, spec, &path.child(first), errors);
     }
 
     match expected {
@@ -113,40 +114,61 @@ fn metric(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Validates the source of a metric and its target. `field` is the source's name in the metric, such as `pods`.
-fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
-    if field == "object" {
-        reference(&source["describedObject"], &path.child("describedObject"), errors);
-    }
-    match field {
-        "resource" | "containerResource" => resource(field, source, path, errors),
-        _ => name(&source["metric"], "name", "must specify a metric name", &path.child("metric"), errors),
-    }
+fn source(field: &str, spec: &MetricSpec, path: &Path<'_>, errors: &mut Errors) {
+    let metric_target = match field {
+        "containerResource" => {
+            let source = spec.container_resource();
+            resource_name(source.name(), path, errors);
+            if !source.name().is_empty() {
+                container_name(source.name(), &path.child("name"), errors);
+            }
+            container(source.container(), &path.child("container"), errors);
+            source.target()
+        }
+        "external" => {
+            identifier(spec.external().metric(), path, errors);
+            spec.external().target()
+        }
+        "object" => {
+            reference(spec.object().described_object(), &path.child("describedObject"), errors);
+            identifier(spec.object().metric(), path, errors);
+            spec.object().target()
+        }
+        "pods" => {
+            identifier(spec.pods().metric(), path, errors);
+            spec.pods().target()
+        }
+        _ => {
+            resource_name(spec.resource().name(), path, errors);
+            spec.resource().target()
+        }
+    };
 
     let at = path.child("target");
-    let metric_target = &source["target"];
     target(metric_target, &at, errors);
 
-    let has = |name: &str| metric_target.get(name).is_some();
-    let both = |first: &str, second: &str| has(first) && has(second);
+    let has_value = metric_target.value_opt().is_some();
+    let has_average = metric_target.average_value_opt().is_some();
+    let has_utilization = metric_target.average_utilization_opt().is_some();
     match field {
-        "pods" if !has("averageValue") => {
+        "pods" if !has_average => {
             errors.required(&at.child("averageValue"), "must specify a positive target averageValue");
         }
-        "object" if !has("value") && !has("averageValue") => {
+        "object" if !has_value && !has_average => {
             errors.required(&at.child("averageValue"), "must set either a target value or averageValue");
         }
-        "external" if !has("value") && !has("averageValue") => {
+        "external" if !has_value && !has_average => {
             let why = "must set either a target value for metric or a per-pod target";
             errors.required(&at.child("averageValue"), why);
         }
-        "external" if both("value", "averageValue") => {
+        "external" if has_value && has_average => {
             errors.forbidden(&at.child("value"), "may not set both a target value for metric and a per-pod target");
         }
-        "resource" | "containerResource" if !has("averageUtilization") && !has("averageValue") => {
+        "resource" | "containerResource" if !has_utilization && !has_average => {
             let why = "must set either a target raw value or a target utilization";
             errors.required(&at.child("averageUtilization"), why);
         }
-        "resource" | "containerResource" if both("averageUtilization", "averageValue") => {
+        "resource" | "containerResource" if has_utilization && has_average => {
             let why = "may not set both a target raw value and a target utilization";
             errors.forbidden(&at.child("averageValue"), why);
         }
@@ -154,29 +176,25 @@ fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Validates a `resource` or `containerResource` source, as `field` says.
-fn resource(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let resource_name = text(source, "/name");
-    if resource_name.is_empty() {
-        errors.required(&path.child("name"), "must specify a resource name");
-    }
-    if field == "resource" {
-        return;
-    }
+fn identifier(metric: &MetricIdentifier, source: &Path<'_>, errors: &mut Errors) {
+    path_segment(metric.name(), "must specify a metric name", &source.child("metric").child("name"), errors);
+}
 
-    if !resource_name.is_empty() {
-        container_name(resource_name, &path.child("name"), errors);
-    }
-
-    let at = path.child("container");
-    match text(source, "/container") {
-        "" => errors.required(&at, "must specify a container"),
-        name => names::dns1123_label(name).into_iter().for_each(|why| errors.invalid(&at, name, why)),
+fn resource_name(name: &str, source: &Path<'_>, errors: &mut Errors) {
+    if name.is_empty() {
+        errors.required(&source.child("name"), "must specify a resource name");
     }
 }
 
-fn target(metric_target: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let target_type = text(metric_target, "/type");
+fn container(name: &str, path: &Path<'_>, errors: &mut Errors) {
+    match name {
+        "" => errors.required(path, "must specify a container"),
+        name => names::dns1123_label(name).into_iter().for_each(|why| errors.invalid(path, name, why)),
+    }
+}
+
+fn target(metric_target: &MetricTarget, path: &Path<'_>, errors: &mut Errors) {
+    let target_type = metric_target.type_();
     if target_type.is_empty() {
         errors.required(&path.child("type"), "must specify a metric target type");
     }
@@ -184,64 +202,61 @@ fn target(metric_target: &Value, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid(&path.child("type"), target_type, "must be either Utilization, Value, or AverageValue");
     }
 
-    for field in ["value", "averageValue"] {
-        let amount = metric_target.get(field).and_then(|amount| Quantity::from_json(amount).ok());
-        if let Some(amount) = amount.filter(|amount| amount.nanos() <= 0) {
+    for (field, amount) in [("value", metric_target.value()), ("averageValue", metric_target.average_value())] {
+        if let Some(amount) = amount.parse::<Quantity>().ok().filter(|amount| amount.nanos() <= 0) {
             errors.invalid(&path.child(field), amount.to_string(), "must be positive");
         }
     }
 
-    let percent = metric_target.get("averageUtilization").and_then(Value::as_i64);
-    if let Some(percent) = percent.filter(|percent| *percent < 1) {
+    if let Some(percent) = metric_target.average_utilization_opt().filter(|percent| *percent < 1) {
         errors.invalid(&path.child("averageUtilization"), percent, "must be greater than 0");
     }
 }
 
-fn behavior(rules: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let window = rules.get("stabilizationWindowSeconds").and_then(Value::as_i64);
+fn behavior(rules: &HPAScalingRules, path: &Path<'_>, errors: &mut Errors) {
     let at = path.child("stabilizationWindowSeconds");
-    match window {
-        Some(seconds @ ..0) => errors.invalid(&at, seconds, "must be greater than or equal to zero"),
-        Some(seconds) if seconds > WINDOW_MAX => {
+    match rules.stabilization_window_seconds() {
+        seconds @ ..0 => errors.invalid(&at, seconds, "must be greater than or equal to zero"),
+        seconds if seconds > WINDOW_MAX => {
             errors.invalid(&at, seconds, format!("must be less than or equal to {WINDOW_MAX}"));
         }
         _ => {}
     }
 
-    let tolerance = rules.get("tolerance").and_then(|own| Quantity::from_json(own).ok());
-    if let Some(tolerance) = tolerance.filter(|own| own.nanos() < 0) {
+    if let Some(tolerance) = rules.tolerance().parse::<Quantity>().ok().filter(|tolerance| tolerance.nanos() < 0) {
         errors.invalid(&path.child("tolerance"), tolerance.to_string(), "must be greater than or equal to 0");
     }
 
-    let select = text(rules, "/selectPolicy");
     let allowed = ["Disabled", "Max", "Min"];
-    if !allowed.contains(&select) {
-        errors.not_supported(&path.child("selectPolicy"), select, &allowed);
+    if !allowed.contains(&rules.select_policy()) {
+        errors.not_supported(&path.child("selectPolicy"), rules.select_policy(), &allowed);
     }
 
     let at = path.child("policies");
-    let policies = items(rules, "/policies");
-    if policies.is_empty() {
+    if rules.policies().is_empty() {
         errors.required(&at, "must specify at least one Policy");
     }
-    for (index, entry) in policies.iter().enumerate() {
+    for (index, entry) in rules.policies().iter().enumerate() {
         policy(entry, &at.index(index), errors);
     }
 }
 
-fn policy(entry: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let policy_type = text(entry, "/type");
+fn policy(entry: &HPAScalingPolicy, path: &Path<'_>, errors: &mut Errors) {
     let allowed = ["Percent", "Pods"];
-    if !allowed.contains(&policy_type) {
-        errors.not_supported(&path.child("type"), policy_type, &allowed);
+    if !allowed.contains(&entry.type_()) {
+        errors.not_supported(&path.child("type"), entry.type_(), &allowed);
     }
 
-    for field in ["value", "periodSeconds"] {
-        let number = entry.get(field).and_then(Value::as_i64).unwrap_or_default();
-        if number <= 0 {
-            errors.invalid(&path.child(field), number, "must be greater than zero");
-        } else if field == "periodSeconds" && number > PERIOD_MAX {
-            errors.invalid(&path.child(field), number, format!("must be less than or equal to {PERIOD_MAX}"));
+    if entry.value() <= 0 {
+        errors.invalid(&path.child("value"), entry.value(), "must be greater than zero");
+    }
+
+    let at = path.child("periodSeconds");
+    match entry.period_seconds() {
+        seconds @ ..=0 => errors.invalid(&at, seconds, "must be greater than zero"),
+        seconds if seconds > PERIOD_MAX => {
+            errors.invalid(&at, seconds, format!("must be less than or equal to {PERIOD_MAX}"));
         }
+        _ => {}
     }
 }

@@ -6,12 +6,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use api_json::{Value, json};
+use api_views::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy, Volume};
 
 use super::super::persistent_volume_claim;
-use super::super::read::{items, text};
-use super::super::workload::{self, SPEC, SelectorMessages, not_negative};
+use super::super::workload::{self, NOT_NEGATIVE, SPEC, SelectorMessages, not_negative};
 use crate::field::Errors;
-use crate::{meta, names};
+use crate::names;
 
 const SELECTOR_MESSAGES: SelectorMessages = SelectorMessages {
     required: true,
@@ -36,61 +36,59 @@ const MUTABLE: &[&str] = &[
 ];
 
 pub(super) fn whole(object: &Value, errors: &mut Errors) {
-    validate_policy(object, errors);
-    validate_strategy(object, errors);
-    validate_claims(object, errors);
+    let spec = StatefulSet::of(object).spec();
+    validate_policy(spec.pod_management_policy(), errors);
+    validate_strategy(spec.update_strategy(), errors);
+    validate_claims(spec, errors);
     not_negative(object, &SPEC, "replicas", errors);
     not_negative(object, &SPEC, "minReadySeconds", errors);
     not_negative(object, &SPEC.child("ordinals"), "start", errors);
-    validate_service_name(object, errors);
+    validate_service_name(spec.service_name(), errors);
     workload::validate_pods(&with_claims(object), &SELECTOR_MESSAGES, errors);
 }
 
-fn validate_policy(object: &Value, errors: &mut Errors) {
+fn validate_policy(policy: &str, errors: &mut Errors) {
     let at = SPEC.child("podManagementPolicy");
-    match text(object, "/spec/podManagementPolicy") {
+    match policy {
         "" => errors.required(&at, ""),
         known if POLICIES.contains(&known) => {}
         other => errors.invalid(&at, other, "must be 'OrderedReady' or 'Parallel'"),
     }
 }
 
-fn validate_strategy(object: &Value, errors: &mut Errors) {
+fn validate_strategy(strategy: &StatefulSetUpdateStrategy, errors: &mut Errors) {
     let at = SPEC.child("updateStrategy");
-    let empty = json!({});
-    let strategy = object.pointer("/spec/updateStrategy").unwrap_or(&empty);
-    match (text(strategy, "/type"), strategy.get("rollingUpdate").filter(|rolling| rolling.is_object())) {
+    match (strategy.type_(), strategy.rolling_update_opt()) {
         ("", _) => errors.required(&at, ""),
         ("OnDelete", Some(rolling)) => {
             let why = "only allowed for updateStrategy 'RollingUpdate'";
-            errors.invalid(&at.child("rollingUpdate"), rolling.clone(), why);
+            errors.invalid(&at.child("rollingUpdate"), rolling.to_value(), why);
         }
-        ("RollingUpdate", Some(_)) => not_negative(object, &at.child("rollingUpdate"), "partition", errors),
-        ("OnDelete" | "RollingUpdate", None) => {}
-        _ => errors.invalid(&at, strategy.clone(), "must be 'RollingUpdate' or 'OnDelete'"),
+        ("RollingUpdate", Some(rolling)) if rolling.partition() < 0 => {
+            errors.invalid(&at.child("rollingUpdate").child("partition"), rolling.partition(), NOT_NEGATIVE);
+        }
+        ("OnDelete" | "RollingUpdate", _) => {}
+        _ => errors.invalid(&at, strategy.to_value(), "must be 'RollingUpdate' or 'OnDelete'"),
     }
 }
 
-fn validate_claims(object: &Value, errors: &mut Errors) {
+fn validate_claims(spec: &StatefulSetSpec, errors: &mut Errors) {
     let at = SPEC.child("persistentVolumeClaimRetentionPolicy");
-    for field in ["whenDeleted", "whenScaled"] {
-        let configured = object.pointer(&format!("/{at}/{field}").replace('.', "/")).and_then(Value::as_str);
+    let policy = spec.persistent_volume_claim_retention_policy();
+    for (field, configured) in [("whenDeleted", policy.when_deleted_opt()), ("whenScaled", policy.when_scaled_opt())] {
         if let Some(value) = configured.filter(|value| !RETENTION.contains(value)) {
             errors.not_supported(&at.child(field), value, RETENTION);
         }
     }
 
     let at = SPEC.child("volumeClaimTemplates");
-    for (index, claim) in items(object, "/spec/volumeClaimTemplates").iter().enumerate() {
-        let at = at.index(index);
-        let empty = json!({});
-        persistent_volume_claim::validate_spec(claim.get("spec").unwrap_or(&empty), &at.child("spec"), errors);
+    for (index, claim) in spec.volume_claim_templates().iter().enumerate() {
+        persistent_volume_claim::validate_spec(claim.spec().as_value(), &at.index(index).child("spec"), errors);
     }
 }
 
 /// The name must be a DNS label, because it is the pods' subdomain.
-fn validate_service_name(object: &Value, errors: &mut Errors) {
-    let name = text(object, "/spec/serviceName");
+fn validate_service_name(name: &str, errors: &mut Errors) {
     if !name.is_empty() {
         let at = SPEC.child("serviceName");
         for why in names::dns1123_label(name) {
@@ -103,15 +101,15 @@ fn validate_service_name(object: &Value, errors: &mut Errors) {
 /// them are valid, and without the hostname and subdomain, which the controller replaces.
 fn with_claims(object: &Value) -> Cow<'_, Value> {
     const REPLACED: [&str; 2] = ["hostname", "subdomain"];
-    let claims = items(object, "/spec/volumeClaimTemplates");
-    let is_set = |field: &str| object["spec"]["template"]["spec"].get(field).is_some();
-    if claims.is_empty() && !REPLACED.into_iter().any(is_set) {
+    let spec = StatefulSet::of(object).spec();
+    let claims = spec.volume_claim_templates();
+    let pod = spec.template().spec();
+    if claims.is_empty() && pod.hostname_opt().is_none() && pod.subdomain_opt().is_none() {
         return Cow::Borrowed(object);
     }
 
-    let names: BTreeSet<&str> = claims.iter().map(meta::name).collect();
-    let named = |volume: &Value| names.contains(text(volume, "/name"));
-    let declared = items(object, "/spec/template/spec/volumes").iter().filter(|volume| !named(volume)).cloned();
+    let names: BTreeSet<&str> = claims.iter().map(|claim| claim.metadata().name()).collect();
+    let declared = pod.volumes().iter().filter(|volume| !names.contains(volume.name())).map(Volume::to_value);
     let claimed = names.iter().map(|name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
     let volumes: Vec<Value> = declared.chain(claimed).collect();
 
