@@ -24,6 +24,9 @@ const ENTRY_OVERHEAD_BYTES: u64 = 6;
 /// Bytes between the quotes or brackets of a value that fills a request.
 const CONTENT_BYTES: u64 = REQUEST_BYTES - EMPTY_BYTES;
 
+/// Maximum length of an object's name.
+const NAME_LENGTH: u64 = 253;
+
 /// A schema as CEL sees it.
 #[derive(Debug)]
 pub struct SchemaType {
@@ -99,12 +102,20 @@ impl SchemaType {
             declared.map(|(name, property)| (name.as_str(), property)).collect();
 
         // Every resource has these standard fields. Unless the schema declares all of them, plain definitions
-        // without size limits replace those that it does declare.
+        // replace those that it does declare, and only the lengths of names are limited.
         let is_declared = |path: &&str| schema.pointer(&format!("/properties/{path}/type")).is_some();
         let standard = ["apiVersion", "kind", "metadata/properties/name", "metadata/properties/generateName"];
         let implied = (is_resource && !standard.iter().all(is_declared)).then(|| {
             let text = json!({ "type": "string" });
-            let metadata = json!({ "type": "object", "properties": { "name": text, "generateName": text } });
+            let name = |field: &str, limit: u64| {
+                let declared = schema["properties"]["metadata"]["properties"][field]["maxLength"].as_u64();
+                json!({ "type": "string", "maxLength": declared.map_or(limit, |length| length.min(limit)) })
+            };
+
+            // A generated name has a suffix of at least one character.
+            let names =
+                json!({ "name": name("name", NAME_LENGTH), "generateName": name("generateName", NAME_LENGTH - 1) });
+            let metadata = json!({ "type": "object", "properties": names });
             [("apiVersion", text.clone()), ("kind", text), ("metadata", metadata)]
         });
         properties.extend(implied.iter().flatten().map(|(name, property)| (*name, property)));

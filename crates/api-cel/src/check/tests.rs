@@ -185,6 +185,21 @@ fn estimates_match_upstream() {
 }
 
 #[test]
+fn names_have_at_most_253_characters() {
+    for (name, field, length) in [
+        (json!({ "type": "string" }), "name", 253),
+        (json!({ "type": "string" }), "generateName", 252),
+        (json!({ "type": "string", "maxLength": 63 }), "name", 63),
+        (json!({ "type": "string", "maxLength": 1000 }), "name", 253),
+    ] {
+        let metadata = json!({ "type": "object", "properties": { "name": name } });
+        let schema = json!({ "type": "object", "properties": { "metadata": metadata } });
+        let size = SchemaType::of(&schema, true).unwrap().max_size(&["self", "metadata", field]);
+        assert_eq!(size, Some(4 * length), "{field} of {schema}");
+    }
+}
+
+#[test]
 fn a_repeated_required_field_is_counted_once() {
     let wrap = |inner| json!({ "type": "object", "required": ["a", "a", "a"], "properties": { "a": inner } });
     let schema = (0..50).fold(json!({ "type": "integer" }), |inner, _| wrap(inner));

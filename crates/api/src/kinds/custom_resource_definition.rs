@@ -5,13 +5,15 @@
 use std::collections::BTreeSet;
 
 use api_json::{Value, json};
-use api_views::CustomResourceDefinition;
+use api_views::{CustomResourceDefinition, CustomResourceDefinitionSpec};
 
 use super::api_service::name_of;
 use super::read::{child, owner_uids};
 use super::{
-    ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, Subresource, columns, workload, writable,
+    ALL_VERBS, Column, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, Subresource, columns, workload,
+    writable,
 };
+use crate::condition;
 use crate::custom::definition;
 
 /// The index of CRDs by group version, in the form of an APIService name: `v1.example.com`.
@@ -47,7 +49,7 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
         Index { name: VERSION_INDEX, values: versions },
         Index { name: NAMES_INDEX, values: names },
     ],
-    columns: columns::DEFAULT,
+    columns: COLUMNS,
     hooks: Hooks {
         default,
         prepare_create,
@@ -64,6 +66,42 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
         ..Hooks::NONE
     },
 };
+
+const COLUMNS: &[Column] = &[
+    columns::NAME,
+    Column::text("Scope", "Cluster or Namespaced.", 0, |definition, _| spec_of(definition).scope().into()),
+    Column::text("Versions", "The served versions.", 0, |definition, _| served_versions(spec_of(definition)).into()),
+    columns::CREATED_AT,
+    Column::text("Group", "The API group.", 1, |definition, _| spec_of(definition).group().into()),
+    Column::text("Kind", "The kind of the custom resources.", 1, |definition, _| {
+        spec_of(definition).names().kind().into()
+    }),
+    Column::text("ShortNames", "The short names.", 1, |definition, _| {
+        let names: Vec<&str> = spec_of(definition).names().short_names().iter().filter_map(Value::as_str).collect();
+        names.join(",").into()
+    }),
+    Column {
+        priority: 1,
+        ..Column::flag("Established", "Whether the custom resources are served.", |definition, _| {
+            condition::holds(definition, "Established").into()
+        })
+    },
+];
+
+fn spec_of(definition: &Value) -> &CustomResourceDefinitionSpec {
+    CustomResourceDefinition::of(definition).spec()
+}
+
+/// Formats the served versions, such as `v1(storage),v1beta1`.
+fn served_versions(spec: &CustomResourceDefinitionSpec) -> String {
+    let served = spec.versions().iter().filter(|version| version.served());
+    let mut labels: Vec<String> = served
+        .map(|version| format!("{}{}", version.name(), if version.storage() { "(storage)" } else { "" }))
+        .collect();
+
+    labels.sort_unstable();
+    labels.join(",")
+}
 
 fn versions(definition: &Value) -> Vec<String> {
     let spec = CustomResourceDefinition::of(definition).spec();
@@ -138,5 +176,38 @@ fn record_stored_version(new: &mut Value) {
 fn refill_stored_versions(new: &mut Value, _: &Value) {
     if CustomResourceDefinition::of(new).status().stored_versions().is_empty() {
         record_stored_version(new);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_matches_upstream() {
+        let definition = json!({
+            "metadata": { "name": "tabs.example.com", "creationTimestamp": "2026-01-01T00:00:00Z" },
+            "spec": {
+                "group": "example.com", "scope": "Cluster", "names": { "kind": "Tab", "shortNames": ["t", "tb"] },
+                "versions": [
+                    { "name": "v2", "served": true }, { "name": "v1", "served": true, "storage": true }, { "name": "v3" },
+                ],
+            },
+            "status": { "conditions": [{ "type": "Established", "status": "True" }] },
+        });
+
+        let cells = CUSTOM_RESOURCE_DEFINITION.cells(&definition, jiff::Timestamp::UNIX_EPOCH);
+        let row = COLUMNS.iter().zip(cells).map(|(column, cell)| json!([column.name, column.priority, cell]));
+        let expect = json!([
+            ["Name", 0, "tabs.example.com"],
+            ["Scope", 0, "Cluster"],
+            ["Versions", 0, "v1(storage),v2"],
+            ["Created At", 0, "2026-01-01T00:00:00Z"],
+            ["Group", 1, "example.com"],
+            ["Kind", 1, "Tab"],
+            ["ShortNames", 1, "t,tb"],
+            ["Established", 1, true],
+        ]);
+        assert_eq!(row.collect::<Value>(), expect);
     }
 }
