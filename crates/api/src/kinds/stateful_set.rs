@@ -37,9 +37,9 @@ pub static STATEFUL_SET: Kind = Kind {
     hooks: Hooks {
         default,
         prepare_create,
-        prepare_update: workload::prepare_update,
+        prepare_update,
         validate: validate::whole,
-        validate_ratcheted: super::pod::template::validate_ratcheted,
+        validate_ratcheted: validate::ratcheted,
         validated_parts: super::SPEC_AND_LABELS,
         validate_update: validate::update,
         validate_subresource: Some(validate::part),
@@ -93,7 +93,7 @@ fn default(object: &mut Value) {
     claims.into_iter().flatten().for_each(default_claim);
 }
 
-/// Defaults the type to `RollingUpdate`. The partition defaults to 0 if `rollingUpdate` is set or the type was
+/// Defaults the type to `RollingUpdate`. The fields of `rollingUpdate` get defaults if it is set or the type was
 /// defaulted.
 fn default_strategy(strategy: &mut Value) {
     if StatefulSetUpdateStrategy::of(strategy).type_().is_empty() {
@@ -104,6 +104,7 @@ fn default_strategy(strategy: &mut Value) {
         && let Some(rolling) = strategy.get_mut("rollingUpdate").and_then(Value::as_object_mut)
     {
         rolling.entry("partition").or_insert_with(|| 0.into());
+        rolling.entry("maxUnavailable").or_insert_with(|| 1.into());
     }
 }
 
@@ -122,10 +123,18 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
     workload::prepare_create(object, json!({ "availableReplicas": 0, "replicas": 0 }));
 }
 
+fn prepare_update(new: &mut Value, old: &Value) {
+    // Earlier releases did not default `maxUnavailable`. Adding it is not a change of the spec.
+    let mut old = old.clone();
+    if let Some(strategy) = old.pointer_mut("/spec/updateStrategy") {
+        default_strategy(strategy);
+    }
+    workload::prepare_update(new, &old);
+}
+
 /// Returns `maxUnavailable` if it is a positive number or a percentage from 1% to 100%.
 ///
-/// Other values are ignored rather than rejected. Kubernetes drops the field without validating it, because its feature
-/// gate is off, so manifests with any value work there.
+/// Other values are ignored. Only earlier releases have stored them.
 #[must_use]
 pub fn max_unavailable(set: &Value) -> Option<&Value> {
     StatefulSet::of(set).spec().update_strategy().rolling_update().max_unavailable_opt().filter(|value| {

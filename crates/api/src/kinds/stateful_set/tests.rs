@@ -9,7 +9,8 @@ const KIND: &Kind = &STATEFUL_SET;
 fn applies_defaults() {
     let made = created(KIND, &json!({}));
     let spec = &made["spec"];
-    assert_eq!(spec["updateStrategy"], json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": 0 } }));
+    let rolling = json!({ "partition": 0, "maxUnavailable": 1 });
+    assert_eq!(spec["updateStrategy"], json!({ "type": "RollingUpdate", "rollingUpdate": rolling }));
     let retained = json!({ "whenDeleted": "Retain", "whenScaled": "Retain" });
     assert_eq!(spec["persistentVolumeClaimRetentionPolicy"], retained);
     let fields = ["podManagementPolicy", "replicas", "revisionHistoryLimit", "serviceName"];
@@ -59,16 +60,46 @@ fn validates_with_upstream_messages() {
 }
 
 #[test]
-fn invalid_max_unavailable_is_ignored_with_a_warning() {
-    let valid = [json!(1), json!(200), json!("100%")].map(|most| (most, true));
-    let invalid = [json!(0), json!(-1), json!("0%"), json!("101%"), json!("1"), json!("")].map(|most| (most, false));
-    for (most, is_valid) in valid.into_iter().chain(invalid) {
-        let change = json!({ "updateStrategy": { "rollingUpdate": { "maxUnavailable": most } } });
-        let set = created(KIND, &change);
-        check(KIND, change, &[]);
-        assert_eq!(max_unavailable(&set), is_valid.then_some(&most));
-        assert_eq!(warnings(&set).iter().any(|text| text.contains("maxUnavailable: ignored")), !is_valid, "{most}");
+fn invalid_max_unavailable_is_rejected_unless_it_is_stored() {
+    for (limit, expect) in [
+        (json!(1), ""),
+        (json!(200), ""),
+        (json!("100%"), ""),
+        (json!(0), "cannot be 0"),
+        (json!("0%"), "cannot be 0"),
+        (json!(-1), "must be greater than or equal to 0"),
+        (json!("101%"), "must not be greater than 100%"),
+        (json!("1"), "a valid percent string"),
+    ] {
+        let set = created(KIND, &json!({ "updateStrategy": { "rollingUpdate": { "maxUnavailable": limit } } }));
+        let mut errors = crate::field::Errors::new();
+        KIND.validate(&set, None, &mut errors);
+        assert_eq!(errors.is_empty(), expect.is_empty(), "{limit}");
+        assert!(errors.0.first().is_none_or(|error| error.detail.starts_with(expect)), "{errors}");
+
+        let mut scaled = set.clone();
+        scaled["spec"]["replicas"] = 5.into();
+        let mut errors = crate::field::Errors::new();
+        KIND.validate(&scaled, Some(&set), &mut errors);
+        assert!(errors.is_empty(), "{errors}");
+
+        let is_ignored = warnings(&scaled).iter().any(|text| text.contains("maxUnavailable: ignored"));
+        assert_eq!(
+            (is_ignored, max_unavailable(&scaled).is_some()),
+            (!expect.is_empty(), expect.is_empty()),
+            "{limit}"
+        );
     }
+}
+
+#[test]
+fn defaulting_max_unavailable_of_a_stored_set_keeps_the_generation() {
+    let mut new = created(KIND, &json!({}));
+    let mut old = new.clone();
+    old["spec"]["updateStrategy"]["rollingUpdate"] = json!({ "partition": 0 });
+
+    prepare_update(&mut new, &old);
+    assert_eq!(crate::meta::generation(&new), 1);
 }
 
 #[test]

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use api_json::{Value, json};
 use api_views::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy, Volume};
 
-use super::super::persistent_volume_claim;
-use super::super::workload::{self, NOT_NEGATIVE, SPEC, SelectorMessages, not_negative};
+use super::super::workload::{self, NOT_NEGATIVE, SPEC, SelectorMessages, not_negative, percent};
+use super::super::{persistent_volume_claim, pod};
 use crate::field::Errors;
 use crate::names;
 
@@ -45,6 +45,27 @@ pub(super) fn whole(object: &Value, errors: &mut Errors) {
     not_negative(object, &SPEC.child("ordinals"), "start", errors);
     validate_service_name(spec.service_name(), errors);
     workload::validate_pods(&with_claims(object), &SELECTOR_MESSAGES, errors);
+}
+
+pub(super) fn ratcheted(object: &Value, errors: &mut Errors) {
+    pod::template::validate_ratcheted(object, errors);
+
+    let strategy = StatefulSet::of(object).spec().update_strategy();
+    if let ("RollingUpdate", Some(limit)) = (strategy.type_(), strategy.rolling_update().max_unavailable_opt()) {
+        validate_max_unavailable(limit, errors);
+    }
+}
+
+fn validate_max_unavailable(limit: &Value, errors: &mut Errors) {
+    let strategy = SPEC.child("updateStrategy");
+    let rolling = strategy.child("rollingUpdate");
+    let at = rolling.child("maxUnavailable");
+
+    percent::validate(limit, &at, errors);
+    if percent::plain(limit) == 0 {
+        errors.invalid(&at, limit.clone(), "cannot be 0");
+    }
+    percent::validate_at_most_100(limit, &at, errors);
 }
 
 fn validate_policy(policy: &str, errors: &mut Errors) {

@@ -239,29 +239,14 @@ impl Set<'_> {
     fn roll(&self, slots: &[Slot]) -> Vec<Action> {
         let partition = usize::try_from(self.set.spec().update_strategy().rolling_update().partition());
         let Some(slots) = slots.get(partition.unwrap_or_default()..) else { return Vec::new() };
-        match max_unavailable(self.set.as_value()) {
-            Some(limit) => self.roll_several(slots, percent::of(limit, self.desired_replicas(), false).max(1)),
-            None => self.roll_one(slots).into_iter().collect(),
-        }
-    }
-
-    /// Deletes the highest outdated pod, unless a pod above it is unhealthy.
-    fn roll_one(&self, slots: &[Slot]) -> Option<Action> {
-        for slot in slots.iter().rev() {
-            let pod = slot.pod.as_ref()?;
-            if self.is_old(pod) && !pod.is_being_deleted() {
-                return Some(self.delete_pod(pod));
-            }
-            if !self.is_healthy(pod) {
-                return None;
-            }
-        }
-        None
+        let limit =
+            max_unavailable(self.set.as_value()).map(|limit| percent::of(limit, self.desired_replicas(), false));
+        self.delete_outdated(slots, limit.unwrap_or(1).max(1))
     }
 
     /// Deletes outdated pods, highest first, within `maxUnavailable`. Unhealthy outdated pods count only once they are
     /// being replaced, so a broken revision can be rolled back.
-    fn roll_several(&self, slots: &[Slot], limit: i64) -> Vec<Action> {
+    fn delete_outdated(&self, slots: &[Slot], limit: i64) -> Vec<Action> {
         let is_old = |pod: &Pod| self.is_old(pod) && !pod.is_being_deleted();
         let is_missing = |slot: &&Slot| slot.pod.as_ref().is_none_or(|pod| !is_old(pod) && !self.is_healthy(pod));
         let missing = slots.iter().filter(is_missing).count();
