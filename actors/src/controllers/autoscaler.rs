@@ -180,14 +180,10 @@ impl Autoscaler {
             Err(error) => outcome.no_scale(&error.to_string()),
         }
 
-        if outcome.status != *autoscaler.status() {
-            let mut changed = autoscaler.to_value();
-            changed["status"] = outcome.status.clone();
-            // No other writer owns the status, so concurrent changes to the object do not matter.
-            meta::set_resource_version(&mut changed, "");
-            if let Err(error) = run.client.update(&HORIZONTAL_POD_AUTOSCALER, "status", &changed).await {
-                debug!(%error, autoscaler = %record.key, "failed to update HorizontalPodAutoscaler status");
-            }
+        if outcome.status != *autoscaler.status()
+            && let Err(error) = write_status(&run.client, &autoscaler, &outcome).await
+        {
+            debug!(%error, autoscaler = %record.key, "failed to update HorizontalPodAutoscaler status");
         }
 
         for event in outcome.events(&autoscaler) {
@@ -227,7 +223,15 @@ impl Autoscaler {
             now,
         };
         if let Some(rescale) = hpa::decide(&input, &mut history, outcome) {
-            match target.resize(&run.client, &rescale).await {
+            let resized = async {
+                if rescale.replicas == 0 {
+                    outcome.scaling_to_zero();
+                    write_status(&run.client, autoscaler, outcome).await?;
+                }
+                target.resize(&run.client, &rescale).await
+            };
+
+            match resized.await {
                 Ok(()) => {
                     let from = scale.spec().replicas();
                     info!(autoscaler = %record.key, from, to = rescale.replicas, reason = %rescale.reason, "scaled");
@@ -276,6 +280,18 @@ impl Autoscaler {
 
 fn user() -> User {
     User::service_account("kube-system", ACCOUNT, "")
+}
+
+async fn write_status(
+    client: &Client,
+    autoscaler: &HorizontalPodAutoscaler,
+    outcome: &Outcome,
+) -> Result<(), ApiError> {
+    let mut changed = autoscaler.to_value();
+    changed["status"] = outcome.status.clone();
+    // No other writer owns the status, so concurrent changes to the object do not matter.
+    meta::set_resource_version(&mut changed, "");
+    client.update(&HORIZONTAL_POD_AUTOSCALER, "status", &changed).await.map(drop)
 }
 
 /// Returns the pods in `namespace` that match `selector`.

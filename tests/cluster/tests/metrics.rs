@@ -76,7 +76,9 @@ kind: HorizontalPodAutoscaler
 metadata: { name: queue }
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: queue }
+  minReplicas: 0
   maxReplicas: 4
+  behavior: { scaleDown: { stabilizationWindowSeconds: 0 } }
   metrics:
   - type: External
     external:
@@ -109,6 +111,24 @@ const GROWN: &[KubectlCase] = &[
     ),
     row("describe -n NS hpa object", &["metric requests", "above target", "\"requests\" on Service/web"]),
     row("describe -n NS hpa queue", &["external metric queue", "above target", "TooManyReplicas"]),
+];
+
+const AT_ZERO: &[KubectlCase] = &[
+    becomes("get -n NS deployment queue", &["0/0"]),
+    becomes("describe -n NS hpa queue", &["the HPA controller scaled the workload to zero", "New size: 0"]),
+];
+
+const BACK_FROM_ZERO: &[KubectlCase] = &[
+    becomes("get -n NS deployment queue", &["2/2"]),
+    becomes("describe -n NS hpa queue", &["NotScaledToZero"]),
+    // A change of the spec has a new generation, and a user's scaling to zero disables the autoscaler.
+    row(r#"patch -n NS hpa queue -p {"spec":{"maxReplicas":3}}"#, &["patched"]),
+    row("scale -n NS deployment queue --replicas=0", &["scaled"]),
+    becomes("describe -n NS hpa queue", &["ScalingDisabled"]),
+    row(
+        "get -n NS hpa queue -o jsonpath={.status.observedGeneration}/{.status.conditions[0].observedGeneration}",
+        &["2/2"],
+    ),
 ];
 
 /// The adapter's process.
@@ -152,6 +172,12 @@ fn deployments_scale_on_custom_and_external_metrics() {
     step("the Deployments scale up", || all(GROWN));
     step("the Deployments scale down", || {
         set_metric("requests", 5)?;
+        set_metric("queue", 0)?;
         becomes("get -n NS deployment pods", &["1/1"]).run(&kubectl, "a")
+    });
+    step("an empty queue scales its Deployment to zero", || all(AT_ZERO));
+    step("new messages scale it up from zero", || {
+        set_metric("queue", 150)?;
+        all(BACK_FROM_ZERO)
     });
 }

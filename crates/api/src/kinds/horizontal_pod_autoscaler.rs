@@ -7,8 +7,8 @@ use api_views::{HorizontalPodAutoscaler, MetricSpec, MetricStatus, MetricTarget,
 use jiff::Timestamp;
 
 use super::columns::{AGE, NAME, NONE, UNKNOWN};
-use super::read::{carry_over, child};
-use super::workload::{fill, not_negative};
+use super::read::child;
+use super::workload::{self, fill, not_negative};
 use super::{Column, Ctx, Hooks, Kind, OtherVersion, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 
@@ -55,10 +55,7 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     hooks: Hooks {
         default: |autoscaler| v1::as_v2(autoscaler, default),
         prepare_create: |autoscaler, ctx| v1::as_v2(autoscaler, |autoscaler| prepare_create(autoscaler, ctx)),
-        prepare_update: |new, old| {
-            prepare_update(new, old);
-            v1::keep_annotated(new, old, "status");
-        },
+        prepare_update: v1::prepare_update,
         validate: |autoscaler, errors| {
             v1::as_v2(&mut autoscaler.clone(), |autoscaler| validate::autoscaler(autoscaler, errors))
         },
@@ -92,7 +89,7 @@ pub static HORIZONTAL_POD_AUTOSCALER_V2BETA2: Kind = Kind {
 const HOOKS: Hooks = Hooks {
     default,
     prepare_create,
-    prepare_update,
+    prepare_update: workload::prepare_update,
     validate: validate::autoscaler,
     validate_subresource: Some(|_, new, _, errors| counts(new, errors)),
     ..Hooks::NONE
@@ -235,11 +232,7 @@ fn cpu_metric(percent: i64) -> Value {
 }
 
 fn prepare_create(autoscaler: &mut Value, _: &Ctx) {
-    autoscaler["status"] = json!({ "desiredReplicas": 0, "currentMetrics": null });
-}
-
-fn prepare_update(new: &mut Value, old: &Value) {
-    carry_over(new, old, "status");
+    workload::prepare_create(autoscaler, json!({ "desiredReplicas": 0, "currentMetrics": null }));
 }
 
 fn counts(autoscaler: &Value, errors: &mut Errors) {

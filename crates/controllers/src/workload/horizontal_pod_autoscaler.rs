@@ -2,8 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#algorithm-details>.
 //!
 //! Unlike a [`crate::Controller`], the autoscaler needs metrics and keeps state. The runner fetches the metrics, keeps
-//! the [`ScalingHistory`] and calls [`decide`]. Messages match upstream, because users search for them. Scaling to zero
-//! is not implemented; upstream disables it too.
+//! the [`ScalingHistory`] and calls [`decide`]. Messages match upstream, because users search for them.
 
 mod behavior;
 mod calculate;
@@ -28,7 +27,7 @@ use error::ProposalError;
 use jiff::Timestamp;
 pub use metrics::{MetricScope, metric_path};
 
-use crate::workload::PendingEvent;
+use crate::workload::{PendingEvent, set_count};
 
 /// The inputs of a scaling decision.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +52,8 @@ pub struct Outcome {
     /// The new status.
     pub status: Value,
     pending_events: Vec<PendingEvent>,
+    /// The generation of the autoscaler that the status describes.
+    generation: i64,
     now: Timestamp,
 }
 
@@ -67,6 +68,9 @@ pub struct Rescale {
 
 /// The Event source.
 const COMPONENT: &str = "horizontal-pod-autoscaler";
+
+/// The condition that tells a target that the autoscaler scaled to zero from one that a user scaled to zero.
+const SCALED_TO_ZERO: &str = "ScaledToZero";
 
 /// Returns the kind of the scale target.
 ///
@@ -92,11 +96,17 @@ fn any_version(catalog: &Catalog, group: &str, kind: &str) -> Result<&'static Ki
     served.ok_or_else(|| LookupError::UnknownKind { group: group.to_owned(), kind: kind.to_owned() })
 }
 
-/// Returns whether the decision needs metrics. It does not if the target is scaled to zero or is outside the bounds.
+/// Returns whether the decision needs metrics. It does not if scaling is disabled or the target is outside the bounds.
 #[must_use]
 pub fn needs_metrics(autoscaler: &HorizontalPodAutoscaler, scale: &Scale) -> bool {
     let current = scale.spec().replicas();
-    current != 0 && (min_replicas(autoscaler)..=autoscaler.spec().max_replicas()).contains(&current)
+    !is_disabled(autoscaler, current)
+        && (min_replicas(autoscaler)..=autoscaler.spec().max_replicas()).contains(&current)
+}
+
+/// Returns whether a user has scaled the target to zero, which disables the autoscaler.
+fn is_disabled(autoscaler: &HorizontalPodAutoscaler, current: i64) -> bool {
+    current == 0 && !condition::holds(autoscaler.as_value(), SCALED_TO_ZERO)
 }
 
 fn min_replicas(autoscaler: &HorizontalPodAutoscaler) -> i64 {
@@ -115,7 +125,12 @@ pub fn decide(input: &ScalingInput<'_>, history: &mut ScalingHistory, outcome: &
     history.begin(current, input.now);
     outcome.status["currentMetrics"] = Value::Null;
 
-    let rescale = if current == 0 {
+    // A user has scaled the target up, or scaling it to zero has failed.
+    if current > 0 && condition::holds(autoscaler.as_value(), SCALED_TO_ZERO) {
+        outcome.not_scaled_to_zero();
+    }
+
+    let rescale = if is_disabled(autoscaler, current) {
         let message = "scaling is disabled since the replica count of the target is zero";
         outcome.active("False", "ScalingDisabled", message.to_owned());
         None
@@ -247,7 +262,10 @@ impl Outcome {
     /// Starts from the autoscaler's current status.
     #[must_use]
     pub fn of(autoscaler: &HorizontalPodAutoscaler, now: Timestamp) -> Self {
-        Self { status: autoscaler.status().to_value(), pending_events: Vec::new(), now }
+        let generation = autoscaler.metadata().generation();
+        let mut status = autoscaler.status().to_value();
+        set_count(&mut status, "observedGeneration", generation);
+        Self { status, pending_events: Vec::new(), generation, now }
     }
 
     /// Records that the target's scale could not be read.
@@ -255,6 +273,18 @@ impl Outcome {
         self.pending_events.push(PendingEvent::warning("FailedGetScale", why.to_owned()));
         let message = format!("the HPA controller was unable to get the target's current scale: {why}");
         self.able("False", "FailedGetScale", message);
+    }
+
+    /// Records that the target is about to be scaled to zero. The status must be stored before the target is scaled.
+    /// Otherwise a leader change in between would leave the target at zero, as if a user had scaled it.
+    pub fn scaling_to_zero(&mut self) {
+        let message = "the HPA controller scaled the workload to zero";
+        self.set(SCALED_TO_ZERO, "True", "ScaledToZero", message.to_owned());
+    }
+
+    fn not_scaled_to_zero(&mut self) {
+        let message = "the HPA controller did not scale the workload to zero";
+        self.set(SCALED_TO_ZERO, "False", "NotScaledToZero", message.to_owned());
     }
 
     /// Records a successful rescale.
@@ -266,6 +296,9 @@ impl Outcome {
         let message = format!("the HPA controller was able to update the target scale to {replicas}");
         self.able("True", "SucceededRescale", message);
         self.status["lastScaleTime"] = meta::time(self.now).into();
+        if *replicas > 0 {
+            self.not_scaled_to_zero();
+        }
     }
 
     /// Records a failed rescale. The previous desired count stays.
@@ -301,12 +334,13 @@ impl Outcome {
     }
 
     fn set(&mut self, kind: &str, status: &str, reason: &str, message: String) {
-        let updated = json!({ "type": kind, "status": status, "reason": reason, "message": message });
+        let mut updated = json!({ "type": kind, "status": status, "reason": reason, "message": message });
+        set_count(&mut updated, "observedGeneration", self.generation);
         condition::set(&mut self.status, updated, self.now);
     }
 
     fn set_replicas(&mut self, current: i64, desired: i64) {
-        crate::workload::set_count(&mut self.status, "currentReplicas", current);
+        set_count(&mut self.status, "currentReplicas", current);
         self.status["desiredReplicas"] = desired.into();
     }
 }

@@ -49,6 +49,52 @@ fn rejects_invalid_specs() {
 }
 
 #[test]
+fn zero_replicas_need_an_object_or_external_metric() {
+    let value = json!({ "type": "Value", "value": "5" });
+    let external = json!({ "type": "External", "external": { "metric": { "name": "a" }, "target": value } });
+    let source = json!({ "describedObject": target("a"), "metric": { "name": "a" }, "target": value });
+    let object = json!({ "type": "Object", "object": source });
+    let forbidden = "spec.metrics: Forbidden: must specify at least one Object or External metric to support scaling \
+                     to zero replicas";
+
+    for (min, metrics, expect) in [
+        (0, json!([external]), ""),
+        (0, json!([cpu_metric(50), object]), ""),
+        (0, json!([cpu_metric(50)]), forbidden),
+        (-1, json!([external]), "spec.minReplicas: Invalid value: -1: must be greater than or equal to 0"),
+    ] {
+        let spec = json!({ "minReplicas": min, "maxReplicas": 1, "scaleTargetRef": target("web"), "metrics": metrics });
+        let mut errors = Errors::new();
+        validate::autoscaler(&defaulted(spec), &mut errors);
+        assert_eq!(errors.0.iter().map(ToString::to_string).collect::<String>(), expect);
+    }
+}
+
+#[test]
+fn generation_counts_spec_changes_in_every_version() {
+    let mut stored = defaulted(json!({ "maxReplicas": 3, "scaleTargetRef": target("web") }));
+    prepare_create(&mut stored, &Ctx { now: Timestamp::UNIX_EPOCH });
+
+    for kind in [&HORIZONTAL_POD_AUTOSCALER, &HORIZONTAL_POD_AUTOSCALER_V1] {
+        for (change, generation) in [
+            (json!({ "metadata": { "annotations": { "a": "b" } } }), 1),
+            (json!({ "status": { "conditions": [{ "type": "AbleToScale", "status": "True" }] } }), 1),
+            (json!({ "spec": { "maxReplicas": 4 } }), 2),
+            (json!({ "spec": { "behavior": { "scaleUp": { "selectPolicy": "Min" } } } }), 2),
+        ] {
+            let mut old = stored.clone();
+            let mut new = stored.clone();
+            crate::patch::merge_parsed(&mut new, &change);
+            kind.from_storage(&mut old);
+            kind.from_storage(&mut new);
+
+            (kind.hooks.prepare_update)(&mut new, &old);
+            assert_eq!(crate::meta::generation(&new), generation, "{}: {change}", kind.version);
+        }
+    }
+}
+
+#[test]
 fn v1_conversion_is_lossless() {
     let pods = json!({ "type": "Pods", "pods": { "metric": { "name": "rps" }, "target": { "type": "AverageValue", "averageValue": "5" } } });
     let spec =

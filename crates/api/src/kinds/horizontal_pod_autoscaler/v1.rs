@@ -4,7 +4,7 @@
 
 use api_json::{Value, json};
 
-use super::super::read::{items, text};
+use super::super::read::{carry_over, items, text};
 use super::annotations::Carried;
 use super::{cpu_metric, object};
 use crate::meta;
@@ -101,6 +101,21 @@ pub(super) fn as_v2(autoscaler: &mut Value, act: impl FnOnce(&mut Value)) {
     to_storage(autoscaler);
     act(autoscaler);
     from_storage(autoscaler);
+}
+
+/// Restores the status, and increments the generation if the spec changed. Parts of both are in annotations.
+pub(super) fn prepare_update(new: &mut Value, old: &Value) {
+    carry_over(new, old, "status");
+    keep_annotated(new, old, "status");
+
+    let stored_spec = |autoscaler: &Value| {
+        let mut v2 = autoscaler.clone();
+        to_storage(&mut v2);
+        v2["spec"].take()
+    };
+    if stored_spec(new) != stored_spec(old) {
+        meta::set_generation(new, meta::generation(old) + 1);
+    }
 }
 
 /// Resets the annotations that carry fields of `part`, which is `spec` or `status`, for a write that may not change it.

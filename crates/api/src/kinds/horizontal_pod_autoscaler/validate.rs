@@ -26,8 +26,8 @@ pub(super) fn autoscaler(hpa: &Value, errors: &mut Errors) {
     let min = spec.min_replicas_opt();
     let max = spec.max_replicas();
 
-    if let Some(min) = min.filter(|min| *min < 1) {
-        errors.invalid(&SPEC.child("minReplicas"), min, "must be greater than or equal to 1");
+    if let Some(min) = min.filter(|min| *min < 0) {
+        errors.invalid(&SPEC.child("minReplicas"), min, "must be greater than or equal to 0");
     }
 
     let path = SPEC.child("maxReplicas");

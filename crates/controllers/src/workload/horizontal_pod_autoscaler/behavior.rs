@@ -224,8 +224,8 @@ impl ScalingHistory {
 fn step_up(from: i64, policy: &HPAScalingPolicy) -> i64 {
     let value = policy.value();
     match policy.type_() {
-        // Round up, or a small replica count would never grow.
-        "Percent" => (from as f64 * (1.0 + value as f64 / 100.0)).ceil() as i64,
+        // Round up, or a small replica count would never grow. No percentage of zero would grow at all.
+        "Percent" => ((from as f64 * (1.0 + value as f64 / 100.0)).ceil() as i64).max(1),
         _ => from + value,
     }
 }

@@ -166,6 +166,9 @@ impl<'a> ReplicaCalculator<'a> {
     /// Scales the number of ready pods by the ratio of a single value to its target.
     pub(super) fn by_value(&self, value: i64, target: i64) -> Result<Estimate<i64>, MetricError> {
         let ratio = value as f64 / target as f64;
+        if self.current == 0 {
+            return Ok(Estimate { replicas: round_up(ratio), observed: value });
+        }
         if self.tolerates(ratio) {
             return Ok(Estimate { replicas: self.current, observed: value });
         }
@@ -174,15 +177,17 @@ impl<'a> ReplicaCalculator<'a> {
         }
 
         let ready = self.pods.iter().filter(|pod| pod.status().phase() == "Running" && is_ready(pod)).count();
-        Ok(Estimate { replicas: round_up(ratio * ready as f64), observed: value })
+        // While there is work, pods that are still starting must not be scaled back to zero.
+        let replicas = round_up(ratio * ready as f64).max(i64::from(value > 0));
+        Ok(Estimate { replicas, observed: value })
     }
 
     /// Scales on a single value divided among the pods.
     pub(super) fn by_share(&self, value: i64, target: i64) -> Estimate<i64> {
         let status_replicas = self.status_replicas.max(1);
         let ratio = value as f64 / (target as f64 * status_replicas as f64);
-        let replicas =
-            if self.tolerates(ratio) { self.status_replicas } else { round_up(value as f64 / target as f64) };
+        let is_tolerated = self.status_replicas > 0 && self.tolerates(ratio);
+        let replicas = if is_tolerated { self.status_replicas } else { round_up(value as f64 / target as f64) };
         Estimate { replicas, observed: (value as f64 / status_replicas as f64).ceil() as i64 }
     }
 

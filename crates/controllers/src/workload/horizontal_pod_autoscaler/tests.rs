@@ -273,6 +273,78 @@ fn scales_on_object_and_external_metrics() {
     assert!(metric_path(&each, about, |_, _| false).is_err_and(|why| why.to_string().contains("registered")));
 }
 
+/// Returns a case that may scale to zero at once, on an external metric with this value and a target of 10.
+fn queue(size: i64, target_field: &str, value: &str) -> Case {
+    let target = json!({ target_field: "10" });
+    let metric = json!({ "type": "External", "external": { "metric": { "name": "queue" }, "target": target } });
+    let up = rules(0, "Max", json!([{ "type": "Pods", "value": 4, "periodSeconds": 15 }]));
+    let behavior = json!({ "scaleUp": up, "scaleDown": rules(0, "Max", json!([percent(100, 15)])) });
+
+    let case =
+        case(size, "0").spec("minReplicas", 0.into()).spec("metrics", json!([metric])).spec("behavior", behavior);
+    case.with(|case| case.responses = vec![Ok(json!({ "items": [{ "value": value }] }))])
+}
+
+/// Marks the target as scaled to zero by the autoscaler.
+fn marked(case: Case) -> Case {
+    case.with(|case| case.autoscaler["status"]["conditions"] = json!([{ "type": SCALED_TO_ZERO, "status": "True" }]))
+}
+
+#[test]
+fn scales_to_and_from_zero() {
+    let fine = [READY, VALID, WITHIN];
+    for field in ["value", "averageValue"] {
+        check("no work", queue(2, field, "0"), Some(0), fine);
+        check("still no work", marked(queue(0, field, "0")), None, fine);
+        check("a little work", marked(queue(0, field, "1")), Some(1), fine);
+        check("work within the tolerance", marked(queue(0, field, "10")), Some(1), fine);
+        check("much work", marked(queue(0, field, "25")), Some(3), fine);
+        check("scaled to zero by a user", queue(0, field, "25"), None, ["SucceededGetScale", "ScalingDisabled", ""]);
+
+        let starting = queue(1, field, "5").with(|case| case.pods = vec![pod("p0", "Pending")]);
+        check("the first pod is starting", starting, None, fine);
+    }
+
+    let idle = |value: &str| marked(queue(0, "value", value));
+    check("minReplicas was raised", idle("0").spec("minReplicas", 2.into()), Some(2), ["SucceededGetScale", "", ""]);
+
+    let doubling = json!({ "scaleUp": rules(0, "Max", json!([percent(100, 15)])) });
+    check("only a percentage", idle("25").spec("behavior", doubling), Some(1), [READY, VALID, "ScaleUpLimit"]);
+
+    let with_cpu = idle("25").with(|case| {
+        case.autoscaler["spec"]["metrics"].as_array_mut().unwrap().push(cpu(50));
+        case.responses.push(used(&[]));
+    });
+    check("there is no CPU usage without pods", with_cpu, Some(3), fine);
+}
+
+#[test]
+fn scaled_to_zero_holds_only_while_the_target_is_at_zero() {
+    let holds = |outcome: &Outcome| condition::holds(&json!({ "status": outcome.status }), SCALED_TO_ZERO);
+
+    let (rescale, mut outcome) = queue(2, "value", "0").decide();
+    outcome.scaling_to_zero();
+    outcome.scaled(&rescale.unwrap());
+    assert!(holds(&outcome));
+
+    let (rescale, mut outcome) = marked(queue(0, "value", "25")).decide();
+    assert!(holds(&outcome), "a failed scale-up is repeated");
+    outcome.scaled(&rescale.unwrap());
+    assert!(!holds(&outcome));
+
+    let (rescale, outcome) = marked(queue(1, "value", "10")).decide();
+    assert!(rescale.is_none() && !holds(&outcome), "a user has scaled the target up");
+}
+
+#[test]
+fn status_and_conditions_have_the_observed_generation() {
+    let (_, outcome) = case(2, "50m").with(|case| case.autoscaler["metadata"]["generation"] = 3.into()).decide();
+    let status = api_views::HorizontalPodAutoscalerStatus::of(&outcome.status);
+
+    let generations: Vec<i64> = status.conditions().iter().map(|entry| entry.observed_generation()).collect();
+    assert_eq!((status.observed_generation(), generations), (3, vec![3, 3, 3]));
+}
+
 fn percent(value: i64, seconds: i64) -> Value {
     json!({ "type": "Percent", "value": value, "periodSeconds": seconds })
 }
