@@ -6,6 +6,7 @@
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
 use api_json::{Value, json};
+use api_views::Pod;
 use jiff::Timestamp;
 
 use super::read::{carry_over, items, owner_uids, text};
@@ -17,6 +18,7 @@ pub mod amounts;
 pub mod binding;
 pub mod deletion;
 pub mod features;
+pub mod pod_level;
 pub mod qos;
 pub mod template;
 pub mod tolerations;
@@ -178,6 +180,7 @@ const GATED: Condition<'static> = Condition {
 };
 
 fn prepare_create(pod: &mut Value, ctx: &Ctx) {
+    pod_level::default(Pod::of_mut(pod));
     let class = qos::class(pod);
     pod["status"] = json!({ "phase": "Pending", "qosClass": class });
     if !super::read::items(pod, "/spec/schedulingGates").is_empty() {
@@ -202,6 +205,13 @@ fn prepare_update(new: &mut Value, old: &Value) {
     }
 
     tolerations::carry_over(new, old);
+    pod_level::carry_over(Pod::of_mut(new), Pod::of(old));
+    count_generation(new, old);
+}
+
+fn complete_resize(new: &mut Value, old: &Value) {
+    pod_level::carry_over(Pod::of_mut(new), Pod::of(old));
+    pod_level::default(Pod::of_mut(new));
     count_generation(new, old);
 }
 

@@ -364,6 +364,20 @@ async fn limit_range_applies_to_pod_level_resources() {
     assert_eq!(code_and_text(patch(&admin, "p", "resize", json!({ "spec": sized("3") })).await), (403, why.to_owned()));
 }
 
+#[tokio::test]
+async fn pod_level_defaults_follow_limit_range_defaults() {
+    let (_server, admin) = cluster().await;
+    let limits = json!([
+        { "type": "Container", "defaultRequest": { "cpu": "500m" } }, { "type": "Pod", "min": { "memory": "1Gi" } },
+    ]);
+    let range = json!({ "metadata": { "name": "r" }, "spec": { "limits": limits } });
+    admin.create(&api::kinds::limit_range::LIMIT_RANGE, "default", &range).await.unwrap();
+
+    create(&admin, "p", json!({ "resources": { "limits": { "cpu": "2", "memory": "1Gi" } } })).await.unwrap();
+    let stored = admin.get(&POD, "default", "p").await.unwrap();
+    assert_eq!(stored["spec"]["resources"]["requests"], json!({ "cpu": "500m", "memory": "1Gi" }));
+}
+
 #[tokio::test(start_paused = true)]
 async fn applied_pod_waits_for_the_default_service_account() {
     let (_server, admin) = cluster().await;

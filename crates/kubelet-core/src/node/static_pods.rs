@@ -45,6 +45,7 @@ pub fn static_pod(text: &str, node_name: &str) -> Result<Pod, StaticPodError> {
 
     let mut pod = bind_to_node(&file, node_name)?;
     POD.default(pod.as_value_mut());
+    api::kinds::pod::pod_level::default(&mut pod);
 
     let mut errors = Errors::new();
     object_meta::validate(pod.as_value(), true, check_name, &mut errors);

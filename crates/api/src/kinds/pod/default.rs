@@ -6,7 +6,6 @@ use api_json::{Map, Value, json};
 
 use super::super::persistent_volume_claim;
 use super::super::read::child;
-use super::amounts;
 use crate::memo::{self, Fact};
 
 type Object = Map;
@@ -47,9 +46,6 @@ pub(super) fn pod(pod: &mut Value) {
         Fact::PodDefaults.ensure(spec, pod_spec);
     }
 
-    // The order matters: pod-level requests come from the containers' requests and from the huge page limits.
-    pod_huge_pages(pod);
-    pod_requests(pod);
     status(pod);
 }
 
@@ -217,51 +213,6 @@ fn fill_requests(resources: &mut Object) {
         for (name, amount) in limits {
             requests.entry(name).or_insert(amount);
         }
-    }
-}
-
-/// If the pod has pod-level resources, defaults its pod-level huge page limits to the containers' total.
-fn pod_huge_pages(pod: &mut Value) {
-    let spec = &pod["spec"];
-    if !amounts::has_pod_level_resources(spec) {
-        return;
-    }
-
-    let is_unset = |name: &str| ["requests", "limits"].iter().all(|part| spec["resources"][part].get(name).is_none());
-    let missing =
-        amounts::limits(spec).into_iter().filter(|(name, _)| name.starts_with("hugepages-") && is_unset(name));
-    let missing: Vec<(String, Value)> = missing.map(|(name, sum)| (name.to_owned(), sum.to_string().into())).collect();
-    if missing.is_empty() {
-        return;
-    }
-
-    if let Some(limits) = pod.pointer_mut("/spec/resources").and_then(|resources| child(resources, "limits")) {
-        limits.extend(missing);
-    }
-}
-
-/// If the pod has pod-level limits, defaults its pod-level requests to the containers' total, or else to those limits.
-fn pod_requests(pod: &mut Value) {
-    let Some(limits) = pod.pointer("/spec/resources/limits").and_then(Value::as_object) else { return };
-    if limits.is_empty() {
-        return;
-    }
-
-    let limits = limits.clone();
-    let shared = |name: &str| matches!(name, "cpu" | "memory");
-    let totals = pod.get("spec").map(amounts::requests).unwrap_or_default();
-    let totals: Vec<(String, Value)> = totals
-        .into_iter()
-        .filter(|(name, _)| shared(name))
-        .map(|(name, amount)| (name.to_owned(), amount.to_string().into()))
-        .collect();
-
-    let Some(requests) = pod.pointer_mut("/spec/resources").and_then(|resources| child(resources, "requests")) else {
-        return;
-    };
-    let supported = limits.into_iter().filter(|(name, _)| shared(name) || name.starts_with("hugepages-"));
-    for (name, amount) in totals.into_iter().chain(supported) {
-        requests.entry(name).or_insert(amount);
     }
 }
 

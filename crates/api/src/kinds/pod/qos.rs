@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use api_json::Value;
+use api_json::{Map, Value};
+use api_views::{Container, Pod, ResourceRequirements};
 
-use super::super::read::{entries, items};
+use super::amounts::has_pod_level_resources;
 use crate::quantity::Quantity;
 
 /// The resources that determine the class.
@@ -17,20 +18,20 @@ type Amounts<'a> = BTreeMap<&'a str, Quantity>;
 /// Returns the pod's class: `Guaranteed`, `Burstable` or `BestEffort`.
 #[must_use]
 pub fn class(pod: &Value) -> &'static str {
-    let pod_level = pod.pointer("/spec/resources");
-    let parts = ["/spec/containers", "/spec/initContainers"].iter().flat_map(|list| items(pod, list));
-    // Pod-level resources, if there are any, decide alone.
-    let parts: Vec<&Value> = match pod_level {
-        Some(pod_level) => vec![pod_level],
-        None => parts.filter_map(|container| container.get("resources").or(Some(&Value::Null))).collect(),
+    let spec = Pod::of(pod).spec();
+    // Pod-level requests or limits, if there are any, decide alone.
+    let parts: Vec<&ResourceRequirements> = if has_pod_level_resources(spec.as_value()) {
+        vec![spec.resources()]
+    } else {
+        spec.containers().iter().chain(spec.init_containers()).map(Container::resources).collect()
     };
 
     let mut requests = Amounts::new();
     let mut limits = Amounts::new();
     let mut guaranteed = true;
     for part in parts {
-        add(&mut requests, part, "/requests");
-        guaranteed &= add(&mut limits, part, "/limits") == COUNTED.len();
+        add(&mut requests, part.requests());
+        guaranteed &= add(&mut limits, part.limits()) == COUNTED.len();
     }
 
     if requests.is_empty() && limits.is_empty() {
@@ -42,10 +43,12 @@ pub fn class(pod: &Value) -> &'static str {
     }
 }
 
-/// Adds the non-zero CPU and memory amounts of `part` to `sum`, and returns how many there were.
-fn add<'a>(sum: &mut Amounts<'a>, part: &'a Value, which: &str) -> usize {
+/// Adds the non-zero CPU and memory amounts of `list` to `sum`, and returns how many there were.
+fn add<'a>(sum: &mut Amounts<'a>, list: &'a Map) -> usize {
     let mut count = 0;
-    for (name, amount) in entries(part, which).filter(|(name, _)| COUNTED.contains(name)) {
+    for (name, amount) in
+        list.iter().map(|(name, amount)| (name.as_str(), amount)).filter(|(name, _)| COUNTED.contains(name))
+    {
         let Some(amount) = Quantity::from_json(amount).ok().filter(|amount| !amount.is_zero()) else { continue };
         count += 1;
         let total = sum.get(name).map_or_else(|| amount.clone(), |known| known.plus(&amount));

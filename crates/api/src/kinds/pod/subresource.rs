@@ -8,7 +8,7 @@ use api_json::Value;
 
 use super::super::read::{child, items, text};
 use super::super::{CREATE, Subresource, writable};
-use super::{TYPE, count_generation};
+use super::{TYPE, complete_resize, count_generation};
 
 /// All pod subresources, sorted by name.
 pub(super) const ALL: &[Subresource] = &[
@@ -40,7 +40,7 @@ pub(super) const ALL: &[Subresource] = &[
     Subresource { name: "log", verbs: &["get"], ..BASE },
     Subresource { name: "portforward", kind: "PodPortForwardOptions", type_name: "", verbs: CONNECT, ..BASE },
     Subresource::proxy("PodProxyOptions"),
-    Subresource { name: "resize", writable: writable::POD_RESIZE, complete: count_generation, ..BASE },
+    Subresource { name: "resize", writable: writable::POD_RESIZE, complete: complete_resize, ..BASE },
     Subresource { writable: writable::POD_STATUS, complete: restore_omitted_status, ..BASE },
 ];
 

@@ -1,6 +1,7 @@
 //! LimitRanger: applies the defaults and limits of LimitRanges to pods. The check for PersistentVolumeClaims is in `storage`.
 
 use api::kinds::limit_range::LIMIT_RANGE;
+use api::kinds::pod::pod_level;
 use api::limits;
 use api_json::Value;
 use api_views::Pod;
@@ -17,7 +18,10 @@ pub(super) fn limit_ranges(view: &View, pod: &mut Pod) -> Guards {
         limits::fill(range, pod.as_value_mut());
     }
 
-    check_ranges(&ranges, pod)?;
+    // The limits apply to the pod as it will be stored, but later admission must not see the pod-level defaults yet.
+    let mut completed = pod.clone();
+    pod_level::default(&mut completed);
+    check_ranges(&ranges, &completed)?;
     Ok(guards)
 }
 

@@ -23,7 +23,8 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
         return errors.forbidden(&Path::new(""), why);
     }
 
-    if qos::class(new) != text(old, "/status/qosClass") {
+    // The status of a pod from an earlier release may have the wrong class, if its pod-level resources are empty.
+    if ![text(old, "/status/qosClass"), qos::class(old)].contains(&qos::class(new)) {
         let class = text(new, "/status/qosClass");
         errors.invalid(&SPEC, class, "Pod QOS Class may not change as a result of resizing");
     }
@@ -70,10 +71,6 @@ fn pairs<'a>(
 
 fn pod_level(new: &Value, old: &Value, errors: &mut Errors) {
     let path = SPEC.child("resources");
-    if new.get("resources").is_none() && !old["resources"].as_object().is_none_or(api_json::Map::is_empty) {
-        return errors.forbidden(&path, "pod-level resources cannot be removed");
-    }
-
     none_removed(new, old, "pod-level resource", &path, errors);
     if !fixed_amounts(new).eq(fixed_amounts(old)) {
         errors.forbidden(&SPEC, "only cpu and memory resources are mutable at pod-level");

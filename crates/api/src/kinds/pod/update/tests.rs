@@ -236,14 +236,15 @@ fn resize_changes_only_cpu_and_memory() {
 
     check("/spec/initContainers/0/resources/requests/cpu", "2".into(), &[]);
     check("/spec/resources/requests", json!({ "cpu": "3", "memory": "1Gi" }), &[]);
-    check("/spec/resources", Value::Null, &["spec.resources: Forbidden: pod-level resources cannot be removed"]);
+    check(
+        "/spec/resources",
+        json!({}),
+        &["spec.resources.requests: Forbidden: pod-level resource requests cannot be removed"],
+    );
     check(
         "/spec/resources/requests",
         json!({ "memory": "1Gi", "hugepages-2Mi": "2Mi" }),
-        &[
-            "spec.resources.requests: Forbidden: pod-level resource requests cannot be removed",
-            "spec: Forbidden: only cpu and memory resources are mutable at pod-level",
-        ],
+        &["spec: Forbidden: only cpu and memory resources are mutable at pod-level"],
     );
     check(
         "/spec/containers/1/name",
@@ -281,15 +282,9 @@ fn pod_level_requests_bound_only_their_resources() {
 }
 
 #[test]
-fn defaults_pod_level_huge_pages_and_negative_grace_period() {
-    let containers = json!([{ "name": "a", "resources": { "limits": { "cpu": "1", "hugepages-2Mi": "4Mi" } } }]);
-    let resources = json!({ "requests": { "cpu": "2" } });
-    let pod = pod(
-        &json!({ "spec": { "resources": resources, "containers": containers, "terminationGracePeriodSeconds": -5 } }),
-    );
-
-    let expect = json!({ "requests": { "cpu": "2", "hugepages-2Mi": "4Mi" }, "limits": { "hugepages-2Mi": "4Mi" } });
-    assert_eq!((&pod["spec"]["resources"], &pod["spec"]["terminationGracePeriodSeconds"]), (&expect, &json!(1)));
+fn defaults_negative_grace_period() {
+    let pod = pod(&json!({ "spec": { "terminationGracePeriodSeconds": -5 } }));
+    assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], 1);
 }
 
 #[test]
