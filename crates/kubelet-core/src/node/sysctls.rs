@@ -131,6 +131,8 @@ mod tests {
         };
         check("net.ipv4.tcp_syncookies", "hostIPC", None);
         check("net/ipv4/tcp_syncookies", "hostIPC", None);
+        check("net.ipv4.tcp_slow_start_after_idle", "hostIPC", None);
+        check("net.ipv4.tcp_notsent_lowat", "hostIPC", None);
         check("kernel.msgmax", "hostNetwork", None);
         check("net.core.somaxconn", "hostIPC", None);
         check("kernel.sem", "hostNetwork", Some("\"kernel.sem\" not allowlisted"));

@@ -7,7 +7,13 @@ use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
     id: "sysctls",
-    since: &[(0, |pod| test(pod, 0)), (27, |pod| test(pod, 27)), (29, |pod| test(pod, 29)), (32, |pod| test(pod, 32))],
+    since: &[
+        (0, |pod| test(pod, 0)),
+        (27, |pod| test(pod, 27)),
+        (29, |pod| test(pod, 29)),
+        (32, |pod| test(pod, 32)),
+        (37, |pod| test(pod, 37)),
+    ],
     overrides: "",
 };
 

@@ -255,4 +255,10 @@ fn allows_only_safe_selinux_options_and_sysctls() {
     };
     check(31, sysctls(), none(), "forbidden sysctls (net.ipv4.tcp_rmem, kernel.msgmax)");
     check(32, sysctls(), none(), "forbidden sysctls (kernel.msgmax)");
+
+    for name in ["net.ipv4.tcp_slow_start_after_idle", "net.ipv4.tcp_notsent_lowat"] {
+        let sysctls = || secured(json!({ "sysctls": [{ "name": name }] }));
+        check(36, sysctls(), none(), &format!("forbidden sysctls ({name})"));
+        check(37, sysctls(), none(), "");
+    }
 }
