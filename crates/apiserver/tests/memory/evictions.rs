@@ -108,6 +108,23 @@ async fn exhausted_stale_or_ambiguous_budget_rejects() {
 }
 
 #[tokio::test]
+async fn budget_with_too_many_pending_evictions_is_named_as_the_cause() {
+    let (_server, admin) = cluster().await;
+    pod(&admin, "p", "Running", "True").await;
+    let mut status = budget_status(1, 2, 1);
+    for number in 0..=2000 {
+        status["disruptedPods"][format!("p{number}").as_str()] = "2026-01-01T00:00:00Z".into();
+    }
+    budget(&admin, "b", json!({ "minAvailable": 1 }), status).await;
+
+    let error = evict(&admin, "p", json!({})).await.unwrap_err().to_json();
+    let why = "The disruption budget b does not allow evicting pods currently: too many pending evictions not \
+               confirmed by PDB controller";
+    assert_eq!(error["code"], 403);
+    assert_eq!(error["details"]["causes"], json!([{ "reason": "DisruptionBudget", "message": why }]));
+}
+
+#[tokio::test]
 async fn unready_pods_are_evicted_without_counting() {
     let check = async |phase: &str, ready: &str, spec: Value, status: Value, expect: bool| {
         let (_server, admin) = cluster().await;

@@ -26,6 +26,8 @@ const RETRY_SECONDS: u32 = 10;
 
 const VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
+const NEGATIVE: &str = "pdb disruptions allowed is negative";
+
 /// The budget that selects a pod.
 pub(super) struct Budget {
     /// The stored record.
@@ -100,10 +102,11 @@ impl Budget {
 
         let disrupted = self.value.pointer("/status/disruptedPods").and_then(Value::as_object);
         match self.count("disruptionsAllowed") {
-            ..0 => Err(self.forbidden("pdb disruptions allowed is negative")),
-            _ if disrupted.is_some_and(|pods| pods.len() > MAX_DISRUPTED_PODS) => {
-                Err(self.forbidden("DisruptedPods map too big - too many evictions not confirmed by PDB controller"))
-            }
+            ..0 => Err(self.forbidden(NEGATIVE, NEGATIVE)),
+            _ if disrupted.is_some_and(|pods| pods.len() > MAX_DISRUPTED_PODS) => Err(self.forbidden(
+                "DisruptedPods map too big - too many evictions not confirmed by PDB controller",
+                "too many pending evictions not confirmed by PDB controller",
+            )),
             0 => Err(violation(0, self.denial_message())),
             _ => Ok(()),
         }
@@ -132,8 +135,10 @@ impl Budget {
         }
     }
 
-    fn forbidden(&self, why: &str) -> ApiError {
-        Status::forbidden(GroupResource::new("policy", "poddisruptionbudget"), self.name(), why).into()
+    fn forbidden(&self, why: &str, cause: &str) -> ApiError {
+        let name = self.name();
+        let status = Status::forbidden(GroupResource::new("policy", "poddisruptionbudget"), name, why);
+        with_cause(status, format!("The disruption budget {name} does not allow evicting pods currently: {cause}"))
     }
 }
 
@@ -148,7 +153,11 @@ pub(super) fn busy(name: &str) -> ApiError {
 }
 
 fn violation(retry_seconds: u32, why: String) -> ApiError {
-    let mut status = Status::too_many_requests(VIOLATION, retry_seconds);
+    with_cause(Status::too_many_requests(VIOLATION, retry_seconds), why)
+}
+
+/// Adds the cause by which clients recognize that a budget rejected the eviction.
+fn with_cause(mut status: Status, why: String) -> ApiError {
     let cause = Cause { reason: "DisruptionBudget".into(), message: why, field: String::new() };
     status.details.get_or_insert_default().causes.push(cause);
     status.into()
