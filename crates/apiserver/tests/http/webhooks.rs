@@ -165,6 +165,32 @@ async fn mutating_webhooks_run_before_validating() {
 }
 
 #[tokio::test]
+async fn webhooks_cannot_block_token_and_access_reviews() {
+    let cluster = Cluster::new().await;
+    let port = serve(&cluster.authority).await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let everything = json!({ "operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"] });
+    for kind in ["mutating", "validating"] {
+        configure(&mut admin, kind, "broken", webhook(&cluster, port, "/moved", &json!({ "rules": [everything] })))
+            .await;
+    }
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("a")), 500, "webhook").await;
+
+    let access = json!({ "user": "a", "resourceAttributes": { "namespace": "default" } });
+    for (path, spec) in [
+        ("authentication.k8s.io/v1/selfsubjectreviews", json!({})),
+        ("authentication.k8s.io/v1/tokenreviews", json!({ "token": "a" })),
+        ("authorization.k8s.io/v1/namespaces/default/localsubjectaccessreviews", access.clone()),
+        ("authorization.k8s.io/v1/selfsubjectaccessreviews", json!({ "resourceAttributes": {} })),
+        ("authorization.k8s.io/v1/selfsubjectrulesreviews", json!({ "namespace": "default" })),
+        ("authorization.k8s.io/v1/subjectaccessreviews", access),
+    ] {
+        check(&mut admin, http_request(&format!("POST /apis/{path}")).json(&json!({ "spec": spec })), 201, "status")
+            .await;
+    }
+}
+
+#[tokio::test]
 async fn mutating_webhook_runs_before_validation() {
     const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
     let cluster = Cluster::new().await;
