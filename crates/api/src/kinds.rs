@@ -73,6 +73,7 @@ pub mod service_account;
 pub mod service_cidr;
 pub mod stateful_set;
 pub mod storage_class;
+pub mod storage_version_migration;
 pub mod token;
 pub mod volume_attachment;
 pub mod volume_attributes_class;

@@ -7,8 +7,8 @@ use super::{
     horizontal_pod_autoscaler, ingress, ingress_class, ip_address, job, lease, limit_range, namespace, network_policy,
     node, persistent_volume, persistent_volume_claim, pod, pod_disruption_budget, pod_template, priority_class, rbac,
     replica_set, replication_controller, resource_claim, resource_quota, resource_slice, runtime_class, secret,
-    self_subject_review, service, service_account, service_cidr, stateful_set, storage_class, token, volume_attachment,
-    volume_attributes_class, webhook_configuration,
+    self_subject_review, service, service_account, service_cidr, stateful_set, storage_class,
+    storage_version_migration, token, volume_attachment, volume_attributes_class, webhook_configuration,
 };
 
 /// An API group and its served versions.
@@ -45,6 +45,7 @@ pub const GROUPS: &[Group] = &[
     Group { name: "discovery.k8s.io", versions: &["v1"], priority: 16_200 },
     Group { name: "resource.k8s.io", versions: &["v1"], priority: 16_200 },
     Group { name: "flowcontrol.apiserver.k8s.io", versions: &["v1"], priority: 16_100 },
+    Group { name: "storagemigration.k8s.io", versions: &["v1"], priority: 15_800 },
 ];
 
 /// The built-in kinds, in discovery order.
@@ -119,6 +120,7 @@ pub const KINDS: &[&Kind] = &[
     &resource_claim::RESOURCE_CLAIM,
     &resource_claim::RESOURCE_CLAIM_TEMPLATE,
     &resource_slice::RESOURCE_SLICE,
+    &storage_version_migration::STORAGE_VERSION_MIGRATION,
 ];
 
 /// Returns the kind served at `/apis/<group>/<version>/<plural>` (core group: `/api/<version>/<plural>`).

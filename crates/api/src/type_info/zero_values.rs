@@ -21,6 +21,7 @@ const TYPES: &[&str] = &[
     "DaemonSetStatus",
     "ForNode",
     "ForZone",
+    "GroupResource",
     "HorizontalPodAutoscalerCondition",
     "HorizontalPodAutoscalerStatus",
     "JobCondition",

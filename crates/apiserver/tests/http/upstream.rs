@@ -9,6 +9,7 @@ use crate::wire::{Connection, Protocol, check, http_request};
 mod dependent_fields;
 mod devices;
 mod ownership;
+mod storage_migration;
 mod subresources;
 mod validation;
 

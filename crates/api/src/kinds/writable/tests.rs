@@ -29,7 +29,8 @@ const CASES: &[Case] = &[
     },
     Case {
         subresources: "devicetaintrules/status resourceclaims/status \
-                       servicecidrs/status validatingadmissionpolicies/status \
+                       servicecidrs/status storageversionmigrations/status \
+                       validatingadmissionpolicies/status \
                        volumeattachments/status",
         fields: "/status",
         metadata: "generateName deletionGracePeriodSeconds",
