@@ -36,6 +36,7 @@ pub use change::{Change, Kinds, Watch};
 use jiff::Timestamp;
 pub use machinery::{
     api_registration, custom_resource_definition, event_ttl, garbage_collector, namespace, resource_quota,
+    storage_version_migration,
 };
 pub use node::reachability::UNFIT;
 pub use node::{device_taint_eviction, node_lifecycle, pod_gc, resource_claim, taint_eviction};

@@ -6,3 +6,4 @@ pub mod event_ttl;
 pub mod garbage_collector;
 pub mod namespace;
 pub mod resource_quota;
+pub mod storage_version_migration;
