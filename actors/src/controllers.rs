@@ -21,6 +21,7 @@ pub(crate) mod feed;
 mod pacer;
 mod resync;
 mod run;
+pub(crate) mod storage_migrator;
 pub(crate) mod term_task;
 
 use cluster_view::snapshot::{SnapshotCache, SnapshotSources};

@@ -40,7 +40,7 @@ use super::wake::WakeUps;
 use super::wiring::{Wiring, wire};
 use crate::api::listener::{Acceptor, Readiness, Sharer};
 use crate::api::{self, manifests, tls_sans};
-use crate::controllers::{self, Queues, autoscaler, csr_signer, event_ttl, feed};
+use crate::controllers::{self, Queues, autoscaler, csr_signer, event_ttl, feed, storage_migrator};
 use crate::kubelet::server::{self, KubeletServer};
 use crate::membership::feed_server::MembershipFeed;
 use crate::membership::{failure_detector, peers, voters};
@@ -133,6 +133,10 @@ fn start_controllers(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) 
     let handles = (wiring.store.clone(), wiring.api.clone());
     wake.add(branch.reconciler(autoscaler::rules(), handles, |(store, api)| autoscaler::Autoscaler::new(store, api)))
         .on_write(autoscaler::scope());
+
+    let handles = (wiring.store.clone(), wiring.api.clone());
+    let build = |(store, api)| storage_migrator::StorageMigrator::new(store, api);
+    wake.add(branch.reconciler(storage_migrator::rules(), handles, build)).on_write(storage_migrator::scope());
 
     let handles = wire!(
         wiring,

@@ -374,6 +374,15 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
             EVENTS,
         ],
     ),
+    (
+        "storage-version-migrator-controller",
+        &[
+            on("list,patch", "*", "*"),
+            on("get", "apiextensions.k8s.io", "customresourcedefinitions"),
+            on("patch", "apiextensions.k8s.io", "customresourcedefinitions/status"),
+            on("update", "storagemigration.k8s.io", "storageversionmigrations/status"),
+        ],
+    ),
     ("ttl-controller", &[on("list,patch,update,watch", "", "nodes"), EVENTS]),
     (
         "validatingadmissionpolicy-status-controller",
