@@ -70,6 +70,7 @@ mod services;
 mod sets;
 mod storage;
 mod storage_drivers;
+mod storage_migration;
 mod streams;
 mod supervision;
 mod throwaway;
