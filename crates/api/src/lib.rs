@@ -24,6 +24,7 @@ pub mod meta;
 pub mod names;
 pub mod object_meta;
 pub mod patch;
+pub mod pem;
 pub mod protobuf;
 pub mod quantity;
 pub mod quota;

@@ -1,14 +1,14 @@
 //! The built-in API groups and kinds, in discovery order.
 
 use super::{
-    Kind, access_review, admission_policy, api_service, certificate_signing_request, component_status, config_map,
-    controller_revision, cron_job, csi_driver, csi_node, csi_storage_capacity, custom_resource_definition, daemon_set,
-    deployment, device_class, device_taint_rule, endpoint_slice, endpoints, event, flow_control,
-    horizontal_pod_autoscaler, ingress, ingress_class, ip_address, job, lease, limit_range, namespace, network_policy,
-    node, persistent_volume, persistent_volume_claim, pod, pod_disruption_budget, pod_template, priority_class, rbac,
-    replica_set, replication_controller, resource_claim, resource_quota, resource_slice, runtime_class, secret,
-    self_subject_review, service, service_account, service_cidr, stateful_set, storage_class,
-    storage_version_migration, token, volume_attachment, volume_attributes_class, webhook_configuration,
+    Kind, access_review, admission_policy, api_service, certificate_signing_request, cluster_trust_bundle,
+    component_status, config_map, controller_revision, cron_job, csi_driver, csi_node, csi_storage_capacity,
+    custom_resource_definition, daemon_set, deployment, device_class, device_taint_rule, endpoint_slice, endpoints,
+    event, flow_control, horizontal_pod_autoscaler, ingress, ingress_class, ip_address, job, lease, limit_range,
+    namespace, network_policy, node, persistent_volume, persistent_volume_claim, pod, pod_certificate_request,
+    pod_disruption_budget, pod_template, priority_class, rbac, replica_set, replication_controller, resource_claim,
+    resource_quota, resource_slice, runtime_class, secret, self_subject_review, service, service_account, service_cidr,
+    stateful_set, storage_class, storage_version_migration, token, volume_attachment, volume_attributes_class, webhook_configuration,
 };
 
 /// An API group and its served versions.
@@ -85,6 +85,8 @@ pub const KINDS: &[&Kind] = &[
     &cron_job::CRON_JOB,
     &job::JOB,
     &certificate_signing_request::CERTIFICATE_SIGNING_REQUEST,
+    &cluster_trust_bundle::CLUSTER_TRUST_BUNDLE,
+    &pod_certificate_request::POD_CERTIFICATE_REQUEST,
     &rbac::CLUSTER_ROLE_BINDING,
     &rbac::CLUSTER_ROLE,
     &rbac::ROLE_BINDING,

@@ -28,9 +28,8 @@ const CASES: &[Case] = &[
         metadata: "",
     },
     Case {
-        subresources: "devicetaintrules/status resourceclaims/status \
-                       servicecidrs/status storageversionmigrations/status \
-                       validatingadmissionpolicies/status \
+        subresources: "devicetaintrules/status podcertificaterequests/status resourceclaims/status \
+                       servicecidrs/status storageversionmigrations/status validatingadmissionpolicies/status \
                        volumeattachments/status",
         fields: "/status",
         metadata: "generateName deletionGracePeriodSeconds",
