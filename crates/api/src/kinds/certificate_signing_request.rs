@@ -2,10 +2,13 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/>.
 
+use std::collections::BTreeMap;
+
 use api_json::{Value, json};
+use api_views::{CertificateSigningRequest, CertificateSigningRequestCondition, CertificateSigningRequestSpec};
 
 use super::columns::{AGE, NAME, NONE, human_duration};
-use super::read::{carry_over, indexed, items, text};
+use super::read::carry_over;
 use super::{Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource, writable};
 use crate::meta;
 
@@ -39,10 +42,10 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
     columns: &[
         NAME,
         AGE,
-        Column::text("SignerName", "The requested signer.", 0, |csr, _| text(csr, "/spec/signerName").into()),
-        Column::text("Requestor", "The user who created the request.", 0, |csr, _| text(csr, "/spec/username").into()),
+        Column::text("SignerName", "The requested signer.", 0, |csr, _| spec_of(csr).signer_name().into()),
+        Column::text("Requestor", "The user who created the request.", 0, |csr, _| spec_of(csr).username().into()),
         Column::text("RequestedDuration", "The requested validity period.", 0, |csr, _| {
-            let seconds = csr.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
+            let seconds = spec_of(csr).expiration_seconds_opt();
             seconds.map_or_else(|| NONE.into(), |seconds| human_duration(seconds * 1000).into())
         }),
         Column::text("Condition", "The state of the request.", 0, |csr, _| state(csr).into()),
@@ -72,7 +75,24 @@ pub const DECIDED: [&str; 3] = ["Approved", "Denied", "Failed"];
 /// Returns whether the request has a condition of this type.
 #[must_use]
 pub fn has_condition(csr: &Value, condition: &str) -> bool {
-    items(csr, "/status/conditions").iter().any(|known| text(known, "/type") == condition)
+    conditions_of(csr).iter().any(|known| known.type_() == condition)
+}
+
+fn spec_of(csr: &Value) -> &CertificateSigningRequestSpec {
+    CertificateSigningRequest::of(csr).spec()
+}
+
+fn conditions_of(csr: &Value) -> &[CertificateSigningRequestCondition] {
+    CertificateSigningRequest::of(csr).status().conditions()
+}
+
+fn conditions_by_type(csr: &Value) -> BTreeMap<&str, &CertificateSigningRequestCondition> {
+    conditions_of(csr).iter().map(|condition| (condition.type_(), condition)).collect()
+}
+
+/// Returns the issued certificate, or an empty string.
+fn certificate_of(csr: &Value) -> &str {
+    CertificateSigningRequest::of(csr).status().certificate()
 }
 
 fn state(csr: &Value) -> String {
@@ -80,7 +100,7 @@ fn state(csr: &Value) -> String {
     if states.is_empty() {
         states.push("Pending");
     }
-    if !text(csr, "/status/certificate").is_empty() {
+    if !certificate_of(csr).is_empty() {
         states.push("Issued");
     }
     states.join(",")
@@ -88,11 +108,11 @@ fn state(csr: &Value) -> String {
 
 /// Undoes changes to the approver's condition. Validation rejects adding or removing one.
 fn keep_decision(new: &mut Value, old: &Value) {
-    let stored = indexed(items(old, "/status/conditions"), "/type");
+    let stored = conditions_by_type(old);
     for condition in new.pointer_mut("/status/conditions").and_then(Value::as_array_mut).into_iter().flatten() {
-        let condition_type = text(condition, "/type");
+        let condition_type = CertificateSigningRequestCondition::of(condition).type_();
         if let Some(decision) = stored.get(condition_type).filter(|_| matches!(condition_type, "Approved" | "Denied")) {
-            *condition = (*decision).clone();
+            *condition = decision.to_value();
         }
     }
 }
@@ -100,17 +120,17 @@ fn keep_decision(new: &mut Value, old: &Value) {
 /// Fills in the missing timestamps of conditions.
 fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
     let conditions = new.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
-    let stored = indexed(items(old, "/status/conditions"), "/type");
+    let stored = conditions_by_type(old);
 
     for condition in conditions.into_iter().flatten() {
-        let before = stored.get(text(condition, "/type")).copied();
+        let before = stored.get(CertificateSigningRequestCondition::of(condition).type_()).copied();
         if condition.get("lastUpdateTime").is_none() {
             condition["lastUpdateTime"] = meta::time(ctx.now).into();
         }
         if condition.get("lastTransitionTime").is_none() {
-            let since = before.filter(|known| known["status"] == condition["status"]);
-            let since = since.and_then(|known| known.get("lastTransitionTime")).cloned();
-            condition["lastTransitionTime"] = since.unwrap_or_else(|| meta::time(ctx.now).into());
+            let since = before.filter(|known| condition["status"] == known.status());
+            let since = since.and_then(|known| known.last_transition_time_opt());
+            condition["lastTransitionTime"] = since.map_or_else(|| meta::time(ctx.now), str::to_owned).into();
         }
     }
 }

@@ -9,7 +9,7 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer;
 
-use super::super::read::text;
+use super::spec_of;
 
 /// Maximum size of a request, in bytes.
 const BYTES_MAX: usize = 64 << 10;
@@ -36,7 +36,7 @@ pub struct Request {
 /// # Errors
 /// Fails if the request is malformed or not signed by its own key.
 pub fn read(object: &Value) -> Result<Request, String> {
-    let pem = STANDARD.decode(text(object, "/spec/request")).map_err(|error| error.to_string())?;
+    let pem = STANDARD.decode(spec_of(object).request()).map_err(|error| error.to_string())?;
     if pem.len() > BYTES_MAX {
         return Err(format!("the request is larger than {BYTES_MAX} bytes"));
     }

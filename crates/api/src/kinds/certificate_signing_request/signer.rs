@@ -5,8 +5,7 @@
 use api_json::Value;
 use jiff::Timestamp;
 
-use super::{DECIDED, Request, has_condition, read};
-use crate::kinds::read::{items, text};
+use super::{DECIDED, Request, certificate_of, conditions_of, has_condition, read, spec_of};
 use crate::meta;
 
 /// How long a pending request is retained, in seconds.
@@ -36,9 +35,9 @@ pub fn to_sign(csr: &Value) -> Option<Result<(Purpose, Request), String>> {
     let is_pending = has_condition(csr, "Approved")
         && !has_condition(csr, "Denied")
         && !has_condition(csr, "Failed")
-        && text(csr, "/status/certificate").is_empty();
+        && certificate_of(csr).is_empty();
 
-    let check = match text(csr, "/spec/signerName") {
+    let check = match spec_of(csr).signer_name() {
         "kubernetes.io/kube-apiserver-client" => client,
         KUBELETS => kubelet,
         "kubernetes.io/kubelet-serving" => server,
@@ -57,18 +56,16 @@ pub fn to_sign(csr: &Value) -> Option<Result<(Purpose, Request), String>> {
 #[must_use]
 pub fn auto_approval_permission(csr: &Value) -> Option<&'static str> {
     let is_pending =
-        text(csr, "/spec/signerName") == KUBELETS && !DECIDED.iter().any(|decided| has_condition(csr, decided));
+        spec_of(csr).signer_name() == KUBELETS && !DECIDED.iter().any(|decided| has_condition(csr, decided));
     let request = is_pending.then(|| read(csr).ok())??;
     kubelet(&request, &usages(csr)).ok()?;
-    Some(if text(csr, "/spec/username") == request.name { "selfnodeclient" } else { "nodeclient" })
+    Some(if spec_of(csr).username() == request.name { "selfnodeclient" } else { "nodeclient" })
 }
 
 /// Returns whether the request is old enough to be garbage-collected.
 #[must_use]
 pub fn is_expired(csr: &Value, now: Timestamp) -> bool {
-    let decided = items(csr, "/status/conditions")
-        .iter()
-        .filter_map(|condition| meta::parse_time(text(condition, "/lastUpdateTime")));
+    let decided = conditions_of(csr).iter().filter_map(|condition| meta::parse_time(condition.last_update_time()));
     let (since, retention) = match decided.max() {
         Some(decided) => (Some(decided), DECIDED_SECONDS),
         None => (meta::parse_time(meta::creation_timestamp(csr)), UNDECIDED_SECONDS),
@@ -77,7 +74,7 @@ pub fn is_expired(csr: &Value, now: Timestamp) -> bool {
 }
 
 fn usages(csr: &Value) -> Vec<&str> {
-    items(csr, "/spec/usages").iter().filter_map(Value::as_str).collect()
+    spec_of(csr).usages().iter().filter_map(Value::as_str).collect()
 }
 
 /// Checks that all required usages are present, and no others except digital signature and key encipherment.

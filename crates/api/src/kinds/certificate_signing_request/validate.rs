@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use api_json::Value;
+use api_views::CertificateSigningRequestCondition;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use x509_parser::pem::Pem;
 
-use super::super::read::{items, text};
-use super::{APPROVAL, DECIDED, read};
+use super::{APPROVAL, DECIDED, certificate_of, conditions_of, read, spec_of};
 use crate::field::{Errors, Path};
-use crate::names;
+use crate::kinds::signer_name;
 
 const SPEC: Path<'static> = Path::new("spec");
 
@@ -47,11 +47,12 @@ const SECONDS_MIN: i64 = 600;
 
 /// Validates a request.
 pub(super) fn whole(csr: &Value, errors: &mut Errors) {
+    let spec = spec_of(csr);
     if let Err(why) = read(csr) {
-        errors.invalid(&SPEC.child("request"), text(csr, "/spec/request"), why);
+        errors.invalid(&SPEC.child("request"), spec.request(), why);
     }
 
-    let usages = items(csr, "/spec/usages");
+    let usages = spec.usages();
     let path = SPEC.child("usages");
     let mut seen = BTreeSet::new();
     if usages.is_empty() {
@@ -67,59 +68,35 @@ pub(super) fn whole(csr: &Value, errors: &mut Errors) {
         }
     }
 
-    signer(text(csr, "/spec/signerName"), errors);
+    signer(spec.signer_name(), errors);
 
-    let seconds = csr.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
-    if let Some(seconds) = seconds.filter(|seconds| *seconds < SECONDS_MIN) {
+    if let Some(seconds) = spec.expiration_seconds_opt().filter(|seconds| *seconds < SECONDS_MIN) {
         let why = "may not specify a duration less than 600 seconds (10 minutes)";
         errors.invalid(&SPEC.child("expirationSeconds"), seconds, why);
     }
 
-    conditions(items(csr, "/status/conditions"), errors);
-    if let Err(why) = certificates(text(csr, "/status/certificate")) {
+    conditions(conditions_of(csr), errors);
+    if let Err(why) = certificates(certificate_of(csr)) {
         errors.invalid(&STATUS.child("certificate"), "<certificate data>", why);
     }
 }
 
-/// Validates a signer name of the form `example.com/name`.
 fn signer(name: &str, errors: &mut Errors) {
     let path = SPEC.child("signerName");
-    if name.is_empty() {
-        return errors.required(&path, "");
-    }
     if name == "kubernetes.io/legacy-unknown" {
         return errors.invalid(&path, name, "the legacy signerName is not allowed via this API version");
     }
 
-    let Some((domain, signer_path)) = name.split_once('/').filter(|(_, signer_path)| !signer_path.contains('/')) else {
-        let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
-        return errors.invalid(&path, name, why);
-    };
-
-    let problems_of = |whole: &str, check: fn(&str) -> Vec<String>| {
-        let label = whole.split('.').find(|label| !check(label).is_empty())?.to_owned();
-        Some(check(&label).into_iter().map(|why| format!("validating label {label:?}: {why}")).collect::<Vec<_>>())
-    };
-    let report = |whole: &str, problems: Option<Vec<String>>, errors: &mut Errors| {
-        for why in problems.into_iter().flatten() {
-            errors.invalid(&path, whole, why);
-        }
-    };
-
-    report(domain, problems_of(domain, names::dns1123_label), errors);
-    if !domain.contains('.') {
-        errors.invalid(&path, domain, "should be a domain with at least two segments separated by dots");
-    }
-    report(signer_path, problems_of(signer_path, names::dns1123_subdomain), errors);
+    signer_name::validate(name, &path, errors);
 }
 
-fn conditions(all: &[Value], errors: &mut Errors) {
+fn conditions(all: &[CertificateSigningRequestCondition], errors: &mut Errors) {
     let path = STATUS.child("conditions");
     let mut seen = BTreeSet::new();
     for (index, condition) in all.iter().enumerate() {
         let path = path.index(index);
-        let condition_type = text(condition, "/type");
-        let status = text(condition, "/status");
+        let condition_type = condition.type_();
+        let status = condition.status();
         if condition_type.is_empty() {
             errors.required(&path.child("type"), "");
         }
@@ -174,17 +151,13 @@ fn certificates(written: &str) -> Result<(), String> {
 /// `approval`. The certificate is set once, through `status`.
 pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     let path = STATUS.child("conditions");
-    let conditions_of = |csr: &Value, condition_type: &str| -> Vec<Value> {
-        items(csr, "/status/conditions")
-            .iter()
-            .filter(|known| text(known, "/type") == condition_type)
-            .cloned()
-            .collect()
+    let of_type = |csr: &Value, condition_type: &str| -> Vec<_> {
+        conditions_of(csr).iter().filter(|known| known.type_() == condition_type).cloned().collect()
     };
 
     for condition_type in DECIDED {
-        let before = conditions_of(old, condition_type);
-        let after = conditions_of(new, condition_type);
+        let before = of_type(old, condition_type);
+        let after = of_type(new, condition_type);
         if after.len() < before.len() {
             errors.forbidden(&path, format!("updates may not remove a condition of type {condition_type:?}"));
         } else if part != APPROVAL && condition_type != "Failed" && after.len() > before.len() {
@@ -194,12 +167,11 @@ pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
         }
     }
 
-    let certificate = |csr: &Value| text(csr, "/status/certificate").to_owned();
-    if certificate(new) != certificate(old) {
+    if certificate_of(new) != certificate_of(old) {
         let path = STATUS.child("certificate");
         if part != "status" {
             errors.forbidden(&path, "updates may not set certificate content");
-        } else if !certificate(old).is_empty() {
+        } else if !certificate_of(old).is_empty() {
             errors.forbidden(&path, "updates may not modify existing certificate content");
         }
     }
