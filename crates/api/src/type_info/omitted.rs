@@ -35,6 +35,7 @@ const EMPTY_IS_KEPT: Fields = &[
     ("io.k8s.api.batch.v1.SuccessPolicyRule", &["succeededIndexes"]),
     ("io.k8s.api.coordination.v1.LeaseSpec", &["holderIdentity"]),
     ("io.k8s.api.core.v1.AppArmorProfile", &["localhostProfile"]),
+    ("io.k8s.api.core.v1.ClusterTrustBundleProjection", &["name", "signerName"]),
     ("io.k8s.api.core.v1.Container", &["restartPolicy"]),
     ("io.k8s.api.core.v1.EndpointAddress", &["nodeName"]),
     ("io.k8s.api.core.v1.EndpointPort", &["appProtocol"]),

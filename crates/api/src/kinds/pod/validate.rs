@@ -10,6 +10,7 @@ use super::super::read::{entries, is_true, items, text};
 use crate::field::{Errors, Path};
 use crate::meta;
 
+mod certificates;
 mod container;
 mod env;
 mod mount;

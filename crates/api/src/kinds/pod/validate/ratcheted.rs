@@ -1,8 +1,9 @@
 //! Checks of a pod or pod template that stored ones may fail. See [`crate::kinds::Hooks::validate_ratcheted`].
 
 use api_json::Value;
+use api_views::PodSpec;
 
-use super::{os, primitives, profiles, resources, scheduling};
+use super::{certificates, os, primitives, profiles, resources, scheduling};
 use crate::field::{Errors, Path};
 use crate::object_meta;
 
@@ -16,6 +17,7 @@ pub(in crate::kinds::pod) fn check(pod: &Value, annotations: &Path<'_>, path: &P
     let spec = &pod["spec"];
     hostname_override(spec, &path.child("hostnameOverride"), errors);
     resources::init_resize_policies(spec, &path.child("initContainers"), errors);
+    certificates::check(PodSpec::of(spec), &path.child("volumes"), errors);
     os::check(spec, path, errors);
     profiles::check(pod, annotations, errors);
     annotated_tolerations(pod, annotations, errors);

@@ -1,4 +1,5 @@
-//! Validation of a pod's volumes. Cloud and network sources are in `remote`.
+//! Validation of a pod's volumes. Cloud and network sources are in `remote`, and projected certificates in
+//! `certificates`.
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume/>.
 
@@ -10,7 +11,7 @@ use super::super::super::persistent_volume_claim;
 use super::super::super::pod::ephemeral_claim;
 use super::super::super::read::{items, text};
 use super::env::{FILE_FIELDS, field_ref, resource_ref};
-use super::primitives::{self, descending, label, mode, no_backsteps, present, unreserved};
+use super::primitives::{self, descending, label, mode, no_backsteps, unreserved};
 use super::remote::{self, Check};
 use super::required;
 use crate::field::{Errors, Path};
@@ -258,11 +259,6 @@ fn projected(volume: &Value, path: &Path<'_>, errors: &mut Errors) {
             service_account_token(token, &source_path.child("serviceAccountToken"), &path.child("path"), errors);
         }
 
-        if let Some(bundle) = source.get("clusterTrustBundle") {
-            trust_bundle(bundle, &source_path.child("clusterTrustBundle"), errors);
-            unique(text(bundle, "/path"), text(bundle, "/path"), &mut taken, path, errors);
-        }
-
         if PROJECTIONS.iter().filter(|kind| source.get(**kind).is_some()).count() > 1 {
             errors.forbidden(&source_path, "may not specify more than 1 volume type per source");
         }
@@ -290,18 +286,6 @@ fn service_account_token(token: &Value, source_path: &Path<'_>, location: &Path<
         "" => errors.required(location, ""),
         file => unreserved(file, location, errors),
     }
-}
-
-fn trust_bundle(bundle: &Value, path: &Path<'_>, errors: &mut Errors) {
-    match (bundle.get("name").is_some(), bundle.get("signerName").is_some()) {
-        (true, true) => {
-            errors.invalid(path, bundle.clone(), "only one of name and signerName may be used");
-        }
-        (false, false) => errors.required(path, "either name or signerName must be specified"),
-        _ => {}
-    }
-    present(text(bundle, "/path"), &path.child("path"), errors);
-    unreserved(text(bundle, "/path"), &path.child("path"), errors);
 }
 
 fn ephemeral(source: &Value, path: &Path<'_>, errors: &mut Errors) {
