@@ -5,6 +5,7 @@
 
 pub mod audience;
 pub mod index;
+pub mod pod_certificate;
 pub mod restriction;
 
 pub use index::{NodeIndex, refers_to_secrets};
@@ -74,6 +75,8 @@ impl Authorizer for NodeAuthorizer<'_> {
             ("coordination.k8s.io", "leases") => lease(node, request),
             ("storage.k8s.io", "csinodes") => self.csi_node(node, request),
             ("resource.k8s.io", "resourceslices") => self.slice(node, request),
+            ("certificates.k8s.io", "clustertrustbundles") => trust_bundle(request),
+            ("certificates.k8s.io", "podcertificaterequests") => self.pod_certificate_request(node, request),
             _ => self.by_rules(request),
         }
     }
@@ -139,6 +142,7 @@ impl NodeAuthorizer<'_> {
             "persistentvolumes" => self.index.uses_volume(node, name),
             "volumeattachments" => self.index.has_attachment(node, name),
             "resourceslices" => self.index.has_slice(node, name),
+            "podcertificaterequests" => self.index.has_certificate_request(node, namespace, name),
             // A volume's Secret can be in any namespace, and no pod refers to it directly.
             "secrets" if self.index.needs_volume_secret(node, namespace, name) => true,
             _ => self.index.uses(node, resource, namespace, name),
@@ -159,6 +163,23 @@ impl NodeAuthorizer<'_> {
                 "can only list/watch/deletecollection resourceslices with nodeName field selector",
             ),
             _ => AuthzResult::no_opinion(""),
+        }
+    }
+
+    /// Authorizes access to PodCertificateRequests. NodeRestriction checks that a new one is for a pod of the node.
+    fn pod_certificate_request(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
+        if !request.subresource.is_empty() {
+            return AuthzResult::no_opinion("nodes may not access the status subresource of PodCertificateRequests");
+        }
+
+        match request.verb {
+            "create" => AuthzResult::allow(""),
+            "get" => self.allow_if_used(node, request),
+            "list" | "watch" if request.selected("spec.nodeName") == Some(node) => AuthzResult::allow(""),
+            "list" | "watch" => {
+                AuthzResult::no_opinion("can only list/watch podcertificaterequests with nodeName field selector")
+            }
+            verb => AuthzResult::no_opinion(format!("nodes may not {verb} podcertificaterequests")),
         }
     }
 
@@ -187,6 +208,15 @@ impl NodeAuthorizer<'_> {
 
 fn unrelated(node: &str) -> AuthzResult {
     AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object"))
+}
+
+/// Lets every node read every ClusterTrustBundle. Upstream has this rule in the role `system:node`, but a released role
+/// never changes its rules here.
+fn trust_bundle(request: &Attributes<'_>) -> AuthzResult {
+    match (request.subresource, request.verb) {
+        ("", "get" | "list" | "watch") => AuthzResult::allow(""),
+        _ => AuthzResult::no_opinion(""),
+    }
 }
 
 fn own_node(node: &str, request: &Attributes<'_>) -> AuthzResult {

@@ -42,6 +42,7 @@ mod taint_nodes_by_condition;
 
 use api::kinds::Kind;
 use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST};
+use api::kinds::cluster_trust_bundle::CLUSTER_TRUST_BUNDLE;
 use api::kinds::endpoint_slice::ENDPOINT_SLICE;
 use api::kinds::endpoints::ENDPOINTS;
 use api::kinds::ingress::INGRESS;
@@ -50,6 +51,7 @@ use api::kinds::node::NODE;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
+use api::kinds::pod_certificate_request::POD_CERTIFICATE_REQUEST;
 use api::kinds::priority_class::PRIORITY_CLASS;
 use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::secret::SECRET;
@@ -57,7 +59,8 @@ use api::kinds::service::SERVICE;
 use api::kinds::volume_attributes_class::VOLUME_ATTRIBUTES_CLASS;
 use api_json::Value;
 use api_views::{
-    CertificateSigningRequest, Ingress, Node, PersistentVolumeClaim, Pod, PriorityClass, ResourceClaim, Service,
+    CertificateSigningRequest, ClusterTrustBundle, Ingress, Node, PersistentVolumeClaim, Pod, PodCertificateRequest,
+    PriorityClass, ResourceClaim, Service,
 };
 use store::{Guard, View};
 
@@ -160,6 +163,26 @@ pub(super) static PLUGINS: &[Plugin] = &[
         name: "CertificateSigning",
         hooks: &[Update(Subresource(&CERTIFICATE_SIGNING_REQUEST, "status"), check_signer)],
     },
+    Plugin {
+        name: "ClusterTrustBundleAttest",
+        hooks: &[
+            Create(Only(&CLUSTER_TRUST_BUNDLE), |cx, new| {
+                unguarded(certificates::attest(cx.shared, cx.request, None, ClusterTrustBundle::of(new)))
+            }),
+            Update(Only(&CLUSTER_TRUST_BUNDLE), |cx, old, new| {
+                let old = ClusterTrustBundle::of(old);
+                unguarded(certificates::attest(cx.shared, cx.request, Some(old), ClusterTrustBundle::of(new)))
+            }),
+        ],
+    },
+    // Upstream does this in the storage of PodCertificateRequests.
+    Plugin {
+        name: "PodCertificateSigning",
+        hooks: &[Update(Subresource(&POD_CERTIFICATE_REQUEST, "status"), |cx, old, new| {
+            let old = PodCertificateRequest::of(old);
+            unguarded(certificates::sign_pod_certificate(cx.shared, cx.request, old, PodCertificateRequest::of(new)))
+        })],
+    },
     // Named after the feature gate. Upstream does this in the storage of ResourceClaims.
     Plugin {
         name: "DRAAdminAccess",
@@ -180,6 +203,9 @@ pub(super) static PLUGINS: &[Plugin] = &[
         name: "NodeRestriction",
         hooks: &[
             Create(All, |cx, new| node_restriction::check(cx, Some(new), None)),
+            Create(Only(&POD_CERTIFICATE_REQUEST), |cx, new| {
+                unguarded(node_restriction::check_pod_certificate(cx, PodCertificateRequest::of(new)))
+            }),
             Update(All, |cx, old, new| node_restriction::check(cx, Some(new), Some(old))),
             Delete(All, |cx, old| node_restriction::check(cx, None, Some(old))),
         ],

@@ -34,6 +34,9 @@ const ATTACHMENTS: &str = "storage.k8s.io/volumeattachments/";
 /// Key prefix of ResourceSlices.
 const SLICES: &str = "resource.k8s.io/resourceslices/";
 
+/// Key prefix of PodCertificateRequests.
+const CERTIFICATE_REQUESTS: &str = "certificates.k8s.io/podcertificaterequests/";
+
 /// Delay before the indexes are rebuilt after a store watch ends.
 const REBUILD_DELAY: Duration = Duration::from_millis(200);
 
@@ -122,6 +125,10 @@ impl Authorizers {
             _ if key.starts_with(ATTACHMENTS) => self.nodes.write().remove_attachment(name),
             _ if key.starts_with(SLICES) && exists => self.nodes.write().put_slice(&object),
             _ if key.starts_with(SLICES) => self.nodes.write().remove_slice(name),
+            _ if key.starts_with(CERTIFICATE_REQUESTS) && exists => self.nodes.write().put_certificate_request(&object),
+            _ if key.starts_with(CERTIFICATE_REQUESTS) => {
+                self.nodes.write().remove_certificate_request(namespace, name)
+            }
             _ if exists => _ = self.index.write().put(&object),
             _ => self.index.write().remove(meta::kind(&object), namespace, name),
         }
@@ -156,7 +163,7 @@ async fn sync_until_error(shared: &ServerState) -> Result<(), ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     // The watches start at the revision of the view, so no change falls between the two.
     let watch = |prefix: &str| shared.storage.watch(Scope { prefix: prefix.into(), index: None }, view.revision());
-    let watches = [PREFIX, PODS, VOLUMES, ATTACHMENTS, SLICES].into_iter().map(watch);
+    let watches = [PREFIX, PODS, VOLUMES, ATTACHMENTS, SLICES, CERTIFICATE_REQUESTS].into_iter().map(watch);
     let mut events = stream::select_all(watches.collect::<Result<Vec<_>, _>>()?);
 
     let (index, nodes) = tokio::task::spawn_blocking(move || indexes(&view)).await.map_err(ApiError::internal)?;
@@ -193,5 +200,6 @@ fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
     view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));
     view.range(ATTACHMENTS, None).for_each(|record| nodes.put_attachment(&object::decode(record)));
     view.range(SLICES, None).for_each(|record| nodes.put_slice(&object::decode(record)));
+    view.range(CERTIFICATE_REQUESTS, None).for_each(|record| nodes.put_certificate_request(&object::decode(record)));
     (index, nodes)
 }

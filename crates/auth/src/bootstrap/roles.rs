@@ -73,6 +73,7 @@ pub const SYSTEM_ROLES: &[RoleSpec] = &[
         "system:certificates.k8s.io:legacy-unknown-approver",
         &[named("approve", CERTIFICATES, "signers", "kubernetes.io/legacy-unknown")],
     ),
+    role("system:cluster-trust-bundle-discovery", &[on(READ, CERTIFICATES, "clustertrustbundles")]),
     role("system:public-info-viewer", &[urls("get", "/healthz,/livez,/readyz,/version,/version/")]),
     role("system:node", NODE_RULES),
     role("system:node-problem-detector", &[on("get", "", "nodes"), on("patch", "", "nodes/status"), EVENTS]),
@@ -247,6 +248,7 @@ pub const BINDINGS: &[BindingSpec] = &[
     cluster("system:resource-claim-binder", &[SCHEDULER, ("ServiceAccount", "resource-claim-controller")]),
     cluster("system:metrics-services-cleaner", &[("ServiceAccount", "cluster-services-controller")]),
     cluster("system:volume-scheduler", &[SCHEDULER]),
+    cluster("system:cluster-trust-bundle-discovery", &[("Group", "system:serviceaccounts")]),
     cluster("system:service-account-issuer-discovery", &[("Group", "system:serviceaccounts")]),
     // Kubelets use the node authorizer. This empty binding exists because upstream has it.
     cluster("system:node", &[]),

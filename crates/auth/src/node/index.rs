@@ -1,5 +1,5 @@
 //! Tracks the objects that each node uses through the pods bound to it. The index is updated as pods, PersistentVolumes,
-//! VolumeAttachments and ResourceSlices change.
+//! VolumeAttachments, ResourceSlices and PodCertificateRequests change.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,7 +7,7 @@ use api::kinds::pod::{MIRROR, claim_name};
 use api::kinds::resource_claim::claims_of_pod;
 use api::meta;
 use api_json::Value;
-use api_views::{Container, PersistentVolume, Pod, ResourceSlice, Volume, VolumeAttachment};
+use api_views::{Container, PersistentVolume, Pod, PodCertificateRequest, ResourceSlice, Volume, VolumeAttachment};
 
 /// A pod's reference to an object in its namespace: the resource and the name.
 type ObjectRef = (&'static str, String);
@@ -25,6 +25,8 @@ pub struct NodeIndex {
     attachments: HashMap<String, String>,
     /// The node of each ResourceSlice. Empty for a slice that several nodes share.
     slices: HashMap<String, String>,
+    /// The node of each PodCertificateRequest, by namespace and name.
+    certificate_requests: HashMap<(String, String), String>,
 }
 
 /// A PersistentVolume that is bound to a claim.
@@ -160,6 +162,23 @@ impl NodeIndex {
     #[must_use]
     pub fn has_slice(&self, node: &str, name: &str) -> bool {
         self.slices.get(name).is_some_and(|owner| owner == node)
+    }
+
+    /// Records the node of a PodCertificateRequest.
+    pub fn put_certificate_request(&mut self, request: &Value) {
+        let key = (meta::namespace(request).to_owned(), meta::name(request).to_owned());
+        self.certificate_requests.insert(key, PodCertificateRequest::of(request).spec().node_name().to_owned());
+    }
+
+    /// Removes a PodCertificateRequest.
+    pub fn remove_certificate_request(&mut self, namespace: &str, name: &str) {
+        self.certificate_requests.remove(&(namespace.to_owned(), name.to_owned()));
+    }
+
+    /// Whether a PodCertificateRequest is for a pod of this node.
+    #[must_use]
+    pub fn has_certificate_request(&self, node: &str, namespace: &str, name: &str) -> bool {
+        self.certificate_requests.get(&(namespace.to_owned(), name.to_owned())).is_some_and(|owner| owner == node)
     }
 
     /// Returns whether the Secret is needed to mount a volume that a pod on the node uses.

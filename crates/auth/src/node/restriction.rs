@@ -101,6 +101,10 @@ pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
         ("storage.k8s.io", "csinodes", _) => csi_node(node, write),
         ("resource.k8s.io", "resourceslices", _) => slice(node, write),
         ("certificates.k8s.io", "certificatesigningrequests", "") => signing_request(node, write),
+        // A create depends on other objects, so `pod_certificate` checks it.
+        ("certificates.k8s.io", "podcertificaterequests", _) if write.operation != Operation::Create => {
+            deny(format!("node {node:?} can only create PodCertificateRequests"))
+        }
         _ => Ok(()),
     }
 }

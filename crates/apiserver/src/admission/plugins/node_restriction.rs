@@ -3,10 +3,13 @@
 use api::kinds::csi_driver::CSI_DRIVER;
 use api::kinds::node::NODE;
 use api::kinds::pod::{POD, claim_name};
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::kinds::{Kind, signer_name};
 use api::meta;
 use api_json::Value;
-use api_views::{Pod, TokenRequest, Volume};
+use api_views::{Pod, PodCertificateRequest, TokenRequest, Volume};
 use auth::Attributes;
+use auth::node::pod_certificate::{self, Denial, Subjects};
 use auth::node::{Operation, RestrictionError, Write, audience, restrict, restrict_submitted};
 use store::{Freshness, Guard, View};
 
@@ -29,6 +32,42 @@ pub(super) fn check(cx: &Context<'_>, new: Option<&Value>, old: Option<&Value>) 
     let write = Write { node_uid: node.as_ref().map(meta::uid), ..describe_write(request, new, old) };
     let checked = shared.authorizers.with_nodes(|index| restrict(&request.user, &write, index));
     checked.map(|()| Vec::new()).map_err(|why| denial(request, new, why))
+}
+
+/// Allows a kubelet to request only the certificates that its own pods mount.
+pub(super) fn check_pod_certificate(cx: &Context<'_>, new: &PodCertificateRequest) -> Result<(), ApiError> {
+    let Context { shared, view, request } = *cx;
+    let Some(node_name) = request.user.node_name() else { return Ok(()) };
+
+    let spec = new.spec();
+    let namespace = &request.target.namespace;
+    let get = |kind: &'static Kind, namespace: &str, name: &str| {
+        view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))
+    };
+    let node = get(&NODE, "", node_name);
+    let pod = get(&POD, namespace, spec.pod_name());
+    let account = get(&SERVICE_ACCOUNT, namespace, spec.service_account_name());
+
+    let subjects = Subjects {
+        node_name,
+        node_uid: node.as_ref().map(meta::uid),
+        pod: pod.as_ref().map(Pod::of),
+        account_uid: account.as_ref().map(meta::uid),
+    };
+    let may_use_signer = || {
+        let signer = signer_name::escape(spec.signer_name());
+        let group = request.target.kind.group;
+        let account = spec.service_account_name();
+        let verb = pod_certificate::REQUEST_VERB;
+        let attributes = Attributes::resource(&request.user, verb, group, &signer, namespace, account);
+        shared.authorizers.authorize(&attributes).is_allowed()
+    };
+
+    match pod_certificate::check(new, &subjects) {
+        Ok(()) => Ok(()),
+        Err(Denial::SignerNotMounted { .. }) if may_use_signer() => Ok(()),
+        Err(why) => Err(ApiError::forbidden(request.target.kind, new.metadata().name(), why)),
+    }
 }
 
 /// Rejects a client's request for a change that a kubelet may not make, even if the server would ignore it. `new` and
