@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use crate::custom::{define, version};
 use crate::wire::{Connection, Protocol, check, http_request};
 
+mod certificates;
 mod dependent_fields;
 mod devices;
 mod ownership;
