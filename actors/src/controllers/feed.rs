@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
+use api::kinds::cluster_trust_bundle::CLUSTER_TRUST_BUNDLE;
 use api::meta;
 use apiserver::object;
 use cluster_view::cluster_state::ClusterReader;
@@ -134,6 +135,11 @@ async fn follow(store: &Store, api: &LocalApi, queues: &Queues) -> Result<(), Er
                 changes.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
                 added.push(kind);
             }
+        }
+
+        // The publisher creates the first object of its kind, so no resync finds a key for it.
+        if added.iter().any(|kind| std::ptr::eq(*kind, &CLUSTER_TRUST_BUNDLE)) {
+            queues.refresh(controllers::api_trust_bundle::CONTROLLER.name, controllers::Key::default());
         }
 
         // The watches exist by now, so each change is seen by them, by the resync or by both.

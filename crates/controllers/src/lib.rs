@@ -31,7 +31,7 @@ mod workload;
 #[cfg(test)]
 mod world;
 
-pub use access::{cluster_role_aggregation, root_ca, service_account, service_account_token};
+pub use access::{api_trust_bundle, cluster_role_aggregation, pod_certificate_cleaner, root_ca, service_account, service_account_token};
 pub use change::{Change, Kinds, Watch};
 use jiff::Timestamp;
 pub use machinery::{
@@ -92,6 +92,7 @@ pub struct Controller {
 /// All built-in controllers.
 pub const CONTROLLERS: &[Controller] = &[
     api_registration::CONTROLLER,
+    api_trust_bundle::CONTROLLER,
     attach_detach::CONTROLLER,
     cluster_role_aggregation::CONTROLLER,
     cluster_services::CONTROLLER,
@@ -120,6 +121,7 @@ pub const CONTROLLERS: &[Controller] = &[
     namespace::CONTROLLER,
     node_lifecycle::CONTROLLER,
     persistent_volume::CONTROLLER,
+    pod_certificate_cleaner::CONTROLLER,
     pod_gc::CONTROLLER,
     replica_set::CONTROLLER,
     replica_set::REPLICATION,

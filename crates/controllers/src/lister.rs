@@ -31,6 +31,7 @@ macro_rules! listers {
 }
 
 listers! {
+    ClusterTrustBundle: kinds::cluster_trust_bundle::CLUSTER_TRUST_BUNDLE, cluster_trust_bundles;
     ConfigMap: kinds::config_map::CONFIG_MAP, config_maps;
     CronJob: kinds::cron_job::CRON_JOB, cron_jobs;
     CSIDriver: kinds::csi_driver::CSI_DRIVER, csi_drivers;
@@ -48,6 +49,7 @@ listers! {
     PersistentVolume: kinds::persistent_volume::PERSISTENT_VOLUME, persistent_volumes;
     PersistentVolumeClaim: kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, persistent_volume_claims;
     Pod: kinds::pod::POD, pods;
+    PodCertificateRequest: kinds::pod_certificate_request::POD_CERTIFICATE_REQUEST, pod_certificate_requests;
     PodDisruptionBudget: kinds::pod_disruption_budget::POD_DISRUPTION_BUDGET, pod_disruption_budgets;
     ResourceClaim: kinds::resource_claim::RESOURCE_CLAIM, resource_claims;
     ResourceQuota: kinds::resource_quota::RESOURCE_QUOTA, resource_quotas;

@@ -337,6 +337,15 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         ],
     ),
     ("resourcequota-controller", &[on("list,watch", "*", "*"), on("update", "", "resourcequotas/status"), EVENTS]),
+    (
+        "kube-apiserver-serving-clustertrustbundle-publisher",
+        &[
+            named("attest", CERTIFICATES, "signers", "kubernetes.io/kube-apiserver-serving"),
+            on("create,delete,list,update,watch", CERTIFICATES, "clustertrustbundles"),
+            EVENTS,
+        ],
+    ),
+    ("podcertificaterequestcleaner", &[on("delete,get,list,watch", CERTIFICATES, "podcertificaterequests")]),
     ("root-ca-cert-publisher", &[on("create,update", "", "configmaps"), EVENTS]),
     ("route-controller", &[on("list,watch", "", "nodes"), on("patch", "", "nodes/status"), EVENTS]),
     ("service-account-controller", &[on("create", "", "serviceaccounts"), EVENTS]),

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use api::kinds::cluster_trust_bundle::API_SERVER_SIGNER;
 use api::kinds::pod::is_terminal;
 use api::meta;
 use api_json::Value;
-use api_views::Service;
+use api_views::{ClusterTrustBundle, Service};
 
 use super::parts::{account_of, bindings, subjects};
 use crate::draft::Draft;
@@ -17,6 +18,7 @@ const TRANSIENT_KINDS: &[(&str, &str)] = &[
     ("", "ComponentStatus"),
     ("", "Event"),
     ("certificates.k8s.io", "CertificateSigningRequest"),
+    ("certificates.k8s.io", "PodCertificateRequest"),
     ("coordination.k8s.io", "Lease"),
     ("coordination.k8s.io", "LeaseCandidate"),
     ("events.k8s.io", "Event"),
@@ -111,6 +113,7 @@ fn is_generated(source: &Inventory<'_>, object: &Value) -> bool {
         "Pod" if is_controlled_by(object, "Node") => meta::label(object, "tier") == Some("control-plane"),
         "Pod" => meta::controller_of(object).is_some() || is_terminal(object),
         "ConfigMap" => name == "kube-root-ca.crt",
+        "ClusterTrustBundle" => ClusterTrustBundle::of(object).spec().signer_name() == API_SERVER_SIGNER,
         "PriorityClass" => name.starts_with("system-"),
         "APIService" => object["spec"]["service"].is_null(),
         "FlowSchema" | "PriorityLevelConfiguration" => {
