@@ -11,6 +11,7 @@ use jiff::Timestamp;
 
 use crate::Config;
 use crate::root_dir::Root;
+use crate::volume::pod_certificate::Certificates;
 
 /// Everything that the planner needs to know about one pod's state on the node.
 #[derive(Clone, Debug, Default)]
@@ -133,6 +134,10 @@ pub struct References {
     pub volumes: BTreeMap<String, Reference>,
     /// The Services of the pod's namespace and `default/kubernetes`. `None` until they are fetched.
     pub services: Option<Vec<Arc<Value>>>,
+    /// The ClusterTrustBundles that the pod selects. `None` until they are fetched.
+    pub trust_bundles: Option<Vec<Arc<Value>>>,
+    /// The certificates of the pod's `podCertificate` sources.
+    pub certificates: Certificates,
 }
 
 impl References {

@@ -21,9 +21,11 @@ mod location;
 mod mount;
 mod nesting;
 mod plan;
+pub mod pod_certificate;
 mod referenced_objects;
 mod resolv_conf;
 mod token;
+pub mod trust_bundle;
 
 pub use claim::IGNORE_FS_GROUP;
 pub use csi::{CsiVolume, EXPANSION_FAILED, Expansion, Secrets};

@@ -18,6 +18,10 @@ pub enum VolumeError {
     ConfigMapKeyNotFound(String),
     #[error("references non-existent secret key: {0}")]
     SecretKeyNotFound(String),
+    #[error("combination of signerName and labelSelector matched zero ClusterTrustBundles")]
+    NoTrustBundle,
+    #[error("credential bundle is not issued yet: {0}")]
+    NoCertificate(String),
     #[error(transparent)]
     DownwardApi(EnvError),
     #[error("medium {}: {cause}", quote(.medium))]

@@ -7,7 +7,8 @@ use jiff::Timestamp;
 
 use super::content::Selection;
 use super::location::locate;
-use super::{Content, File, Medium, Source, Volume, VolumeError, content, empty_dir, nesting, token};
+use super::pod_certificate::{self, SourceId};
+use super::{Content, File, Medium, Source, Volume, VolumeError, content, empty_dir, nesting, token, trust_bundle};
 use crate::env::Sources;
 use crate::observed::Token;
 use crate::text::fingerprint;
@@ -102,7 +103,7 @@ fn projected_files(
     let mode = spec.default_mode_opt();
 
     let mut files = Vec::new();
-    for projection in spec.sources() {
+    for (index, projection) in spec.sources().iter().enumerate() {
         if let Some(config_map) = projection.config_map_opt() {
             let selection =
                 Selection { name: config_map.name(), items: config_map.items(), optional: config_map.optional() };
@@ -117,6 +118,13 @@ fn projected_files(
         }
         if let Some(token) = projection.service_account_token_opt() {
             files.push(token::file(sources.pod, volume, token, mode));
+        }
+        if let Some(bundle) = projection.cluster_trust_bundle_opt() {
+            files.push(trust_bundle::file(sources, bundle, mode)?);
+        }
+        if let Some(certificate) = projection.pod_certificate_opt() {
+            let id = SourceId { volume: volume.to_owned(), index };
+            files.extend(pod_certificate::files(sources, &id, certificate, mode)?);
         }
     }
 

@@ -10,6 +10,7 @@ use super::*;
 use crate::env::Sources;
 use crate::observed::{NodeInfo, Reference, References, Token};
 
+mod certificates;
 mod mounts;
 
 fn node() -> NodeInfo {

@@ -29,7 +29,7 @@ const SKEWED_AGE: Duration = Duration::from_secs(30);
 
 const DEFAULT_LIFETIME_SECONDS: i64 = 3_600;
 
-/// The mode of a token in a pod with an `fsGroup` or a single user.
+/// The mode of a token or certificate in a pod with an `fsGroup` or a single user.
 const PRIVATE_MODE: u32 = 0o600;
 
 /// Returns when a token must be renewed.
@@ -56,11 +56,16 @@ pub(super) fn file(pod: &Pod, volume: &str, spec: &ServiceAccountTokenProjection
         renew: false,
     };
 
+    private_file(pod, spec.path(), mode, Content::Token(request))
+}
+
+/// Describes a file that only the pod's user or `fsGroup` can read, if the pod has one. Otherwise it gets `mode`.
+pub(super) fn private_file(pod: &Pod, path: &str, mode: Option<i64>, content: Content) -> File {
     let owner = sole_user(pod);
     let is_private = owner.is_some() || pod.spec().security_context().fs_group_opt().is_some();
     let mode = if is_private { PRIVATE_MODE } else { defaults::file_mode(mode) };
 
-    File { path: spec.path().to_owned(), mode, owner, content: Content::Token(request) }
+    File { path: path.to_owned(), mode, owner, content }
 }
 
 /// Sets [`TokenRequest::renew`] for the tokens that are due.

@@ -1,10 +1,11 @@
 //! A watch-based cache of the objects that this node's pods reference: ConfigMaps, Secrets, claims, PersistentVolumes,
-//! RuntimeClasses and Services. Each object is watched while a pod uses it.
+//! RuntimeClasses, ClusterTrustBundles and Services. Each object is watched while a pod uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::kinds::Kind;
+use api::kinds::cluster_trust_bundle::CLUSTER_TRUST_BUNDLE;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
@@ -15,7 +16,7 @@ use api_client::{Api, Informer};
 use api_json::{Value, json};
 use api_views::{PersistentVolumeClaim, Pod};
 use kubelet_core::observed::{Reference, References};
-use kubelet_core::volume;
+use kubelet_core::volume::{self, trust_bundle};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -28,7 +29,10 @@ use crate::pods::pod_store::PodStore;
 const API_SERVICE_NAMESPACE: &str = "default";
 const API_SERVICE_NAME: &str = "kubernetes";
 
-/// Identifies the watch of one object.
+/// The kind under which the checkpoint records that it has all ClusterTrustBundles of a pod. The name is the pod's UID.
+const TRUST_BUNDLES_LISTED: &str = "ListedClusterTrustBundles";
+
+/// Identifies the watch of one object, or of all ClusterTrustBundles.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct WatchKey {
     resource: &'static str,
@@ -46,6 +50,11 @@ impl WatchKey {
         let pod = is_per_pod.then(|| uid.to_owned());
 
         Self { resource: kind.plural, namespace: namespace.to_owned(), name: name.to_owned(), pod }
+    }
+
+    /// All pods share one watch of all ClusterTrustBundles, because a pod can select hundreds.
+    fn trust_bundles() -> Self {
+        Self::new(&CLUSTER_TRUST_BUNDLE, "", "", "")
     }
 }
 
@@ -108,11 +117,18 @@ impl ReferenceCache {
             self.lookup(kind, key, pod.metadata().uid())
         });
 
+        let mut trust_bundles = None;
+        if trust_bundle::is_used_by(pod) {
+            self.ensure_watch(&CLUSTER_TRUST_BUNDLE, &WatchKey::trust_bundles(), pod);
+            used.insert(WatchKey::trust_bundles());
+            trust_bundles = self.trust_bundles_of(pod);
+        }
+
         self.drop_unused(pod.metadata().uid(), used);
-        References { services: self.services_of(pod), ..references }
+        References { services: self.services_of(pod), trust_bundles, ..references }
     }
 
-    /// Calls `lookup` for each object that a pod references, except Services.
+    /// Calls `lookup` for each object that a pod references, except Services and ClusterTrustBundles.
     fn resolve(&self, pod: &Pod, mut lookup: impl FnMut(&'static Kind, &WatchKey) -> Reference) -> References {
         let needs = volume::references(pod);
         let namespace = pod.metadata().namespace();
@@ -130,7 +146,7 @@ impl ReferenceCache {
         let secrets = fetch(&SECRET, namespace, &needs.secrets);
         let claims = fetch(&PERSISTENT_VOLUME_CLAIM, namespace, &needs.claims);
         let volumes = fetch(&PERSISTENT_VOLUME, "", &bound_to(&claims));
-        References { config_maps, secrets, claims, volumes, services: None }
+        References { config_maps, secrets, claims, volumes, ..References::default() }
     }
 
     /// Returns the last known state of a Secret, ConfigMap or RuntimeClass that a pod references.
@@ -166,6 +182,15 @@ impl ReferenceCache {
                 }
                 reference
             });
+
+            if trust_bundle::is_used_by(pod)
+                && let Some(bundles) = self.trust_bundles_of(pod)
+            {
+                objects.extend(bundles);
+                objects.push(Arc::new(
+                    json!({ "kind": TRUST_BUNDLES_LISTED, "metadata": { "name": pod.metadata().uid() } }),
+                ));
+            }
         }
 
         objects
@@ -174,6 +199,20 @@ impl ReferenceCache {
     /// Waits until an object has been fetched or changed since the last call.
     pub async fn changed(&self) {
         self.changed.notified().await;
+    }
+
+    /// Returns the ClusterTrustBundles that a pod selects, from the checkpoint until the watch has synced.
+    fn trust_bundles_of(&self, pod: &Pod) -> Option<Vec<Arc<Value>>> {
+        let informer = self.followed.lock().get(&WatchKey::trust_bundles()).map(|watch| watch.informer.clone());
+        let bundles = match informer.filter(Informer::synced) {
+            Some(informer) => informer.list(),
+            None => {
+                self.last_known.object(TRUST_BUNDLES_LISTED, "", pod.metadata().uid())?;
+                self.last_known.objects(CLUSTER_TRUST_BUNDLE.kind)
+            }
+        };
+
+        Some(trust_bundle::selected_by_pod(pod, &bundles))
     }
 
     /// Returns a pod's Services. The checkpoint has only those of checkpointed pods, so a newer pod waits for the
@@ -238,9 +277,10 @@ impl ReferenceCache {
     /// scheduled.
     fn follow(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) -> ObjectWatch {
         let selector = format!("metadata.name={}", key.name);
-        let parameters = [("fieldSelector", selector.as_str())];
+        let parameters: &[_] =
+            if *key == WatchKey::trust_bundles() { &[] } else { &[("fieldSelector", selector.as_str())] };
         let since = if key.pod.is_some() { pod.metadata().resource_version().parse().ok() } else { None };
-        let informer = Informer::start_from(self.api.clone(), kind, &key.namespace, &parameters, since);
+        let informer = Informer::start_from(self.api.clone(), kind, &key.namespace, parameters, since);
 
         let users = Arc::new(Mutex::new(BTreeSet::new()));
         let task =

@@ -119,3 +119,27 @@ async fn checkpoint_keeps_unfetched_objects_and_known_absences() {
     assert!(cache.cached(&RUNTIME_CLASS, "", "boxed").is_some());
     assert_eq!(cache.objects(&[view]), saved);
 }
+
+#[tokio::test]
+async fn checkpoint_has_only_the_trust_bundles_of_known_pods() {
+    let pod = |uid: &str| {
+        let source = json!({ "clusterTrustBundle": { "name": "used", "path": "ca" } });
+        let volume = json!({ "name": "v", "projected": { "sources": [source] } });
+        Pod::from(json!({ "metadata": { "uid": uid }, "spec": { "volumes": [volume] } }))
+    };
+    let object = |kind: &str, name: &str| Arc::new(json!({ "kind": kind, "metadata": { "name": name } }));
+    let used = object("ClusterTrustBundle", "used");
+    let listed = object("ListedClusterTrustBundles", "old");
+
+    let dir = tempfile::tempdir().unwrap();
+    let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
+    last_known.save(Vec::new(), vec![used.clone(), listed.clone(), object("ClusterTrustBundle", "unused")]).unwrap();
+
+    let api = FakeVoters::new(vec![None]).api();
+    let services = Informer::start(api.clone(), &api::kinds::service::SERVICE, "", &[]);
+    let cache = ReferenceCache::new(api, services, last_known, PodQueue::default());
+
+    assert_eq!(cache.of(&pod("old")).trust_bundles, Some(vec![used.clone()]));
+    assert_eq!(cache.of(&pod("new")).trust_bundles, None);
+    assert_eq!(cache.objects(&[pod("old"), pod("new")]), [used, listed]);
+}
