@@ -36,6 +36,7 @@ use crate::pods::references::ReferenceCache;
 use crate::resources::eviction::Evictions;
 use crate::runtime::runtime_cache::RuntimeCache;
 use crate::runtime::user_namespaces::UserRanges;
+use crate::volumes::certificates::CertificateManager;
 use crate::volumes::gate::VolumeGate;
 
 /// What the kubelet needs from the replicated membership and cluster settings.
@@ -306,6 +307,8 @@ pub struct VolumeContext {
     pub gate: Arc<dyn VolumeGate>,
     /// Encrypts the saved tokens.
     pub(crate) token_key: SealKey,
+    /// Obtains and renews the pods' certificates.
+    pub(crate) certificates: CertificateManager,
 }
 
 /// The managers of the plugins that register with the kubelet.

@@ -128,7 +128,8 @@ impl Kubelet {
 
         // Observe afterwards, so that the observation includes the effects of every sequence that has finished.
         let PlanState { mut history, results, in_flight } = worker.begin_plan();
-        let references = self.kubelet.pods.references.of(&pod);
+        let mut references = self.kubelet.pods.references.of(&pod);
+        references.certificates = self.kubelet.volumes.certificates.observe(&pod);
         let mut observed = self.observe(worker);
         self.observe_images(&pod, &references, &mut observed).await;
         self.kubelet.plugins.claims.observe(&pod, &mut observed);
@@ -324,6 +325,7 @@ impl Kubelet {
     /// Drops the state of a pod that is cleaned up and gone from the API.
     fn forget(&self, uid: &str) {
         self.kubelet.pods.references.release(uid);
+        self.kubelet.volumes.certificates.release(uid);
         self.kubelet.pods.manager.forget(uid);
         if let Err(error) = checkpoint::remove(&self.kubelet.pod_dir(uid)) {
             warn!(pod = %uid, %error, "cannot remove the pod directory");

@@ -35,6 +35,7 @@ use crate::plugins::dra::DraManager;
 use crate::pods::pod_manager::PodManager;
 use crate::pods::pod_store::PodStore;
 use crate::pods::reboot;
+use crate::volumes::certificates::{self, CertificateManager};
 use crate::volumes::export;
 use crate::volumes::gate::VolumeGate;
 
@@ -165,6 +166,16 @@ fn kubelet_context(setup: &Setup) -> KubeletContext {
         pods_dir: paths.pods.clone(),
     };
 
+    let pods = PodContext::new(api.clone(), pods, last_known, services);
+    let certificates = CertificateManager::new(certificates::Handles {
+        api: api.clone(),
+        recorder: recorder.clone(),
+        node: node.subscribe(),
+        queue: pods.queue.clone(),
+        pods_dir: paths.pods.clone(),
+        disk_key: disk_key.clone(),
+    });
+
     KubeletContext {
         runtime: RuntimeContext::new(runtime.clone(), &paths),
         images: ImageContext {
@@ -175,13 +186,13 @@ fn kubelet_context(setup: &Setup) -> KubeletContext {
             pulls: Arc::default(),
         },
         network: NetworkContext::new(setup.network.clone(), Cni::new(setup.cni.clone(), data_dir)),
-        volumes: VolumeContext { gate: setup.volume_gate.clone(), token_key: disk_key },
+        volumes: VolumeContext { gate: setup.volume_gate.clone(), token_key: disk_key, certificates },
         plugins: PluginContext {
             csi: Arc::new(Csi::new(node_info.root.clone(), csi_handles)),
             claims: Arc::new(DraManager::new(data_dir.join("claims.json"))),
             devices: Arc::new(DeviceManager::new(setup.device_plugins.clone(), data_dir.join("device-resources"))),
         },
-        pods: PodContext::new(api.clone(), pods, last_known, services),
+        pods,
         node: NodeContext {
             name: name.clone(),
             port: setup.port,

@@ -32,6 +32,7 @@ use super::*;
 use crate::node::node_info::SharedNodeInfo;
 use crate::plugins::devices::{DeviceCount, DeviceManager};
 use crate::plugins::{csi, dra, pod_resources};
+use crate::volumes::certificates::{self, CertificateManager};
 
 mod cri_socket;
 mod image_users;
@@ -94,6 +95,16 @@ async fn node() -> Node {
     let gate = Arc::new(volume_gate::FakeGate::default());
     let network: Arc<dyn Network> = Arc::new(NoNetwork::default());
 
+    let pods = PodContext::new(api.clone(), pods, last_known, services);
+    let certificates = CertificateManager::new(certificates::Handles {
+        api: api.clone(),
+        recorder: recorder.clone(),
+        node: node.subscribe(),
+        queue: pods.queue.clone(),
+        pods_dir: paths.pods.clone(),
+        disk_key: SealKey::from_bytes([1; 32]),
+    });
+
     let kubelet = KubeletContext {
         runtime: RuntimeContext::new(Arc::new(runtime.clone()), &paths),
         images: ImageContext {
@@ -104,13 +115,13 @@ async fn node() -> Node {
             pulls: Arc::default(),
         },
         network: NetworkContext::new(Some(network), Cni::new(CniSettings::default(), dir.path())),
-        volumes: VolumeContext { gate: gate.clone(), token_key: SealKey::from_bytes([1; 32]) },
+        volumes: VolumeContext { gate: gate.clone(), token_key: SealKey::from_bytes([1; 32]), certificates },
         plugins: PluginContext {
             claims: Arc::new(dra::DraManager::new(dir.path().join("claims.json"))),
             csi: Arc::new(csi::Csi::new(node_info.root.clone(), csi_handles)),
             devices: Arc::new(DeviceManager::new(dir.path().join("plugins"), dir.path().join("devices"))),
         },
-        pods: PodContext::new(api.clone(), pods, last_known, services),
+        pods,
         node: NodeContext {
             name: "n1".into(),
             port: None,

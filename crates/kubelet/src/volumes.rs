@@ -5,6 +5,7 @@
 
 pub(crate) mod atomic_writer;
 pub mod beneath;
+pub(crate) mod certificates;
 pub mod cleanup;
 pub(crate) mod dirs;
 pub(crate) mod empty_dir;
