@@ -27,6 +27,7 @@ const TEST_PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "curl", package: "curl", reason: "calls a cluster from outside" },
     RequiredTool { program: "docker-registry", package: "docker-registry", reason: "serves images to pull" },
     RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
+    RequiredTool { program: "openssl", package: "openssl", reason: "signs pod certificates" },
     RequiredTool { program: "jq", package: "jq", reason: "is used by the manual's commands" },
     RequiredTool { program: "ping", package: "iputils-ping", reason: "checks a load balancer's address" },
     RequiredTool { program: "python3", package: "python3", reason: "runs test clients and servers" },

@@ -7,6 +7,7 @@ mod backup;
 mod bad_commands;
 mod bad_objects;
 mod balancer;
+mod certificates;
 mod chaos;
 mod chatty;
 mod check;
