@@ -29,7 +29,6 @@ use crate::pods::pod_queue::PodQueue;
 
 mod key;
 mod renewal;
-mod rsa;
 mod saved;
 
 /// What the tasks need from the kubelet.

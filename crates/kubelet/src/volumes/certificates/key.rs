@@ -7,11 +7,10 @@ use p521::elliptic_curve::Generate;
 use p521::pkcs8::EncodePrivateKey;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair};
+use rsa::RsaPrivateKey;
 use rustls::SignatureScheme;
 use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
 use yasna::{DERWriter, Tag};
-
-use super::rsa;
 
 /// A failure of a cryptographic library.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +19,8 @@ pub(super) enum KeyError {
     Random,
     #[error(transparent)]
     Encoding(#[from] p521::pkcs8::Error),
+    #[error(transparent)]
+    Rsa(#[from] rsa::Error),
     #[error(transparent)]
     Signing(#[from] rustls::Error),
     #[error("the key cannot sign with {0:?}")]
@@ -39,8 +40,8 @@ fn generate_pkcs8(key_type: KeyType) -> Result<Vec<u8>, KeyError> {
     };
 
     match key_type {
-        KeyType::Rsa3072 => Ok(wrap_in_pkcs8(alg_id::RSA_ENCRYPTION, &rsa::generate(3072))),
-        KeyType::Rsa4096 => Ok(wrap_in_pkcs8(alg_id::RSA_ENCRYPTION, &rsa::generate(4096))),
+        KeyType::Rsa3072 => generate_rsa(3072),
+        KeyType::Rsa4096 => generate_rsa(4096),
         KeyType::EcdsaP256 => with_ring(&ECDSA_P256_SHA256_ASN1_SIGNING),
         KeyType::EcdsaP384 => with_ring(&ECDSA_P384_SHA384_ASN1_SIGNING),
         KeyType::EcdsaP521 => {
@@ -52,6 +53,10 @@ fn generate_pkcs8(key_type: KeyType) -> Result<Vec<u8>, KeyError> {
             Ok(wrap_in_pkcs8(alg_id::ED25519, &yasna::construct_der(|writer| writer.write_bytes(&seed))))
         }
     }
+}
+
+fn generate_rsa(bits: usize) -> Result<Vec<u8>, KeyError> {
+    Ok(RsaPrivateKey::new(&mut rand::rng(), bits)?.to_pkcs8_der()?.as_bytes().to_vec())
 }
 
 /// Writes a `PrivateKeyInfo` (RFC 5208).
