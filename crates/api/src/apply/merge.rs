@@ -125,8 +125,10 @@ pub(super) fn find_ambiguous_item(config: &Value, node: Node) -> Option<(String,
     }
 }
 
-/// Returns whether a list's items are identified by optional fields. Validation reports a missing required field.
+/// Returns whether a list's items are identified by fields that Go omits if they are empty. Any other key defaults to
+/// its zero value, which validation reports.
 fn has_optional_keys(node: Node) -> bool {
     let Kind::Keyed(shape, names) = node.kind else { return false };
-    !names.iter().filter_map(|name| shape.object()?.field(name)).any(|field| field.required)
+    let mut keys = names.iter().filter_map(|name| shape.object()?.field(name));
+    !keys.any(|key| key.zero.is_some() || (key.required && !key.omits_zero))
 }
