@@ -1,6 +1,8 @@
 //! Upgrades a cluster from the previous release and rolls it back, with running pods, a volume with backups, and pushed
 //! images. `cargo xtask upgrade-test` builds that release and names it in `MESH_PREVIOUS_BIN`.
 
+mod additions;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
