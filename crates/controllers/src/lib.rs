@@ -31,7 +31,10 @@ mod workload;
 #[cfg(test)]
 mod world;
 
-pub use access::{api_trust_bundle, cluster_role_aggregation, pod_certificate_cleaner, root_ca, service_account, service_account_token};
+pub use access::{
+    api_trust_bundle, cluster_role_aggregation, pod_certificate_cleaner, root_ca, service_account,
+    service_account_token,
+};
 pub use change::{Change, Kinds, Watch};
 use jiff::Timestamp;
 pub use machinery::{

@@ -8,7 +8,8 @@ use super::{
     namespace, network_policy, node, persistent_volume, persistent_volume_claim, pod, pod_certificate_request,
     pod_disruption_budget, pod_template, priority_class, rbac, replica_set, replication_controller, resource_claim,
     resource_quota, resource_slice, runtime_class, secret, self_subject_review, service, service_account, service_cidr,
-    stateful_set, storage_class, storage_version_migration, token, volume_attachment, volume_attributes_class, webhook_configuration,
+    stateful_set, storage_class, storage_version_migration, token, volume_attachment, volume_attributes_class,
+    webhook_configuration,
 };
 
 /// An API group and its served versions.
