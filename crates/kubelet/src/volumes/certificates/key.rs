@@ -7,7 +7,6 @@ use p521::elliptic_curve::Generate;
 use p521::pkcs8::EncodePrivateKey;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair};
-use rsa::RsaPrivateKey;
 use rustls::SignatureScheme;
 use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
 use yasna::{DERWriter, Tag};
@@ -56,7 +55,7 @@ fn generate_pkcs8(key_type: KeyType) -> Result<Vec<u8>, KeyError> {
 }
 
 fn generate_rsa(bits: usize) -> Result<Vec<u8>, KeyError> {
-    Ok(RsaPrivateKey::new(&mut rand::rng(), bits)?.to_pkcs8_der()?.as_bytes().to_vec())
+    Ok(rsa::PrivateKey::new(&mut rand::rng(), bits)?.to_pkcs8_der()?.as_bytes().to_vec())
 }
 
 /// Writes a `PrivateKeyInfo` (RFC 5208).
