@@ -4,6 +4,7 @@ use api::kinds::Kind;
 use api::{additions, meta};
 use api_json::Value;
 use membership_core::features::{self, API_ADDITIONS};
+use membership_core::member;
 use store::View;
 
 use super::commit::Write;
@@ -11,6 +12,10 @@ use crate::status::ApiError;
 
 /// The most members that an error names.
 const MAX_NAMED: usize = 5;
+
+/// The key that records which addition activated the level. Members save the level only after a change under `mesh/`,
+/// and an earlier release checks only that copy before it starts.
+const FIRST_USE: &str = "mesh/api-additions";
 
 /// Checks a write of `object`, which replaces `old`. If it is the first to depend on an addition, it also activates the
 /// feature level, so that no member can return to a release that would ignore the object's settings.
@@ -44,7 +49,7 @@ pub(super) fn admit(
     if usage.prevents_rollback {
         let (guard, op) = features::activate(view, API_ADDITIONS);
         write.guards.push(guard);
-        write.ops.push(op);
+        write.ops.extend([op, member::put(FIRST_USE.into(), &usage.name)]);
     }
     Ok(())
 }
