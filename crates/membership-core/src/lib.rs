@@ -18,6 +18,7 @@ pub mod member;
 pub mod ranges;
 pub mod reachability;
 pub mod recover;
+pub mod seeds;
 pub mod sites;
 pub mod token;
 pub mod trust;

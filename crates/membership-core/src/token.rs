@@ -8,6 +8,9 @@ use crate::{VoterPreference, keys, member};
 /// Default lifetime of a token: 24 hours, in seconds.
 pub const DEFAULT_TTL_SECONDS: i64 = 24 * 3600;
 
+/// The expiry time of a token that is valid until it is revoked.
+pub const NEVER_EXPIRES: i64 = i64::MAX;
+
 /// A stored join token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
