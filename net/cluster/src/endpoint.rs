@@ -37,7 +37,7 @@ use crate::os::socket::{Adapter, Datagrams};
 use crate::outdated::OutdatedMembers;
 use crate::router::{self, Router};
 use crate::rpc::{Call, End, Handlers};
-use crate::{Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol};
+use crate::{BootstrapToken, Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol};
 
 /// How long to wait for peers to receive the close. After that, they notice the missing heartbeats.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -224,6 +224,11 @@ impl Endpoint {
     /// Starts serving join requests.
     pub fn admit(&self, admission: Arc<dyn Admission>) {
         self.shared.acceptor.admit(admission);
+    }
+
+    /// Lets new machines that have this token authenticate the cluster. Only the first call has an effect.
+    pub fn set_bootstrap_token(&self, token: BootstrapToken) {
+        let _ = self.shared.acceptor.bootstrap_token.set(token);
     }
 
     /// Uses a renewed certificate for new handshakes. Existing connections stay open.

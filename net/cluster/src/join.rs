@@ -3,6 +3,8 @@
 
 pub mod admit;
 pub(crate) mod base32;
+pub mod bootstrap_token;
+pub mod probe;
 pub mod token;
 pub mod wire;
 
@@ -31,7 +33,7 @@ use crate::router::tcp::JoinStream;
 use crate::rpc::{CallError, End};
 use crate::{Channel, ChannelError, Identity, KeyFingerprint, Method, Protocol, Token};
 
-/// The only method of [`Protocol::Join`].
+/// The method of a join request in [`Protocol::Join`].
 pub(crate) const JOIN: Method = Method(0);
 
 /// Response timeout. The server decides within half of this time.
@@ -244,7 +246,7 @@ async fn send_request(
     details.networks = networks.iter().take(NETWORKS_MAX).cloned().collect();
 
     let exchange = async {
-        let channel = open_channel(&connection).await.map_err(ChannelError::from)?;
+        let channel = open_channel(&connection, JOIN).await?;
         let stream: End<RequestFrames<JoinDetails>, ReplyFrames> = channel.typed();
         admit::exchange(stream, &request, &details).await
     };
@@ -274,35 +276,42 @@ async fn check_release(credentials: &Arc<Credentials>, entry: &Entry) -> Result<
     }
 }
 
-async fn open_channel(connection: &quinn::Connection) -> std::io::Result<Channel> {
-    let (mut writer, reader) = connection.open_bi().await?;
-    writer.write_all(&JOIN.0.to_le_bytes()).await?;
+async fn open_channel(connection: &quinn::Connection, method: Method) -> Result<Channel, ChannelError> {
+    let (mut writer, reader) = connection.open_bi().await.map_err(std::io::Error::from)?;
+    writer.write_all(&method.0.to_le_bytes()).await.map_err(std::io::Error::from)?;
     Ok(Channel::new(reader, writer))
 }
 
-/// Connects to a member whose CA matches the token, over UDP if possible.
+/// Connects to a member whose CA matches the token.
 async fn connect_to_cluster(
     credentials: &Arc<Credentials>,
     token: &Token,
     addresses: &[SocketAddr],
 ) -> Result<Entry, JoinError> {
     let presented_ca = Arc::new(Mutex::new(None));
-    let expect = Expect::Authority(token.ca, presented_ca.clone());
+    let outcome = connect_to(credentials, Expect::Authority(token.ca, presented_ca.clone()), addresses).await;
+
+    let presented_ca = *presented_ca.lock().unwrap_or_else(PoisonError::into_inner);
+    match outcome {
+        Err(JoinError::Unreachable { addresses, .. }) if presented_ca.is_some_and(|hash| hash != token.ca) => {
+            Err(JoinError::WrongCluster { addresses, expected: token.ca, found: presented_ca })
+        }
+        outcome => outcome,
+    }
+}
+
+/// Connects to the first of `addresses` that has the expected identity, over UDP if possible.
+async fn connect_to(
+    credentials: &Arc<Credentials>,
+    expect: Expect,
+    addresses: &[SocketAddr],
+) -> Result<Entry, JoinError> {
     let config = client_config(credentials.clone(), Protocol::Join, expect.clone())?;
     let endpoint = client_endpoint(addresses).map_err(JoinError::Socket)?;
 
     let connector = Connector { credentials, expect, config, endpoint, addresses };
-    let unreachable = match first_success(connector.over_udp(), connector.fall_back_to_tcp()).await {
-        Ok(entry) => return Ok(entry),
-        Err(unreachable) => unreachable,
-    };
-
-    let addresses = addresses.to_vec();
-    let presented_ca = *presented_ca.lock().unwrap_or_else(PoisonError::into_inner);
-    if presented_ca.is_some_and(|hash| hash != token.ca) {
-        return Err(JoinError::WrongCluster { addresses, expected: token.ca, found: presented_ca });
-    }
-    Err(JoinError::Unreachable { addresses, reason: unreachable.to_string() })
+    let outcome = first_success(connector.over_udp(), connector.fall_back_to_tcp()).await;
+    outcome.map_err(|reason| JoinError::Unreachable { addresses: addresses.to_vec(), reason: reason.to_string() })
 }
 
 /// The two ways to connect to any of `addresses`.

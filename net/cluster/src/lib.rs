@@ -31,6 +31,7 @@ pub use endpoint::{dial_back, pool, transport};
 pub use gossip::Gossip;
 pub use id::{Caller, NodeId, NodeIdError, Role};
 pub use join::admit::Admission;
+pub use join::bootstrap_token::BootstrapToken;
 pub use join::token::{Token, TokenError, TokenHash, TokenId, TokenSecret};
 pub use join::{JoinError, Joined, join};
 pub use join::{admit, token, wire};

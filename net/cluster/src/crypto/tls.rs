@@ -125,6 +125,8 @@ pub enum Expect {
     Key(KeyFingerprint),
     /// A node certified by the CA with this key hash. The cell receives the hash that the server presented.
     Authority(CaHash, Arc<Mutex<Option<CaHash>>>),
+    /// Any key. The caller must authenticate the server afterwards, as [`crate::join::probe`] does.
+    Anyone,
 }
 
 impl Expect {
@@ -132,6 +134,7 @@ impl Expect {
     fn is_met(&self, leaf: &[u8], others: &[CertificateDer<'_>]) -> bool {
         match self {
             Self::Key(key) => key::of_certificate(leaf) == Some(*key),
+            Self::Anyone => key::of_certificate(leaf).is_some(),
             Self::Authority(expected, presented_cell) => {
                 let authority = others.first().map_or(&[][..], |der| der.as_ref());
                 // rustls reports only that verification failed. The hash lets the caller say that this is another
@@ -323,6 +326,11 @@ pub(crate) fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
 }
 
 impl Credentials {
+    /// Returns the key of the CA that signed this node's certificate.
+    pub(crate) fn authority(&self) -> Option<KeyFingerprint> {
+        key::of_certificate(self.certified.load().cert.get(1)?)
+    }
+
     /// Returns whether this node's CA also signed the peer's certificate.
     pub(crate) fn shares_ca_with(&self, identity: Option<Box<dyn Any>>) -> bool {
         let Some(peer_chain) = peer_chain(identity) else { return false };

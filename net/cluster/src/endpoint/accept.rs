@@ -1,9 +1,11 @@
 //! Accepts connections: completes handshakes, authorizes each connection and stream, and passes streams to handlers.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use membership_core::seeds::SeedState;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -17,13 +19,14 @@ use crate::endpoint::transport::{CONNECTION_WINDOW, INITIAL_STREAMS, STREAMS};
 use crate::hints::{Hints, Source};
 use crate::join::JOIN;
 use crate::join::admit::{self, Admission, FORWARD_JOIN};
+use crate::join::probe::{self, PROBE};
 use crate::liveness::Monitor;
 use crate::liveness::heartbeat::Purpose;
 use crate::router::{Router, Via};
 use crate::rpc::callers::may_connect;
 use crate::rpc::limit::PerKeyLimit;
 use crate::rpc::{Handlers, Rejection};
-use crate::{Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, outdated};
+use crate::{BootstrapToken, Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, outdated};
 
 /// Maximum concurrent handshakes. Each costs tens of KiB and a signature. Large enough for 200 nodes that reconnect at
 /// once.
@@ -77,6 +80,7 @@ pub(crate) struct Acceptor {
     credentials: Arc<Credentials>,
     pub(crate) handlers: Handlers,
     admission: ArcSwapOption<admit::Gate>,
+    pub(crate) bootstrap_token: OnceLock<BootstrapToken>,
     handshakes: Arc<Semaphore>,
     join_permits: Arc<Semaphore>,
     members: Arc<PerKeyLimit>,
@@ -107,6 +111,7 @@ impl Acceptor {
             credentials,
             handlers,
             admission: ArcSwapOption::empty(),
+            bootstrap_token: OnceLock::new(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES)),
             join_permits: Arc::new(Semaphore::new(JOIN_CONNECTIONS)),
             members: PerKeyLimit::new(CONNECTIONS_PER_MEMBER),
@@ -198,7 +203,7 @@ impl Acceptor {
         }
     }
 
-    /// Serves one join request, from a member or a non-member.
+    /// Serves one join request or probe, from a member or a non-member.
     async fn serve_join(self: Arc<Self>, connection: Connection, key: KeyFingerprint) {
         let Ok(_permit) = self.join_permits.clone().try_acquire_owned() else {
             return connection.close(code::BUSY, b"too many join at once");
@@ -214,9 +219,10 @@ impl Acceptor {
 
         let served = timeout(JOIN_TIMEOUT, async {
             let Ok((writer, mut reader)) = connection.accept_bi().await else { return };
-            let method = read_method(&mut reader).await;
-            if method == Some(JOIN) {
-                gate.handle(Channel::new(reader, writer), key, from, over_tcp).await;
+            match read_method(&mut reader).await {
+                Some(JOIN) => gate.handle(Channel::new(reader, writer), key, from, over_tcp).await,
+                Some(PROBE) => self.serve_probe(&connection, Channel::new(reader, writer)).await,
+                _ => {}
             }
 
             // Leave the close to the joining node. Dropping the connection here could discard the unsent response.
@@ -225,6 +231,18 @@ impl Acceptor {
         if served.await.is_err() {
             connection.close(code::TIMEOUT, b"no question within the time for it");
         }
+    }
+
+    async fn serve_probe(&self, connection: &Connection, channel: Channel) {
+        let Some(authority) = self.credentials.authority() else { return };
+
+        let state = |name: &str, addresses: &[SocketAddr]| {
+            let peers = self.table.load();
+            let holder = peers.iter().find(|peer| peer.name == name);
+            let has_predecessor = holder.is_some_and(|peer| addresses.iter().any(|new| peer.addresses.contains(new)));
+            SeedState::Member { authority, has_predecessor }
+        };
+        probe::respond(connection, channel, self.bootstrap_token.get(), state).await;
     }
 
     /// Serves a connection's streams. The caller is authorized again whenever the peer table changes.
@@ -370,7 +388,7 @@ fn reject_stream(mut writer: SendStream, mut reader: RecvStream, code: VarInt) {
 }
 
 /// Reads the method number that starts a stream. Returns `None` if it does not arrive in time.
-async fn read_method(reader: &mut RecvStream) -> Option<Method> {
+pub(crate) async fn read_method(reader: &mut RecvStream) -> Option<Method> {
     let mut method = [0; 2];
     match timeout(METHOD_TIMEOUT, reader.read_exact(&mut method)).await {
         Ok(Ok(())) => Some(Method(u16::from_le_bytes(method))),

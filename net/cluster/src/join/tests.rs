@@ -164,7 +164,7 @@ async fn admits_only_the_previous_release_or_later() {
         let entry = connect_to_cluster(&credentials, &lab.token, &[lab.server.address]).await.unwrap();
 
         let request = JoinRequest { csr: ca::csr(key).unwrap(), ..request(&lab.token) };
-        let mut channel = open_channel(&entry.connection).await.unwrap();
+        let mut channel = open_channel(&entry.connection, JOIN).await.unwrap();
         channel.send(&wire::encode_request(request)).await.unwrap();
         if let Some(features) = level {
             let details = JoinDetails { features, ..entry.details.clone() };

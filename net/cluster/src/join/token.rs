@@ -10,7 +10,7 @@ use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 
 use crate::crypto::key::{KeyFingerprint, constant_time_eq, sha256};
-use crate::join::base32;
+use crate::join::{base32, bootstrap_token};
 
 /// The first part of every token. A new format gets a new number.
 const PREFIX: &str = "mesh1";
@@ -28,7 +28,7 @@ pub struct TokenId(pub [u8; 5]);
 
 /// A token's secret of 128 random bits. `Debug` never shows it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenSecret([u8; 16]);
+pub struct TokenSecret(pub(super) [u8; 16]);
 
 /// The stored hash of a token's secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -54,6 +54,12 @@ pub enum TokenError {
     /// The input does not start with `mesh1.`.
     #[error("token does not start with \"mesh1.\": paste the line that `mesh token create` printed")]
     Prefix,
+    /// The input is a [`crate::BootstrapToken`].
+    #[error(
+        "token is from `mesh token generate`: set it as joinToken in the configuration file and run `mesh up`, or \
+         use a token from `mesh token create`"
+    )]
+    Bootstrap,
     /// The input does not have four parts.
     #[error("token has {0} dot-separated parts instead of 4: a part is missing or duplicated")]
     Parts(usize),
@@ -117,6 +123,9 @@ impl FromStr for Token {
         }
 
         let parts: Vec<&str> = text.split('.').collect();
+        if parts[0] == bootstrap_token::PREFIX {
+            return Err(TokenError::Bootstrap);
+        }
         if parts[0] != PREFIX {
             return Err(TokenError::Prefix);
         }
@@ -214,6 +223,7 @@ mod tests {
         let good = token(1).to_string();
         check("", TokenError::Prefix);
         check("mesh2.a.b.c", TokenError::Prefix);
+        check("meshboot1.a.b", TokenError::Bootstrap);
         check("mesh1", TokenError::Parts(1));
         check(&format!("{good}.x"), TokenError::Parts(5));
         check(&good[..good.len() - 1], TokenError::Part("secret"));
