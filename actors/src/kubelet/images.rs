@@ -10,10 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use container_runtime::pushed::is_pushed;
 use container_runtime::{BlobSource, BlobStream, ContainerRuntime, Image, LayerFetcher, PullError};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesOrdered};
+use image_sharing::install::ImageRecords;
 use image_sharing::layers::SiteLayers;
 use image_sharing::peers::Peers;
 use image_sharing::pull;
@@ -116,6 +118,21 @@ impl ImageServer {
             timeout(STALL_TIMEOUT, sender.send(&frame?)).await??;
         }
         Ok(sender.finish().await?)
+    }
+}
+
+/// Notifies the kubelet of the images that `mesh image load` puts on this node.
+pub(crate) struct KubeletRecords(pub(crate) Arc<PullRecords>);
+
+impl ImageRecords for KubeletRecords {
+    fn record_install(&self, image: &Image) -> io::Result<()> {
+        // A pushed image can be pulled again, so it must not count as imported. Garbage collection would keep it.
+        if is_pushed(&image.reference) {
+            self.0.notify_import();
+            return Ok(());
+        }
+
+        self.0.record_import(&image.reference, &image.digest)
     }
 }
 

@@ -424,6 +424,7 @@ fn start_images(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
 
     replication::register(wiring.images(), wiring.endpoint.handlers());
     image_sharing::pull::register(wiring.images(), wiring.endpoint.handlers());
+    image_sharing::install::register(wiring.image_installer(), wiring.endpoint.handlers());
     image_sharing::layers::register(wiring.runtime.clone(), wiring.endpoint.handlers());
 }
 

@@ -212,6 +212,11 @@ impl Wiring {
         )
     }
 
+    pub(super) fn image_installer(&self) -> image_sharing::install::Installer {
+        let records = Arc::new(crate::kubelet::images::KubeletRecords(self.pulled.clone()));
+        image_sharing::install::Installer { handles: self.images(), runtime: self.runtime.clone(), records }
+    }
+
     pub(super) fn images(&self) -> image_sharing::Handles {
         wire!(self, image_sharing::Handles { node, store, members, endpoint })
     }

@@ -1,5 +1,6 @@
-//! The endpoints of `mesh image push`, under `/mesh/v1/images/<namespace>`. They are authorized as the namespaced
-//! resource `images.mesh.dev`, which is not in discovery. The node stores the images.
+//! The endpoints of `mesh image load`. Those under `/mesh/v1/images/<namespace>` are authorized as the namespaced
+//! resource `images.mesh.dev`, and `/mesh/v1/nodeimages` as the cluster-scoped `nodeimages.mesh.dev`. Neither is in
+//! discovery. The node stores the images.
 
 use std::io;
 
@@ -15,7 +16,7 @@ use hyper::body::Incoming;
 use crate::authorizer;
 use crate::credentials::client_certificates::RequestLifetime;
 use crate::http::body::{self, ReplyBody};
-use crate::node_client::images::{GROUP, RESOURCE, Tag};
+use crate::node_client::images::{GROUP, NODE_RESOURCE, RESOURCE, Tag};
 use crate::request::User;
 use crate::request::head::Head;
 use crate::response::plain;
@@ -35,21 +36,31 @@ pub(crate) enum Operation {
     Tag,
     /// `DELETE <namespace>/names/<repository>:<tag>`
     Delete,
+    /// `PUT /mesh/v1/nodeimages/<reference>`. Slashes in the reference are percent-encoded.
+    Load,
 }
 
 impl Operation {
     /// Returns the operation of a request and its authorization attributes.
     pub(crate) fn of(head: &Head) -> Option<(Self, RequestInfo)> {
-        let rest = head.segments.get(3..).filter(|_| head.segments[..3] == ["mesh", "v1", "images"])?;
-        let (namespace, rest) = rest.split_first().filter(|(namespace, _)| !namespace.contains('/'))?;
+        let rest = head.segments.get(2..).filter(|_| head.segments[..2] == ["mesh", "v1"])?;
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
 
-        let (operation, verb, name) = match (&head.method, &rest[..]) {
-            (&Method::GET, []) => (Self::List, "list", ""),
-            (&Method::POST, ["missing"]) => (Self::Missing, "create", ""),
-            (&Method::PUT, ["blobs", digest]) => (Self::Upload { digest: (*digest).to_owned() }, "create", ""),
-            (&Method::PUT, ["names", name]) => (Self::Tag, "create", *name),
-            (&Method::DELETE, ["names", name]) => (Self::Delete, "delete", *name),
+        let (resource, namespace, rest) = match &rest[..] {
+            [RESOURCE, namespace, rest @ ..] if !namespace.contains('/') => (RESOURCE, *namespace, rest),
+            [NODE_RESOURCE, rest @ ..] => (NODE_RESOURCE, "", rest),
+            _ => return None,
+        };
+
+        let (operation, verb, name) = match (resource, &head.method, rest) {
+            (RESOURCE, &Method::GET, []) => (Self::List, "list", ""),
+            (RESOURCE, &Method::POST, ["missing"]) => (Self::Missing, "create", ""),
+            (RESOURCE, &Method::PUT, ["blobs", digest]) => {
+                (Self::Upload { digest: (*digest).to_owned() }, "create", "")
+            }
+            (RESOURCE, &Method::PUT, ["names", name]) => (Self::Tag, "create", *name),
+            (RESOURCE, &Method::DELETE, ["names", name]) => (Self::Delete, "delete", *name),
+            (NODE_RESOURCE, &Method::PUT, [reference]) => (Self::Load, "import", *reference),
             _ => return None,
         };
 
@@ -58,8 +69,8 @@ impl Operation {
             is_resource: true,
             group: GROUP.to_owned(),
             version: "v1".to_owned(),
-            resource: RESOURCE.to_owned(),
-            namespace: namespace.clone(),
+            resource: resource.to_owned(),
+            namespace: namespace.to_owned(),
             name: name.to_owned(),
             path: head.path.clone(),
             ..RequestInfo::default()
@@ -69,7 +80,7 @@ impl Operation {
 
     /// Returns whether the request lasts as long as a transfer of blobs.
     pub(crate) fn is_transfer(&self) -> bool {
-        matches!(self, Self::Upload { .. } | Self::Tag)
+        matches!(self, Self::Upload { .. } | Self::Tag | Self::Load)
     }
 }
 
@@ -126,6 +137,7 @@ async fn execute(
             backend.tag(Tag { namespace, name, user: &user.name, may_replace, body }).await
         }
         Operation::Delete => backend.delete(namespace, name).await.map(|()| json!({})),
+        Operation::Load => backend.load(name, &user.name, body::read(body, timeout).await?).await,
     }
 }
 
@@ -149,5 +161,16 @@ mod tests {
         check("GET", "", None);
         check("GET", "/dev%2Fteam", None);
         check("GET", "/dev/blobs/sha256:1", None);
+        check("PUT", "/dev/app:1", None);
+    }
+
+    #[test]
+    fn loading_under_any_name_needs_a_permission_that_no_namespace_grants() {
+        let request = http::Request::put("/mesh/v1/nodeimages/quay.io%2Fteam%2Fapp:1").body(()).unwrap();
+        let (operation, info) = Operation::of(&Head::of(request.into_parts().0)).unwrap();
+
+        assert_eq!(operation, Operation::Load);
+        let attributes = [&info.verb, &info.resource, &info.namespace, &info.name];
+        assert_eq!(attributes, ["import", "nodeimages", "", "quay.io/team/app:1"]);
     }
 }

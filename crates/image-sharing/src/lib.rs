@@ -1,7 +1,9 @@
 //! Distributes image blobs between members (ADR 027). `layers` shares the layers of public images within a site.
 //! `push` accepts images through the API, `replication` keeps their blobs on every voter, and `pull` fetches them.
+//! `install` puts an image on every node.
 
 mod blobs;
+pub mod install;
 pub mod layers;
 pub mod peers;
 pub mod pull;

@@ -66,9 +66,19 @@ pub async fn pull(
     let runtime = runtime.ok_or_else(|| unreachable("this node runs no pods".into()))?;
 
     let platforms = resolve(handles, reference).await.map_err(unreachable)?;
-    let mut platforms = platforms.ok_or_else(|| PullError::NotFound { reference: name() })?;
+    let platforms = platforms.ok_or_else(|| PullError::NotFound { reference: name() })?;
+    fetch(handles, runtime, reference, platforms).await
+}
+
+/// Stores the image for this node's architecture under `reference`, unless the name already refers to it.
+pub(crate) async fn fetch(
+    handles: &Handles,
+    runtime: &dyn ContainerRuntime,
+    reference: &str,
+    mut platforms: BTreeMap<String, Platform>,
+) -> Result<Image, PullError> {
     let platform = platforms.remove(container_runtime::architecture());
-    let platform = platform.ok_or_else(|| PullError::Platform { reference: name() })?;
+    let platform = platform.ok_or_else(|| PullError::Platform { reference: reference.to_owned() })?;
 
     let digest = platform.manifest.digest.as_str();
     if let Ok(Some(image)) = runtime.image(reference).await
@@ -103,6 +113,6 @@ impl BlobSource for Replicas<'_> {
             }
         }
 
-        Err(io::Error::other(format!("no reachable voter has blob {digest}; push the image again")))
+        Err(io::Error::other(format!("no reachable voter has blob {digest}; load the image again")))
     }
 }

@@ -1,6 +1,8 @@
 //! The backend of the image API on a voter. A push uploads blobs and then sets a name. The name is set only after a
 //! majority of the voters has every blob, so an image survives the same failures as an API object.
 //!
+//! An image with a name outside the cluster's registry gets no record. It is installed on every node instead.
+//!
 //! Each request may reach another voter, so none relies on the local state of an earlier one.
 
 use std::collections::BTreeMap;
@@ -13,7 +15,9 @@ use apiserver::node_client::images::{GROUP, ImageBackend, RESOURCE, Tag};
 use async_trait::async_trait;
 use bytes::Bytes;
 use container_runtime::BlobStream;
-use container_runtime::pushed::{Blob, Digest, JSON_BYTES_MAX, LAYERS_MAX, ManifestBlobs, PushedName, REGISTRY};
+use container_runtime::pushed::{
+    Blob, Digest, JSON_BYTES_MAX, LAYERS_MAX, ManifestBlobs, PushedName, REGISTRY, is_pushed,
+};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
@@ -26,6 +30,7 @@ use tracing::info;
 
 use super::Handles;
 use super::blobs::{BlobError, BlobStore};
+use super::install::{self, InstallRequest};
 use super::peers::Peers;
 use super::records::{self, ImageRecord, Platform};
 use super::replication::{CHECK_TIMEOUT, COPY_BLOBS, COPY_TIMEOUT, MISSING_BLOBS, copy_all};
@@ -109,7 +114,21 @@ impl ImageBackend for PushedImages {
         self.write(&name, guard, image.put(&name)).await?;
 
         info!(image = %name, user = tag.user, "image pushed");
-        Ok(json!({ "items": describe(&name.to_string(), &image) }))
+        self.install(name.to_string(), image).await
+    }
+
+    async fn load(&self, reference: &str, user: &str, body: Bytes) -> Result<Value, ApiError> {
+        // This accepts exactly the valid names that have no digest.
+        PushedName::of_local(reference, "default").map_err(bad_request)?;
+        if is_pushed(reference) {
+            return Err(ApiError::bad_request(format!("a name in {REGISTRY} must be set in its namespace")));
+        }
+
+        let platforms = self.platforms(parse::<ManifestList>(&body)?.manifests).await?;
+        copy_all(&self.handles, records::blobs(platforms.values())).await.map_err(unavailable)?;
+
+        let image = ImageRecord { pushed_by: user.to_owned(), pushed_at: unix_now(), platforms, ..Default::default() };
+        self.install(reference.to_owned(), image).await
     }
 
     async fn delete(&self, namespace: &str, name: &str) -> Result<(), ApiError> {
@@ -137,6 +156,15 @@ impl PushedImages {
             }
             Err(error) => Err(unavailable(error)),
         }
+    }
+
+    /// Updates the nodes, and describes the image and the result for a client.
+    async fn install(&self, reference: String, image: ImageRecord) -> Result<Value, ApiError> {
+        let items = describe(&reference, &image);
+        let request = InstallRequest { reference, platforms: image.platforms };
+
+        let report = install::on_all_members(&self.handles, &request).await.map_err(unavailable)?;
+        Ok(json!({ "items": items, "updatedNodes": report.updated, "failedNodes": report.failed }))
     }
 
     /// Reads and validates uploaded manifests and their configurations.

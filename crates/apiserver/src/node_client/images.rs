@@ -15,6 +15,9 @@ pub const GROUP: &str = "mesh.dev";
 /// The resource of pushed images in RBAC rules.
 pub const RESOURCE: &str = "images";
 
+/// The resource of the nodes' own images in RBAC rules. Its verb `import` can replace the image of any pod.
+pub const NODE_RESOURCE: &str = "nodeimages";
+
 /// A request to point a name at uploaded manifests.
 #[derive(Debug)]
 pub struct Tag<'a> {
@@ -49,6 +52,9 @@ pub trait ImageBackend: Send + Sync + std::fmt::Debug {
 
     /// Sets a name, and returns the image.
     async fn tag(&self, tag: Tag<'_>) -> Result<Value, ApiError>;
+
+    /// Puts the image whose manifests are in `body` on every node, under a `reference` that is not yet validated.
+    async fn load(&self, reference: &str, user: &str, body: Bytes) -> Result<Value, ApiError>;
 
     /// Removes a name.
     async fn delete(&self, namespace: &str, name: &str) -> Result<(), ApiError>;

@@ -169,8 +169,13 @@ impl PullRecords {
             self.save()?;
         }
 
-        self.import.notify_one();
+        self.notify_import();
         Ok(())
+    }
+
+    /// Reports that an image was added or replaced other than by the kubelet's own pull.
+    pub fn notify_import(&self) {
+        self.import.notify_one();
     }
 
     /// Waits for the next import, or returns immediately if there was one since the last call. Supports one waiter.
