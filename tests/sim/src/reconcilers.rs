@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 pub mod quorum;
+pub mod seeds;
 pub mod withdrawal;
 
 /// The size of a simulation.
