@@ -44,6 +44,17 @@ pub enum PullError {
         /// The full reference.
         reference: String,
     },
+    /// The registry has no such image, and a mirror that might have it has failed.
+    #[error(
+        "failed to pull and unpack image {reference:?}: failed to resolve reference {reference:?}: {reference}: not \
+         found; {mirrors}"
+    )]
+    NotFoundAfterMirrors {
+        /// The full reference.
+        reference: String,
+        /// The mirrors and their errors.
+        mirrors: String,
+    },
     /// The registry requires authentication or denied access.
     #[error(
         "failed to pull and unpack image {reference:?}: failed to resolve reference {reference:?}: pull access denied, \

@@ -86,6 +86,18 @@ impl Registry {
 
     /// Resolves a tag or digest through any indexes.
     pub(crate) async fn resolve(&self, name: &str) -> Result<ResolvedImage, PullError> {
+        let result = self.follow_indexes(name).await;
+
+        // A mirror can also fail with a successful response, such as a sign-in page.
+        match (result, self.repository.serving_mirror.lock().clone()) {
+            (Err(error @ PullError::Unusable { .. }), Some(mirror)) => {
+                Err(error::with_mirrors(error, format!("the response came from mirror {mirror}")))
+            }
+            (result, _) => result,
+        }
+    }
+
+    async fn follow_indexes(&self, name: &str) -> Result<ResolvedImage, PullError> {
         let mut bytes = self.read(Resource::Manifest(name)).await?;
         let repo_digest = sha256(&bytes);
 

@@ -30,6 +30,9 @@ pub(super) enum FetchError {
     InvalidRequest(#[from] http::Error),
     #[error("no configured host has the required capability")]
     NoHost,
+    /// Every host has failed, and `mirrors` describes the failures of the mirrors among them.
+    #[error("{last}; {mirrors}")]
+    WithMirrors { last: Box<Self>, mirrors: String },
 }
 
 #[derive(Deserialize)]
@@ -66,6 +69,7 @@ impl FetchError {
         let reason = self.to_string();
 
         match self {
+            Self::WithMirrors { last, mirrors } => with_mirrors(last.for_image(&reference), mirrors),
             Self::Status { status: StatusCode::NOT_FOUND, .. } => PullError::NotFound { reference },
             Self::Status { status: status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), message, .. } => {
                 let message = message.unwrap_or_else(|| status.to_string());
@@ -79,6 +83,20 @@ impl FetchError {
             _ => PullError::Unreachable { reference, reason },
         }
     }
+}
+
+/// Adds a note on mirrors to an error, and keeps its kind.
+pub(super) fn with_mirrors(mut error: PullError, mirrors: String) -> PullError {
+    match &mut error {
+        PullError::NotFound { reference } => {
+            return PullError::NotFoundAfterMirrors { reference: std::mem::take(reference), mirrors };
+        }
+        PullError::Unauthorized { reason, .. }
+        | PullError::Unreachable { reason, .. }
+        | PullError::Unusable { reason, .. } => *reason = format!("{reason}; {mirrors}"),
+        _ => {}
+    }
+    error
 }
 
 pub(super) fn is_throttled(status: StatusCode) -> bool {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tracing::{debug, info};
 
 use super::challenge::{self, Challenge};
-use super::error::FetchError;
+use super::error::{FetchError, redact};
 use super::hosts::RegistryHost;
 use super::token::TokenRequest;
 use super::transport::{ATTEMPTS_MAX, HOPS_MAX, Transport, follow};
@@ -23,6 +23,9 @@ use crate::RegistrySources;
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.v2+json, */*";
+
+/// Maximum number of failed mirrors that an error names, because it ends up in an Event.
+const NAMED_MIRRORS_MAX: usize = 3;
 
 /// The subject of a request. A manifest is named by a tag or a digest.
 #[derive(Clone, Copy)]
@@ -67,6 +70,8 @@ pub(super) struct Repository {
     reference: Reference,
     /// Mirrors come first.
     hosts: Vec<Host>,
+    /// The mirror that sent the latest successful response, unless that came from the registry.
+    pub(super) serving_mirror: Mutex<Option<String>>,
 }
 
 struct Host {
@@ -91,7 +96,7 @@ impl Repository {
             hosts.push(Host { settings, transport, authorizations: Mutex::default() });
         }
 
-        Ok(Self { reference: reference.clone(), hosts })
+        Ok(Self { reference: reference.clone(), hosts, serving_mirror: Mutex::default() })
     }
 
     /// Returns the repository's name on a host, which a mirror may have rewritten.
@@ -100,9 +105,10 @@ impl Repository {
     }
 
     /// Returns the first successful response. If all hosts fail, returns the last error, which is normally the
-    /// registry's own.
+    /// registry's own, together with those of the mirrors.
     pub(super) async fn request(&self, resource: Resource<'_>) -> Result<Response<Body>, FetchError> {
         let mut last_error = FetchError::NoHost;
+        let mut failed_mirrors = Vec::new();
         for host in &self.hosts {
             let RegistryHost { base, is_mirror, pulls, resolves, .. } = &host.settings;
             let is_capable = if resource.digest().is_some() { pulls } else { resolves };
@@ -114,11 +120,18 @@ impl Repository {
             let query = if *is_mirror { format!("?ns={}", self.reference.registry()) } else { String::new() };
             let url = format!("{base}/{}/{}{query}", self.name_on(host), resource.path());
             match self.request_url(host, &url, resource).await {
-                Ok(response) => return Ok(response),
+                Ok(response) => {
+                    *self.serving_mirror.lock() = is_mirror.then(|| host.name());
+                    return Ok(response);
+                }
                 Err(error) => last_error = error,
             }
 
-            // The pod's Event has only the last host's error. Layers would repeat the error of their manifest.
+            if *is_mirror && failed_mirrors.len() < NAMED_MIRRORS_MAX {
+                failed_mirrors.push(format!("mirror {} failed: {last_error}", host.name()));
+            }
+
+            // No Event mentions the mirror if a later host succeeds. Layers would repeat the error of their manifest.
             if *is_mirror && matches!(resource, Resource::Manifest(_)) {
                 info!(error = %last_error, image = %self.reference, "a registry mirror failed");
             } else {
@@ -126,7 +139,10 @@ impl Repository {
             }
         }
 
-        Err(last_error)
+        if failed_mirrors.is_empty() {
+            return Err(last_error);
+        }
+        Err(FetchError::WithMirrors { last: Box::new(last_error), mirrors: failed_mirrors.join("; ") })
     }
 
     /// Requests a layer from a URL in its descriptor, which is treated like a redirect from the registry.
@@ -218,6 +234,12 @@ impl Repository {
 }
 
 impl Host {
+    /// Returns the host's URL for a message.
+    fn name(&self) -> String {
+        let url = self.settings.base.parse().map(|base| redact(&base)).unwrap_or_default();
+        url.strip_suffix("/v2").unwrap_or(&url).to_owned()
+    }
+
     /// Returns the headers from `hosts.toml`, which can hold credentials, if `server` may see them.
     fn headers_for(&self, server: &Origin) -> HeaderMap {
         if self.transport.is_own(server) { self.settings.headers.iter().cloned().collect() } else { HeaderMap::new() }

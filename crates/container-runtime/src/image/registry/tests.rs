@@ -270,3 +270,26 @@ async fn credentials_and_rewrites_of_a_mirror_do_not_reach_the_registry() {
     assert!(requests.contains(BASIC) && requests.contains("/v2/cache/app/manifests/1?ns="), "{requests}");
     assert_saw_no_credentials(&upstream);
 }
+
+#[tokio::test]
+async fn errors_name_the_mirror_that_failed() {
+    // The mirror's response, the registry's status, and the expected parts of the error.
+    for (from_mirror, status, expected) in [
+        (plain(403, ""), 404, [": not found; ", "mirror MIRROR failed: unexpected status: 403"]),
+        (plain(404, ""), 403, ["pull access denied", "mirror MIRROR failed: unexpected status: 404"]),
+        (response(401, "WWW-Authenticate: Basic", ""), 410, ["410 Gone", "mirror MIRROR failed: authorization failed"]),
+        (plain(200, "<html>"), 404, ["not an OCI", "the response came from mirror MIRROR"]),
+    ] {
+        let upstream = serve(move |_, _| plain(status, "")).await;
+        let mirror = format!("http://{}", serve(move |_, _| from_mirror.clone()).await.address);
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, json!({ "mirrors": { "*": { "endpoint": [mirror] } } }).to_string()).unwrap();
+        let sources = RegistrySources { dirs: Vec::new(), files: vec![file.path().to_owned()] };
+        let reference = crate::image::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
+
+        let registry = Registry::of(&reference, Identity::Anonymous, &sources).unwrap();
+        let error = registry.resolve("1").await.unwrap_err().to_string();
+        assert!(expected.iter().all(|part| error.contains(&part.replace("MIRROR", &mirror))), "{error}");
+    }
+}
