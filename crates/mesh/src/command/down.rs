@@ -18,10 +18,10 @@ use crate::host_paths::HostPaths;
 use crate::systemd::{self, NODE_UNIT};
 
 /// How long the control process may take to drain requests and transfer leadership.
-const STOP_TIMEOUT: Duration = Duration::from_secs(45);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// How often to poll for the process's exit. It is not a child of this process, so it cannot be waited for.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Stops both processes.
 pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {

@@ -3,6 +3,7 @@
 //! The flags and the order of steps follow `kubectl drain`. `membership::drain` decides what happens to each
 //! pod.
 
+pub(super) mod completion;
 mod remains;
 
 use std::collections::BTreeSet;
@@ -70,10 +71,14 @@ async fn leave_and_wait(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path
     let pid = client::process(data_dir).await?;
     let name = leave(args, deletes_volumes, data_dir).await?;
 
-    // The ID is 0 for a node in another PID namespace. With 1, this command would end together with its container.
-    let Some(pid) = pid.filter(|pid| *pid > 1) else { return Ok(name) };
     let unfinished = || format!("node {name} has left the cluster, but {} still holds its state", data_dir.display());
-    down::wait_for_exit(pid).await.with_context(unfinished)?;
+    match pid {
+        // This command runs in the node's container, and would end together with it.
+        Some(1) => return Ok(name),
+        // The node runs in another PID namespace.
+        Some(0) | None => completion::wait(data_dir).await.with_context(unfinished)?,
+        Some(pid) => down::wait_for_exit(pid).await.with_context(unfinished)?,
+    }
 
     let state = MachineState::read(data_dir)?;
     let is_cleared = !matches!(state, MachineState::Member | MachineState::FormerMember);

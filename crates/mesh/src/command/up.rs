@@ -291,6 +291,7 @@ async fn shut_down(node: &Arc<Node>, stop_reason: StopReason) -> Result<()> {
         StopReason::Signal | StopReason::Down => Ok(()),
         // Clear the data directory last, because the node writes to it until it has stopped.
         StopReason::Left => {
+            super::leave::completion::lock_until_exit(&config.data_dir);
             node.evacuator.clear_data_dir()?;
             // On a full disk, there is space for the marker only now.
             NodeMarker::write_left(&config.data_dir);
