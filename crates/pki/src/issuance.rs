@@ -1,5 +1,8 @@
 //! Records credentials as they are issued, and deletes obsolete records.
 
+mod sessions;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apiserver::credentials::issued::{self, AuthorityIds, Credential};
@@ -20,8 +23,8 @@ const RETENTION: Duration = Duration::from_secs(86_400);
 #[error("the cluster has {RECORDS_MAX} unexpired credentials: wait until some expire, or rotate the CAs")]
 pub struct TooManyCredentials;
 
-/// Returns the operations that record a credential and delete a batch of obsolete records. `trusted` must not be older
-/// than `view`.
+/// Returns the operations that record a credential and delete a batch of obsolete records. A new dashboard session may
+/// also displace others. `trusted` must not be older than `view`.
 ///
 /// # Errors
 /// Fails if there are too many records.
@@ -36,7 +39,10 @@ pub fn record(view: &View, trusted: &AuthorityIds, credential: &Credential) -> R
     }
 
     let deleted = obsolete.iter().filter(|old| old.id != credential.id).take(BATCH_MAX);
-    let mut ops: Vec<_> = deleted.map(|old| Op::Delete(issued::key(&old.id))).collect();
+    let displaced = sessions::displaced(&recorded, credential, clock::unix_seconds());
+    let deleted: BTreeSet<&String> = deleted.copied().chain(displaced).map(|old| &old.id).collect();
+
+    let mut ops: Vec<_> = deleted.into_iter().map(|id| Op::Delete(issued::key(id))).collect();
     ops.push(member::put(issued::key(&credential.id), credential));
     Ok(ops)
 }
