@@ -32,7 +32,7 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn load(user: &Value, cluster: &Value) -> Result<Self, Error> {
-        if let Some(field) = ["as", "username", "auth-provider"].into_iter().find(|field| !user[*field].is_null()) {
+        if let Some(field) = ["as", "username"].into_iter().find(|field| !user[*field].is_null()) {
             return Err(Error::Unsupported(field));
         }
 
@@ -41,6 +41,11 @@ impl Credentials {
         }
 
         let identity = identity(data(user, "client-certificate")?.as_deref(), data(user, "client-key")?.as_deref())?;
+        if !user["auth-provider"].is_null() {
+            let authorization = Some(bearer(id_token(&user["auth-provider"])?)?);
+            return Ok(Self { authorization, identity, expires_at: None });
+        }
+
         let Some(file) = non_empty(&user["tokenFile"]) else {
             let authorization = non_empty(&user["token"]).map(bearer).transpose()?;
             return Ok(Self { authorization, identity, expires_at: None });
@@ -109,6 +114,17 @@ fn plugin_command(program: &str, exec: &Value, cluster: &Value) -> Result<Comman
     command.env("KUBERNETES_EXEC_INFO", info.to_string());
     command.stdin(if is_interactive { Stdio::inherit() } else { Stdio::null() }).stderr(Stdio::inherit());
     Ok(command)
+}
+
+/// Returns the token that kubectl's `oidc` provider last saved. Only kubectl refreshes it, because a provider may accept
+/// each refresh token only once, and the next one would have to be written to the kubeconfig.
+fn id_token(provider: &Value) -> Result<&str, Error> {
+    if provider["name"] != "oidc" {
+        return Err(Error::Unsupported("auth-provider"));
+    }
+
+    non_empty(&provider["config"]["id-token"])
+        .ok_or_else(|| Error::invalid("auth-provider", "it has no id-token: run `kubectl auth whoami` to get one"))
 }
 
 fn bearer(token: &str) -> Result<HeaderValue, Error> {

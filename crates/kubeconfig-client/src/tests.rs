@@ -45,6 +45,8 @@ fn rejects_unusable_fields_by_name() {
         (json!({ "server": "http://h" }), json!({}), "not an https://"),
         (json!({ "server": "https://h", "insecure-skip-tls-verify": true }), json!({}), "insecure-skip-tls-verify"),
         (valid(), json!({ "as": "jane" }), "\"as\""),
+        (valid(), json!({ "auth-provider": { "name": "gcp" } }), "\"auth-provider\""),
+        (valid(), json!({ "auth-provider": { "name": "oidc" } }), "no id-token"),
         (valid(), json!({ "token": "a\nb" }), "control character"),
         (valid(), json!({ "client-certificate-data": "YQ==" }), "client-key: required"),
         (valid(), json!({ "exec": { "command": "/no/such" } }), "cannot run the credential plugin /no/such"),
