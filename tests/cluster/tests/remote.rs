@@ -23,7 +23,6 @@ const SECRET_COMMANDS: &[&str] = &[
     "token create --worker",
     "kubeconfig",
     "kubeconfig --user bob",
-    "ui",
     "backup key",
     "backup key --generation 0",
     "backup -o -",
@@ -129,7 +128,7 @@ fn takes_backup(cluster: &Cluster, command: impl Fn(&str) -> Program) -> Result<
 
 fn administrator(cluster: &Cluster) -> Result<()> {
     let ann = user(cluster, "ann", &json!({ "apiGroups": ["*"], "resources": ["*"], "verbs": ["*"] }))?;
-    for command in [SECRET_COMMANDS, &["snapshot", "rotate status", "token list", "revoke bob"]].concat() {
+    for command in [SECRET_COMMANDS, &["ui", "snapshot", "rotate status", "token list", "revoke bob"]].concat() {
         remote(&ann, command).run()?.prints(&[])?;
     }
     takes_backup(cluster, |command| remote(&ann, command))?;
@@ -170,6 +169,7 @@ fn viewer(cluster: &Cluster) -> Result<()> {
     for command in [OPERATOR_COMMANDS, SECRET_COMMANDS].concat() {
         remote(&viewer, command).run()?.fails_with(&["forbidden", "vera"])?;
     }
+    remote(&viewer, "ui").run()?.prints(&["/ui/#token="])?;
     audited(cluster, "kubeconfigs --user vera --code 403", &["forbid"])?;
 
     let operator = user(cluster, "otto", &json!({ "apiGroups": ["mesh.dev"], "resources": ["*"], "verbs": ["*"] }))?;
@@ -186,7 +186,7 @@ fn anonymous(cluster: &Cluster) -> Result<()> {
     let path = cluster.root().join("anonymous");
     std::fs::write(&path, config.to_string())?;
 
-    for command in [&["status", "volume list"], OPERATOR_COMMANDS, SECRET_COMMANDS].concat() {
+    for command in [&["status", "volume list", "ui"], OPERATOR_COMMANDS, SECRET_COMMANDS].concat() {
         remote(&path, command).run()?.fails_with(&["forbidden", "system:anonymous"])?;
     }
     Ok(())

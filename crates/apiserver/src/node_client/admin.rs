@@ -44,8 +44,8 @@ impl Operation {
     pub const MANAGE_JOIN_TOKENS: Self = Self::privileged("manage-join-tokens", "manage", "jointokens");
     /// Issues or revokes client certificates.
     pub const MANAGE_KUBECONFIGS: Self = Self::privileged("manage-kubeconfigs", "manage", "kubeconfigs");
-    /// Opens a dashboard session.
-    pub const CREATE_DASHBOARD_TOKEN: Self = Self::privileged("create-dashboard-token", "create", "dashboardtokens");
+    /// Opens a dashboard session, which acts as the caller.
+    pub const CREATE_DASHBOARD_TOKEN: Self = Self::grantable("create-dashboard-token", "create", "dashboardtokens");
     /// Begins, inspects or finishes a rotation of the CAs.
     pub const MANAGE_ROTATION: Self = Self::privileged("manage-rotation", "manage", "rotations");
     /// Returns, replaces or imports a recovery key.

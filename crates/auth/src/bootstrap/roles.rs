@@ -49,6 +49,8 @@ pub const SYSTEM_ROLES: &[RoleSpec] = &[
             on("create", "authentication.k8s.io", "selfsubjectreviews"),
         ],
     ),
+    // Mesh-specific: allows `mesh ui`. A session has only the permissions of the user who opened it.
+    role("mesh:dashboard-user", &[on("create", "mesh.dev", "dashboardtokens")]),
     role(
         "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
         &[on("create", CERTIFICATES, "certificatesigningrequests/nodeclient")],
@@ -237,6 +239,7 @@ pub const BINDINGS: &[BindingSpec] = &[
     cluster("system:monitoring:nodes", &[("Group", "system:monitoring")]),
     cluster("system:discovery", &[("Group", AUTHENTICATED)]),
     cluster("system:basic-user", &[("Group", AUTHENTICATED)]),
+    cluster("mesh:dashboard-user", &[("Group", AUTHENTICATED)]),
     cluster("system:public-info-viewer", &[("Group", AUTHENTICATED), ("Group", UNAUTHENTICATED)]),
     cluster("system:node-proxier", &[("User", "system:kube-proxy")]),
     cluster("system:network-policy", &[("User", "system:network-policy")]),

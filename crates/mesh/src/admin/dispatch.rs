@@ -64,22 +64,25 @@ pub(super) async fn execute(node: &Node, request: &Request, caller: &Caller) -> 
     Reply { response: outcome.map_err(|error| chain(&error)), archive }
 }
 
-/// Like [`handle`], but an administrator's request fails if its credential has ended in the meantime.
+/// Like [`handle`], but a request that needs an administrator or opens a dashboard session fails if its credential has
+/// ended in the meantime.
 async fn handle_while_valid(
     node: &Node,
     request: &Request,
     caller: &Caller,
     archive: &mut Option<Backup>,
 ) -> Result<Value> {
-    let privileged = Access::of(request).through_api().filter(|(operation, _)| operation.needs_administrator);
-    if privileged.is_some() {
+    let opens_session = matches!(request, Request::Ui { .. });
+    let guarded =
+        Access::of(request).through_api().filter(|(operation, _)| operation.needs_administrator || opens_session);
+    if guarded.is_some() {
         issuance::confirm_caller(node, caller).await?;
     }
 
     let response = handle(node, request.clone(), caller, archive).await?;
 
     // A new credential is on record by now. A concurrent revocation therefore either finds it, or is seen here.
-    if let Some((_, Effect::Adds)) = privileged {
+    if let Some((_, Effect::Adds)) = guarded {
         issuance::confirm_caller(node, caller).await?;
     }
     Ok(response)

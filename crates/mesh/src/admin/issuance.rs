@@ -4,6 +4,7 @@ use actors::Node;
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
 use apiserver::credentials::issued::{Credential, CredentialKind, SessionOwner};
+use apiserver::credentials::presented::PresentedCredential;
 use apiserver::credentials::session_token::SessionToken;
 use auth::certificate::{Certificate, key_id};
 use auth::user::{AUTHENTICATED, MASTERS};
@@ -19,6 +20,9 @@ use crate::command::revoke::certificates;
 
 /// The shortest session that can be requested, as for a ServiceAccount token.
 const SESSION_SECONDS_MIN: i64 = 600;
+
+/// Maximum size of a bearer token that opens a session. The session's record contains the token.
+const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// Fails if an API client's credential has been revoked or rotated out since it was authenticated.
 pub(super) async fn confirm_caller(node: &Node, caller: &Caller) -> Result<()> {
@@ -55,6 +59,13 @@ pub(super) async fn kubeconfig(
 pub(super) async fn session(node: &Node, caller: &Caller, ttl_seconds: i64) -> Result<SessionToken> {
     ensure!(ttl_seconds >= SESSION_SECONDS_MIN, "--ttl must be at least 10m");
     ensure!(caller.impersonated.is_none(), "a dashboard session cannot be opened for an impersonated user");
+    if let Some(PresentedCredential::Token { text, .. }) = caller.credential.as_deref() {
+        ensure!(!text.is_empty(), "a dashboard session cannot be opened for an anonymous user");
+        ensure!(
+            text.len() <= TOKEN_BYTES_MAX,
+            "the kubeconfig's token is longer than {TOKEN_BYTES_MAX} bytes: paste it into the dashboard's sign-in page"
+        );
+    }
 
     // A user's revocation is stored only for as long as a certificate can last.
     let seconds_max = node.local.config.api.max_token_seconds.min(CERTIFICATE_VALIDITY.as_secs());

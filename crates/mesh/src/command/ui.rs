@@ -25,9 +25,13 @@ pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &
     let json = json!({ "address": address, "ttlSeconds": ttl_seconds });
     client_args.output.print(&with_both_names(&json, fields::UI)?, &address)?;
 
+    let access = match &target {
+        Target::Remote(_) => "the permissions of your kubeconfig's user",
+        Target::Local(_) => "full access",
+    };
     eprintln!(
-        "\nOpen this URL in a browser. It grants full access for up to {}, so protect it like a root password. \
-         It acts as you, and ends when your credential expires or `mesh revoke` revokes it.\n\
+        "\nOpen this URL in a browser. It grants {access} for up to {}, so protect it like a password. \
+         It ends earlier if your credential expires or `mesh revoke` revokes it.\n\
          The browser will warn about the certificate, because it does not trust the cluster's CA.",
         age(ttl_seconds)
     );
