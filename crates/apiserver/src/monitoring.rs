@@ -18,6 +18,7 @@ mod prometheus;
 pub(crate) mod routes;
 mod rules;
 mod samples;
+mod servers;
 mod state_metrics;
 mod times;
 
@@ -97,6 +98,7 @@ pub(crate) async fn handle(
         Endpoint::Applications => applications::handle(authorized).await,
         Endpoint::Network => network::handle(authorized).await,
         Endpoint::Problems => problems::handle(authorized).await,
+        Endpoint::Servers => servers::handle(authorized).await,
         Endpoint::Timeline => problems::handle_timeline(authorized).await,
         Endpoint::LokiTail => {
             let socket = Socket::negotiate(shared, head, upgrade)?;

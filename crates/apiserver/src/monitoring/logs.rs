@@ -1,8 +1,8 @@
 //! `GET /mesh/v1/logs`: returns container logs from all nodes, as one JSON object per line ordered by time.
 //!
 //! Parameters: `namespace` (repeatable; defaults to all that the user may read), `labelSelector`, `pod`, `container`,
-//! `node`, `grep` (regexes that a line must match), `since`, `until`, `limit` (the newest N) and `follow`. Without a
-//! limit, logs are fetched page by page as the client reads them.
+//! `node`, `jobs` (a regex for the whole name of the pod's Job), `grep` (regexes that a line must match), `since`,
+//! `until`, `limit` (the newest N) and `follow`. Without a limit, logs are fetched page by page as the client reads them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -102,12 +102,17 @@ fn log_query(query: &Query, now: Timestamp) -> Result<LogQuery, ApiError> {
         let value = query.get(label)?.to_owned();
         Some(Matcher { label: label.to_owned(), operator: Operator::Is, value })
     };
+    let jobs = query.get("jobs").map(|pattern| Matcher {
+        label: "job_name".to_owned(),
+        operator: Operator::Matches,
+        value: pattern.to_owned(),
+    });
     let filter = |pattern: &str| Filter { operator: Operator::Matches, pattern: pattern.to_owned() };
 
     let since = times::time(query, "since", now)?;
     Ok(LogQuery {
         selector: query.get("labelSelector").unwrap_or_default().to_owned(),
-        matchers: ["pod", "container", "node"].into_iter().filter_map(matcher).collect(),
+        matchers: ["pod", "container", "node"].into_iter().filter_map(matcher).chain(jobs).collect(),
         filters: query.all("grep").filter(|pattern| !pattern.is_empty()).map(filter).collect(),
         since: since.or_else(|| limit.is_none().then(|| now.saturating_sub(SINCE_DEFAULT).ok()).flatten()),
         until: times::time(query, "until", now)?,

@@ -14,6 +14,7 @@ pub(crate) enum Endpoint {
     Applications,
     Network,
     Problems,
+    Servers,
     Timeline,
     LokiTail,
     Loki,
@@ -29,6 +30,7 @@ const ROUTES: &[(&str, Endpoint)] = &[
     ("/mesh/v1/applications", Endpoint::Applications),
     ("/mesh/v1/network", Endpoint::Network),
     ("/mesh/v1/problems", Endpoint::Problems),
+    ("/mesh/v1/servers", Endpoint::Servers),
     ("/mesh/v1/timeline", Endpoint::Timeline),
     ("/mesh/loki/api/v1/tail", Endpoint::LokiTail),
     ("/mesh/loki/api/v1/", Endpoint::Loki),
@@ -45,6 +47,8 @@ impl Endpoint {
             Self::Audit => vec![AUDIT],
             Self::StateMetrics => KINDS.iter().map(|one| ["list", one.kind.group, one.kind.plural, ""]).collect(),
             Self::Network | Self::Problems | Self::Timeline => vec![NODES],
+            // A pod's status has its node's address too.
+            Self::Servers => vec![PODS, NODES],
             Self::Loki => vec![LOGS, EVENTS],
             Self::Prometheus => vec![POD_METRICS, NODE_METRICS],
         }
