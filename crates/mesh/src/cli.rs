@@ -151,7 +151,7 @@ pub(crate) enum Command {
     /// Rotate the cluster's CAs and keys while it runs
     #[command(subcommand)]
     Rotate(RotateCommand),
-    /// Push images to the cluster, or import, list and remove the images on this node
+    /// Load images onto all nodes, or list and remove images
     #[command(subcommand)]
     Image(image::ImageCommand),
     /// Run a multi-node test cluster on this machine, with one network namespace per node

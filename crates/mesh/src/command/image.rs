@@ -1,12 +1,14 @@
-//! `mesh image push|import|list|remove`.
+//! `mesh image load|list|remove`, and the older `push` and `import`.
 
 mod cluster;
+mod source;
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api_json::json;
+use cli_common::admin::status::Status;
 use cli_common::admin::{Image, Request, client};
 use cli_common::text::table;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
@@ -17,6 +19,9 @@ use crate::cli::{ClientArgs, ClusterArgs, DataDirArgs};
 /// Timeout for importing one archive. Allows 20 GiB at 20 MiB/s.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(1200);
 
+/// Timeout for the list of members, which only decides on a warning.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The spinner's frame interval.
 const TICK: Duration = Duration::from_millis(120);
 
@@ -26,12 +31,15 @@ const SHORT_DIGEST: usize = "sha256:".len() + 12;
 /// Runs a `mesh image` subcommand.
 pub(crate) async fn run(command: ImageCommand) -> Result<()> {
     match command {
+        ImageCommand::Load(args) => cluster::load(args).await,
         ImageCommand::Push(args) => cluster::push(args).await,
         ImageCommand::Import { files, client_args: ClientArgs { output, at } } => {
             let mut images = Vec::new();
             for file in &files {
                 images.extend(import(file, &at).await?);
             }
+
+            warn_of_other_nodes(&at).await;
             output.print(&images, render(&images))
         }
         ImageCommand::List { scope } if scope.cluster => cluster::list(&scope).await,
@@ -80,6 +88,18 @@ async fn import(file: &Path, at: &DataDirArgs) -> Result<Vec<Image>> {
     let imported = client::call_with_timeout(&at.data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await;
     progress.finish_and_clear();
     imported.with_context(|| format!("failed to import {}", file.display()))
+}
+
+/// Warns that an import has not changed the other nodes, unless there are none.
+async fn warn_of_other_nodes(at: &DataDirArgs) {
+    let request = Request::Status { wait_seconds: None };
+    let status = client::call_with_timeout::<Status>(&at.data_dir, &request, STATUS_TIMEOUT).await;
+    if !status.is_ok_and(|status| status.members.len() == 1) {
+        eprintln!(
+            "warning: only this node was updated, and other nodes keep any older image of the same name. \
+             `mesh image load` updates all nodes"
+        );
+    }
 }
 
 /// Starts a spinner with the elapsed time. It is only drawn on a terminal.
