@@ -6,6 +6,7 @@
 
 mod containerd;
 mod disk;
+pub(crate) mod gateway;
 mod netns;
 mod network;
 mod node;
@@ -21,10 +22,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use cli_common::cleanup::mounts;
+use ipnet::IpNet;
 pub(crate) use node::{Component, Node};
 use node_base::data_dir::marker::NodeMarker;
 use serde::{Deserialize, Serialize};
 use sites::{Site, Topology};
+use subnet::{Block, Subnet};
 
 /// The directory for the nodes' persistent data.
 const PERSISTENT_DIR: &str = "/var/lib/mesh-dev";
@@ -52,8 +55,11 @@ pub(crate) struct Sandbox {
     pub(crate) name: String,
     /// The number of nodes, which are named from `node-1` upwards.
     pub(crate) nodes: u16,
-    /// The third byte of its subnet, 10.89.x.0/24.
+    /// The third byte of its /24 subnet. No two sandboxes on a machine have the same.
     subnet: u8,
+    /// The first two bytes of its subnet.
+    #[serde(default, skip_serializing_if = "Block::is_default")]
+    block: Block,
     /// Whether the cluster was created with both IPv4 and IPv6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dual_stack: bool,
@@ -63,7 +69,7 @@ pub(crate) struct Sandbox {
 }
 
 impl Sandbox {
-    /// Opens the sandbox with this name, creating or growing it as needed. An empty `topology` keeps the existing one.
+    /// Opens the sandbox with this name, creating or growing it as needed. Whatever is not given stays as it is.
     pub(crate) fn make(name: &str, nodes: Option<u16>, dual_stack: bool, mut topology: Topology) -> Result<Self> {
         check_prerequisites(name)?;
         topology.validate()?;
@@ -80,7 +86,7 @@ impl Sandbox {
         }
 
         let nodes = if topology.is_empty() {
-            nodes.unwrap_or(DEFAULT_NODES)
+            nodes.or(existing.as_ref().map(|existing| existing.nodes)).unwrap_or(DEFAULT_NODES)
         } else {
             let total = topology.nodes();
             ensure!(nodes.is_none_or(|nodes| nodes == total), "{name} has sites: add nodes with --sites, not --nodes");
@@ -106,10 +112,61 @@ impl Sandbox {
             return Ok(grown);
         }
 
-        let subnet = subnet::take(Path::new(RUN), name)?;
-        let sandbox = Self { name: name.into(), nodes, subnet, dual_stack, topology };
+        let Subnet { block, index } = Self::allocate_subnet(name, dual_stack, !topology.is_empty())?;
+        let sandbox = Self { name: name.into(), nodes, subnet: index, block, dual_stack, topology };
         sandbox.save()?;
         Ok(sandbox)
+    }
+
+    /// Chooses and claims a subnet that neither the host nor another sandbox uses.
+    fn allocate_subnet(name: &str, dual_stack: bool, has_sites: bool) -> Result<Subnet> {
+        let networks = node_base::host_networks::read().context("cannot list this machine's networks")?;
+        let candidates = subnet::rank(&networks, |subnet| subnet.ranges(dual_stack, has_sites))?;
+
+        // A reboot clears the claims, but a stopped sandbox still needs its addresses.
+        let others = Self::all()?.into_iter().filter_map(|other| Self::read(&other).ok().flatten());
+        let reserved: Vec<u8> = others.map(|other| other.subnet).collect();
+
+        for subnet in candidates {
+            let is_free = !reserved.contains(&subnet.index) && !network::link_exists(&subnet.uplink());
+            if is_free && subnet::claim(Path::new(RUN), name, subnet.index)? {
+                return Ok(subnet);
+            }
+        }
+        bail!("all subnets are in use: delete a cluster with `mesh dev down --name NAME`")
+    }
+
+    /// Returns the subnet in which the host reaches the nodes.
+    fn lan(&self) -> Subnet {
+        Subnet { block: self.block, index: self.subnet }
+    }
+
+    /// Returns the ranges that the host routes to this sandbox.
+    fn ranges(&self) -> Vec<IpNet> {
+        self.lan().ranges(self.dual_stack, !self.topology.is_empty())
+    }
+
+    /// Claims the subnet of a sandbox that is about to start. The host's networks may have changed since it was chosen.
+    fn reclaim_subnet(&self) -> Result<()> {
+        let name = &self.name;
+        let advice = format!("or delete the cluster with `mesh dev down --name {name}` and create it again");
+        ensure!(
+            subnet::claim(Path::new(RUN), name, self.subnet)?,
+            "another dev cluster has taken the addresses of {name}: delete that one, {advice}"
+        );
+
+        let networks = node_base::host_networks::read().context("cannot list this machine's networks")?;
+        match subnet::hidden_routes(&self.ranges(), &networks) {
+            Ok(hidden) => {
+                for overlap in hidden {
+                    eprintln!("warning: {overlap}. While {name} runs, these addresses lead to its nodes");
+                }
+                Ok(())
+            }
+            Err(conflict) => {
+                bail!("{name} cannot start, because its range {conflict}: disconnect that network, {advice}")
+            }
+        }
     }
 
     /// Opens an existing sandbox.
@@ -120,13 +177,16 @@ impl Sandbox {
     }
 
     fn find(name: &str) -> Result<Option<Self>> {
-        let path = Path::new(PERSISTENT_DIR).join(name).join(RECORD);
-        let bytes = host_fs::if_exists(fs::read(&path)).with_context(|| path.display().to_string())?;
-        let Some(bytes) = bytes else { return Ok(None) };
-
-        let sandbox: Self = serde_json::from_slice(&bytes).with_context(|| path.display().to_string())?;
+        let Some(sandbox) = Self::read(name)? else { return Ok(None) };
         sandbox.nodes().try_for_each(|node| node.ensure_visible())?;
         Ok(Some(sandbox))
+    }
+
+    /// Reads a sandbox's record, without looking at its nodes.
+    fn read(name: &str) -> Result<Option<Self>> {
+        let path = Path::new(PERSISTENT_DIR).join(name).join(RECORD);
+        let bytes = host_fs::if_exists(fs::read(&path)).with_context(|| path.display().to_string())?;
+        bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose().with_context(|| path.display().to_string())
     }
 
     /// Removes the sandbox with this name. Returns how many processes were killed, or `None` if it does not exist.
@@ -254,24 +314,53 @@ impl Sandbox {
         self.persistent_dir().join("kubeconfig")
     }
 
-    /// Creates any missing network namespaces and links, and mounts the nodes' disks.
+    /// Returns whether the sandbox has a network. It has none after `mesh dev stop` or a reboot.
+    pub(crate) fn is_wired(&self) -> bool {
+        netns::namespace_path(&self.switch()).exists()
+    }
+
+    /// Creates any missing network namespaces and links, starts the gateway, and mounts the nodes' disks.
     pub(crate) fn wire(&self) -> Result<()> {
+        if !self.is_wired() {
+            self.reclaim_subnet()?;
+        }
+
         self.nodes().try_for_each(|node| node.mount_disk())?;
-        network::wire(self)
+        network::wire(self)?;
+        gateway::ensure_running(self)
+    }
+
+    /// Leaves only the sandbox's files, as a reboot does. Returns how many of the nodes' processes were killed.
+    pub(crate) fn stop(&self) -> Result<usize> {
+        let killed = self.power_off()?;
+        mounts::unmount_below(&self.persistent_dir())?;
+        Ok(killed)
+    }
+
+    /// Kills the nodes, and removes the network and the runtime state. Returns how many processes were killed.
+    fn power_off(&self) -> Result<usize> {
+        // Otherwise the last nodes could notice that the first are gone, and evict their pods.
+        self.nodes().try_for_each(|node| node.unplug())?;
+
+        let mut killed = 0;
+        for node in self.nodes() {
+            killed += node.kill_all()?;
+        }
+
+        gateway::stop(self)?;
+        network::remove(self)?;
+        mounts::remove_all(&self.run())?;
+        Ok(killed)
     }
 
     /// Removes the sandbox completely. Returns how many processes were killed.
     fn remove(&self) -> Result<usize> {
-        let mut killed = 0;
+        let killed = self.power_off()?;
         for node in self.nodes() {
-            killed += node.kill_all()?;
             // A node with its own disk keeps this outside the sandbox, where it would block the next one of that name.
             NodeMarker::remove(&node.data_dir());
         }
 
-        network::remove(self)?;
-
-        mounts::remove_all(&self.run())?;
         if !self.has_lost_subnet() {
             subnet::free(Path::new(RUN), self.subnet)?;
         }
@@ -294,7 +383,7 @@ impl Sandbox {
         Ok(killed)
     }
 
-    /// Returns whether another sandbox has taken this one's subnet, as it may after a reboot.
+    /// Returns whether another sandbox has taken this one's subnet, as release 0.4.0 could after a reboot.
     fn has_lost_subnet(&self) -> bool {
         subnet::holder(Path::new(RUN), self.subnet).is_some_and(|holder| holder != self.name)
     }
@@ -351,5 +440,14 @@ mod tests {
         let sandbox: Sandbox = serde_json::from_str(stored).unwrap();
         assert_eq!(sandbox.node("2").unwrap().site(), None);
         assert_eq!(serde_json::to_string(&sandbox).unwrap(), stored);
+        assert_eq!(sandbox.lan().node(2).to_string(), "10.89.1.12");
+    }
+
+    #[test]
+    fn a_sandbox_in_another_block_keeps_its_addresses() {
+        let stored = r#"{"name":"dev","nodes":3,"subnet":128,"block":[172,16]}"#;
+        let sandbox: Sandbox = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&sandbox).unwrap(), stored);
+        assert_eq!(sandbox.lan().node(2).to_string(), "172.16.128.12");
     }
 }

@@ -1,8 +1,10 @@
-//! `mesh dev up|status|kubeconfig|kill|start|down`.
+//! `mesh dev up|status|kubeconfig|kill|start|stop|down`.
 
 pub(crate) mod flags;
 
 use std::fs;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -14,7 +16,7 @@ use tokio::time::sleep;
 
 use self::flags::DevCommand;
 use crate::chaos;
-use crate::dev::{Component, Node, Sandbox, visibility};
+use crate::dev::{Component, Node, Sandbox, gateway, visibility};
 
 /// How long a node may take to become ready on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,6 +29,12 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node may take to exit after it has dropped a request.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the host may take to connect to a node that is ready.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The port of every node's API.
+const API_PORT: u16 = 6443;
 
 /// How many log lines to show when a node fails to start.
 const SHOWN_LINES: usize = 12;
@@ -54,8 +62,11 @@ pub async fn run(command: DevCommand) -> Result<()> {
         DevCommand::Start { node, name } => {
             let sandbox = Sandbox::open(&name.name)?;
             visibility::ensure_cgroups()?;
+            ensure!(sandbox.is_wired(), stopped_message(&sandbox));
             start(&sandbox, sandbox.node(&node)?, name.output).await
         }
+        DevCommand::Stop { name } => stop(&Sandbox::open(&name.name)?, name.output),
+        DevCommand::Gateway { name } => gateway::run(&name).await,
         DevCommand::Down { all, name } => down(&if all { Sandbox::all()? } else { vec![name.name] }, name.output),
     }
 }
@@ -66,23 +77,20 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     sandbox.wire()?;
     chaos::delay_sites(sandbox)?;
 
-    let mut nodes = sandbox.nodes();
-    let first = nodes.next().context("the cluster has no nodes")?;
-    first.start(None)?;
-    // The first node of a new cluster becomes ready alone. After a restart it may need the others for a quorum.
-    if !nodes.clone().any(|node| node.is_member()) {
-        wait_until_ready(first).await?;
+    // All members start before any is awaited, because each may need the others for a quorum.
+    let members: Vec<Node<'_>> = sandbox.nodes().filter(Node::is_member).collect();
+    members.iter().try_for_each(|member| member.start(None))?;
+
+    let entry = members.first().copied().or(sandbox.nodes().next()).context("the cluster has no nodes")?;
+    if members.is_empty() {
+        entry.start(None)?;
+        wait_until_ready(entry).await?;
         print_step("node-1 created the cluster", started);
     }
 
-    // After a restart, this may fail for lack of a quorum. That matters only if a node still has to join.
-    let line = join_line(sandbox, first).await;
-    for node in nodes.clone() {
-        match (node.is_member(), &line) {
-            (true, _) => node.start(None)?,
-            (false, Ok(line)) => node.start(Some(&join_through(first, node, line)))?,
-            (false, Err(error)) => return Err(anyhow!("{error:#}")),
-        }
+    let line = join_line(sandbox, entry).await?;
+    for node in sandbox.nodes().filter(|node| !node.is_member()) {
+        node.start(Some(&join_through(entry, node, &line)))?;
     }
 
     for node in sandbox.nodes() {
@@ -96,10 +104,29 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
         print_step(&format!("{} is ready at {}{site}", node.name(), node.address()), started);
     }
 
+    warn_if_unreachable(entry);
     sandbox.save_kubeconfig(&kubeconfig(sandbox, None).await?)?;
     let nodes = sandbox.nodes().map(describe);
     let json = json!({ "name": sandbox.name, "nodes": nodes.collect::<Vec<_>>(), "kubeconfig": sandbox.kubeconfig() });
     output.print(&json, format_args!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display()))
+}
+
+/// Warns if the host cannot connect to a node, because kubectl would only time out.
+fn warn_if_unreachable(node: Node<'_>) {
+    let address = SocketAddr::from((node.address(), API_PORT));
+    match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
+        Ok(_) => {}
+        // The node has responded, and its configuration names another port.
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
+        Err(error) => eprintln!(
+            "warning: this machine cannot connect to {address}: {error}. If a VPN or firewall blocks local networks, \
+             allow connections to the nodes' subnet"
+        ),
+    }
+}
+
+fn stopped_message(sandbox: &Sandbox) -> String {
+    format!("{0} is stopped: start it with `mesh dev up --name {0}`", sandbox.name)
 }
 
 /// Returns a node's name, site and addresses.
@@ -195,8 +222,17 @@ async fn status(sandbox: &Sandbox, output: Output) -> Result<()> {
         rows.push(row);
     }
 
+    let gateway = gateway::process(sandbox);
+    if !sandbox.is_wired() {
+        eprintln!("{}", stopped_message(sandbox));
+    } else if gateway.is_none() {
+        let command = format!("mesh dev up --name {}", sandbox.name);
+        eprintln!("warning: the nodes' gateway to other networks is not running: start it with `{command}`");
+    }
+
     if output == Output::Json {
-        println!("{}", serde_json::to_string_pretty(&json!({ "name": sandbox.name, "nodes": rows }))?);
+        let json = json!({ "name": sandbox.name, "nodes": rows, "gatewayPid": gateway });
+        println!("{}", serde_json::to_string_pretty(&json)?);
         return Ok(());
     }
 
@@ -248,7 +284,7 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
     for node in &nodes {
         // Any voter can issue the kubeconfig. The server URL still points at the requested node.
         for issuer in std::iter::once(*node).chain(sandbox.nodes()) {
-            let server = Some(format!("https://{}:6443", node.address()));
+            let server = Some(format!("https://{}:{API_PORT}", node.address()));
             if node.process(Component::Mesh)?.is_none() {
                 let command = format!("mesh dev start {} --name {}", node.name(), sandbox.name);
                 last_error = anyhow!("{} is not running: start it with `{command}`", node.name());
@@ -309,6 +345,11 @@ fn is_majority_running(sandbox: &Sandbox) -> Result<bool> {
         running += usize::from(member.process(Component::Mesh)?.is_some());
     }
     Ok(running * 2 > members.len())
+}
+
+fn stop(sandbox: &Sandbox, output: Output) -> Result<()> {
+    let killed = sandbox.stop()?;
+    output.print(&json!({ "name": sandbox.name, "killed": killed }), stopped_message(sandbox))
 }
 
 fn down(names: &[String], output: Output) -> Result<()> {

@@ -78,8 +78,8 @@ pub(super) fn flush_conntrack(namespace: &str) -> Result<()> {
     within(namespace, flush).with_context(|| format!("cannot flush the conntrack table of {namespace}"))
 }
 
-/// Runs `action` on a thread that is in the namespace.
-fn within(namespace: &str, action: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+/// Runs `action` on a thread that is in the namespace. Sockets and devices that it creates stay there.
+pub(super) fn within<T: Send>(namespace: &str, action: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let path = namespace_path(namespace);
     let file = File::open(&path).with_context(|| path.display().to_string())?;
     let enter = || {

@@ -103,7 +103,7 @@ impl Node<'_> {
     /// Returns the IPv4 address at which the host reaches the node.
     pub(crate) fn address(&self) -> Ipv4Addr {
         match self.site() {
-            Some(site) if site.kind != SiteKind::Public => subnet::address(self.sandbox.subnet, self.number),
+            Some(site) if site.kind != SiteKind::Public => self.sandbox.lan().node(self.number),
             _ => self.local_address(),
         }
     }
@@ -116,7 +116,7 @@ impl Node<'_> {
         }
 
         let spare = self.spare_address().ok().filter(|_| is_readdressed);
-        spare.unwrap_or_else(|| subnet::address(self.sandbox.subnet, self.number))
+        spare.unwrap_or_else(|| self.sandbox.lan().node(self.number))
     }
 
     /// Returns the address that other sites see.
@@ -141,7 +141,7 @@ impl Node<'_> {
     /// Returns the address that `mesh chaos readdress` assigns in a sandbox without sites. Fails if the node has none.
     pub(crate) fn spare_address(&self) -> Result<Ipv4Addr> {
         ensure!(!self.sandbox.dual_stack, "nodes of a dual-stack sandbox advertise fixed addresses");
-        subnet::spare_address(self.sandbox.subnet, self.number).context("only node-1 to node-44 have a spare address")
+        self.sandbox.lan().spare_address(self.number).context("only node-1 to node-44 have a spare address")
     }
 
     /// Returns the path of a file that exists while the node uses its spare address.
@@ -246,7 +246,7 @@ impl Node<'_> {
     }
 
     /// Disconnects the node, unless its network has ended with the mount namespace in which it was created.
-    fn unplug(&self) -> Result<()> {
+    pub(super) fn unplug(&self) -> Result<()> {
         if visibility::is_namespace(&self.namespace_file()) {
             network::plug(self.sandbox, self, false)?;
         }

@@ -79,7 +79,7 @@ pub(super) fn kill_until_gone(find: impl Fn() -> Result<Vec<Process>>) -> Result
         // just have been killed.
         for process in &alive {
             let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", process.pid)).unwrap_or_default();
-            container_runtime::freezer::thaw(&pod_freezers(&cgroups));
+            container_runtime::freezer::thaw(&container_freezers(&cgroups));
         }
 
         for (process, pidfd) in alive.iter().zip(pidfds) {
@@ -89,11 +89,14 @@ pub(super) fn kill_until_gone(find: impl Fn() -> Result<Vec<Process>>) -> Result
     }
 }
 
-/// Returns the cgroup v1 freezer directories of a process in a pod, given the text of `/proc/PID/cgroup`.
-fn pod_freezers(cgroups: &str) -> Vec<PathBuf> {
+/// Returns the cgroup v1 freezer directories of a process in a pod or in the container of a node's host check, given the
+/// text of `/proc/PID/cgroup`.
+fn container_freezers(cgroups: &str) -> Vec<PathBuf> {
     let own = cgroups.lines().find_map(|line| line.split_once(":freezer:/")).map_or("", |(_, path)| path);
-    let in_pods = Path::new(own).ancestors().take_while(|path| path.to_string_lossy().contains("/pods/"));
-    in_pods.map(|path| Path::new("/sys/fs/cgroup/freezer").join(path)).collect()
+    let is_container = |path: &str| path.contains("/pods/") || path.starts_with("mesh-check-");
+
+    let containers = Path::new(own).ancestors().take_while(|path| is_container(&path.to_string_lossy()));
+    containers.map(|path| Path::new("/sys/fs/cgroup/freezer").join(path)).collect()
 }
 
 /// Kills a process and returns its pidfd, or `None` if it is already gone.
@@ -126,12 +129,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_cgroups_of_pods_are_thawed() {
+    fn only_the_cgroups_of_containers_are_thawed() {
         let expected =
             ["mesh/a/pods/pod1/c", "mesh/a/pods/pod1"].map(|path| Path::new("/sys/fs/cgroup/freezer").join(path));
-        assert_eq!(pod_freezers("7:cpu:/other\n6:freezer:/mesh/a/pods/pod1/c\n"), expected);
+        assert_eq!(container_freezers("7:cpu:/other\n6:freezer:/mesh/a/pods/pod1/c\n"), expected);
+        assert_eq!(container_freezers("6:freezer:/mesh-check-1-2/container\n").len(), 2);
         for cgroups in ["6:freezer:/user.slice\n", "0::/mesh/a/pods/pod1/c\n", ""] {
-            assert!(pod_freezers(cgroups).is_empty(), "{cgroups}");
+            assert!(container_freezers(cgroups).is_empty(), "{cgroups}");
         }
     }
 }

@@ -1,8 +1,9 @@
 //! The routers of a sandbox with sites. Each site has a router with a bridge for its nodes, and one more router stands
 //! for the internet between them. It is an IP hop, because hole punching relies on packets that expire on the way.
 //!
-//! The host reaches a node behind a NAT at an address in 10.89.x.0/24. The site's router translates that address
-//! without conntrack and only for the host, so other nodes cannot use it and a NAT reset does not affect kubectl.
+//! The host reaches a node behind a NAT at an address in the sandbox's subnet. The site's router translates that
+//! address without conntrack and only for the host, so other nodes cannot use it and a NAT reset does not affect
+//! kubectl.
 
 use std::net::Ipv4Addr;
 
@@ -10,13 +11,13 @@ use anyhow::Result;
 
 use super::netns::{self, delete_namespace, ip, ip_in, namespace_path, nft_in};
 use super::sites::{LAN, Site, SiteKind, internet_address};
-use super::{Sandbox, subnet};
+use super::{Sandbox, gateway};
 
 /// The addresses of a carrier's router and of the home router behind it.
 const CARRIER_LINK: (Ipv4Addr, Ipv4Addr) = (Ipv4Addr::new(100, 64, 0, 1), Ipv4Addr::new(100, 64, 0, 2));
 
 /// The sysctls of every router. Bridged packets must bypass the router's rules, as they do in a switch.
-const SYSCTLS: &[(&str, &str)] = &[
+pub(super) const SYSCTLS: &[(&str, &str)] = &[
     ("ipv4/ip_forward", "1"),
     ("ipv4/conf/all/rp_filter", "0"),
     ("ipv4/conf/default/rp_filter", "0"),
@@ -92,17 +93,18 @@ fn create_router(namespace: &str) -> Result<()> {
 /// Creates the router that stands for the internet, and connects the host to it.
 fn create_internet(sandbox: &Sandbox) -> Result<()> {
     let internet = sandbox.switch();
-    let uplink = sandbox.uplink();
+    let uplink = sandbox.lan().uplink();
     let octet = sandbox.subnet;
-    let host = subnet::gateway(octet);
-    let router = subnet::router(octet);
+    let lan = sandbox.lan().network();
+    let host = sandbox.lan().host();
+    let router = sandbox.lan().router();
     create_router(&internet)?;
 
     ip(&format!(
         "link add {uplink} type veth peer name host netns {internet}\n\
          address add {host} peer {router} dev {uplink}\n\
          link set {uplink} up\n\
-         route add 10.89.{octet}.0/24 via {router}\n\
+         route add {lan} via {router}\n\
          route add 198.18.{octet}.0/24 via {router}\n\
          route add 198.19.{octet}.0/24 via {router}\n"
     ))?;
@@ -113,11 +115,10 @@ fn create_internet(sandbox: &Sandbox) -> Result<()> {
         &format!(
             "address add {router} peer {host} dev host\n\
              link set host up\n\
-             route add default via {host}\n\
              route add blackhole {LAN}\n\
              route add blackhole 100.64.0.0/24\n\
              route add blackhole 198.18.0.0/15\n\
-             route add blackhole 10.89.{octet}.0/24\n"
+             route add blackhole {lan}\n"
         ),
     )
 }
@@ -171,7 +172,7 @@ fn connect(upper: &str, port: &str, lower: &str, (gateway, address): (Ipv4Addr, 
 /// Sets the routes and rules for the current addresses of a site's nodes.
 pub(super) fn configure(sandbox: &Sandbox, site: &Site) -> Result<()> {
     let nodes = sandbox.addresses_at(site);
-    let host = subnet::gateway(sandbox.subnet);
+    let host = sandbox.lan().host();
     let routes = |next_hop: &str| -> String {
         let own_public = nodes.iter().filter(|_| !site.kind.masquerades()).map(|node| node.public);
         let addresses = nodes.iter().map(|node| node.from_host).chain(own_public);
@@ -192,20 +193,20 @@ pub(super) fn configure(sandbox: &Sandbox, site: &Site) -> Result<()> {
 }
 
 /// Renders the internet router's rules. Sites see the host's connections to their public addresses come from a public
-/// address, and reach whatever the host can.
+/// address.
 fn internet_rules(sandbox: &Sandbox) -> String {
-    let host = subnet::gateway(sandbox.subnet);
+    let lan = sandbox.lan().network();
     let public = internet_address(sandbox.subnet);
 
-    let mut forward = format!("iifname != \"host\" oifname != \"host\" ip daddr 10.89.{}.0/24 drop\n", sandbox.subnet);
+    let exits = format!("{{ \"host\", \"{}\" }}", gateway::LINK);
+    let between_sites = format!("iifname != {exits} oifname != {exits}");
+    let mut forward = format!("{between_sites} ip daddr {lan} drop\n");
     let loss = sandbox.topology.loss_per_mille;
     if loss > 0 {
-        forward += &format!("iifname != \"host\" oifname != \"host\" numgen random mod 1000 <= {} drop\n", loss - 1);
+        forward += &format!("{between_sites} numgen random mod 1000 <= {} drop\n", loss - 1);
     }
 
-    let snat = format!(
-        "iifname \"host\" ip daddr 198.18.0.0/15 snat to {public}\noifname \"host\" ip daddr != {host} masquerade\n"
-    );
+    let snat = format!("iifname \"host\" ip daddr 198.18.0.0/15 snat to {public}\n");
     // Traffic between sites is not tracked, so that the internet has no state.
     let untracked = format!("ip saddr 198.18.0.0/15 ip daddr 198.18.0.0/15 ip daddr != {public} notrack\n");
 

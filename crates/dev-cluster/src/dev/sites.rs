@@ -6,7 +6,7 @@
 //! | 198.19.x.0/24 | public addresses of routers |
 //! | 192.168.1.0/24 | the LAN of every site except a public one |
 //! | 100.64.0.0/24 | the link between the two routers of a double NAT |
-//! | 10.89.x.0/24 | the host, and the addresses at which only the host reaches nodes behind a router |
+//! | the sandbox's subnet | the host, and the addresses at which only the host reaches nodes behind a router |
 
 use std::net::Ipv4Addr;
 

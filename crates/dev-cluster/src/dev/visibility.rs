@@ -67,7 +67,7 @@ impl Node<'_> {
 }
 
 /// Returns the ID of the process that listens on a socket.
-fn listener(socket: &Path) -> Option<i32> {
+pub(super) fn listener(socket: &Path) -> Option<i32> {
     let stream = UnixStream::connect(socket).ok()?;
     Some(getsockopt(&stream, sockopt::PeerCredentials).ok()?.pid())
 }

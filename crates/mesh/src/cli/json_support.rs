@@ -11,6 +11,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("mesh backup key", "prints one line, which is saved to a file"),
     ("mesh chaos forward", "internal: started by `mesh chaos delay` and `bandwidth`"),
     ("mesh completion", "prints a shell script"),
+    ("mesh dev gateway", "internal: started by `mesh dev up`"),
     ("mesh import", "an interactive procedure that reports its progress"),
     ("mesh test", "prints a kubeconfig, or runs a command"),
     ("mesh machine-state", "prints one word for shell scripts"),

@@ -12,9 +12,9 @@ use crate::dev::sites::{SiteSpec, Topology};
 #[derive(Debug, Subcommand)]
 #[allow(missing_docs, reason = "doc comments here are the help text")]
 pub enum DevCommand {
-    /// Create a test cluster, or start its stopped nodes
+    /// Create a cluster, or start a stopped one as it was
     Up {
-        /// Number of nodes [default: 3]
+        /// Number of nodes [default: 3 for a new cluster]
         #[arg(long, conflicts_with = "sites")]
         nodes: Option<u16>,
         #[command(flatten)]
@@ -60,6 +60,11 @@ pub enum DevCommand {
         #[command(flatten)]
         name: DevName,
     },
+    /// Stop all nodes and keep their data. `mesh dev up` starts them again
+    Stop {
+        #[command(flatten)]
+        name: DevName,
+    },
     /// Stop a cluster and delete all of its data, whatever state it is in
     Down {
         /// Delete every `mesh dev` cluster on this machine
@@ -67,6 +72,12 @@ pub enum DevCommand {
         all: bool,
         #[command(flatten)]
         name: DevName,
+    },
+    /// Relay the nodes' traffic to other networks. `mesh dev up` starts this process
+    #[command(hide = true)]
+    Gateway {
+        /// Name of the cluster
+        name: String,
     },
 }
 
