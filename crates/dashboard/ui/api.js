@@ -7,8 +7,12 @@ const TOKEN_KEY = 'mesh.token';
 /** Timeouts for the response headers, in milliseconds; a stream may then stay open. Writes get longer because they call webhooks. */
 const [READ_TIMEOUT, WRITE_TIMEOUT] = [15000, 60000];
 
-/** How often an idle page checks that the server is reachable, in milliseconds. */
-const HEARTBEAT_INTERVAL = 5000;
+/** How long the server may be idle before it is probed, and how long a probe may take, in milliseconds. */
+const IDLE_TIME = 4000;
+const PROBE_TIMEOUT = 4000;
+
+/** How often the need for a probe is checked, in milliseconds. */
+const HEARTBEAT_INTERVAL = 1000;
 
 /** An error response from the API server. */
 export class ApiError extends Error {
@@ -29,6 +33,9 @@ const unauthorized = new Set();
 export const onUnauthorized = (call) => unauthorized.add(call);
 export const hasToken = () => Boolean(token);
 
+/** Returns the token if it is from `mesh ui`. Any other can last for years, and must not enter a URL or the browser's history. */
+export const sessionToken = () => (token?.startsWith('mesh-session.') ? token : null);
+
 /** Sets the bearer token. It is kept in session storage, so it is discarded with the tab. */
 export function useToken(value) {
   token = value || null;
@@ -39,10 +46,12 @@ export function useToken(value) {
 /** Whether the server is reachable. `lost` is the time at which it became unreachable, or `null`. */
 export const connection = new (class extends EventTarget {
   lost = null;
+  /** Whether a probe has confirmed the loss. One failed request may only have been slow. Each failed probe dispatches `probe`. */
+  isDown = false;
   lastResponse = Date.now();
 
   setReachable(reachable) {
-    if (reachable) this.lastResponse = Date.now();
+    if (reachable) Object.assign(this, { lastResponse: Date.now(), isDown: false });
     if (reachable === (this.lost === null)) return;
     this.lost = reachable ? null : new Date();
     this.dispatchEvent(new Event('change'));
@@ -66,12 +75,14 @@ export function whileConnected(signal) {
 /** Polls the server while there is no other traffic, because a machine that loses power does not close its connections. */
 export function startHeartbeat() {
   const beat = async () => {
-    if (!document.hidden && Date.now() - connection.lastResponse >= HEARTBEAT_INTERVAL) {
-      await request('/version', { limit: HEARTBEAT_INTERVAL - 1000 }).catch(() => {});
+    if (!document.hidden && (connection.lost || Date.now() - connection.lastResponse >= IDLE_TIME)) {
+      await request('/version', { limit: PROBE_TIMEOUT }).catch(() => {
+        connection.isDown = Boolean(connection.lost);
+        connection.dispatchEvent(new Event('probe'));
+      });
     }
-    setTimeout(beat, connection.lost ? 1000 : HEARTBEAT_INTERVAL);
+    setTimeout(beat, HEARTBEAT_INTERVAL);
   };
-  document.addEventListener('visibilitychange', () => !document.hidden && (connection.lastResponse = 0));
   beat();
 }
 
@@ -85,7 +96,13 @@ async function fetchWithRetry(path, options) {
   }
 }
 
-/** Sends a request and returns the response. Throws `ApiError` for an error status, and `Unreachable` if there is no response. */
+/** @typedef {{ method?: string, body?: unknown, type?: string, accept?: string, signal?: AbortSignal, limit?: number }} Options */
+
+/**
+ * Sends a request and returns the response. Throws `ApiError` for an error status, and `Unreachable` if there is no response.
+ * @param {string} path
+ * @param {Options} [options]
+ */
 export async function request(
   path,
   { method = 'GET', body, type, accept, signal, limit = method === 'GET' ? READ_TIMEOUT : WRITE_TIMEOUT } = {},

@@ -5,6 +5,7 @@ import { query } from './api.js';
 import { h, state, withCode } from './dom.js';
 import { compare } from './format.js';
 import { byObject, href } from './kinds.js';
+import { causeStep } from './next_step.js';
 import { Polled } from './polled.js';
 
 /**
@@ -105,8 +106,7 @@ export const verdictState = (app) =>
 export function verdictCause(app) {
   if (!app?.cause) return null;
 
-  const { message, suggestedFix } = app.cause;
-  return h('div.cause', withCode(message), suggestedFix && h('div.quiet', 'Next step: ', withCode(suggestedFix)));
+  return h('div.cause', withCode(app.cause.message), app.cause.suggestedFix && causeStep(app.cause));
 }
 
 /** @type {(app: Application) => HTMLElement} */

@@ -1,15 +1,15 @@
-// The frame around every page: navigation, routing, the namespace selector and the connection banner.
+// The frame around every page: navigation, routing, the namespace selector and the outage panel.
 
-import { connection } from './api.js';
 import { button, throttle, h, put } from './dom.js';
 import { discover, href, isCustom, listed, permissions, findKind, plural } from './kinds.js';
 import { Live } from './live.js';
 import { palette } from './palette.js';
-import { ago, compare } from './format.js';
+import { compare } from './format.js';
 import { editNew } from './create.js';
 import { allKindsPage, kindPage } from './lists.js';
 import { networkPage } from './network.js';
 import { objectPage } from './object.js';
+import { Outage } from './outage.js';
 import { overview } from './overview.js';
 import { workloads } from './workloads.js';
 
@@ -94,6 +94,7 @@ function decoded(part) {
 }
 
 export const savedNamespace = () => sessionStorage.getItem(NAMESPACE_KEY) ?? '';
+export const saveNamespace = (namespace) => sessionStorage.setItem(NAMESPACE_KEY, namespace);
 
 export class Frame {
   namespaces = [];
@@ -104,7 +105,6 @@ export class Frame {
     Object.assign(this, { user, namespace, leave });
     this.menu = h('nav', { 'aria-label': 'Kinds' });
     this.main = h('main', { id: 'main', tabindex: '-1' });
-    this.banner = h('div.banner', { role: 'alert', hidden: true });
     this.namespaceOptions = h('datalist', { id: 'namespaces' });
     this.chooser = h('input.namespace', {
       'aria-label': 'Namespace',
@@ -119,14 +119,12 @@ export class Frame {
       // Select the text, so that typing replaces it and the list can offer all namespaces.
       onfocus: () => this.chooser.select(),
     });
-    document.body.append(this.bar(), this.banner, h('div.below', this.menu, this.main), this.namespaceOptions);
-    theme();
     const { signal } = this.lifetime;
+    const content = h('div.content', new Outage(this, signal).panel, this.main);
+    document.body.append(this.bar(), h('div.below', this.menu, content), this.namespaceOptions);
+    theme();
     window.addEventListener('hashchange', () => this.go(), { signal });
     document.addEventListener('keydown', (event) => this.key(event), { signal });
-    connection.addEventListener('change', () => this.updateBanner(), { signal });
-    const tick = setInterval(() => connection.lost && this.updateBanner(), 1000);
-    signal.addEventListener('abort', () => clearInterval(tick));
     this.follow();
     this.go();
   }
@@ -222,12 +220,16 @@ export class Frame {
     });
   }
 
-  choose(namespace) {
-    if (namespace === this.namespace) return;
+  setNamespace(namespace) {
     this.namespace = namespace;
     this.chooser.value = namespace;
-    sessionStorage.setItem(NAMESPACE_KEY, namespace);
+    saveNamespace(namespace);
     this.fillMenu();
+  }
+
+  choose(namespace) {
+    if (namespace === this.namespace) return;
+    this.setNamespace(namespace);
     // An object's page does not depend on the selected namespace, so go to its list.
     const parts = location.hash.split('/');
     if (parts[1] === 'k' && parts.length > 4) location.hash = parts.slice(0, 4).join('/');
@@ -241,6 +243,11 @@ export class Frame {
     document.body.classList.remove('menu');
     document.querySelectorAll('dialog[open]').forEach((one) => one.close());
     const [, page = '', ...rest] = location.hash.split('/').map(decoded);
+    // A link to a list can select a namespace: `#/k/GROUP/RESOURCE/NAMESPACE`.
+    if (page === 'k' && rest.length === 3) {
+      this.setNamespace(rest.pop());
+      history.replaceState(null, '', location.hash.slice(0, location.hash.lastIndexOf('/')));
+    }
     const context = { frame: this, signal: this.page.signal, namespace: this.namespace };
     put(this.main);
     // Move the focus to the new page, unless the user is typing.
@@ -250,7 +257,7 @@ export class Frame {
     this.mark();
   }
 
-  render(page, [group, resource, namespace, name, tab, rest], context) {
+  render(page, [group, resource, namespace, name, tab, ...rest], context) {
     this.here = page || 'overview';
     const show = (element) => put(this.main, element);
     if (page === 'workloads') return show(workloads(context)) && 'Workloads';
@@ -278,16 +285,5 @@ export class Frame {
   up() {
     const parts = location.hash.split('/');
     location.hash = parts.length > 4 ? parts.slice(0, 4).join('/') : '#/';
-  }
-
-  updateBanner() {
-    const { lost } = connection;
-    this.banner.hidden = !lost;
-    document.body.classList.toggle('lost', Boolean(lost));
-    if (lost)
-      put(
-        this.banner,
-        `${location.host} has been unreachable for ${ago(lost)}. The data shown may be out of date. Updates resume when a node responds at this address.`,
-      );
   }
 }

@@ -2,17 +2,24 @@
 
 import { connection, hasToken, json, startHeartbeat, onUnauthorized, useToken } from './api.js';
 import { put } from './dom.js';
-import { Frame, savedNamespace } from './frame.js';
+import { Frame, savedNamespace, saveNamespace } from './frame.js';
 import { discover, clearPermissions, permissions, findKind } from './kinds.js';
 import { finishSignOn } from './oidc.js';
 import { signIn } from './sign_in.js';
 
-/** Takes the token from a `mesh ui` link and removes it from the address bar. Browsers do not send the fragment to the server. */
-function takeTokenFromUrl() {
-  const found = /^#token=([\w.~+/=-]+)$/.exec(location.hash);
-  if (!found) return;
-  history.replaceState(null, '', `${location.pathname}#/`);
-  useToken(found[1]);
+/**
+ * Takes the token, page and namespace from a link of `mesh ui` or of another node's dashboard, and removes them from the
+ * address bar. Browsers do not send the fragment to the server.
+ */
+function takeLink() {
+  const [, token] = /^#token=([\w.~+/=-]+)$/.exec(location.hash) ?? [];
+  const parameters = new URLSearchParams(location.search);
+  if (!token && !parameters.has('namespace')) return;
+
+  if (token) useToken(token);
+  if (parameters.has('namespace')) saveNamespace(parameters.get('namespace'));
+  const page = token ? parameters.get('page') : location.hash.slice(1);
+  history.replaceState(null, '', `${location.pathname}#${page?.startsWith('/') ? page : '/'}`);
 }
 
 async function whoAmI() {
@@ -60,7 +67,7 @@ async function begin() {
 
 async function start() {
   sessionStorage.removeItem('mesh.tries');
-  takeTokenFromUrl();
+  takeLink();
   let signedOn = null;
   try {
     signedOn = await finishSignOn();
@@ -84,6 +91,6 @@ async function start() {
 }
 
 onUnauthorized(() => frame && leave('Your credentials are no longer valid. Sign in again to return to this page.'));
-window.addEventListener('hashchange', () => location.hash.startsWith('#token=') && (takeTokenFromUrl(), start()));
+window.addEventListener('hashchange', () => location.hash.startsWith('#token=') && (takeLink(), start()));
 startHeartbeat();
 start();

@@ -10,7 +10,7 @@ import { Live } from './live.js';
 import { morph } from './morph.js';
 import { drawCard, drawCards, MAX_FULL_CARDS } from './network_cards.js';
 import { drawRing } from './network_map.js';
-import { buildNodes, hasLeader, isSelected } from './network_model.js';
+import { buildNodes, hasLeader, isSelected, withUnknownState } from './network_model.js';
 import { Moves } from './network_moves.js';
 import { barrierText, pathTables } from './network_paths.js';
 import { Polled } from './polled.js';
@@ -102,14 +102,15 @@ class NetworkPage {
   draw() {
     const { sources, moves } = this;
     const network = sources.members.value;
-    const { nodes, unscheduled } = buildNodes(inputsOf(sources, this.verdicts, this.namespace));
+    const isStale = sources.members.phase === 'stale';
+    const { nodes: lastKnown, unscheduled } = buildNodes(inputsOf(sources, this.verdicts, this.namespace));
+    const nodes = isStale ? lastKnown.map(withUnknownState) : lastKnown;
     const items = nodes.flatMap((node) => node.items);
     moves.observe(items, ['live', 'stale'].includes(sources.pods.phase), performance.now());
 
     if (!nodes.some((node) => isSelected(node, this.selection))) this.selection = {};
     const { selection } = this;
 
-    const isStale = sources.members.phase === 'stale';
     const facts = [network && clusterFacts(network), applicationFacts(this.verdicts, items)];
 
     this.picture.classList.toggle('outdated', isStale);

@@ -101,6 +101,15 @@ export function buildNodes(inputs) {
   return { nodes, unscheduled: items.get('') ?? [] };
 }
 
+/** Removes every claim about health from a node whose data is out of date. @type {(node: MapNode) => MapNode} */
+export const withUnknownState = (node) => ({
+  ...node,
+  level: 'none',
+  status: 'state unknown',
+  roles: node.roles.filter((role) => role !== 'leader'),
+  items: node.items.map((item) => ({ ...item, level: 'none' })),
+});
+
 /** A lost node cannot update its pods, so they still claim to be running. @type {(item: Item) => Item} */
 const stranded = (item) => ({ ...item, level: 'bad', note: item.note === 'Terminating' ? item.note : 'unreachable' });
 

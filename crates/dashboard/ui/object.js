@@ -12,7 +12,7 @@ import { usageGraphs } from './history.js';
 import { ingressSummary } from './ingress.js';
 import { byObject, href, permissions, findKind } from './kinds.js';
 import { follow, TABLE } from './live.js';
-import { logs } from './logs.js';
+import { deletedPodLog, podLog, workloadLog } from './logs.js';
 import { networkPolicySummary } from './network_policy.js';
 import { nodeState } from './overview.js';
 import { details } from './parts.js';
@@ -34,25 +34,48 @@ const SUMMARIES = {
   'networking.k8s.io/networkpolicies': networkPolicySummary,
 };
 
+const isPod = (kind) => !kind.group && kind.kind === 'Pod';
+
 /** Each entry is `[name, label, applies to, render]`. The first is the default tab. */
 const TABS = [
   ['', 'Summary', () => true, summary],
-  ['logs', 'Logs', (kind) => kind.kind === 'Pod', ({ object, signal, rest }) => logs({ pod: object, signal, container: rest })],
-  ['terminal', 'Terminal', (kind) => kind.kind === 'Pod', ({ object, signal, rest }) => terminal({ pod: object, signal, container: rest })],
+  ['logs', 'Logs', isWorkload, (it) => (it.kind.kind === 'Pod' ? podLog(it) : workloadLog(it))],
+  ['terminal', 'Terminal', (kind) => kind.kind === 'Pod', ({ object, signal, rest }) => terminal({ pod: object, signal, container: rest[0] })],
   ['revisions', 'Revisions', (kind) => kind.kind === 'Deployment', revisions],
   ['events', 'Events', (kind) => kind.resource !== 'events', (it) => h('div.fills', events(it))],
   ['yaml', 'YAML', () => true, yamlOf],
 ];
 
-export function objectPage({ signal }, kind, namespace, name, tab = '', rest = '') {
+export function objectPage({ signal }, kind, namespace, name, tab = '', rest = []) {
   const head = { state: h('span'), verdict: h('span'), cause: h('div'), actions: h('div.actions') };
   const body = h('div.fills');
   const tabs = TABS.filter(([, , applies]) => applies(kind)).map(([id, label]) =>
     h('a', { href: href(kind, namespace, name, id), 'aria-current': id === tab && 'page' }, label),
   );
   const it = { kind, namespace, name, signal, rest, object: null, listeners: new Set() };
+
+  // Replaces the tab's content, and ends the requests of the previous content.
+  let content = null;
+  const show = (render) => {
+    content?.abort();
+    content = new AbortController();
+    it.signal = AbortSignal.any([signal, content.signal]);
+    it.listeners.clear();
+    put(body, render(it));
+  };
+
+  let showsArchive = false;
   const changed = (object, live) => {
-    if (!object) return absent(it, live, head, body);
+    if (!object && live.phase === 'live' && isPod(kind) && tab === 'logs') {
+      put(head.state, state('done', it.object ? 'deleted' : 'deleted or never created'));
+      put(head.actions);
+      if (!showsArchive) show(deletedPodLog);
+      showsArchive = true;
+      return;
+    }
+    if (!object) return showsArchive || absent(it, live, head, body);
+
+    showsArchive = false;
     const first = !it.object || it.object.metadata.uid !== object.metadata.uid;
     const before = it.object;
     it.object = object;
@@ -60,7 +83,7 @@ export function objectPage({ signal }, kind, namespace, name, tab = '', rest = '
     if (first || before?.spec?.suspend !== object.spec?.suspend || before?.spec?.unschedulable !== object.spec?.unschedulable) {
       buttons(it).then((all) => signal.aborted || put(head.actions, all));
     }
-    if (first) put(body, (TABS.find(([id]) => id === tab) || TABS[0])[3](it));
+    if (first) show((TABS.find(([id, , applies]) => id === tab && applies(kind)) || TABS[0])[3]);
     else it.listeners.forEach((listener) => listener());
   };
   follow(pathOf(kind, namespace), name, { signal, changed, watched: kind.verbs.includes('watch') });
@@ -101,7 +124,8 @@ function absent(it, live, head, body) {
   put(head.state);
   put(head.actions);
   if (it.object && live.phase !== 'denied') return put(head.state, state('bad', 'deleted'));
-  return put(body, h('p.empty', text));
+  const logs = live.phase === 'live' && isPod(it.kind) && h('a', { href: href(it.kind, it.namespace, it.name, 'logs') }, 'Read its retained log');
+  return put(body, h('p.empty', text, ' ', logs));
 }
 
 /** Renders an object's status in a word or two. */

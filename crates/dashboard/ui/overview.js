@@ -7,6 +7,8 @@ import { lastSeen } from './events.js';
 import { byObject, href, permissions, findKind } from './kinds.js';
 import { Live } from './live.js';
 import { mesh, sample, usage } from './metrics.js';
+import { problemSteps } from './next_step.js';
+import { objectLink } from './sections.js';
 import { ago, amount, bytes, compare, condition, cores, count, list } from './format.js';
 
 /** How often membership and problems are polled, in milliseconds. */
@@ -14,6 +16,9 @@ const POLL_INTERVAL = 5000;
 
 /** Maximum number of warnings that are listed. */
 const MAX_LISTED = 12;
+
+/** The node of a problem that concerns the whole cluster. */
+const CLUSTER = '(cluster)';
 
 /** Renders usage as a bar with a label. */
 export function meter(used, total, text, title) {
@@ -107,13 +112,14 @@ function followProblems(section, signal) {
   poll(load, failed, POLL_INTERVAL, signal);
 }
 
-function problemItem({ state: severity, cause: { node, name, message }, consequences, nextSteps }) {
-  const steps = nextSteps.map((step, index) => h('div.quiet', nextSteps.length > 1 ? `Step ${index + 1}: ` : 'Next step: ', withCode(step)));
+function problemItem({ state: severity, cause, consequences, nextSteps }) {
+  const { node, name, message } = cause;
+  const steps = problemSteps(nextSteps, [cause, ...consequences]);
   const effects = consequences.map((problem) => h('div.small', '– ', withCode(problem.message)));
 
   return h(
     'li',
-    h('div', state(severity === 'fail' ? 'bad' : 'wait', name, severity), h('div.quiet', node)),
+    h('div', state(severity === 'fail' ? 'bad' : 'wait', name, severity), h('div.quiet', node === CLUSTER ? node : objectLink('core', 'nodes', '', node))),
     h('div', withCode(message), effects, steps),
   );
 }
@@ -121,8 +127,7 @@ function problemItem({ state: severity, cause: { node, name, message }, conseque
 async function followMesh(view, draw, signal) {
   while (!signal.aborted) {
     if (!document.hidden) {
-      const found = await mesh(signal).catch(() => null);
-      if (found) Object.assign(view, { mesh: found });
+      view.mesh = await mesh(signal).catch(() => ({ members: new Map() }));
       draw();
     }
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
@@ -136,12 +141,14 @@ function drawNodes({ top, nodes: section }, { nodes, pods, uses, mesh: { members
     return put(section, h('p.quiet', 'You do not have permission to list nodes.'));
   }
   const all = [...nodes.items.values()].sort((a, b) => compare(a.metadata.name, b.metadata.name));
-  const ready = all.filter((node) => condition(node, 'Ready')?.status === 'True').length;
-  put(
-    top,
-    h('h1', ready === all.length ? `${count(all.length, 'node')}, all ready` : `${ready} of ${count(all.length, 'node')} ready`),
-    quorum({ members, leader }),
-  );
+  // A Node stays Ready for a while after its machine has died, and for as long as the cluster has no quorum.
+  const isLost = (node) => members.get(node.metadata.name)?.reachable === false;
+  const isStale = nodes.phase === 'stale';
+  const stateOf = (node) => (isStale ? state('none', 'unknown') : isLost(node) ? state('bad', 'unreachable') : nodeState(node));
+  const ready = all.filter((node) => condition(node, 'Ready')?.status === 'True' && !isLost(node)).length;
+  const total = count(all.length, 'node');
+  const title = isStale ? `${total}, state unknown` : ready === all.length ? `${total}, all ready` : `${ready} of ${total} ready`;
+  put(top, h('h1', title), quorum({ members, leader }));
   const podCounts = new Map();
   const at = pods?.columns.findIndex((column) => column.name === 'Node');
   for (const row of pods?.items.values() || []) podCounts.set(row.cells[at], (podCounts.get(row.cells[at]) || 0) + 1);
@@ -154,7 +161,7 @@ function drawNodes({ top, nodes: section }, { nodes, pods, uses, mesh: { members
     return h(
       'tr',
       h('th', { scope: 'row' }, h('a', { href: href(findKind('core', 'nodes'), '', name) }, name)),
-      h('td', nodeState(node)),
+      h('td', stateOf(node)),
       members.size > 0 &&
         h(
           'td',

@@ -9,7 +9,7 @@ import { parse } from './yaml.js';
 const MAX_FILE_SIZE = 1 << 20;
 
 const COMMANDS = [
-  ['mesh ui', 'Run as root on a node to get an administrator sign-in link.'],
+  ['mesh ui', 'Prints a link that signs you in as the user of your kubeconfig.'],
   ['kubectl create token NAME -n NAMESPACE', 'Creates a ServiceAccount token that is valid for an hour.'],
 ];
 
@@ -29,13 +29,10 @@ export function tokenOf(text) {
   const user = (config.users || []).find((one) => !context || one.name === context.user)?.user || {};
   if (user.token) return String(user.token);
   if (user['client-certificate-data'] || user['client-certificate']) {
-    throw new Error(
-      'This kubeconfig uses a client certificate, which a web page cannot load. Create a token instead: ' +
-        '“kubectl create token NAME -n NAMESPACE” for a ServiceAccount, or “mesh ui”.',
-    );
+    throw new Error('This kubeconfig uses a client certificate, which a web page cannot load. Run “mesh ui” with it instead.');
   }
-  if (user.exec) throw new Error(`This kubeconfig gets its token from “${user.exec.command}”. Run that command and paste the token.`);
-  throw new Error('This kubeconfig contains no token.');
+  if (user.exec) throw new Error(`This kubeconfig gets its token from “${user.exec.command}”. Run “mesh ui” with it instead.`);
+  throw new Error('This kubeconfig contains no token. Run “mesh ui” with it instead.');
 }
 
 /** Shows the sign-in page. `enter` resolves to whether the server recognizes the user. */
