@@ -1,14 +1,17 @@
-//! The labels, annotations and taints of Nodes whose members a restore or a quorum recovery removed (ADR 117).
+//! The labels, annotations and taints of Nodes that may return: those whose members a restore or a quorum recovery
+//! removed, and those that were deleted while their machines were still members (ADR 117).
 //!
 //! They are applied in the transaction that creates the next Node of that name, so it never exists without its taints.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use api::kinds::node::{CLOUD_PROVIDER, MEMBER_ID};
+use api::kinds::Kind;
+use api::kinds::node::{CLOUD_PROVIDER, MEMBER_ID, NODE};
 use api::kinds::read::{is_true, items, text};
 use api::meta;
 use api_json::Value;
+use membership_core::{Member, NodeId, member};
 use serde::{Deserialize, Serialize};
 use store::{Guard, Key, Op, View};
 
@@ -16,6 +19,9 @@ use crate::status::ApiError;
 
 /// Prefix of the [`SavedNode`] records. No API path reaches them.
 pub const PREFIX: &str = "mesh-nodes/";
+
+/// The most records of former members that one deletion removes. Each deletion adds one record, so they cannot pile up.
+const OBSOLETE_MAX: usize = 16;
 
 /// Labels that describe the former machine. The next kubelet sets its own.
 const MACHINE_LABELS: [&str; 7] = [
@@ -55,6 +61,16 @@ pub struct SavedNode {
     unschedulable: bool,
     /// Whether the former member could become a voter.
     may_vote: bool,
+    /// The member whose Node was deleted. The record is obsolete once that member is gone, because a new machine must
+    /// not inherit the cordon. `None` after a restore or a recovery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<NodeId>,
+}
+
+/// The writes that accompany the deletion of a member's Node.
+pub(crate) struct Retention {
+    pub(crate) guards: Vec<Guard>,
+    pub(crate) ops: Vec<Op>,
 }
 
 /// Returns the key of the record for a node name.
@@ -72,6 +88,7 @@ impl SavedNode {
             taints: taints.filter(|taint| !DERIVED_TAINTS.contains(&text(taint, "/key"))).cloned().collect(),
             unschedulable: is_true(node, "/spec/unschedulable"),
             may_vote,
+            member: None,
         };
 
         let empty = Self { may_vote, ..Self::default() };
@@ -81,7 +98,12 @@ impl SavedNode {
     /// Returns whether a node with a worker token may take over these settings. Labels attract pods and backups that
     /// were meant for a more trusted machine.
     pub fn admits_worker_token(&self) -> bool {
-        !self.may_vote || self.labels.is_empty()
+        // No other member inherits the settings of a deleted Node.
+        !self.may_vote || self.labels.is_empty() || self.member.is_some()
+    }
+
+    fn is_obsolete(&self, view: &View) -> bool {
+        self.member.is_some_and(|id| member::member(view, id).is_none())
     }
 
     /// Adds the settings to a new Node. The Node's own labels and annotations win, because its kubelet would set them
@@ -125,9 +147,53 @@ pub(crate) fn on_create(view: &View, node: &mut Cow<'_, Value>) -> Result<Option
 
     let saved: SavedNode = serde_json::from_slice(&record.body.head)
         .map_err(|error| ApiError::internal(format!("cannot read the node's saved labels and taints: {error}")))?;
-    saved.apply_to(node.to_mut());
+    if !saved.is_obsolete(view) {
+        saved.apply_to(node.to_mut());
+    }
 
     Ok(Some((Guard::Unchanged(key.clone(), record.modified), Op::Delete(key))))
+}
+
+/// Returns the current member behind an object, if that is a Node.
+fn member_of(view: &View, kind: &Kind, object: &Value) -> Option<Member> {
+    if !std::ptr::eq(kind, &NODE) {
+        return None;
+    }
+
+    let id = meta::annotation(object, MEMBER_ID)?.parse().ok()?;
+    member::member(view, id).filter(|member| member.name == meta::name(object))
+}
+
+/// Saves the settings of a member's Node that is being removed, with a cordon. Its kubelet will register it again.
+///
+/// The deletion does not remove the member. That would need the checks of `mesh leave` or `mesh remove`, which protect
+/// the quorum and the volumes, and the permission to delete Nodes would become one to remove voters.
+pub(crate) fn on_delete(view: &View, kind: &Kind, node: &Value) -> Option<Retention> {
+    let member = member_of(view, kind, node)?;
+    let may_vote = member.voter.may_vote();
+    let settings = SavedNode::of(node, may_vote).unwrap_or_default();
+    let saved = SavedNode { unschedulable: true, may_vote, member: Some(member.id), ..settings };
+
+    let own_key = key(&member.name);
+    let mut retention = Retention { guards: Vec::new(), ops: vec![member::put(own_key.clone(), &saved)] };
+
+    let others = view.range(PREFIX, None).filter(|record| record.key != own_key);
+    let obsolete =
+        others.filter(|record| member::decode::<SavedNode>(record).is_some_and(|saved| saved.is_obsolete(view)));
+    for record in obsolete.take(OBSOLETE_MAX) {
+        retention.guards.push(Guard::Unchanged(record.key.clone(), record.modified));
+        retention.ops.push(Op::Delete(record.key.clone()));
+    }
+    Some(retention)
+}
+
+/// Returns the warning for the deletion of a member's Node.
+pub(crate) fn deletion_warning(view: &View, kind: &Kind, node: &Value) -> Option<String> {
+    let name = member_of(view, kind, node)?.name;
+    Some(format!(
+        "{name} is still a member of the cluster, and its Node returns cordoned whenever the machine runs. To remove \
+         it, run `mesh leave` on the machine, or `mesh remove {name}` if the machine is permanently down"
+    ))
 }
 
 #[cfg(test)]
@@ -169,6 +235,7 @@ mod tests {
             (r#"{"labels":{"a":"1"},"annotations":{},"taints":[],"unschedulable":false,"mayVote":true}"#, false),
             (r#"{"labels":{"a":"1"},"mayVote":false}"#, true),
             (r#"{"unschedulable":true,"mayVote":true,"addedLater":1}"#, true),
+            (r#"{"labels":{"a":"1"},"unschedulable":true,"mayVote":true,"member":"0000000000000001"}"#, true),
         ];
         for (record, expected) in stored {
             assert_eq!(serde_json::from_str::<SavedNode>(record).unwrap().admits_worker_token(), expected, "{record}");

@@ -50,6 +50,7 @@ fn rejoined_node_never_exists_without_its_settings() {
     });
 
     step("the settings are applied only once", || {
+        kubectl.prints("taint node node-2 dedicated-", "", &[])?;
         kubectl.prints("delete node node-2 --wait=false", "", &[])?;
         kubectl.becomes(GET_NODES, &["node-2", "!dedicated"], LIMIT).map(drop)
     });

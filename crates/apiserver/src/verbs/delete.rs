@@ -19,7 +19,7 @@ use crate::request::options::{CommitOptions, DeleteOptions, Propagation};
 use crate::request::{Object, Reply, Request};
 use crate::state::ServerState;
 use crate::status::{ApiError, resource};
-use crate::{object, service_allocation};
+use crate::{object, saved_nodes, service_allocation};
 
 /// The finalizer that orphans dependents.
 const ORPHAN: &str = "orphan";
@@ -79,6 +79,8 @@ pub(super) fn step(
     let mut guards = admission::delete(shared, view, request, &old)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
 
+    let member_warning = saved_nodes::deletion_warning(view, kind, &old);
+
     let mut new = old.clone();
     // `hooks.cleanup` is a finalizer that the first deletion adds for some kinds, such as a CRD.
     let starts_cleanup = !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old);
@@ -95,7 +97,13 @@ pub(super) fn step(
     if lifecycle::begin_deletion(kind, &mut new, options.grace_seconds, request.now) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
         ops.extend(service_allocation::on_delete(kind, &old));
+        if let Some(retention) = saved_nodes::on_delete(view, kind, &old) {
+            guards.extend(retention.guards);
+            ops.extend(retention.ops);
+        }
+
         let reply = if replies_with_object(kind) { object_reply(new) } else { status_reply(kind, &old) };
+        let reply = Box::new(move |revision, ops| reply(revision, ops).warn(member_warning));
         return Ok(Step::Write(Write { guards, ops, reply }));
     }
 
@@ -109,7 +117,7 @@ pub(super) fn step(
     let created = record.created;
     let reply = Box::new(move |revision, ops: Vec<Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, Some(created), revision));
-        Reply { code, ..Reply::ok(Object::Stored(record.expect("a marked object is put"))) }
+        Reply { code, ..Reply::ok(Object::Stored(record.expect("a marked object is put"))) }.warn(member_warning)
     });
     Ok(Step::Write(Write { guards, ops: vec![put], reply }))
 }

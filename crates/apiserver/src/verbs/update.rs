@@ -23,7 +23,7 @@ use crate::request::route::Verb;
 use crate::request::{BodyType, Object, Reply, Request, decode};
 use crate::state::ServerState;
 use crate::status::ApiError;
-use crate::{object, service_allocation};
+use crate::{object, saved_nodes, service_allocation};
 
 /// Handles an update request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
@@ -230,6 +230,10 @@ fn step(cx: WriteContext<'_>, view: &View, record: &Arc<Record>, old: &Value, ne
     if meta::is_being_deleted(&new) && !lifecycle::is_removal_blocked(kind, &new) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
         ops.extend(service_allocation::on_delete(kind, old));
+        if let Some(retention) = saved_nodes::on_delete(view, kind, old) {
+            guards.extend(retention.guards);
+            ops.extend(retention.ops);
+        }
         return Ok(Step::Finalize(Write { guards, ops, reply: final_state_reply(new.clone()) }, new));
     }
 

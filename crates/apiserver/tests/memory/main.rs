@@ -6,6 +6,7 @@ mod additions;
 mod bounds;
 mod cluster;
 mod defaults;
+mod deleted_nodes;
 mod device_claims;
 mod evictions;
 mod exposure;

@@ -9,12 +9,20 @@ pub(super) struct NodeEvent {
     pub(super) message: String,
 }
 
-/// Returns the Event for the kubelet's start, or for a Node that was cordoned or uncordoned. `previous` is the Node as
-/// this process last observed it.
+/// Returns the Event for the kubelet's start, or for a Node that was deleted, cordoned or uncordoned. `previous` is the
+/// Node as this process last observed it.
 pub(super) fn on_observed(previous: Option<&Node>, node: &Node) -> Option<NodeEvent> {
     let Some(previous) = previous else {
         return Some(NodeEvent { severity: "Normal", reason: "Starting", message: "Starting kubelet.".to_owned() });
     };
+    if previous.metadata().uid() != node.metadata().uid() && node.spec().unschedulable() {
+        let name = node.metadata().name();
+        let message = format!(
+            "Node {name} was deleted while its machine was still a member, and has returned cordoned. Run `mesh leave` \
+             on the machine to remove it, or `kubectl uncordon {name}` to keep it."
+        );
+        return Some(NodeEvent { severity: "Warning", reason: "NodeStillMember", message });
+    }
     if previous.spec().unschedulable() == node.spec().unschedulable() {
         return None;
     }
@@ -55,6 +63,12 @@ mod tests {
         for (before, after, expected) in cases {
             assert_eq!(on_observed(before.map(node).as_ref(), &node(after)).map(|event| event.reason), expected);
         }
+    }
+
+    #[test]
+    fn reports_the_return_of_a_deleted_node() {
+        let node = |uid: &str| Node::from(json!({ "metadata": { "uid": uid }, "spec": { "unschedulable": true } }));
+        assert_eq!(on_observed(Some(&node("1")), &node("2")).map(|event| event.reason), Some("NodeStillMember"));
     }
 
     #[test]
