@@ -1,5 +1,7 @@
 //! Runs the scripts in `ui/` against the dashboard in a real browser, with objects that attempt HTML injection.
 
+mod sign_in;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -105,6 +107,23 @@ fn map_shows_a_failover_and_only_what_the_viewer_may_read() {
 }
 
 #[test]
+fn incident_is_followed_to_the_logs_and_past_the_serving_node() {
+    let sandbox = Sandbox::start("ui-incident", 3).unwrap();
+    let client = sandbox.newest("node-1");
+    client.prints("create -f -", &include_str!("ui/incident.yaml").replace("IMAGE", BUSYBOX), &[]).unwrap();
+    client.becomes("get daemonset/talker -n shop -o jsonpath={.status.numberReady}", &["3"], LIMIT).unwrap();
+    let tenant_token = client.prints("create token default -n shop", "", &[]).unwrap();
+
+    let ui = format!("ui --server https://{}:6443", sandbox.address("node-1").unwrap());
+    let address = sandbox.on("node-1", &ui).run().unwrap().prints(&["/ui/#token="]).unwrap();
+
+    // The script kills node-1, so the browser must run elsewhere.
+    let mesh = mesh().to_str().unwrap();
+    let arguments = [address.as_str(), &tenant_token, mesh, "t-ui-incident"];
+    run_script_on(&sandbox, "node-3", "incident.py", &arguments).unwrap();
+}
+
+#[test]
 fn map_shows_relayed_and_broken_links_on_a_lan() {
     let sandbox = Sandbox::start("ui-links", 3).unwrap();
     let address = sandbox.on("node-1", "ui").run().unwrap().prints(&["/ui/#token="]).unwrap();
@@ -120,7 +139,7 @@ fn map_shows_relayed_and_broken_links_on_a_lan() {
 fn map_is_readable_with_50_nodes_and_on_a_phone() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
 
-    // See `run_script` for why the browser needs a network namespace.
+    // See `run_script_on` for why the browser needs a network namespace.
     let program = Program::new(Path::new("unshare"), "--net sh -c")
         .arg(r#"ip link set lo up && exec python3 -B "$0" "$1""#)
         .arg(package.join("tests/ui/large_map.py"))
@@ -130,11 +149,15 @@ fn map_is_readable_with_50_nodes_and_on_a_phone() {
 }
 
 fn run_script(sandbox: &Sandbox, name: &str, arguments: &[&str]) -> Result<()> {
+    run_script_on(sandbox, "node-1", name, arguments)
+}
+
+fn run_script_on(sandbox: &Sandbox, node: &str, name: &str, arguments: &[&str]) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ui").join(name);
 
     // A browser drops its connections whenever a network interface appears or disappears, which other tests cause. That
     // does not happen in the node's namespace.
-    let network = format!("--net=/run/netns/{} python3", sandbox.namespace("node-1"));
+    let network = format!("--net=/run/netns/{} python3", sandbox.namespace(node));
     let mut program = Program::new(Path::new("nsenter"), &network).arg(script);
     for argument in arguments {
         program = program.arg(argument.trim());

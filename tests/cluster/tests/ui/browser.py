@@ -183,6 +183,14 @@ class Browser:
             with open(os.path.join(directory, f"{name}.png"), "wb") as file:
                 file.write(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
 
+    def fits_every_screen(self, name: str) -> None:
+        """Checks that nothing scrolls sideways on a phone or a laptop, and saves screenshots in both color schemes."""
+        screens = {"phone-dark": (390, 800, "dark"), "phone": (390, 800), "dark": (1280, 800, "dark"), "light": (1280, 800)}
+        for label, screen in screens.items():
+            self.emulate(*screen)
+            self.screenshot(f"{name}-{label}")
+            self.until("[...document.querySelectorAll('main, .outage')].every((one) => one.scrollWidth <= one.clientWidth)")
+
     def close(self):
         self.process.terminate()
         self.process.wait()

@@ -22,7 +22,7 @@ CLUSTER_SCOPED = ("Node", "Namespace", "PersistentVolume")
 IDLE_WATCHES = """{
     const original = window.fetch;
     window.fetch = async (path, options) =>
-        path.includes('watch=1') ? new Response(new ReadableStream()) : original(path, options);
+        path.includes('watch=1') && !window.isOffline ? new Response(new ReadableStream()) : original(path, options);
 }"""
 
 

@@ -1,5 +1,6 @@
 """Tests the network map with 50 nodes, on a phone, and with a failing API. Argument: the dashboard's directory."""
 
+import json
 import sys
 
 from browser import Browser
@@ -72,10 +73,27 @@ def admits_stale_data(browser, server):
     server.documents = {**working, "network": 503, "applications": 503}
     browser.shows("Out of date: members. The picture is from")
     browser.counts(".outdated .ring .vertex", 50)
+    browser.counts(".card.ok, .card .ok, .leader", 0)
     browser.screenshot("stale")
 
     server.documents = working
     browser.counts(".notice, .outdated", 0)
+
+
+def resumes_after_an_outage(browser):
+    def set_offline(is_offline):
+        # The idle watches never reach the network, so they must be told.
+        browser.run(f"window.isOffline = {json.dumps(is_offline)}")
+        browser.call("Network.emulateNetworkConditions", offline=is_offline, latency=0, downloadThroughput=-1, uploadThroughput=-1)
+
+    browser.call("Network.enable")
+    set_offline(True)
+    browser.shows("No other node is known")
+    assert "ready" not in browser.run("document.body.innerText")
+
+    set_offline(False)
+    browser.shows("50 members")
+    browser.counts(".outage:not([hidden]), .notice", 0)
 
 
 def lists_whole_names_on_a_phone(browser):
@@ -96,6 +114,27 @@ def shows_a_cause_as_text(browser):
     browser.counts("main img", 0)
 
 
+def links_only_to_named_objects(browser, server):
+    command = "run `kubectl -n shop describe pod {}`"
+    cases = [
+        ("pod", "Pod shop/db-0", command.format("db-0"), ["#/k/core/pods/shop/db-0"]),
+        ("pod", "Job shop/a", "run `kubectl -n shop events --types Warning`", ["#/k/core/events/shop"]),
+        ("pod", "Pod shop/a", "create Service shop/b, or correct the reference to it", ["#/k/core/services/shop"]),
+        ("listener", "Pod shop/a", "make it listen", ["#/k/core/pods/shop/a/logs", "#/k/core/services/shop"]),
+        ("node", "Node n1", "start n1, or see `mesh volume list`", ["#/k/core/nodes/-/n1", "#/k/core/persistentvolumes"]),
+        # A user chooses these parts: the text of a route's fix, and the kind and name of a pod's owner.
+        ("route", "Service shop/a", command.format("other"), ["#/k/core/services/shop/a/yaml"]),
+        ("pod", "Pod shop/../../x", command.format("../../x"), []),
+        ("pod", "Unknown shop/a", "see https://example.test/ or [this](javascript:alert(1))", []),
+    ]
+    application = server.documents["applications"]["applications"][0]
+    for layer, subject, fix, links in cases:
+        application["cause"] = {"layer": layer, "object": subject, "message": command.format("message"), "suggestedFix": fix}
+        browser.has(".cause .step", fix.replace("`", ""))
+        found = browser.run("[...document.querySelectorAll('.cause a')].map((link) => link.getAttribute('href'))")
+        assert found == links, (fix, found)
+
+
 def shows_a_tenant_the_failing_node(browser, server):
     forbidden = dict.fromkeys(["network", "nodes", "persistentvolumes", "problems", "timeline"], 403)
     load(browser, server, {**documents(6, SITES), **forbidden})
@@ -114,8 +153,10 @@ def main(directory):
         explains_paths(browser)
         works_by_keyboard(browser, server)
         admits_stale_data(browser, server)
+        resumes_after_an_outage(browser)
         lists_whole_names_on_a_phone(browser)
         shows_a_cause_as_text(browser)
+        links_only_to_named_objects(browser, server)
         shows_a_tenant_the_failing_node(browser, server)
         assert not browser.problems, browser.problems
     finally:
