@@ -41,6 +41,7 @@ const SLOW_PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "dockerd", package: "docker.io", reason: "runs nodes as containers" },
     RequiredTool { program: "iptables", package: "iptables", reason: "sets up dockerd's container network" },
     RequiredTool { program: "docker-compose", package: "docker-compose", reason: "reads docker-compose.yml" },
+    RequiredTool { program: "podman", package: "podman", reason: "is a source of `mesh image load`" },
     RequiredTool { program: "rpmbuild", package: "rpm", reason: "installs the RPM package" },
     RequiredTool { program: "debootstrap", package: "debootstrap", reason: "builds the base image without a registry" },
     RequiredTool { program: "pip3", package: "python3-pip", reason: "fetches the Python client" },

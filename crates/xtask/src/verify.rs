@@ -25,6 +25,7 @@ const CHECKS: &[Step] = &[
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all", "--check"])) },
     Step { name: "shell", run: shellcheck },
     Step { name: "python", run: ruff },
+    Step { name: "yaml", run: yamllint },
     Step { name: "workflows", run: actionlint },
     Step { name: "javascript", run: javascript },
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--", "-D", "warnings"])) },
@@ -86,10 +87,13 @@ const SCRIPTS: &[&str] = &[
 
 /// The Python files that are linted. They are tests, so they get no type check.
 const PYTHON_FILES: &[&str] = &[
+    "tests/cluster/tests/dev/name_server.py",
     "tests/cluster/tests/package/installer.py",
     "tests/cluster/tests/ui/failover.py",
     "tests/cluster/tests/ui/fake_cluster.py",
+    "tests/cluster/tests/ui/incident.py",
     "tests/cluster/tests/ui/large_map.py",
+    "tests/cluster/tests/ui/sign_in.py",
     "tests/cluster/tests/ui/summaries.py",
 ];
 
@@ -153,6 +157,15 @@ fn ruff() -> Result<()> {
     }
 
     run(Command::new("ruff").args(["check", "--no-cache"]).args(PYTHON_FILES).current_dir(crate::workspace::root()?))
+}
+
+fn yamllint() -> Result<()> {
+    if find("yamllint").is_none() {
+        return prerequisites::skip("the YAML check needs yamllint");
+    }
+
+    let examples = crate::workspace::root()?.join("examples");
+    run(Command::new("yamllint").args(["--strict", "ansible", "cloud-init"]).current_dir(examples))
 }
 
 fn actionlint() -> Result<()> {

@@ -1,5 +1,7 @@
 //! Tests `mesh dev`. Nodes can be killed and restarted, and `down` removes everything from any state.
 
+mod laptop;
+
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::thread::sleep;

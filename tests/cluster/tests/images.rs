@@ -3,6 +3,7 @@
 
 mod distribution;
 mod k3s_registries;
+mod load;
 mod power_cut;
 
 use std::fs;
