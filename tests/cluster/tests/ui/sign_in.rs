@@ -1,6 +1,6 @@
 //! `mesh ui` with each kind of credential that a kubeconfig can have.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster::{Sandbox, mesh};
@@ -57,8 +57,8 @@ fn every_user_signs_in_with_only_their_own_permissions() {
 fn set_up_provider(sandbox: &Sandbox, user: &str) -> Result<String> {
     let random = SystemRandom::new();
     let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-    let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
-    let key = EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref(), &random).unwrap();
+    let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).ok().context("cannot generate a key")?;
+    let key = EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref(), &random).ok().context("invalid key")?;
 
     // One document serves as both the discovery document and the key set.
     let (x, y) = key.public_key().as_ref()[1..].split_at(32);
@@ -85,6 +85,6 @@ fn set_up_provider(sandbox: &Sandbox, user: &str) -> Result<String> {
 
     let claims = json!({ "iss": ISSUER, "aud": "mesh", "sub": user, "groups": ["viewers"], "exp": EXPIRY });
     let signed = [json!({ "alg": "ES256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let signature = key.sign(&random, signed.as_bytes()).unwrap();
+    let signature = key.sign(&random, signed.as_bytes()).ok().context("cannot sign the token")?;
     Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
