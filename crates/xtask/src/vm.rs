@@ -6,6 +6,7 @@
 mod arm64;
 mod clusters;
 mod containers;
+mod desktop;
 mod guest;
 mod host_services;
 mod hosts;
@@ -94,10 +95,11 @@ const HOST_SCENARIOS: &[HostScenario] = &[
     HostScenario { name: "selinux", kernel_arguments: selinux::KERNEL_ARGUMENTS, run: selinux::enforcing },
 ];
 
-/// A test that creates a cluster of several nodes. It gets a fresh machine that has the package.
-type ClusterScenario = (&'static str, fn(&Guest) -> Result<()>);
+/// A test that creates its own cluster. It gets a fresh machine that has the package.
+type ClusterScenario = (&'static str, fn(&mut Guest) -> Result<()>);
 
-const CLUSTER_SCENARIOS: &[ClusterScenario] = &[("compose", clusters::compose), ("mesh-dev", clusters::mesh_dev)];
+const CLUSTER_SCENARIOS: &[ClusterScenario] =
+    &[("compose", clusters::compose), ("mesh-dev", clusters::mesh_dev), ("desktop", desktop::run)];
 
 const TOOLS: &[RequiredTool] = &[
     RequiredTool { program: "qemu-system-x86_64", package: "qemu-system-x86", reason: "emulates the machine" },
@@ -174,11 +176,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
     for (name, scenario) in CLUSTER_SCENARIOS.iter().filter(|(name, _)| scenarios.contains(name)) {
         println!("booting a fresh machine for {name}");
-        let guest = Guest::create(&dir, "")?;
+        let mut guest = Guest::create(&dir, "")?;
         clusters::prepare(&guest, &root, &package)?;
 
         let started = Instant::now();
-        report(name, started, scenario(&guest));
+        report(name, started, scenario(&mut guest));
     }
 
     if scenarios.contains(&installer::NAME) {

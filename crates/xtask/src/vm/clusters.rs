@@ -34,10 +34,11 @@ pub(super) fn prepare(guest: &Guest, root: &Path, package: &Path) -> Result<()> 
     guest.run("systemctl is-system-running --wait || true; dpkg -i /share/mesh.deb; systemctl start docker").map(drop)
 }
 
-pub(super) fn compose(guest: &Guest) -> Result<()> {
+pub(super) fn compose(guest: &mut Guest) -> Result<()> {
     guest.run(
         "install -D /usr/bin/mesh /root/mesh/target/image/mesh
         tar -C /root/mesh -xf /share/compose.tar
+        echo MESH_JOIN_TOKEN=$(mesh token generate) > /root/mesh/.env
         docker import /opt/docker-base.tar base",
     )?;
     guest.run(&format!("{COMPOSE} build node-1"))?;
@@ -61,11 +62,9 @@ pub(super) fn compose(guest: &Guest) -> Result<()> {
     guest.run(&format!("{COMPOSE} down --volumes")).map(drop)
 }
 
-pub(super) fn mesh_dev(guest: &Guest) -> Result<()> {
+pub(super) fn mesh_dev(guest: &mut Guest) -> Result<()> {
     guest.run("mesh dev up; mesh dev kubeconfig > /root/kubeconfig")?;
-    for node in NODES {
-        guest.run(&format!("mesh image import /share/busybox.tar --data-dir /var/lib/mesh-dev/dev/{node}/data"))?;
-    }
+    guest.run("mesh image load /share/busybox.tar --kubeconfig /root/kubeconfig")?;
 
     let addresses = guest.run("mesh dev status -o json | jq -r '.nodes[].address'")?;
     let addresses: Vec<String> = addresses.lines().map(str::to_owned).collect();

@@ -1,5 +1,6 @@
 # shellcheck shell=sh
-# Adds SELinux, iSCSI and a package of containerd 2 to ./root. Changing this stage does not repeat the installation.
+# Adds SELinux, iSCSI, a desktop's programs and a package of containerd 2 to ./root. Changing this stage does not
+# repeat the installation.
 mount -t proc proc root/proc
 printf '#!/bin/sh\nexit 101\n' > root/usr/sbin/policy-rc.d
 chmod +x root/usr/sbin/policy-rc.d
@@ -10,7 +11,7 @@ cp /etc/hosts root/etc/hosts
 echo update_initramfs=no > root/etc/initramfs-tools/update-initramfs.conf
 chroot root apt-get update
 chroot root apt-get install -y --no-install-recommends selinux-policy-default policycoreutils selinux-utils \
-    open-iscsi tgt
+    open-iscsi tgt podman ufw
 
 # Debian 13 has containerd 1.7, but the next release's package installs on it.
 rm -rf next
