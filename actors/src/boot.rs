@@ -16,6 +16,7 @@ use net_cluster::seal::SealKey;
 use net_cluster::token::CaHash;
 use net_cluster::{Endpoint, EndpointConfig, Identity, PeerTable, Token};
 use node_base::config::Config;
+use node_base::config::join::JoinToken;
 use node_base::data_dir::marker::NodeMarker;
 use node_base::data_dir::state::{MachineState, StartCommand, Transition};
 use node_base::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, IDENTITY, Membership, former_node};
@@ -37,6 +38,7 @@ pub mod ip_family;
 mod join;
 pub mod ranges;
 pub mod rollback;
+mod wait;
 
 pub(crate) use containers::open as runtime;
 pub use error::StartError;
@@ -44,7 +46,8 @@ pub use error::StartError;
 /// How a node starts.
 #[derive(Debug)]
 pub enum StartMode {
-    /// Resume as an existing member, or bootstrap a cluster on a new machine.
+    /// Resume as an existing member, or bootstrap a cluster on a new machine. With the setting `joinToken`, a new machine
+    /// instead waits for the machines at `joinAddresses`.
     Up,
     /// Join a cluster through one of the given addresses.
     Join {
@@ -62,8 +65,9 @@ impl StartMode {
     ///
     /// # Errors
     /// Fails if the machine's state does not allow the mode, or if a member is told to join another cluster.
-    pub fn plan(&self, data_dir: &Path) -> Result<Transition, StartError> {
+    pub fn plan(&self, config: &Config, data_dir: &Path) -> Result<Transition, StartError> {
         let command = match self {
+            Self::Up if config.parse_join_token()?.is_some() => StartCommand::UpWithToken,
             Self::Up => StartCommand::Up,
             Self::Join { replace: false, .. } => StartCommand::Join,
             Self::Join { replace: true, .. } => StartCommand::Replace,
@@ -84,7 +88,7 @@ impl StartMode {
 pub enum Origin {
     /// The node bootstrapped a new cluster. The token lets the next node join.
     Bootstrapped(Token),
-    /// The node just joined.
+    /// The node just joined, or created the cluster together with the other machines at `joinAddresses`.
     Joined,
     /// The node was already a member and resumed.
     Resumed,
@@ -129,7 +133,7 @@ pub(crate) async fn boot(
     raft_dir::check(config.log_dir.as_deref())?;
     let socket = net_cluster::bind(config.listen, "--listen")?;
 
-    if mode.plan(&config.data_dir)? == Transition::ArchiveAndJoin {
+    if mode.plan(&config, &config.data_dir)? == Transition::ArchiveAndJoin {
         former_node::archive(&config.data_dir)
             .map_err(|source| DataDirError::Io { path: config.data_dir.clone(), source })?;
     }
@@ -137,10 +141,20 @@ pub(crate) async fn boot(
     let data_dir = DataDir::open(&config.data_dir)?;
     let identity = Arc::new(Identity::load_or_create(&data_dir.path(IDENTITY), &mut rand::rng())?);
     let resources = Resources { store_branch, config, data_dir, identity, socket };
-    let Resources { config, data_dir, identity, .. } = &resources;
+    let Resources { config, data_dir, identity, socket, .. } = &resources;
 
     let (membership, origin) = match (data_dir.membership()?, mode) {
-        (None, StartMode::Up) => return bootstrap::bootstrap(resources).await,
+        (None, StartMode::Up) => {
+            let Some(token) = config.parse_join_token()? else { return bootstrap::bootstrap(resources, None).await };
+
+            match wait::wait(config, data_dir, identity, socket, token).await? {
+                wait::Outcome::Create(token) => return bootstrap::bootstrap(resources, Some(token)).await,
+                wait::Outcome::Joined(membership) => {
+                    data_dir.save_membership(&membership)?;
+                    (membership, Origin::Joined)
+                }
+            }
+        }
         (Some(saved), StartMode::Up) => (saved, Origin::Resumed),
         (None, StartMode::Join { addresses, token, replace }) => {
             data_dir.mark_joining()?;
@@ -292,6 +306,10 @@ async fn start_endpoint(
             duplicate::find_at_start(&endpoint, node.config.listen, membership, &topology).await
     {
         return Err(duplicate::reject(&node.data_dir, &node.name, &other_machine).into());
+    }
+
+    if let Some(JoinToken::Bootstrap(token)) = node.config.parse_join_token()? {
+        endpoint.set_bootstrap_token(token);
     }
 
     endpoint.router().set_topology(topology);

@@ -111,7 +111,7 @@ impl Node {
         Box::pin(async move {
             config.check()?;
             // A wrong state comes first, because it can be the reason why another check fails.
-            mode.plan(&config.data_dir)?;
+            mode.plan(&config, &config.data_dir)?;
 
             let members = if let StartMode::Join { addresses, .. } = &mode { addresses.as_slice() } else { &[] };
             boot::ip_family::adapt(&mut config, members);
@@ -197,6 +197,14 @@ impl Node {
 
         // The kubelet owns the sender, so this cannot fail.
         let _ = kubelet.context.node.object.subscribe().wait_for(|node| node.as_deref().is_some_and(has_status)).await;
+    }
+
+    /// Returns why the Node object is not Ready, or `None` if it is or this node runs no pods.
+    pub fn why_node_not_ready(&self) -> Option<String> {
+        let context = &self.kubelet.as_ref()?.context.node;
+        let object = context.object.borrow().clone();
+        let rejection = context.rejection.borrow().clone();
+        ::kubelet::node_status::why_not_ready(object.as_deref().map(api_views::Node::of), rejection.as_deref())
     }
 
     /// Returns the cluster's Services as this node knows them, or `None` if it does not know them.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use membership_core::token::DEFAULT_TTL_SECONDS;
+use membership_core::token::{DEFAULT_TTL_SECONDS, NEVER_EXPIRES, TokenRecord};
 use membership_core::{Cluster, Member, features, keys, member};
-use net_cluster::Token;
 use net_cluster::ca::Profile;
 use net_cluster::seal::SealKey;
+use net_cluster::{BootstrapToken, Token};
 use node_base::config::Config;
 use node_base::config::member::{first_member, node_name};
 use node_base::data_dir::marker::NodeMarker;
@@ -25,8 +25,11 @@ use super::{Booted, Origin, Resources, StartError, start_member, token_record};
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bootstraps a cluster. `member.json` is written last, so after an interruption the next start bootstraps again over
-/// the leftovers.
-pub(super) async fn bootstrap(resources: Resources<'_>) -> Result<(Booted, Origin), StartError> {
+/// the leftovers. The cluster accepts `bootstrap_token` until it is revoked. Without one, it gets a new token.
+pub(super) async fn bootstrap(
+    resources: Resources<'_>,
+    bootstrap_token: Option<BootstrapToken>,
+) -> Result<(Booted, Origin), StartError> {
     let Resources { config, data_dir, identity, .. } = &resources;
     let name = node_name(config)?;
     config.check_bootstrap()?;
@@ -57,9 +60,17 @@ pub(super) async fn bootstrap(resources: Resources<'_>) -> Result<(Booted, Origi
     };
     let booted = start_member(resources, &membership, Some(key.clone())).await?;
 
-    let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
+    let authority = secrets.node.fingerprint();
+    let (record, origin) = if let Some(token) = bootstrap_token {
+        let record = token_record(&token.join_token(&authority), unix_now(), 0, false);
+        (TokenRecord { expires: NEVER_EXPIRES, ..record }, Origin::Joined)
+    } else {
+        let token = Token::create(&authority, &mut rand::rng());
+        (token_record(&token, unix_now(), DEFAULT_TTL_SECONDS, false), Origin::Bootstrapped(token))
+    };
+
     let sealed = secrets.seal(&key);
-    let commit = commit_initial_state(&booted.store, &cluster, &first, &sealed, &token);
+    let commit = commit_initial_state(&booted.store, &cluster, &first, &sealed, &record);
     match timeout(BOOTSTRAP_TIMEOUT, commit).await {
         Ok(committed) => committed.map_err(StartError::Bootstrap)?,
         Err(elapsed) => return Err(StartError::Bootstrap(elapsed.into())),
@@ -68,7 +79,7 @@ pub(super) async fn bootstrap(resources: Resources<'_>) -> Result<(Booted, Origi
     booted.node.data_dir.save_membership(&membership)?;
     booted.node.data_dir.end_attempt()?;
     NodeMarker::write(&booted.node.config.data_dir, &membership);
-    Ok((booted, Origin::Bootstrapped(token)))
+    Ok((booted, origin))
 }
 
 fn cluster(config: &Config, ranges: Ranges) -> Cluster {
@@ -88,15 +99,14 @@ async fn commit_initial_state(
     cluster: &Cluster,
     first: &Member,
     sealed: &[(&str, Vec<u8>)],
-    token: &Token,
+    token: &TokenRecord,
 ) -> Result<(), supervisor::Error> {
     store.raft.initialize().await?;
 
     let mut command = membership_core::bootstrap(cluster, first, sealed, request_id());
     command.ops.extend([features::set_level(features::AUTOMATIC), features::report(first.id, features::NEWEST)]);
     command.ops.push(member::put(format!("{RECORDS}{DEFAULT_BACKUPS}").into(), &true));
-    let record = token_record(token, unix_now(), DEFAULT_TTL_SECONDS, false);
-    command.ops.push(member::put(keys::token(&record.id), &record));
+    command.ops.push(member::put(keys::token(&token.id), token));
 
     store.propose(command).await
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use membership_core::ranges::host::Usage;
 use net_cluster::host::source_towards;
+use node_base::config::join::host_and_port;
 use node_base::config::{Config, default_route_address};
 use node_base::data_dir::{MEMBERSHIP, Membership};
 
@@ -48,11 +49,14 @@ pub fn adapt(config: &mut Config, members: &[SocketAddr]) {
     }
     configured.retain(|ip| !ip.is_unspecified());
 
+    let seeds = config.join_addresses.iter().filter_map(|address| host_and_port(address)?.0.parse::<IpAddr>().ok());
+    let members = members.iter().map(SocketAddr::ip).chain(seeds);
+
     let lans = net_pod::host_networks::lans().unwrap_or_default();
     let mut evidence = Evidence {
         configured,
         recorded: recorded(config).unwrap_or_default(),
-        towards_members: members.iter().filter_map(|member| source_towards(member.ip())).collect(),
+        towards_members: members.filter_map(source_towards).collect(),
         routed: [true, false].into_iter().filter_map(default_route_address).collect(),
         local: lans.iter().filter(|lan| lan.usage == Usage::Address).map(|lan| lan.network.addr()).collect(),
     };

@@ -1,6 +1,7 @@
 //! A node's settings, from the configuration file, the environment or flags. [`Config::check`] validates them before
 //! any port is bound.
 
+pub mod join;
 pub mod machine;
 pub mod member;
 
@@ -51,6 +52,11 @@ pub struct Config {
     /// Addresses at which other nodes reach this node, one per IP family. Defaults to the source address of the default
     /// route.
     pub advertise: Vec<IpAddr>,
+    /// A token with which `mesh up` on a new machine waits for the machines at `join_addresses`, instead of creating a
+    /// cluster by itself.
+    pub join_token: join::SecretText,
+    /// The `HOST[:PORT]` of some machines of the cluster, in the same order on every machine.
+    pub join_addresses: Vec<String>,
     /// Whether this node may become a voter. If unset, the value in the member record stays, which is initially `auto`.
     pub voter: Option<VoterPreference>,
     /// Failure zone of this node (`topology.kubernetes.io/zone`). If empty, the value in the member record stays.
@@ -61,6 +67,8 @@ pub struct Config {
     pub provider_id: String,
     /// Labels for this node's Node object.
     pub labels: BTreeMap<String, String>,
+    /// Taints that this node's Node object is created with, as `KEY[=VALUE]:EFFECT`.
+    pub taints: Vec<String>,
     /// Bootstrap only: CIDRs from which nodes' pod ranges are allocated, one per IP family. Defaults to a free one.
     pub pod_ranges: Vec<IpNet>,
     /// Bootstrap only: Service CIDRs, one per IP family. Defaults to a free one.
@@ -134,11 +142,14 @@ impl Default for Config {
             api_listen: (Ipv4Addr::UNSPECIFIED, 6443).into(),
             tls_sans: Vec::new(),
             advertise: Vec::new(),
+            join_token: join::SecretText::default(),
+            join_addresses: Vec::new(),
             voter: None,
             zone: String::new(),
             cloud_provider: String::new(),
             provider_id: String::new(),
             labels: BTreeMap::new(),
+            taints: Vec::new(),
             pod_ranges: Vec::new(),
             service_ranges: Vec::new(),
             node_prefix: 24,
@@ -252,6 +263,7 @@ impl Config {
     /// Returns the first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
         self.check_node()?;
+        self.check_join()?;
         self.check_voting()?;
         self.check_cloud_provider()?;
         self.check_tls_sans()?;

@@ -29,6 +29,7 @@ pub mod learned;
 mod log_positions;
 pub mod marker;
 pub mod state;
+pub mod waiting;
 
 /// Maximum size of a file that is read into memory, in bytes. Enough for thousands of members.
 const FILE_LIMIT: u64 = 16 << 20;

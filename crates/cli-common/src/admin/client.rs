@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use net_cluster::Channel;
 use node_base::data_dir::state::MachineState;
+use node_base::data_dir::waiting;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -81,6 +82,10 @@ async fn connect(data_dir: &Path) -> Result<UnixStream> {
     match UnixStream::connect(&path).await {
         Ok(stream) => Ok(stream),
         Err(error) if is_absent(&error) => {
+            if let Some(reason) = waiting::reason(data_dir) {
+                bail!("this machine is waiting for its cluster: {reason}");
+            }
+
             let state = MachineState::read(data_dir).context("mesh is not running")?;
             bail!("mesh is not running: {}", state.explain(data_dir))
         }

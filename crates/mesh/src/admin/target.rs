@@ -9,6 +9,7 @@ use cli_common::text::printable;
 use kubeconfig_client::Server;
 use net_cluster::Channel;
 use node_base::data_dir::state::MachineState;
+use node_base::data_dir::waiting;
 use serde::de::DeserializeOwned;
 
 use super::remote::Remote;
@@ -34,6 +35,7 @@ enum LocalNode {
 impl LocalNode {
     async fn find(data_dir: &Path) -> Self {
         match client::running(data_dir).await {
+            Ok(false) if waiting::reason(data_dir).is_some() => Self::Present,
             Ok(false) if !MachineState::read(data_dir).is_ok_and(|state| state.has_node()) => Self::Absent,
             Ok(_) => Self::Present,
             Err(_) => Self::Inaccessible,

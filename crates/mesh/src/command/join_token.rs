@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use net_cluster::{Token, TokenError};
+use net_cluster::{BootstrapToken, Token, TokenError};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use tracing::warn;
 
@@ -46,8 +46,9 @@ pub(super) fn take(given: Option<&str>, file: Option<&Path>) -> Result<Token> {
 
 /// Fails if a token was given in place of an address, where it would be printed and sent to the DNS server.
 pub(super) fn ensure_none_in(addresses: &[String]) -> Result<()> {
+    let is_token = |address: &String| token_in(address.as_bytes()).is_ok() || address.parse::<BootstrapToken>().is_ok();
     ensure!(
-        addresses.iter().all(|address| token_in(address.as_bytes()).is_err()),
+        !addresses.iter().any(is_token),
         "a join token was given as an address: the order is `mesh join ADDRESS:PORT --token TOKEN`"
     );
     Ok(())

@@ -1,12 +1,12 @@
-//! `mesh token create|list|revoke`.
+//! `mesh token create|generate|list|revoke`.
 
 use anyhow::Result;
 use api_json::{Value, json};
 use clap::Subcommand;
 use cli_common::admin::Request;
-use cli_common::text::{age, protect_output, table};
-use membership_core::token::TokenRecord;
-use net_cluster::join::token::Token;
+use cli_common::text::{Output, age, protect_output, table};
+use membership_core::token::{NEVER_EXPIRES, TokenRecord};
+use net_cluster::{BootstrapToken, Token};
 
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
@@ -26,6 +26,12 @@ pub(crate) enum TokenCommand {
         worker: bool,
         #[command(flatten)]
         client_args: ClusterArgs,
+    },
+    /// Generate a token for a cluster that does not exist yet, to set as joinToken on every machine. Works offline
+    Generate {
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t = Output::Table)]
+        output: Output,
     },
     /// List join tokens. Their secrets are not stored and cannot be shown
     List {
@@ -54,12 +60,18 @@ pub(crate) async fn run(command: TokenCommand) -> Result<()> {
             protect_output();
             output.print(&join_command_json(&line), &line)
         }
+        TokenCommand::Generate { output } => {
+            let token = BootstrapToken::generate(&mut rand::rng());
+            protect_output();
+            output.print(&json!({ "id": token.id().to_string(), "token": token.to_string() }), &token)
+        }
         TokenCommand::List { client_args: ClusterArgs { output, at } } => {
             let tokens: Vec<TokenRecord> = Target::select(&at).await?.call(&Request::ListTokens).await?;
             output.print(&tokens, render(&tokens))
         }
         TokenCommand::Revoke { id, client_args: ClusterArgs { output, at } } => {
             let id = id.parse::<Token>().map_or(id, |token| token.id.to_string());
+            let id = id.parse::<BootstrapToken>().map_or(id, |token| token.id().to_string());
             let () = Target::select(&at).await?.call(&Request::RevokeToken { id: id.clone() }).await?;
             output.print(&json!({ "id": id, "revoked": true }), format_args!("token {id} revoked"))
         }
@@ -81,6 +93,7 @@ fn render(tokens: &[TokenRecord]) -> String {
             Some(name) => format!("used by {name}"),
             None if now >= token.expires => "expired".into(),
             None if !token.is_current(now) => "dated in the future".into(),
+            None if token.expires == NEVER_EXPIRES => "valid until revoked".into(),
             None => format!("expires in {}", age(token.expires - now)),
         };
         let uses = if token.once { "once" } else { "many" };

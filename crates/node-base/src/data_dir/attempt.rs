@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 
-use super::{CLUSTER_KEY, DISK_KEY, DataDir, DataDirError, JOINING, LOG, STARTED_MARKER};
+use super::{CLUSTER_KEY, DISK_KEY, DataDir, DataDirError, JOINING, LOG, STARTED_MARKER, waiting};
 
 /// Entries that a node may write before it becomes a member.
 const WRITTEN: [&str; 3] = [LOG, CLUSTER_KEY, DISK_KEY];
@@ -26,8 +26,7 @@ impl DataDir {
 
     /// Removes the markers once the node is a member. From then on its data must be preserved.
     pub fn end_attempt(&self) -> Result<(), DataDirError> {
-        self.discard(STARTED_MARKER)?;
-        self.discard(JOINING)
+        [waiting::PLEDGE, waiting::REASON, STARTED_MARKER, JOINING].into_iter().try_for_each(|name| self.discard(name))
     }
 
     /// Durably removes an entry, if it exists.

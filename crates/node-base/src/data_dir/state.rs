@@ -57,6 +57,8 @@ pub struct LastNode {
 pub enum StartCommand {
     /// `mesh up`, which is also what a service manager runs.
     Up,
+    /// `mesh up` with the setting `joinToken`.
+    UpWithToken,
     /// `mesh join`.
     Join,
     /// `mesh join --replace`.
@@ -149,13 +151,14 @@ impl MachineState {
     /// # Errors
     /// Fails if the command does not apply. `data_dir` is used only for that message.
     pub fn transition(&self, command: StartCommand, data_dir: &Path) -> Result<Transition, WrongState> {
-        use StartCommand::{Join, Replace, Up};
+        use StartCommand::{Join, Replace, Up, UpWithToken};
 
         match (self, command) {
             (Self::Member, _) => Ok(Transition::Resume),
             (Self::New | Self::Creating | Self::Uninstalled, Up) => Ok(Transition::Create),
+            (Self::New | Self::Creating | Self::Uninstalled | Self::Joining, UpWithToken) => Ok(Transition::Join),
             (Self::FormerMember | Self::Restoring, Replace) => Ok(Transition::ArchiveAndJoin),
-            (Self::FormerMember | Self::Restoring | Self::Foreign(_), _) | (_, Up) => {
+            (Self::FormerMember | Self::Restoring | Self::Foreign(_), _) | (_, Up | UpWithToken) => {
                 Err(WrongState { state: self.clone(), data_dir: data_dir.into() })
             }
             (_, Join | Replace) => Ok(Transition::Join),
@@ -196,8 +199,8 @@ impl MachineState {
             }
             Self::Creating => format!("the creation of a cluster in {dir} has not finished; repeat that command"),
             Self::Joining => format!(
-                "this machine has not finished joining a cluster; run the `mesh join` command again. To create a new \
-                 cluster instead, first delete {}",
+                "this machine has not finished joining a cluster; run the `mesh join` command again, or `mesh up` if \
+                 joinToken is set. To create a new cluster instead, first delete {}",
                 data_dir.join(JOINING).display()
             ),
             Self::Restoring => format!("{dir} holds the remains of an interrupted restore: run `mesh restore` again"),

@@ -7,10 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use http::Uri;
+use node_base::config::join::CONTROL_PORT;
 use node_base::data_dir::state::MachineState;
-
-/// The default control port, used for addresses without a port.
-const CONTROL_PORT: u16 = 7443;
 
 /// The default port of the API, through which k3s and kubeadm join.
 const API_PORT: u16 = 6443;

@@ -14,8 +14,8 @@ use cli_common::admin::status::Status;
 use cli_common::admin::{Request, client};
 use cli_common::text::Output;
 use membership_core::token::DEFAULT_TTL_SECONDS;
-use node_base::data_dir::DataDir;
 use node_base::data_dir::state::{MachineState, Transition};
+use node_base::data_dir::{DataDir, waiting};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -61,7 +61,7 @@ pub(super) fn run(config: &Config, mode: &StartMode, output: Output, args: &Node
 
     let change = Change {
         lock: CommandLock::acquire()?,
-        transition: mode.plan(data_dir())?,
+        transition: mode.plan(config, data_dir())?,
         edit: settings::Edit::plan(args)?,
         was_enabled: NODE_UNIT.is_enabled(),
         was_started: NODE_UNIT.is_started(),
@@ -197,6 +197,11 @@ impl Change {
 
     /// Returns the service to how it was, as far as the machine's state allows, and describes the result.
     fn undo(&self) -> Result<String> {
+        // The signal may be that of a reboot, and the other machines may need this one to create the cluster.
+        if waiting::reason(data_dir()).is_some() {
+            return Ok(format!("{NODE_UNIT} stays enabled, and keeps waiting for the cluster; see `mesh status`"));
+        }
+
         // The state can change until the node has stopped.
         NODE_UNIT.run("stop")?;
         let state = MachineState::read(data_dir())?;

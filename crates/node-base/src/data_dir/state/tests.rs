@@ -72,3 +72,20 @@ fn each_layout_has_one_state_and_its_transitions() {
         assert_eq!((state.name(), &transitions), (*name, expected), "{entries:?} with {marker:?}");
     }
 }
+
+#[test]
+fn join_token_does_not_bring_back_a_machine_that_has_had_a_node() {
+    let last = LastNode { name: "n1".into(), cluster: "c".into(), marker: PathBuf::new() };
+    let cases = [
+        (MachineState::New, Some(Join)),
+        (MachineState::Joining, Some(Join)),
+        (MachineState::Member, Some(Resume)),
+        (MachineState::Left(last.clone()), None),
+        (MachineState::DataMissing(last), None),
+        (MachineState::FormerMember, None),
+    ];
+
+    for (state, expected) in cases {
+        assert_eq!(state.transition(StartCommand::UpWithToken, Path::new("/")).ok(), expected, "{state:?}");
+    }
+}
