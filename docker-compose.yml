@@ -1,6 +1,8 @@
 # Five Mesh nodes as containers on one machine:
 #
-#   docker compose -p mesh up --build --wait
+#   docker compose -p mesh build
+#   (umask 077 && echo "MESH_JOIN_TOKEN=$(docker run --rm --entrypoint mesh mesh token generate)" > .env)
+#   docker compose -p mesh up --wait
 #   (umask 077 && docker compose -p mesh exec -T node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig)
 #   kubectl --kubeconfig kubeconfig get nodes
 #
@@ -34,15 +36,13 @@ x-node: &node
     interval: 2s
     timeout: 5s
     retries: 60
-
-x-settings: &settings
-  MESH_CHAOS_HOOKS: /run/mesh/chaos-hooks.json
-  # Otherwise a host whose disk is 90% full runs no pods.
-  MESH_SHARED_DISK: "true"
-
-x-joiner: &joiner
-  <<: *settings
-  MESH_SEEDS: node-1:7443 node-2:7443 node-3:7443
+  environment:
+    # The nodes start in any order, and form one cluster (docs/install/fleet.md).
+    MESH_JOIN_TOKEN: ${MESH_JOIN_TOKEN:-}
+    MESH_JOIN_ADDRESSES: "[node-1, node-2, node-3]"
+    MESH_CHAOS_HOOKS: /run/mesh/chaos-hooks.json
+    # Otherwise a host whose disk is 90% full runs no pods.
+    MESH_SHARED_DISK: "true"
 
 services:
   node-1:
@@ -54,43 +54,35 @@ services:
         BUILDER: ${BUILDER:-rust:1.95-bookworm}
         CARGO_PROFILE: ${CARGO_PROFILE:-fast}
     hostname: node-1
-    environment:
-      <<: *settings
-      MESH_FOUND: "yes"
     networks: {mesh: {ipv4_address: 10.83.7.11}}
     ports: ["127.0.0.1:6443:6443"]
-    volumes: ["join:/join", "node-1:/var/lib/mesh", "images-1:/var/lib/containerd"]
+    volumes: ["node-1:/var/lib/mesh", "images-1:/var/lib/containerd"]
   node-2:
     <<: *node
     hostname: node-2
-    environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.12}}
     ports: ["127.0.0.1:6444:6443"]
-    volumes: ["join:/join:ro", "node-2:/var/lib/mesh", "images-2:/var/lib/containerd"]
+    volumes: ["node-2:/var/lib/mesh", "images-2:/var/lib/containerd"]
   node-3:
     <<: *node
     hostname: node-3
-    environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.13}}
     ports: ["127.0.0.1:6445:6443"]
-    volumes: ["join:/join:ro", "node-3:/var/lib/mesh", "images-3:/var/lib/containerd"]
+    volumes: ["node-3:/var/lib/mesh", "images-3:/var/lib/containerd"]
   node-4:
     <<: *node
     hostname: node-4
-    environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.14}}
     ports: ["127.0.0.1:6446:6443"]
-    volumes: ["join:/join:ro", "node-4:/var/lib/mesh", "images-4:/var/lib/containerd"]
+    volumes: ["node-4:/var/lib/mesh", "images-4:/var/lib/containerd"]
   node-5:
     <<: *node
     hostname: node-5
-    environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.15}}
     ports: ["127.0.0.1:6447:6443"]
-    volumes: ["join:/join:ro", "node-5:/var/lib/mesh", "images-5:/var/lib/containerd"]
+    volumes: ["node-5:/var/lib/mesh", "images-5:/var/lib/containerd"]
 
 volumes:
-  join:
   node-1:
   node-2:
   node-3:

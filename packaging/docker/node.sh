@@ -1,10 +1,13 @@
 #!/bin/sh
 # Entry point of a node's container. Starts containerd and mesh, and runs until the container is stopped.
 #
+# With MESH_JOIN_TOKEN and MESH_JOIN_ADDRESSES, all nodes have the same settings (docs/install/fleet.md). That takes two nodes
+# that every node can dial. If there is only one, as in examples/nat, share a volume at /join, and set:
+#
 #   MESH_FOUND=yes          create the cluster, and publish a join token in /join
 #   MESH_SEEDS="a:7443 ..." join through these members, with the token in /join
 #
-# A node that is already a member ignores both variables and resumes.
+# A node that is already a member resumes.
 set -eu
 
 token=/join/token
@@ -30,7 +33,7 @@ offer() {
 }
 
 start() {
-    if [ "$(mesh machine-state)" = member ]; then
+    if [ "$(mesh machine-state)" = member ] || [ -n "${MESH_JOIN_ADDRESSES:-}" ]; then
         exec mesh up
     elif [ "${MESH_FOUND:-}" = yes ]; then
         offer &
