@@ -24,7 +24,8 @@ fn names() -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(root().join("examples"))? {
         let dir = entry?.path();
-        let is_code = ["Cargo.toml", "docker-compose.yml"].iter().any(|file| dir.join(file).is_file());
+        let markers = ["Cargo.toml", "docker-compose.yml", "playbook.yaml", "user-data.yaml"];
+        let is_code = markers.iter().any(|file| dir.join(file).is_file());
         let name = dir.file_name().context("the directory has no name")?.to_string_lossy().into_owned();
         ensure!(is_code || dir.join("README.md").is_file(), "examples/{name} has no README.md");
         // The database examples destroy a node, so `volumes.rs` runs each on its own cluster.
