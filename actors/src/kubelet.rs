@@ -13,11 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_client::{Api, ClusterBackend};
+use auth::node::registration::{Taint, check_label};
 use container_runtime::ContainerRuntime;
 pub use kubelet::host_checks::{HostChecks, check_host};
 /// Path of the logind override that sets the maximum shutdown delay.
 pub use kubelet::node_shutdown::OVERRIDE as LOGIND;
-use kubelet::node_status::{CloudSettings, Registration};
+use kubelet::node_status::{CloudSettings, IgnoredLabel, Registration};
 use kubelet::pull_records::PullRecords;
 pub use kubelet::volumes::cleanup::remove_all_pods;
 use kubelet::volumes::gate::VolumeGate;
@@ -191,9 +192,12 @@ fn membership(node: &LocalNode, feed: &Feed) -> Option<Membership> {
         node.config.node_addresses(host_addresses, &cluster.pod_ranges)
     };
 
-    let registration = Registration {
+    let mut registration = Registration {
         id: member.id.to_string(),
         labels: member.labels.clone(),
+        ignored_labels: Vec::new(),
+        // The settings were validated when they were loaded.
+        taints: node.config.taints.iter().flat_map(|text| Taint::parse(text)).map(Taint::to_value).collect(),
         zone: member.zone.clone(),
         pod_ranges,
         addresses,
@@ -206,6 +210,7 @@ fn membership(node: &LocalNode, feed: &Feed) -> Option<Membership> {
             node_ips: node.config.advertise.clone(),
         },
     };
+    ignore_unusable_labels(&mut registration);
 
     Some(Membership {
         registration,
@@ -216,4 +221,42 @@ fn membership(node: &LocalNode, feed: &Feed) -> Option<Membership> {
         kubelet_config: feed.kubelet_config.clone(),
         tokens_since: feed.tokens_since(),
     })
+}
+
+/// Drops the labels that the API server would reject. A member's record keeps the labels that it joined with, and
+/// releases up to 0.4.0 did not validate them.
+fn ignore_unusable_labels(registration: &mut Registration) {
+    let Registration { labels, zone, ignored_labels, .. } = registration;
+    let mut is_usable = |key: &str, value: &str| {
+        let Err(error) = check_label(key, value) else { return true };
+        ignored_labels.push(IgnoredLabel { key: key.to_owned(), value: value.to_owned(), reason: error.to_string() });
+        false
+    };
+
+    labels.retain(|key, value| is_usable(key, value));
+    if !is_usable("topology.kubernetes.io/zone", zone) {
+        zone.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::kinds::node::BACKUP_TARGET;
+
+    use super::*;
+
+    #[test]
+    fn unusable_labels_do_not_reach_the_node() {
+        let labels = [("disk", "ssd"), (BACKUP_TARGET, "true"), ("node-role.kubernetes.io/db", ""), ("room", "a b")];
+        let mut registration = Registration {
+            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            zone: "eu west".into(),
+            ..Registration::default()
+        };
+        ignore_unusable_labels(&mut registration);
+
+        assert_eq!(registration.labels.keys().collect::<Vec<_>>(), ["disk"]);
+        assert_eq!(registration.zone, "");
+        assert_eq!(registration.ignored_labels.len(), 4);
+    }
 }

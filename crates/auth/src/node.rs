@@ -5,6 +5,7 @@
 
 pub mod audience;
 pub mod index;
+pub mod registration;
 pub mod pod_certificate;
 pub mod restriction;
 

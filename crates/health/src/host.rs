@@ -32,6 +32,7 @@ pub struct KubeletHandles {
     runtime: Arc<dyn ContainerRuntime>,
     pub(super) host_checks: Arc<HostChecks>,
     node: watch::Receiver<Option<Arc<Value>>>,
+    rejection: watch::Receiver<Option<String>>,
     pub(super) images_dir: Arc<OnceCell<Option<PathBuf>>>,
 }
 
@@ -43,6 +44,7 @@ impl KubeletHandles {
             runtime: kubelet.runtime.client.clone(),
             host_checks: kubelet.node.host_checks.clone(),
             node: kubelet.node.object.subscribe(),
+            rejection: kubelet.node.rejection.subscribe(),
             images_dir: kubelet.images.dir.clone(),
         }
     }
@@ -59,6 +61,11 @@ pub(crate) async fn check(kubelet: Option<&KubeletHandles>) -> Vec<Problem> {
         if let Some(problem) = blocking.find(|problem| problem.part == part) {
             problems.push(Problem::fail(name, &problem.message, format!("on {}: {}", kubelet.name, problem.fix)));
         }
+    }
+
+    if let Some(rejection) = kubelet.rejection.borrow().as_ref() {
+        let fix = "correct the setting, admission policy or webhook that the message names; the node keeps trying";
+        problems.push(Problem::fail("node", format!("the Node is not Ready: {rejection}"), fix));
     }
 
     // The Ready condition would only repeat the problems above.

@@ -110,6 +110,7 @@ fn start_node_status(
         port: kubelet.node.port,
         host: HostMonitor::new(kubelet),
         node_sender: kubelet.node.object.clone(),
+        rejection_sender: kubelet.node.rejection.clone(),
     };
     let node_informer = informer.clone();
     let actor = system.host(node_status::rules(), move || {

@@ -164,6 +164,8 @@ pub struct NodeContext {
     pub membership: watch::Receiver<Option<Arc<Membership>>>,
     /// The Node object, once it is known.
     pub object: watch::Sender<Option<Arc<Value>>>,
+    /// The API server's error, while it rejects the writes that would make the Node Ready.
+    pub rejection: watch::Sender<Option<String>>,
     /// Node settings for the planner.
     pub info: SharedNodeInfo,
     /// Whether the host can run a pod.

@@ -198,6 +198,7 @@ fn kubelet_context(setup: &Setup) -> KubeletContext {
             port: setup.port,
             membership: setup.membership.clone(),
             object: node,
+            rejection: watch::Sender::new(None),
             info: SharedNodeInfo::new(node_info),
             host_checks: Arc::default(),
             pressure: watch::Sender::default(),

@@ -127,6 +127,7 @@ async fn node() -> Node {
             port: None,
             membership: watch::Sender::new(None).subscribe(),
             object: node,
+            rejection: watch::Sender::new(None),
             info: SharedNodeInfo::new(node_info),
             host_checks: Arc::default(),
             pressure: watch::Sender::default(),

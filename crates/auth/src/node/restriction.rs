@@ -262,7 +262,7 @@ fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = &'
 }
 
 /// Returns whether a kubelet is forbidden to set or change this label on its Node.
-fn is_forbidden(label: &str) -> bool {
+pub(super) fn is_forbidden(label: &str) -> bool {
     if label == BACKUP_TARGET {
         return true;
     }

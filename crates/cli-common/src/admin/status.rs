@@ -32,7 +32,7 @@ pub struct Status {
     /// The active feature level. Older releases do not report it.
     #[serde(default)]
     pub feature_level: Option<u32>,
-    /// The feature level that the cluster has once every member runs this node's release.
+    /// The feature level that the cluster has once every member runs this node's release, unless a new feature is used.
     #[serde(default)]
     pub newest_feature_level: Option<u32>,
     /// The index of the last log entry applied on this node.
@@ -48,6 +48,9 @@ pub struct Status {
     /// The error from contacting containerd. `None` if it responds or the node runs no pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containerd_down: Option<String>,
+    /// Why this node's Node object is not Ready. `None` if it is, or if the node runs no pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_not_ready: Option<String>,
     /// The latest result of the host checks. `None` before the first, or if the node runs no pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostReport>,

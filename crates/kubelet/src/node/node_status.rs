@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use api::kinds::node::{BACKUP_TARGET, MEMBER_ID, NODE};
+use api::kinds::node::{MEMBER_ID, NODE};
 use api::meta;
 use api_client::{Api, Informer};
 use api_common::ApiError;
@@ -43,7 +43,7 @@ mod lifecycle_events;
 mod registration;
 mod triggers;
 
-pub use registration::{CloudSettings, Registration};
+pub use registration::{CloudSettings, IgnoredLabel, Registration};
 pub(crate) use triggers::StatusTriggers;
 
 /// How often the status is computed. Upstream's `nodeStatusUpdateFrequency`.
@@ -76,6 +76,33 @@ enum NodeError {
     Status(ApiError),
 }
 
+impl NodeError {
+    /// Returns whether the API server rejected a write, as opposed to being unavailable.
+    fn is_rejection(&self) -> bool {
+        match self {
+            // A webhook that fails causes a 500.
+            Self::Create(error) | Self::Metadata(error) | Self::Status(error) => {
+                matches!(error.code(), 400 | 403 | 422 | 500)
+            }
+            Self::FormerMember => false,
+        }
+    }
+}
+
+/// Returns why a Node is not Ready, or `None` if it is. The arguments are the kubelet's `object` and `rejection`.
+pub fn why_not_ready(node: Option<&Node>, rejection: Option<&str>) -> Option<String> {
+    if let Some(rejection) = rejection {
+        return Some(rejection.to_owned());
+    }
+
+    let Some(node) = node else { return Some("it is not registered yet".to_owned()) };
+    match node.status().conditions().iter().find(|condition| condition.type_() == "Ready") {
+        Some(ready) if ready.status() == "True" => None,
+        Some(ready) => Some(ready.message().to_owned()),
+        None => Some("it has no status yet".to_owned()),
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct Handles {
     pub(crate) name: String,
@@ -93,6 +120,7 @@ pub(crate) struct Handles {
     /// The port of the kubelet API, if it is served.
     pub(crate) port: Option<u16>,
     pub(crate) node_sender: watch::Sender<Option<Arc<Value>>>,
+    pub(crate) rejection_sender: watch::Sender<Option<String>>,
 }
 
 /// Keeps this node's Node object and Lease up to date.
@@ -104,6 +132,7 @@ pub(crate) struct NodeStatusManager {
     written: Mutex<Option<LastWrite>>,
     lease: LeaseRenewer,
     ignored_label_warning: Once,
+    rejected_metadata_warning: Once,
     started: Instant,
 }
 
@@ -139,12 +168,13 @@ impl NodeStatusManager {
             written: Mutex::default(),
             lease: LeaseRenewer::new(),
             ignored_label_warning: Once::new(),
+            rejected_metadata_warning: Once::new(),
             started: Instant::now(),
         }
     }
 
     /// Creates or updates the Node, writes its status and renews its Lease, each if due. Returns when to run again.
-    async fn refresh(&self) -> Result<Next, Error> {
+    async fn refresh(&self) -> Result<Next, NodeError> {
         let Some(registration) = self.registration.borrow().clone() else { return Ok(Next::Done) };
         if !self.informer.synced() {
             return Ok(Next::Done);
@@ -161,7 +191,7 @@ impl NodeStatusManager {
             None => self.create(&registration).await?,
         };
         let node = Node::of(&object);
-        self.warn_about_ignored_label(&registration, node);
+        self.warn_about_ignored_labels(&registration, node);
 
         let previous = self.handles.node_sender.send_replace(Some(object.clone()));
         self.record(lifecycle_events::on_observed(previous.as_deref().map(Node::of), node));
@@ -174,29 +204,36 @@ impl NodeStatusManager {
         Ok(next_run.map_or(Next::Done, Next::After))
     }
 
-    /// Warns if the node was configured with a backup target label that its Node does not have.
-    fn warn_about_ignored_label(&self, registration: &Registration, node: &Node) {
-        let Some(configured) = registration.labels.get(BACKUP_TARGET) else { return };
-        if meta::label(node.as_value(), BACKUP_TARGET) == Some(configured.as_str()) {
-            return;
-        }
+    /// Publishes the error of a refresh if it keeps the Node from becoming Ready.
+    fn publish_rejection(&self, error: Option<&NodeError>) {
+        let node = self.informer.get("", &self.handles.name);
+        let is_ready = node.is_some_and(|node| condition_status(Node::of(&node), "Ready") == Some("True"));
 
+        let rejection = error.filter(|error| error.is_rejection() && !is_ready);
+        self.handles.rejection_sender.send_replace(rejection.map(ToString::to_string));
+    }
+
+    /// Warns once about each ignored label, unless an administrator has set it.
+    fn warn_about_ignored_labels(&self, registration: &Registration, node: &Node) {
         self.ignored_label_warning.call_once(|| {
-            let name = &self.handles.name;
-            let message = format!(
-                "The label {BACKUP_TARGET} in the node's configuration is ignored. An administrator can set it with \
-                 `kubectl label --overwrite node {name} {BACKUP_TARGET}={configured}`"
-            );
-            warn!("{message}");
-            self.handles.recorder.node(name, "Warning", "LabelIgnored", &message);
+            for IgnoredLabel { key, value, reason } in &registration.ignored_labels {
+                if meta::label(node.as_value(), key) != Some(value.as_str()) {
+                    self.warn_about_label(&format!("The configured label {key}={value} is ignored: {reason}"));
+                }
+            }
         });
+    }
+
+    fn warn_about_label(&self, message: &str) {
+        warn!("{message}");
+        self.handles.recorder.node(&self.handles.name, "Warning", "LabelIgnored", message);
     }
 
     /// Registers the Node, and returns the stored object.
     async fn create(&self, registration: &Registration) -> Result<Arc<Value>, NodeError> {
         let api = &self.handles.api;
         let created = match api.create(&NODE, "", &object(&self.handles.name, registration)).await {
-            // A label that kubelets may not set must not prevent registration.
+            // A policy that forbids a label must not prevent registration.
             Err(error) if error.code() == 403 && !registration.labels.is_empty() => {
                 warn!(%error, "registering the node without its labels; an administrator must set them");
                 let bare = Registration { labels: BTreeMap::new(), ..registration.clone() };
@@ -230,7 +267,15 @@ impl NodeStatusManager {
         }
 
         let patched = self.handles.api.patch(&NODE, "", &self.handles.name, "", &patch, PatchType::MergePatch).await;
-        Ok(Arc::new(patched.map_err(NodeError::Metadata)?))
+        match patched.map_err(NodeError::Metadata) {
+            Ok(patched) => Ok(Arc::new(patched)),
+            // A policy that forbids a label must not block the status either. Each resync tries the patch again.
+            Err(error) if error.is_rejection() && !is_former_member => {
+                self.rejected_metadata_warning.call_once(|| self.warn_about_label(&error.to_string()));
+                Ok(node.clone())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Computes the status, and writes it if necessary. Returns when it must be computed again.
@@ -435,7 +480,11 @@ impl Work for NodeStatusManager {
     type Key = ();
 
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
-        Box::pin(self.refresh())
+        Box::pin(async move {
+            let result = self.refresh().await;
+            self.publish_rejection(result.as_ref().err());
+            Ok(result?)
+        })
     }
 }
 
@@ -454,6 +503,26 @@ mod tests {
 
         for (reference, names) in cases {
             assert_eq!(image_names(reference, "sha256:ab"), names, "{reference}");
+        }
+    }
+
+    #[test]
+    fn node_is_ready_only_with_a_true_condition() {
+        let node = |ready: &str| {
+            Node::from(json!({ "status": { "conditions": [{ "type": "Ready", "status": ready, "message": "why" }] } }))
+        };
+        let cases = [
+            (None, None, Some("it is not registered yet")),
+            (Some(Node::from(json!({}))), None, Some("it has no status yet")),
+            (Some(node("False")), None, Some("why")),
+            (Some(node("Unknown")), None, Some("why")),
+            (Some(node("True")), None, None),
+            // The Node was deleted, and cannot be created again.
+            (Some(node("True")), Some("denied"), Some("denied")),
+        ];
+
+        for (node, rejection, expected) in cases {
+            assert_eq!(why_not_ready(node.as_ref(), rejection).as_deref(), expected);
         }
     }
 

@@ -127,6 +127,7 @@ async fn collect(node: &Node) -> Result<Status> {
         dataplane: dataplane(node).await,
         has_dead_path: health::has_dead_path(&node.health, &node.paths),
         containerd_down: containerd_down(node).await,
+        node_not_ready: node.why_node_not_ready(),
         host: node.host_checks().and_then(|checks| checks.report()),
         backups: volume_manager::requests::summary(&node.inventory).await.unwrap_or_else(|error| {
             Some(volume_manager::requests::Summary { problems: vec![error.to_string()], ..Default::default() })

@@ -190,10 +190,11 @@ fn render(
     let overview = Overview::new(problems, applications.unwrap_or_default());
     let groups = overview.groups();
 
-    let health = match groups.len() {
-        0 if !is_settled(status, api) => "starting or changing, no problem has lasted yet".to_owned(),
-        0 if only_here => "this node is healthy, other members' API addresses were not probed".to_owned(),
-        0 => "healthy".to_owned(),
+    let health = match (groups.len(), &status.node_not_ready) {
+        (0, Some(why)) => format!("starting or changing, the Node is not Ready: {}", printable(why)),
+        (0, None) if !is_settled(status, api) => "starting or changing, no problem has lasted yet".to_owned(),
+        (0, None) if only_here => "this node is healthy, other members' API addresses were not probed".to_owned(),
+        (0, None) => "healthy".to_owned(),
         _ => format!("{}, see below", problems::count(&groups)),
     };
 
@@ -307,6 +308,21 @@ mod tests {
         });
         let text = render(&api_json::from_value(status).unwrap(), None, &[], None, false);
         text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
+    }
+
+    #[test]
+    fn healthy_requires_a_ready_node() {
+        let probes = ApiProbes::default();
+        for (reason, expected) in
+            [(None, "healthy;"), (Some("why"), "starting or changing, the Node is not Ready: why;")]
+        {
+            let status = json!({
+                "name": "n0", "id": "0000000000000000", "cluster": "c", "term": 1, "applied": 1, "members": [],
+                "actors": [], "nodeNotReady": reason,
+            });
+            let text = render(&api_json::from_value(status).unwrap(), Some(&probes), &[], None, false);
+            assert!(text.contains(&format!("Health   {expected}")), "{text}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use api::kinds::node::{BACKUP_TARGET, CLOUD_PROVIDER, MEMBER_ID};
+use api::kinds::node::{CLOUD_PROVIDER, MEMBER_ID};
 use api::meta;
 use api_json::{Map, Value, json};
 use api_views::Node;
@@ -34,8 +34,12 @@ const PRIVATE: &str = "mesh.dev/private-network";
 pub struct Registration {
     /// The member ID.
     pub id: String,
-    /// The labels given when the node joined.
+    /// The labels given when the node joined, except `ignored_labels`.
     pub labels: BTreeMap<String, String>,
+    /// The labels that the API server would reject.
+    pub ignored_labels: Vec<IgnoredLabel>,
+    /// The entries of `spec.taints` for a new Node. A kubelet may not change the taints of an existing one.
+    pub taints: Vec<Value>,
     /// Failure zone, or empty.
     pub zone: String,
     /// The pod CIDRs, one per IP family.
@@ -50,6 +54,17 @@ pub struct Registration {
     pub external_addresses: Vec<IpAddr>,
     /// Cloud provider settings.
     pub cloud: CloudSettings,
+}
+
+/// A configured label that the node does not set.
+#[derive(Clone, Debug, PartialEq)]
+pub struct IgnoredLabel {
+    /// The label's key.
+    pub key: String,
+    /// The configured value.
+    pub value: String,
+    /// Why it is ignored, with the fix.
+    pub reason: String,
 }
 
 /// The node's cloud provider settings. They correspond to upstream's `--cloud-provider`, `--provider-id` and
@@ -83,7 +98,6 @@ fn annotations(registration: &Registration) -> BTreeMap<&'static str, String> {
 /// Returns the labels that the kubelet owns.
 pub(super) fn labels(name: &str, registration: &Registration) -> BTreeMap<String, String> {
     let mut labels = registration.labels.clone();
-    labels.remove(BACKUP_TARGET);
 
     let mut set = |key: &str, value: &str| labels.insert(key.to_owned(), value.to_owned());
     set("kubernetes.io/hostname", name);
@@ -117,8 +131,13 @@ pub(super) fn pod_cidrs(node: &Node) -> Vec<String> {
 pub(super) fn object(name: &str, registration: &Registration) -> Value {
     let cloud = &registration.cloud;
     let mut spec = json!({ "podCIDR": ranges(registration).first(), "podCIDRs": ranges(registration) });
-    if cloud.is_external {
-        spec["taints"] = json!([{ "key": UNINITIALIZED, "value": "true", "effect": "NoSchedule" }]);
+
+    let mut taints = registration.taints.clone();
+    if cloud.is_external && !taints.iter().any(|taint| taint["key"] == UNINITIALIZED) {
+        taints.push(json!({ "key": UNINITIALIZED, "value": "true", "effect": "NoSchedule" }));
+    }
+    if !taints.is_empty() {
+        spec["taints"] = taints.into();
     }
     if !cloud.provider_id.is_empty() {
         spec["providerID"] = cloud.provider_id.clone().into();
@@ -289,15 +308,12 @@ mod tests {
     }
 
     #[test]
-    fn leaves_the_backup_target_to_administrators() {
-        let mut configured = registration();
-        configured.labels.insert(BACKUP_TARGET.to_owned(), "true".to_owned());
+    fn only_a_new_node_gets_the_configured_taints() {
+        let taint = json!({ "key": "a", "effect": "NoSchedule" });
+        let tainted = Registration { taints: vec![taint.clone()], ..registration() };
 
-        let mut node = object("n1", &configured);
-        assert_eq!(node, object("n1", &registration()));
-
-        node["metadata"]["labels"][BACKUP_TARGET] = "false".into();
-        assert_eq!(node_patch("n1", &configured, Node::of(&node)), Value::Null);
+        assert_eq!(object("n1", &tainted)["spec"]["taints"], json!([taint]));
+        assert_eq!(node_patch("n1", &tainted, Node::of(&object("n1", &registration()))), Value::Null);
     }
 
     #[test]
