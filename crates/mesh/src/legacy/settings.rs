@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
 use api_json::Value;
 use clock::duration;
 use serde::Deserialize;
@@ -67,32 +66,53 @@ const CONSENSUS: &[Rename] = &[
     ("cache_bytes", "cacheBytes", Format::Same),
 ];
 
+/// An old name that cannot be translated.
+#[derive(Debug)]
+pub(crate) struct RenameError {
+    /// The section, if any, and the old name.
+    pub(crate) path: Vec<String>,
+    pub(crate) message: String,
+}
+
+/// Returns the old name of a setting in any section.
+pub(crate) fn former_name(current: &str) -> Option<&'static str> {
+    [TOP_LEVEL, API, CONSENSUS].into_iter().flatten().find(|(_, new, _)| *new == current).map(|(old, ..)| *old)
+}
+
 /// Rewrites all old names in the settings from one source. `label` turns a top-level name into the name that errors show.
 ///
 /// # Errors
 /// Fails if an old name has an invalid value, or if both names of a setting have different values.
-pub(crate) fn translate(settings: &mut Value, label: impl Fn(&str) -> String) -> Result<()> {
+pub(crate) fn translate(settings: &mut Value, label: impl Fn(&str) -> String) -> Result<(), RenameError> {
     rename(settings, TOP_LEVEL, &label)?;
+
     for (section, renames) in [("api", API), ("consensus", CONSENSUS)] {
-        if let Some(settings) = settings.get_mut(section) {
-            rename(settings, renames, &|name| format!("{}.{name}", label(section)))?;
+        if let Some(settings) = settings.get_mut(section)
+            && let Err(mut error) = rename(settings, renames, &|name| format!("{}.{name}", label(section)))
+        {
+            error.path.insert(0, section.to_owned());
+            return Err(error);
         }
     }
     Ok(())
 }
 
-fn rename(settings: &mut Value, renames: &[Rename], label: &dyn Fn(&str) -> String) -> Result<()> {
+fn rename(settings: &mut Value, renames: &[Rename], label: &dyn Fn(&str) -> String) -> Result<(), RenameError> {
     // Anything but a mapping is rejected later, when the settings are decoded.
     let Some(settings) = settings.as_object_mut() else { return Ok(()) };
 
     for &(old, new, format) in renames {
         let Some(given) = settings.remove(old) else { continue };
-        let value = format.convert(&given).with_context(|| format!("{}: {given}", label(old)))?;
+        let error = |message| RenameError { path: vec![old.to_owned()], message };
+
+        let Ok(value) = format.convert(&given) else {
+            let expected = format.describe();
+            return Err(error(format!("{}: {given} is not usable: use {expected}, or {}", label(old), label(new))));
+        };
 
         match settings.get(new).filter(|current| !current.is_null()) {
-            Some(current) => {
-                ensure!(value.is_null() || format.equal(current, &value), super::conflict(&label(new), &label(old)));
-            }
+            Some(current) if value.is_null() || format.equal(current, &value) => {}
+            Some(_) => return Err(error(super::conflict(&label(new), &label(old)))),
             None => drop(settings.insert(new, value)),
         }
     }
@@ -100,6 +120,15 @@ fn rename(settings: &mut Value, renames: &[Rename], label: &dyn Fn(&str) -> Stri
 }
 
 impl Format {
+    fn describe(self) -> &'static str {
+        match self {
+            Self::Same => "any value",
+            Self::Seconds => "a whole number of seconds",
+            Self::SecsNanos => "the form {secs: 1, nanos: 0}",
+            Self::SecsNanosPair => "a list of two values in the form {secs: 1, nanos: 0}",
+        }
+    }
+
     fn convert(self, old: &Value) -> serde_json::Result<Value> {
         Ok(match self {
             Self::Same => old.clone(),
