@@ -97,6 +97,11 @@ fn validate_anchors(text: &str, path: &Path<'_>, errors: &mut Errors) {
         return errors.too_long(path, BYTES_MAX);
     }
 
+    // Go's PEM decoder skips the block after the mark, so readers would silently lose an anchor.
+    if text.contains("\u{feff}-----BEGIN") {
+        return errors.invalid(path, OMITTED, "has a byte order mark: save the certificates as UTF-8 without one");
+    }
+
     let blocks = pem::blocks(text);
     if blocks.is_empty() {
         return errors.invalid(path, OMITTED, "at least one trust anchor must be provided");

@@ -128,6 +128,7 @@ async fn bundles_are_validated() {
         ("example.com:a:B", SIGNER, ca.clone(), "a lowercase RFC 1123 subdomain"),
         ("a:b", "a", ca.clone(), "must be a fully qualified domain and path"),
         ("a", "", "comment".to_owned(), "at least one trust anchor must be provided"),
+        ("a", "", format!("\u{feff}{ca}{}", TestCa::new().pem()), "has a byte order mark"),
         ("a", "", ca.repeat(2), "duplicate trust anchor (indices [0 1])"),
         ("a", "", format!("{ca}{leaf}"), "entry 1 does not have the CA bit set"),
         ("a", "", ca.replace("CERTIFICATE", "KEY"), "entry 0 has bad block type: KEY"),
