@@ -31,6 +31,8 @@ RUN apt-get update -qq \
 COPY --from=build /mesh /usr/local/bin/mesh
 COPY packaging/docker/node.sh /usr/local/bin/node.sh
 COPY packaging/docker/containerd.toml /etc/containerd/config.toml
+# Only docker-compose.yml uses this token. It is no secret from anyone who has the image.
+RUN umask 077 && mesh token generate > /usr/local/share/mesh-demo-token
 
 # The node's data, and containerd's layers, which cannot be stored on the container's own overlay filesystem.
 VOLUME ["/var/lib/mesh", "/var/lib/containerd"]

@@ -1,8 +1,6 @@
 # Five Mesh nodes as containers on one machine:
 #
-#   docker compose -p mesh build
-#   (umask 077 && echo "MESH_JOIN_TOKEN=$(docker run --rm --entrypoint mesh mesh token generate)" > .env)
-#   docker compose -p mesh up --wait
+#   docker compose -p mesh up --build --wait
 #   (umask 077 && docker compose -p mesh exec -T node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig)
 #   kubectl --kubeconfig kubeconfig get nodes
 #
@@ -36,10 +34,15 @@ x-node: &node
     interval: 2s
     timeout: 5s
     retries: 60
+  # The nodes start in any order, and form one cluster (docs/install/fleet.md).
+  entrypoint:
+    - sh
+    - -ec
+    - |
+      MESH_JOIN_TOKEN=$$(cat /usr/local/share/mesh-demo-token)
+      export MESH_JOIN_TOKEN MESH_JOIN_ADDRESSES="[node-1, node-2, node-3]"
+      exec /usr/local/bin/node.sh
   environment:
-    # The nodes start in any order, and form one cluster (docs/install/fleet.md).
-    MESH_JOIN_TOKEN: ${MESH_JOIN_TOKEN:-}
-    MESH_JOIN_ADDRESSES: "[node-1, node-2, node-3]"
     MESH_CHAOS_HOOKS: /run/mesh/chaos-hooks.json
     # Otherwise a host whose disk is 90% full runs no pods.
     MESH_SHARED_DISK: "true"

@@ -28,7 +28,6 @@ pub struct Compose {
     root: TempDir,
     engine: Child,
     project: String,
-    token: String,
 }
 
 impl Compose {
@@ -38,9 +37,8 @@ impl Compose {
     /// Fails if a required tool is missing or fails.
     pub fn start(project: &str) -> Result<Self> {
         let root = tempfile::Builder::new().prefix("mesh-").tempdir()?;
-        let token = Program::new(mesh(), "token generate").run()?.prints(&[])?.trim().to_owned();
         let engine = engine(root.path())?;
-        let compose = Self { root, engine, project: project.into(), token };
+        let compose = Self { root, engine, project: project.into() };
         eventually("the Docker daemon responds", ENGINE_LIMIT, || compose.docker("version").run()?.prints(&[]))?;
         compose.import_base()?;
         compose.build()?;
@@ -59,7 +57,7 @@ impl Compose {
     pub fn run(&self, arguments: &str) -> Result<String> {
         let program = self.program("docker-compose", "--project-name").arg(&self.project).arg("--file");
         let command = arguments.split(' ').fold(program.arg(workspace().join("docker-compose.yml")), Program::arg);
-        command.env("MESH_JOIN_TOKEN", &self.token).limit(BUILD_LIMIT).run()?.prints(&[])
+        command.limit(BUILD_LIMIT).run()?.prints(&[])
     }
 
     /// Returns a `mesh chaos <arguments>` command for a project on this daemon.

@@ -38,7 +38,6 @@ pub(super) fn compose(guest: &mut Guest) -> Result<()> {
     guest.run(
         "install -D /usr/bin/mesh /root/mesh/target/image/mesh
         tar -C /root/mesh -xf /share/compose.tar
-        echo MESH_JOIN_TOKEN=$(mesh token generate) > /root/mesh/.env
         docker import /opt/docker-base.tar base",
     )?;
     guest.run(&format!("{COMPOSE} build node-1"))?;
