@@ -65,6 +65,7 @@ pub const TARGETS: &[Target] = &[
     settings::GO_DURATION,
     settings::ACCESS,
     settings::ID_TOKEN,
+    settings::TAINT,
     settings::COREFILE,
     settings::BACKUP,
     settings::RECOVERY_KEY,

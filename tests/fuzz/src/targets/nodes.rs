@@ -1,6 +1,6 @@
 //! Messages between nodes before authentication, and the framing that carries all messages.
 
-use net_cluster::{Channel, Token};
+use net_cluster::{BootstrapToken, Channel, Token};
 
 use super::{text, texts, wait};
 use crate::Target;
@@ -32,11 +32,14 @@ pub(super) const JOIN_TOKEN: Target = Target {
         if let Ok(token) = text(bytes).parse::<Token>() {
             assert!(token.to_string().starts_with("mesh1."), "a parsed token keeps its prefix");
         }
+        if let Ok(token) = text(bytes).parse::<BootstrapToken>() {
+            assert!(token.to_string().parse::<BootstrapToken>().is_ok(), "a printed token parses again");
+        }
     },
     seeds: || {
         let part = |letters: usize| "a".repeat(letters);
         let token = format!("mesh1.{}.{}.{}", part(52), part(16), part(26));
-        texts(&[&token, "mesh1...", "mesh2.a.b.c"])
+        texts(&[&token, "meshboot1.ppmz4lbn.aaaqeayeaudaocajbifqydiob4", "mesh1...", "mesh2.a.b.c"])
     },
 };
 

@@ -137,3 +137,14 @@ pub(super) const RECOVERY_KEY: Target = Target {
     },
     seeds: || texts(&[&format!("# a note\r\n\"mesh-recovery-a-1-{0}\n{0}\"", "0f".repeat(16))]),
 };
+
+/// An entry of the setting `taints`.
+pub(super) const TAINT: Target = Target {
+    name: "taint",
+    run: |bytes| {
+        if let Ok(taint) = auth::node::registration::Taint::parse(&text(bytes)) {
+            assert_ne!(taint.to_value()["key"].as_str(), Some(""), "a taint has a key");
+        }
+    },
+    seeds: || texts(&["example.com/dedicated=db:NoSchedule", "spot:PreferNoSchedule", "a=:NoExecute", "=:"]),
+};
