@@ -5,8 +5,8 @@
 
 pub mod audience;
 pub mod index;
-pub mod registration;
 pub mod pod_certificate;
+pub mod registration;
 pub mod restriction;
 
 pub use index::{NodeIndex, refers_to_secrets};
