@@ -82,7 +82,7 @@ def admits_stale_data(browser, server):
 
 def resumes_after_an_outage(browser):
     def set_offline(is_offline):
-        # The idle watches never reach the network, so they must be told.
+        # The idle watches never reach the network, so they must be notified.
         browser.run(f"window.isOffline = {json.dumps(is_offline)}")
         browser.call("Network.emulateNetworkConditions", offline=is_offline, latency=0, downloadThroughput=-1, uploadThroughput=-1)
 
