@@ -33,7 +33,7 @@ fn commands(text: &str) -> Vec<String> {
             fenced = !fenced;
         } else if fenced {
             let code = line.split(" #").next().unwrap_or_default();
-            found.extend(code.split(&['|', '(', ';'][..]).map(|part| part.trim_start_matches("$ ").trim().to_owned()));
+            found.extend(code.split(['|', '(', ')', ';']).map(|part| part.trim_start_matches("$ ").trim().to_owned()));
         } else {
             found.extend(line.split('`').skip(1).step_by(2).map(|code| code.replace("\\|", "|")));
         }
