@@ -24,6 +24,10 @@ fn names() -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(root().join("examples"))? {
         let dir = entry?.path();
+        if !dir.is_dir() {
+            continue;
+        }
+
         let markers = ["Cargo.toml", "docker-compose.yml", "playbook.yaml", "user-data.yaml"];
         let is_code = markers.iter().any(|file| dir.join(file).is_file());
         let name = dir.file_name().context("the directory has no name")?.to_string_lossy().into_owned();
