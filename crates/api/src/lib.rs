@@ -9,7 +9,6 @@ pub mod condition;
 pub mod cron;
 pub mod custom;
 pub mod default;
-pub mod encoding;
 mod expression;
 pub mod field;
 pub mod gates;
@@ -38,3 +37,4 @@ pub mod type_info;
 pub mod yaml;
 
 pub use api_version as version;
+pub use api_yaml::encoding;

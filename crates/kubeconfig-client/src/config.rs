@@ -37,7 +37,7 @@ pub fn read(files: &[PathBuf]) -> Result<Value, Error> {
 
     for file in files {
         let bytes = read_file(file)?;
-        let text = api::encoding::decode(&bytes).map_err(|cause| Error::invalid(file.display(), cause))?;
+        let text = api_yaml::encoding::decode(&bytes).map_err(|cause| Error::invalid(file.display(), cause))?;
         let config = parse(&text).map_err(|cause| Error::invalid(file.display(), cause))?;
 
         let directory = file.parent().unwrap_or(Path::new("."));
@@ -62,7 +62,8 @@ pub fn read(files: &[PathBuf]) -> Result<Value, Error> {
 /// Fails unless the text is empty or a YAML mapping.
 pub fn parse(text: &str) -> Result<Value, Error> {
     let invalid = |cause: &str| Error::invalid("invalid kubeconfig", cause);
-    let (config, _duplicate_fields) = api::yaml::parse(text.as_bytes(), None).map_err(|cause| invalid(&cause))?;
+    let (config, _duplicate_fields) =
+        api_yaml::parse(text.as_bytes(), api_yaml::Untyped).map_err(|cause| invalid(&cause))?;
     if !config.is_object() && !config.is_null() {
         return Err(invalid("expected a mapping"));
     }

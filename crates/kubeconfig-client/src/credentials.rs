@@ -52,7 +52,7 @@ impl Credentials {
         };
 
         let bytes = read_file(Path::new(file))?;
-        let token = api::encoding::decode(&bytes).map_err(|cause| Error::invalid(file, cause))?;
+        let token = api_yaml::encoding::decode(&bytes).map_err(|cause| Error::invalid(file, cause))?;
         Ok(Self {
             authorization: Some(bearer(&token)?),
             identity,

@@ -4,10 +4,9 @@ use api_json::json;
 use proptest::prelude::*;
 
 use super::*;
-use crate::type_info;
 
 fn check(text: &str, expect: Result<Value, &str>) {
-    assert_eq!(parse(text.as_bytes(), None).map(|(value, _)| value), expect.map_err(ToOwned::to_owned), "{text}");
+    assert_eq!(parse(text.as_bytes(), Untyped).map(|(value, _)| value), expect.map_err(ToOwned::to_owned), "{text}");
 }
 
 #[test]
@@ -60,7 +59,7 @@ fn parses_documents_as_upstream_does() {
     check("1: a\ntrue: b\n1.5: c\ny: d", Ok(json!({ "1": "a", "true": "d", "1.5": "c" })));
     check("a: |\n  b\n  c\nd: >-\n  e\n  f\n", Ok(json!({ "a": "b\nc\n", "d": "e f" })));
     check("? [a]\n: b", Err("yaml: invalid map key: [\"a\"]"));
-    assert!(parse(b"a: b: c", None).is_err_and(|why| why.starts_with("yaml: line 1: ")));
+    assert!(parse(b"a: b: c", Untyped).is_err_and(|why| why.starts_with("yaml: line 1: ")));
 }
 
 #[test]
@@ -89,23 +88,14 @@ fn rejects_alias_bombs() {
     let deep =
         lines(200, &|n| format!("a{n}: &a{n} [{}]", if n == 0 { String::new() } else { format!("*a{}", n - 1) }));
     check(&deep, Err("yaml: exceeded max depth"));
-    assert!(parse("[".repeat(1 << 20).as_bytes(), None).is_err());
+    assert!(parse("[".repeat(1 << 20).as_bytes(), Untyped).is_err());
 }
 
 #[test]
 fn reports_duplicate_keys_with_line_numbers() {
-    let (value, warnings) = parse(b"a: 1\nb:\n  c: 1\n  c:\n    d: 2\na: 3\n", None).unwrap();
+    let (value, warnings) = parse(b"a: 1\nb:\n  c: 1\n  c:\n    d: 2\na: 3\n", Untyped).unwrap();
     assert_eq!(value, json!({ "a": 3, "b": { "c": { "d": 2 } } }));
     assert_eq!(warnings, [r#"line 5: key "c" already set in map"#, r#"line 6: key "a" already set in map"#]);
-}
-
-#[test]
-fn y_and_n_stay_strings_in_string_fields() {
-    let pod = type_info::of_kind("", "v1", "Pod");
-    let text = "metadata: {name: y, labels: &l {a: n}, annotations: *l}\nspec: {hostNetwork: y}";
-    let expect = json!({ "metadata": { "name": "y", "labels": { "a": "n" }, "annotations": { "a": "n" } },
-        "spec": { "hostNetwork": true } });
-    assert_eq!(parse(text.as_bytes(), pod), Ok((expect, Vec::new())));
 }
 
 fn value() -> impl Strategy<Value = Value> {
@@ -128,6 +118,6 @@ proptest! {
     #[test]
     fn json_is_yaml(value in value()) {
         let text = value.to_string();
-        prop_assert_eq!(parse(text.as_bytes(), None).map(|(value, _)| value), Ok(value));
+        prop_assert_eq!(parse(text.as_bytes(), Untyped).map(|(value, _)| value), Ok(value));
     }
 }
