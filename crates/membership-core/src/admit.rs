@@ -8,9 +8,10 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use store::{Command, Guard, Op, RequestId, View};
 
+use crate::VoterPreference;
 use crate::addresses::{self, AddressError, Addresses};
 use crate::id::{KeyFingerprint, NodeId, Role};
-use crate::member::{Cluster, Member, VoterPreference, cluster, member, members, put};
+use crate::member::{Cluster, Member, cluster, member, members, put};
 use crate::reachability::Reachability;
 use crate::token::{TokenRecord, tokens};
 use crate::{features, former, keys, ranges, sites, trust};

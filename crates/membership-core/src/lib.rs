@@ -12,7 +12,6 @@ pub mod fitness;
 #[cfg(test)]
 mod fixture;
 pub mod former;
-pub mod id;
 pub mod keys;
 pub mod member;
 pub mod ranges;
@@ -26,5 +25,5 @@ pub mod voters;
 
 pub use admit::{Admission, AdmissionError, Candidate, admit, bootstrap, first_pod_ranges, remove};
 pub use former::removed;
-pub use id::{KeyFingerprint, NodeId, Role};
-pub use member::{Cluster, Member, VoterPreference};
+pub use member::{Cluster, Member};
+pub use membership_types::id::{self, KeyFingerprint, NodeId, Role, VoterPreference};

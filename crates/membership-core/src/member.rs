@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use store::{Body, Guard, Key, Op, Record, Revision, View};
 
-use crate::id::{KeyFingerprint, NodeId, Role};
+use crate::id::{KeyFingerprint, NodeId, Role, VoterPreference};
 use crate::keys;
 use crate::reachability::Reachability;
 
@@ -35,39 +35,6 @@ pub struct Cluster {
     /// 0.2.0 or earlier lack the field, and keep Mesh's own format.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub quic_overlay: bool,
-}
-
-/// Whether a member may become a voter.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum VoterPreference {
-    /// It becomes a voter if one is needed.
-    #[default]
-    Auto,
-    /// It is chosen before members with `Auto`.
-    Prefer,
-    /// It never becomes a voter.
-    Never,
-    /// It joined with a worker-only token and cannot become a voter, whatever it requests. Supported from
-    /// [`crate::features::TRUST`] on.
-    Barred,
-}
-
-impl VoterPreference {
-    /// Returns whether the member may become a voter, and so receive the Raft log and the cluster key.
-    pub fn may_vote(self) -> bool {
-        matches!(self, Self::Auto | Self::Prefer)
-    }
-
-    /// Returns the preference after the member itself requests another. A barred member stays barred, and a member
-    /// cannot bar itself.
-    pub fn with_request(self, requested: Self) -> Self {
-        match (self, requested) {
-            (Self::Barred, _) => Self::Barred,
-            (_, Self::Barred) => Self::Never,
-            (_, requested) => requested,
-        }
-    }
 }
 
 /// A member record. Only a Raft commit changes it.

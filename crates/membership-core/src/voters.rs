@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::VoterPreference;
 use crate::id::{NodeId, Role};
-use crate::member::{Member, VoterPreference};
+use crate::member::Member;
 
 /// Number of learners kept ready to replace a failed voter.
 pub const STANDBYS: usize = 2;

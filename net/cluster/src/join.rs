@@ -2,10 +2,7 @@
 //! secret.
 
 pub mod admit;
-pub(crate) mod base32;
-pub mod bootstrap_token;
 pub mod probe;
-pub mod token;
 pub mod wire;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -19,7 +16,6 @@ use membership_core::ranges::host::HostNetwork;
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::token::CaHash;
 use self::wire::{Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse, ReplyFrames, RequestFrames};
 use crate::crypto::ca::{self, CaError, is_signed_by};
 use crate::crypto::key::{self, KeyError};
@@ -32,6 +28,7 @@ use crate::outdated::{self, OUTDATED_RELEASES, PREVIOUS_RELEASE, RELEASE};
 use crate::router::tcp::JoinStream;
 use crate::rpc::{CallError, End};
 use crate::{Channel, ChannelError, Identity, KeyFingerprint, Method, Protocol, Token};
+use join_token::CaHash;
 
 /// The method of a join request in [`Protocol::Join`].
 pub(crate) const JOIN: Method = Method(0);

@@ -45,10 +45,9 @@ use ipnet::IpNet;
 pub use last_direct::DirectPaths;
 use link::{Link, Links};
 pub use listen::Audience;
+pub use membership_types::path::{Path, Via};
 use parking_lot::Mutex;
-pub use paths::Via;
 use quinn::udp::Transmit;
-use serde::{Deserialize, Serialize};
 pub use tcp::Batch;
 use tcp::Streams;
 use tokio::runtime::Handle;
@@ -78,34 +77,6 @@ pub trait Socket: Debug + Send + Sync + 'static {
     /// Returns the machine's addresses with their prefix lengths.
     fn local_networks(&self) -> Vec<IpNet> {
         crate::os::host::local_networks()
-    }
-}
-
-/// The current path to a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Path {
-    /// How datagrams get there.
-    pub via: Via,
-    /// The round trip, or `None` if the path has stopped working and there is no other.
-    #[serde(rename = "roundTripMicros", with = "micros")]
-    pub round_trip: Option<Duration>,
-    /// Whether hole punching was tried and found no direct path.
-    pub punch_failed: bool,
-}
-
-/// Serializes an optional duration as a number of microseconds.
-mod micros {
-    use std::time::Duration;
-
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(time: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
-        time.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)).serialize(serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-        Ok(Option::deserialize(deserializer)?.map(Duration::from_micros))
     }
 }
 

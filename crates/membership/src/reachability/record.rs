@@ -105,7 +105,7 @@ async fn set(handles: &Handles, id: NodeId, requested: Reachability) -> Result<R
 
 /// Checks a request's addresses and site, and that the cluster can record it. The error is the reason for the member.
 fn check_request(view: &View, requested: &Reachability, policy: AddressPolicy<'_>) -> Result<(), String> {
-    if let Err(error) = requested.validate(policy) {
+    if let Err(error) = membership_core::reachability::validate(requested, policy) {
         return Err(error.to_string());
     }
     if !api::names::label_value(&requested.site).is_empty() {

@@ -13,7 +13,7 @@ use auth::User;
 use cli_common::admin::{AdminResponse, Request};
 use http::StatusCode;
 use membership::removal::RemoveError;
-use membership_core::member::VoterPreference;
+use membership_core::VoterPreference;
 use membership_core::{Member, NodeId, Role, member};
 use net_cluster::rpc::{CallError, End, Json, Many, Raw, Receiver, Sender, Then};
 use net_cluster::{Channel, declare_calls};

@@ -25,8 +25,8 @@ use rustls::{
 use crate::crypto::ca::is_signed_by;
 use crate::crypto::cipher::Cipher;
 use crate::crypto::key;
-use crate::join::token::CaHash;
 use crate::{KeyFingerprint, KeyPairP256, Protocol};
+use join_token::CaHash;
 
 /// Sent as the SNI because TLS needs one. No certificate is checked against it.
 pub const SERVER_NAME: &str = "node.mesh.internal";

@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::bootstrap_token::BootstrapToken;
 use super::{CLOSE_TIMEOUT, JoinError, connect_to, open_channel};
 use crate::crypto::ca;
 use crate::crypto::key::constant_time_eq;
@@ -27,6 +26,7 @@ use crate::endpoint::transport;
 use crate::os::socket::udp::Udp;
 use crate::rpc::{Bincode, End};
 use crate::{Channel, Identity, KeyFingerprint, Method, Protocol};
+use join_token::BootstrapToken;
 
 /// The method of a probe in [`Protocol::Join`].
 pub(crate) const PROBE: Method = Method(1);

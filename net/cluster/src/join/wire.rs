@@ -16,11 +16,11 @@ use membership_core::ranges::host::HostNetwork;
 use membership_core::reachability::Reachability;
 use serde::{Deserialize, Serialize};
 
-use crate::join::token::{Token, TokenId, TokenSecret};
 use crate::peers::{Peer, Removed};
 use crate::rpc::codec::{self, Malformed};
 use crate::rpc::{CallError, Encoding, Json, Then};
 use crate::{KeyFingerprint, NodeId};
+use join_token::{Token, TokenId, TokenSecret};
 
 /// The wire versions that this binary supports: its own and the previous one.
 pub const WIRE: WireRange = WireRange { oldest: 1, newest: 1 };

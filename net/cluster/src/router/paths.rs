@@ -4,14 +4,14 @@
 //! traffic to an address that it does not hold.
 
 use std::collections::VecDeque;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
+pub(super) use membership_types::path::Via;
 
 use super::rate::TokenBucket;
 use super::usage::Usage;
-use crate::{NodeId, Pace};
+use crate::Pace;
 
 /// The shortest probe interval of the path in use, while it works.
 const ACTIVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,33 +55,6 @@ const PATHS_MAX: usize = 24;
 
 /// A peer can make this node probe this many new addresses at once, and then one per second.
 const LEARN_BURST: f64 = 24.0;
-
-/// How datagrams reach a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Via {
-    /// Over UDP to this address.
-    Direct(SocketAddr),
-    /// Over TLS on a TCP connection with this address.
-    Tcp(SocketAddr),
-    /// Through this member.
-    Relay(NodeId),
-}
-
-impl Via {
-    /// Lower is better.
-    fn cost(self) -> u8 {
-        match self {
-            Self::Direct(_) => 0,
-            Self::Tcp(_) => 1,
-            Self::Relay(_) => 2,
-        }
-    }
-
-    pub(super) fn is_relayed(self) -> bool {
-        matches!(self, Self::Relay(_))
-    }
-}
 
 /// A path with the local address to send from. A firewall accepts replies only from the address that it sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

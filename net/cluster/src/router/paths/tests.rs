@@ -1,6 +1,7 @@
 //! Tests path selection on a simulated clock.
 
 use super::*;
+use crate::NodeId;
 
 const NEAR: Via = Via::Relay(NodeId(1));
 const FAR: Via = Via::Relay(NodeId(2));

@@ -139,6 +139,39 @@ impl<'de> Deserialize<'de> for KeyFingerprint {
     }
 }
 
+/// Whether a member may become a voter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum VoterPreference {
+    /// It becomes a voter if one is needed.
+    #[default]
+    Auto,
+    /// It is chosen before members with `Auto`.
+    Prefer,
+    /// It never becomes a voter.
+    Never,
+    /// It joined with a worker-only token and cannot become a voter, whatever it requests. Supported from
+    /// [`crate::features::TRUST`] on.
+    Barred,
+}
+
+impl VoterPreference {
+    /// Returns whether the member may become a voter, and so receive the Raft log and the cluster key.
+    pub fn may_vote(self) -> bool {
+        matches!(self, Self::Auto | Self::Prefer)
+    }
+
+    /// Returns the preference after the member itself requests another. A barred member stays barred, and a member
+    /// cannot bar itself.
+    pub fn with_request(self, requested: Self) -> Self {
+        match (self, requested) {
+            (Self::Barred, _) => Self::Barred,
+            (_, Self::Barred) => Self::Never,
+            (_, requested) => requested,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,11 +6,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use membership_types::id::KeyFingerprint;
 use rand::CryptoRng;
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::crypto::key::{KeyFingerprint, constant_time_eq, sha256};
-use crate::join::{base32, bootstrap_token};
+use crate::{base32, bootstrap_token};
 
 /// The first part of every token. A new format gets a new number.
 const PREFIX: &str = "mesh1";
@@ -87,7 +88,8 @@ impl TokenId {
 impl TokenSecret {
     /// Returns the hash to store. It covers the ID, so it is useless for another token.
     pub fn hash(&self, id: TokenId) -> TokenHash {
-        TokenHash(sha256(&[b"mesh join token 1", &id.0, &self.0]))
+        let hash = digest(&SHA256, &[b"mesh join token 1".as_slice(), &id.0, &self.0].concat());
+        TokenHash(hash.as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 }
 
@@ -95,13 +97,6 @@ impl TokenSecret {
 impl fmt::Display for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl TokenHash {
-    /// Returns whether `secret` matches this hash. Runs in constant time.
-    pub fn matches(&self, id: TokenId, secret: &TokenSecret) -> bool {
-        constant_time_eq(&self.0, &secret.hash(id).0)
     }
 }
 
@@ -233,13 +228,17 @@ mod tests {
     }
 
     #[test]
-    fn hash_matches_only_same_secret_and_id() {
+    fn hash_covers_secret_and_id() {
         let a = token(1);
         let b = token(2);
         let stored = a.secret.hash(a.id);
-        assert!(stored.matches(a.id, &a.secret));
-        assert!(!stored.matches(a.id, &b.secret));
-        assert!(!stored.matches(b.id, &a.secret));
+        // Stored records hold this value, so it must never change.
+        assert_eq!(
+            TokenSecret([1; 16]).hash(TokenId([2; 5])).to_string(),
+            "de91848fbfa14da239cd86a3bd480c3d0dcbbaa7f338c0772863b15136d8e473"
+        );
+        assert_ne!(stored, b.secret.hash(a.id));
+        assert_ne!(stored, a.secret.hash(b.id));
     }
 
     #[test]

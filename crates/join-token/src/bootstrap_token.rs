@@ -1,21 +1,21 @@
 //! Bootstrap tokens: `meshboot1.<id>.<key>`. **Stable format**, because users store them in configuration files.
 //!
 //! Such a token is generated before its cluster exists, so it cannot name a CA. Machines instead prove to each other that
-//! they have its key (see [`super::probe`]). The ID, the proofs and the secret of a regular join token are derived from
+//! they have its key (see `join::probe` in `net-cluster`). The ID, the proofs and the secret of a regular join token are derived from
 //! that key. The cluster's own keys are not.
 
 use std::fmt;
 use std::str::FromStr;
 
+use membership_types::id::KeyFingerprint;
 use rand::CryptoRng;
 use ring::hmac;
 
 use super::base32;
 use super::token::{CaHash, Token, TokenId, TokenSecret};
-use crate::KeyFingerprint;
 
 /// The first part of every bootstrap token. A new format gets a new number.
-pub const PREFIX: &str = "meshboot1";
+pub(crate) const PREFIX: &str = "meshboot1";
 
 /// A bootstrap token of 128 random bits. `Display` includes the key, and `Debug` does not.
 #[derive(Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl BootstrapToken {
     }
 
     /// Returns the first `N` bytes of HMAC-SHA-256 over a purpose and its context.
-    pub(super) fn derive<const N: usize>(&self, purpose: &str, context: &[u8]) -> [u8; N] {
+    pub fn derive<const N: usize>(&self, purpose: &str, context: &[u8]) -> [u8; N] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
         let tag = hmac::sign(&key, &[purpose.as_bytes(), b"\0".as_slice(), context].concat());
         tag.as_ref()[..N].try_into().expect("the slice has N bytes")
