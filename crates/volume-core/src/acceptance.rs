@@ -1,6 +1,6 @@
 //! The irregularities of a volume that an operator can accept.
 
-use serde::{Deserialize, Serialize};
+use volume_types::action::Acceptance;
 
 use crate::backups::verification;
 use crate::changes::Changes;
@@ -8,97 +8,64 @@ use crate::cluster::Cluster;
 use crate::record::{Block, Record};
 use crate::rejection::Rejection;
 
-/// One irregularity to accept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Acceptance {
-    /// Use a directory that is an outdated copy or another volume's.
-    Directory,
-    /// Start the pods that wait after a dump was restored, or after a restore was interrupted.
-    StartPods,
-    /// Stop reporting the writes that failovers have lost.
-    LostWrites,
-    /// Stop reporting backups that have vanished.
-    VanishedBackups,
-    /// Let the last full backup of a nearly empty volume expire.
-    NearlyEmpty,
-    /// Delete the backups that damage has left incomplete.
-    IncompleteBackups,
+/// Says that a volume does not have this irregularity.
+pub(crate) fn absence(acceptance: Acceptance) -> &'static str {
+    match acceptance {
+        Acceptance::Directory => "its node has not reported an outdated directory or another volume's",
+        Acceptance::StartPods => "its pods are not waiting after a restore",
+        Acceptance::LostWrites => "it has no lost writes to dismiss",
+        Acceptance::VanishedBackups => "it has no vanished backups to dismiss",
+        Acceptance::NearlyEmpty => "it is not reported as nearly empty",
+        Acceptance::IncompleteBackups => "it has no incomplete backups to delete",
+    }
 }
 
-impl Acceptance {
-    /// Returns the subcommand of `mesh volume`.
-    #[must_use]
-    pub fn command(self) -> &'static str {
-        match self {
-            Self::Directory => "use-directory",
-            Self::StartPods => "start-pods",
-            Self::LostWrites => "dismiss-lost-writes",
-            Self::VanishedBackups => "dismiss-vanished-backups",
-            Self::NearlyEmpty => "confirm-empty",
-            Self::IncompleteBackups => "delete-incomplete-backups",
+/// Returns the steps of `mesh volume accept` that would change a record.
+#[must_use]
+pub fn applicable(record: &Record) -> Vec<Acceptance> {
+    let changes_record = |acceptance: &Acceptance| {
+        let mut changed = record.clone();
+        apply(*acceptance, &mut changed, 0);
+        changed != *record
+    };
+    most_pressing(record).iter().copied().filter(changes_record).collect()
+}
+
+/// Returns what `mesh volume accept` means for a record: an unexpected directory, else a block, else all the rest.
+/// Letting the pods start thus never gives up another copy.
+pub(crate) fn most_pressing(record: &Record) -> &'static [Acceptance] {
+    if record.usage.is_some_and(|usage| usage.is_mismatched) {
+        &[Acceptance::Directory]
+    } else if record.block.is_some() {
+        &[Acceptance::StartPods]
+    } else {
+        &[Acceptance::LostWrites, Acceptance::VanishedBackups, Acceptance::NearlyEmpty, Acceptance::IncompleteBackups]
+    }
+}
+
+fn apply(acceptance: Acceptance, record: &mut Record, now: i64) {
+    match acceptance {
+        Acceptance::Directory => {
+            if record.usage.take_if(|usage| usage.is_mismatched).is_some() {
+                record.generation = None;
+                record.retire_replica();
+                record.keep_moved_copies();
+            }
         }
-    }
-
-    /// Says that a volume does not have this irregularity.
-    pub(crate) fn absence(self) -> &'static str {
-        match self {
-            Self::Directory => "its node has not reported an outdated directory or another volume's",
-            Self::StartPods => "its pods are not waiting after a restore",
-            Self::LostWrites => "it has no lost writes to dismiss",
-            Self::VanishedBackups => "it has no vanished backups to dismiss",
-            Self::NearlyEmpty => "it is not reported as nearly empty",
-            Self::IncompleteBackups => "it has no incomplete backups to delete",
-        }
-    }
-
-    /// Returns the steps of `mesh volume accept` that would change a record.
-    #[must_use]
-    pub fn applicable(record: &Record) -> Vec<Self> {
-        let changes_record = |acceptance: &Self| {
-            let mut changed = record.clone();
-            acceptance.apply(&mut changed, 0);
-            changed != *record
-        };
-        Self::most_pressing(record).iter().copied().filter(changes_record).collect()
-    }
-
-    /// Returns what `mesh volume accept` means for a record: an unexpected directory, else a block, else all the rest.
-    /// Letting the pods start thus never gives up another copy.
-    pub(crate) fn most_pressing(record: &Record) -> &'static [Self] {
-        if record.usage.is_some_and(|usage| usage.is_mismatched) {
-            &[Self::Directory]
-        } else if record.block.is_some() {
-            &[Self::StartPods]
-        } else {
-            &[Self::LostWrites, Self::VanishedBackups, Self::NearlyEmpty, Self::IncompleteBackups]
-        }
-    }
-
-    fn apply(self, record: &mut Record, now: i64) {
-        match self {
-            Self::Directory => {
-                if record.usage.take_if(|usage| usage.is_mismatched).is_some() {
-                    record.generation = None;
-                    record.retire_replica();
-                    record.keep_moved_copies();
+        Acceptance::StartPods => {
+            // The operator gets one interval to load the dump, before the empty application is backed up.
+            if let Some(Block::Dump(_)) = record.block.take() {
+                for target in &mut record.targets {
+                    target.attempted_at = now;
+                    target.backup_requests = record.backup_requests;
+                    target.failures = 0;
                 }
             }
-            Self::StartPods => {
-                // The operator gets one interval to load the dump, before the empty application is backed up.
-                if let Some(Block::Dump(_)) = record.block.take() {
-                    for target in &mut record.targets {
-                        target.attempted_at = now;
-                        target.backup_requests = record.backup_requests;
-                        target.failures = 0;
-                    }
-                }
-            }
-            Self::LostWrites => record.losses.clear(),
-            Self::VanishedBackups => record.vanished = None,
-            Self::NearlyEmpty => record.last_full = None,
-            Self::IncompleteBackups => verification::give_up_incomplete(record),
         }
+        Acceptance::LostWrites => record.losses.clear(),
+        Acceptance::VanishedBackups => record.vanished = None,
+        Acceptance::NearlyEmpty => record.last_full = None,
+        Acceptance::IncompleteBackups => verification::give_up_incomplete(record),
     }
 }
 
@@ -111,7 +78,7 @@ pub(crate) fn accept(cluster: &Cluster, name: &str, accepted: &[Acceptance]) -> 
     }
 
     for acceptance in accepted {
-        acceptance.apply(record, cluster.now);
+        apply(*acceptance, record, cluster.now);
     }
     if *record == cluster.records[name] {
         return Err(match accepted {
@@ -180,7 +147,7 @@ mod tests {
         let mut cluster = with_every_irregularity();
 
         for remaining in [&ALL[1..], &ALL[2..], &[]] {
-            let accepted = Acceptance::most_pressing(&cluster.records["v"]);
+            let accepted = most_pressing(&cluster.records["v"]);
             cluster.records.extend(accept(&cluster, "v", accepted).unwrap().records);
             assert_eq!(irregularities(&cluster.records["v"]), remaining);
         }
@@ -189,9 +156,9 @@ mod tests {
     #[test]
     fn old_form_reports_only_the_steps_that_apply() {
         let mut record = with_every_irregularity().records["v"].clone();
-        assert_eq!(Acceptance::applicable(&record), [Directory]);
+        assert_eq!(applicable(&record), [Directory]);
 
         record = Record { losses: record.losses, last_full: record.last_full, ..Record::default() };
-        assert_eq!(Acceptance::applicable(&record), [LostWrites, NearlyEmpty]);
+        assert_eq!(applicable(&record), [LostWrites, NearlyEmpty]);
     }
 }

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use volume_types::{STATE, describe};
+
 use crate::operator::{OtherMembers, Owner};
 use crate::ownership::{Ownership, Series};
 use crate::policy::Policy;
 use crate::record::{Location, Origin, Parameters, Record, Target};
 use crate::settings::Settings;
-
-/// The name of the record for the cluster's own state. No PersistentVolume's name starts with a dot.
-pub const STATE: &str = ".cluster";
 
 /// How far the clocks of two leaders may differ without repeating any work, in seconds.
 const CLOCK_SLACK: i64 = 120;
@@ -184,16 +183,6 @@ pub trait Placement {
     /// # Errors
     /// Returns a sentence that says which constraint prevents it.
     fn choose_node(&self, volume: &str, requested: Option<&str>) -> Result<String, String>;
-}
-
-/// Names a volume in a message.
-#[must_use]
-pub fn describe(name: &str, record: &Record) -> String {
-    match (name, record.claim.as_str()) {
-        (STATE, _) => "cluster state".to_owned(),
-        (_, "") => name.to_owned(),
-        (_, claim) => format!("{}/{claim}", record.namespace),
-    }
 }
 
 impl Cluster {

@@ -1,40 +1,11 @@
 //! Decides whether a node may leave. It may once its own disk shows that it holds no data.
 
-use serde::{Deserialize, Serialize};
+pub use volume_types::survey::Evacuation;
 
 use crate::backups::handover;
 use crate::cluster::{Cluster, STATE};
 use crate::record::Target;
 use crate::survey::{Explanation, Item, Kind, Survey};
-
-/// What is left on a node. It is sent as JSON, which may gain fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Evacuation {
-    /// The store's revision.
-    pub revision: u64,
-    /// A line for each volume that is still there.
-    pub volumes: Vec<String>,
-    /// A line for each repository or replica that is still there.
-    pub backups: Vec<String>,
-    /// The reasons why waiting will not help.
-    pub errors: Vec<String>,
-    /// The handles of the volumes whose claims are deleted, or are deleted with their pods.
-    pub discarded: Vec<String>,
-    /// The fingerprints of the recovery keys that the voter has just decrypted from the store.
-    pub stored_keys: Vec<String>,
-    /// The volumes that need a move to be started.
-    #[serde(skip)]
-    pub to_move: Vec<String>,
-}
-
-impl Evacuation {
-    /// Returns everything that keeps the node from leaving.
-    #[must_use]
-    pub fn remaining(&self) -> Vec<&str> {
-        self.volumes.iter().chain(&self.backups).chain(&self.errors).map(String::as_str).collect()
-    }
-}
 
 impl Cluster {
     /// Returns what is left on a node.

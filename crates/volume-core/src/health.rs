@@ -4,7 +4,7 @@ mod finding;
 mod recovery;
 
 pub use self::finding::{Finding, Topic};
-use crate::acceptance::Acceptance;
+use crate::Acceptance;
 use crate::backups::schedule;
 use crate::cluster::{Cluster, STATE, Volume};
 use crate::failover::promotion;

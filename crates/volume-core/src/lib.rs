@@ -6,7 +6,7 @@
 //!
 //! A record only says where to look. Deletions and restores are decided by what disks and repositories report.
 
-mod acceptance;
+pub mod acceptance;
 mod backups;
 mod changes;
 mod cluster;
@@ -19,7 +19,6 @@ mod operation;
 mod operator;
 pub mod ownership;
 pub mod policy;
-mod record;
 mod refresh;
 mod rejection;
 mod requests;
@@ -32,7 +31,6 @@ mod task;
 mod tests;
 mod values;
 
-pub use acceptance::Acceptance;
 pub use backups::space::ShareExceeded;
 pub use backups::verification::SLICES;
 pub use changes::{Changes, Event};
@@ -45,8 +43,9 @@ pub use record::{
     Vanished,
 };
 pub use rejection::Rejection;
-pub use requests::{Action, RestoreOptions};
-pub use retention::Retention;
 pub use step::Step;
 pub use task::{Assignment, BackupOptions, Lane, Part, Report, Subject, Task, VolumeRef};
 pub use values::SettingError;
+pub use volume_types::action::{Acceptance, Action, RestoreOptions};
+use volume_types::record;
+pub use volume_types::retention::Retention;

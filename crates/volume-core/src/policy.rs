@@ -8,8 +8,8 @@ use api::kinds::storage_class::LOCAL_MOVE_ON_DRAIN;
 use api::meta;
 use api_json::Value;
 
+use crate::Retention;
 use crate::record::Parameters;
-use crate::retention::Retention;
 use crate::values::{HOUR, MINUTE, SettingError, boolean, millis, seconds};
 
 /// The prefix of the keys.
@@ -176,7 +176,9 @@ impl Policy {
             "fence" => self.is_fenced = boolean(value)?,
             // The API server reads it too, when a pod is evicted.
             _ if full_key == LOCAL_MOVE_ON_DRAIN => self.moves_on_drain = boolean(value)?,
-            _ => self.retention.set(key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
+            _ => {
+                crate::retention::set(&mut self.retention, key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?
+            }
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ impl Cluster {
 
             if let Some(volume) = self.volumes.get(name) {
                 let had_hook = record.last_seen.has_hook;
-                record.last_seen.update(volume);
+                update_last_seen(&mut record.last_seen, volume);
 
                 // The backups so far lack what a new hook prepares, and a mistake in it should show at once.
                 if record.last_seen.has_hook && !had_hook {
@@ -108,19 +108,17 @@ impl Cluster {
     }
 }
 
-impl LastSeen {
-    fn update(&mut self, volume: &Volume) {
-        if let Some(class) = &volume.class {
-            self.class.clone_from(class);
-        }
-        if volume.claim.is_some() {
-            self.claim.clone_from(&volume.claim);
-        }
+fn update_last_seen(seen: &mut LastSeen, volume: &Volume) {
+    if let Some(class) = &volume.class {
+        seen.class.clone_from(class);
+    }
+    if volume.claim.is_some() {
+        seen.claim.clone_from(&volume.claim);
+    }
 
-        // A bare pod without a hook may only be there to inspect the volume.
-        let is_application = |pod: &Pod| pod.has_hook || pod.has_controller;
-        if volume.pods.iter().any(is_application) {
-            self.has_hook = volume.pods.iter().any(|pod| pod.has_hook);
-        }
+    // A bare pod without a hook may only be there to inspect the volume.
+    let is_application = |pod: &Pod| pod.has_hook || pod.has_controller;
+    if volume.pods.iter().any(is_application) {
+        seen.has_hook = volume.pods.iter().any(|pod| pod.has_hook);
     }
 }

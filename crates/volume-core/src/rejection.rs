@@ -1,6 +1,6 @@
 //! Why a request about a volume cannot be carried out. Each message follows the volume's name.
 
-use crate::acceptance::Acceptance;
+use crate::Acceptance;
 use crate::record::Location;
 use crate::settings::{NAME, NAMESPACE};
 
@@ -111,7 +111,7 @@ pub enum Rejection {
     MayBeRunning(String),
     #[error("there is nothing to accept; `mesh volume list` shows its problems and their commands")]
     NothingToAccept,
-    #[error("{}; `mesh volume list` shows its problems and their commands", .0.absence())]
+    #[error("{}; `mesh volume list` shows its problems and their commands", crate::acceptance::absence(*.0))]
     Absent(Acceptance),
     #[error("no volume has this directory's name; create the claim and its workload, and name the claim with --into")]
     NoClaim,

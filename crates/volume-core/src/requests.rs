@@ -1,64 +1,14 @@
 //! Turns an operator's request into changes to the records. The leader then does the work.
 
-use serde::{Deserialize, Serialize};
+use volume_types::action::Action;
 
-use crate::acceptance::{self, Acceptance};
+use crate::acceptance;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
 use crate::failover::promotion;
 use crate::operation::{end, members, start};
 use crate::record::Phase;
 use crate::rejection::Rejection;
-
-/// What to do with a volume.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Action {
-    /// Nothing.
-    List,
-    /// Take a backup now.
-    BackUp,
-    /// Read back all data of the backups.
-    Verify,
-    /// Move it to a node.
-    Move {
-        /// The node, or `None` to choose one.
-        to: Option<String>,
-        /// Whether to stop pods that no controller will recreate.
-        force: bool,
-    },
-    /// Replace its content with a backup.
-    Restore(RestoreOptions),
-    /// Abandon a move or restore.
-    Cancel,
-    /// Accept its most pressing irregularities.
-    Accept,
-    /// Accept one irregularity. Release 0.4.0 rejects this variant.
-    AcceptOnly(Acceptance),
-    /// Replace a lost volume with its replica, however old that is.
-    Failover {
-        /// Whether the operator vouches that its pods have stopped.
-        force: bool,
-    },
-}
-
-/// The options of a restore.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct RestoreOptions {
-    /// The node, or `None` to keep or choose one.
-    pub to: Option<String>,
-    /// The start of a backup's ID, or empty for the newest.
-    pub backup: String,
-    /// The volume whose backups are used, if it is another one.
-    pub from: Option<String>,
-    /// Whether to replace a volume that is in working order.
-    pub force: bool,
-    /// Whether to leave the content of the pod's other volumes as it is.
-    pub alone: bool,
-    /// Whether to take an older backup if the newest one cannot be used.
-    pub allow_older: bool,
-}
 
 impl Cluster {
     /// Plans an action. It may also change the records of the other volumes of the same pods.
@@ -85,7 +35,7 @@ impl Cluster {
             Action::Restore(options) => return start::requested_restore(self, name, options, placement),
             Action::Failover { force } => return promotion::start_requested(self, name, *force),
             Action::Cancel => return self.cancel(name),
-            Action::Accept => return acceptance::accept(self, name, Acceptance::most_pressing(&self.records[name])),
+            Action::Accept => return acceptance::accept(self, name, acceptance::most_pressing(&self.records[name])),
             Action::AcceptOnly(one) => return acceptance::accept(self, name, &[*one]),
         }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use volume_types::retention::Retention;
 
 use crate::record::Backup;
 use crate::values::{DAY, HOUR, SettingError, count};
@@ -13,51 +13,33 @@ const KEEP_MAX: usize = 100;
 /// If the clock and the uptime drift apart by more than this many seconds, the clock has jumped or the cluster was down.
 const JUMP_MIN: i64 = HOUR;
 
-/// How many backups to keep. A backup stays if any rule keeps it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retention {
-    /// The newest backups.
-    pub last: usize,
-    /// The newest backup of each of this many days that have one.
-    pub daily: usize,
-    /// The newest backup of each of this many weeks that have one.
-    pub weekly: usize,
+/// Sets the rule `keep-last`, `keep-daily` or `keep-weekly`. Returns `None` for any other key.
+pub(crate) fn set(retention: &mut Retention, key: &str, value: &str) -> Option<Result<(), SettingError>> {
+    let (field, least) = match key {
+        "keep-last" => (&mut retention.last, 1),
+        "keep-daily" => (&mut retention.daily, 0),
+        "keep-weekly" => (&mut retention.weekly, 0),
+        _ => return None,
+    };
+    Some(count(value, least..=KEEP_MAX).map(|count| *field = count))
 }
 
-impl Default for Retention {
-    fn default() -> Self {
-        Self { last: 24, daily: 7, weekly: 4 }
-    }
-}
+/// Returns the IDs of the scheduled backups that the rules keep. `backups` is sorted oldest first.
+pub(crate) fn kept<'a>(
+    retention: &Retention,
+    backups: impl IntoIterator<Item = &'a Backup>,
+    uptime: i64,
+) -> BTreeSet<&'a str> {
+    let mut scheduled: Vec<&Backup> =
+        backups.into_iter().filter(|backup| backup.pin.is_none() && !backup.is_interim).collect();
+    scheduled.reverse();
 
-impl Retention {
-    /// Keeps every backup.
-    pub(crate) const ALL: Self = Self { last: u32::MAX as usize, daily: 0, weekly: 0 };
-
-    /// Sets the rule `keep-last`, `keep-daily` or `keep-weekly`. Returns `None` for any other key.
-    pub(crate) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), SettingError>> {
-        let (field, least) = match key {
-            "keep-last" => (&mut self.last, 1),
-            "keep-daily" => (&mut self.daily, 0),
-            "keep-weekly" => (&mut self.weekly, 0),
-            _ => return None,
-        };
-        Some(count(value, least..=KEEP_MAX).map(|count| *field = count))
-    }
-
-    /// Returns the IDs of the scheduled backups that the rules keep. `backups` is sorted oldest first.
-    pub(crate) fn kept<'a>(&self, backups: impl IntoIterator<Item = &'a Backup>, uptime: i64) -> BTreeSet<&'a str> {
-        let mut scheduled: Vec<&Backup> =
-            backups.into_iter().filter(|backup| backup.pin.is_none() && !backup.is_interim).collect();
-        scheduled.reverse();
-
-        let rules = [
-            Rule { count: self.last, seconds: HOUR, shares_period: |_, _| false },
-            Rule { count: self.daily, seconds: DAY, shares_period: |a, b| day(a) == day(b) },
-            Rule { count: self.weekly, seconds: 7 * DAY, shares_period: |a, b| week(a) == week(b) },
-        ];
-        rules.iter().flat_map(|rule| rule.kept(&scheduled, uptime)).collect()
-    }
+    let rules = [
+        Rule { count: retention.last, seconds: HOUR, shares_period: |_, _| false },
+        Rule { count: retention.daily, seconds: DAY, shares_period: |a, b| day(a) == day(b) },
+        Rule { count: retention.weekly, seconds: 7 * DAY, shares_period: |a, b| week(a) == week(b) },
+    ];
+    rules.iter().flat_map(|rule| rule.kept(&scheduled, uptime)).collect()
 }
 
 /// Keeps the newest backup of each of `count` periods.
@@ -125,7 +107,7 @@ mod tests {
         backups.push(Backup { id: uptime.to_string(), time, uptime: Some(uptime), ..Backup::default() });
 
         let all = backups.clone();
-        let kept = Retention { last: 2, daily: 3, weekly: 3 }.kept(&all, uptime);
+        let kept = kept(&Retention { last: 2, daily: 3, weekly: 3 }, &all, uptime);
         backups.retain(|backup| kept.contains(backup.id.as_str()));
     }
 

@@ -111,7 +111,8 @@ impl Settings {
             "s3-virtual-host" => boolean(value).map(drop)?,
             "s3-url" | "s3-region" | "s3-access-key-id" | "s3-secret-access-key" | "s3-session-token" | "s3-ca.crt" => {
             }
-            _ => self.cluster.retention.set(key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
+            _ => crate::retention::set(&mut self.cluster.retention, key, value)
+                .unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
         }
 
         Ok(())

@@ -1,6 +1,7 @@
 //! Compares the data on a node's disk with the records. The survey is a **stable wire format**.
 
 use serde::{Deserialize, Serialize};
+pub use volume_types::survey::{Item, Kind};
 
 use crate::changes::Changes;
 use crate::cluster::Cluster;
@@ -14,46 +15,6 @@ use crate::rejection::Rejection;
 pub struct Survey {
     /// Everything that was found.
     pub items: Vec<Item>,
-}
-
-/// A directory with volume data or backups.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Item {
-    /// Its path, relative to the node's data directory.
-    pub path: String,
-    /// What it is.
-    pub kind: Kind,
-    /// The handle of its volume, or a repository's path below the backups directory.
-    pub name: String,
-    /// The claim that last used it on this node, as `NAMESPACE/NAME`.
-    pub claim: Option<String>,
-    /// When it was set aside, in Unix seconds.
-    pub set_aside_at: Option<i64>,
-    /// Whether it has no files, or for a repository, no backups.
-    pub is_empty: bool,
-    /// The IDs of a repository's backups.
-    pub backups: Vec<String>,
-    /// Whether it is a deleted volume that its node will erase. Its kind is [`Kind::SetAside`].
-    #[serde(default)]
-    pub is_deleted: bool,
-    /// Whether it is a replica for failover. Its kind is [`Kind::Detached`].
-    #[serde(default)]
-    pub is_replica: bool,
-}
-
-/// The kinds of [`Item`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Kind {
-    /// A directory that pods can mount.
-    Live,
-    /// A volume that was renamed for the last pass of a move.
-    Detached,
-    /// A copy that another one has replaced.
-    SetAside,
-    /// A restic repository.
-    Repository,
 }
 
 /// Why an item is on its node, with the name of the record that says so.

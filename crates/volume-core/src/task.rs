@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Retention;
 use crate::cluster::Cluster;
 use crate::deletion::Grounds;
 use crate::lease::Terms;
 use crate::record::{Backup, CleanupKind, Location, Origin, Repository, Usage};
-use crate::retention::Retention;
 use crate::survey::Survey;
 
 /// How long a backup pauses the pods at first, unless `max-pause` is set.

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use api::quantity::Quantity;
 use api_json::Value;
 use jiff::SignedDuration;
+pub(crate) use volume_types::timestamp;
 
 use crate::settings::UrlError;
 
@@ -79,9 +80,4 @@ pub(crate) fn bytes(text: &str) -> Option<u64> {
 /// Formats seconds as kubectl prints an age.
 pub(crate) fn age(seconds: i64) -> String {
     api::kinds::columns::human_duration(seconds.max(0).saturating_mul(1000))
-}
-
-/// Converts Unix seconds for a message.
-pub(crate) fn timestamp(seconds: i64) -> jiff::Timestamp {
-    jiff::Timestamp::from_second(seconds).unwrap_or_default()
 }

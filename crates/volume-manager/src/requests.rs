@@ -91,7 +91,7 @@ pub async fn handle(
 
         if matches!(action, Action::Accept) && status.rejection.is_none() {
             let before = inventory.cluster.records.get(&status.name);
-            status.accepted = before.map(Acceptance::applicable).unwrap_or_default();
+            status.accepted = before.map(volume_core::acceptance::applicable).unwrap_or_default();
             // The other volumes of the same pods share only the lost writes.
             status.accepted.retain(|step| selected.contains(&status.name) || *step == Acceptance::LostWrites);
         }

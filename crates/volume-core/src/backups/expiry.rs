@@ -9,6 +9,7 @@ use crate::cluster::{Cluster, STATE};
 use crate::deletion::{Grounds, Order, Witness};
 use crate::policy::Policy;
 use crate::record::{Backup, Record, Repository, Target};
+use crate::retention;
 use crate::task::{Assignment, Task};
 
 /// Returns the task that removes a repository, or the backups that have expired in it.
@@ -87,7 +88,9 @@ fn superseded(cluster: &Cluster, record: &Record, policy: &Policy, target: &Targ
     let is_still_requested = if target.location.is_s3() { policy.s3 } else { policy.peers > 0 };
     let mut history: Vec<&Backup> = target.backups.iter().chain(&successor.backups).collect();
     history.sort_by_key(|backup| backup.order());
-    if is_still_requested && !policy.retention.kept(history, cluster.uptime).iter().all(|id| successor.has(id)) {
+    if is_still_requested
+        && !retention::kept(&policy.retention, history, cluster.uptime).iter().all(|id| successor.has(id))
+    {
         return None;
     }
 
@@ -158,7 +161,7 @@ fn kept<'a>(cluster: &Cluster, name: &str, record: &Record, target: &'a Target) 
     let pinned = target.backups.iter().filter(|backup| is_pinned(cluster, name, backup));
     let exempt = pinned.chain(target.backups.last()).chain(last_full(record, target));
 
-    let mut kept = cluster.policy(name).retention.kept(&target.backups, cluster.uptime);
+    let mut kept = retention::kept(&cluster.policy(name).retention, &target.backups, cluster.uptime);
     kept.extend(exempt.map(|backup| backup.id.as_str()));
     kept
 }

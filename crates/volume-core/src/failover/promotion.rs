@@ -1,12 +1,12 @@
 //! Decides whether a replica or a backup may take the place of a volume.
 
 use super::{Failover, Source, fence, replica};
+use crate::RestoreOptions;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
 use crate::operation::start;
 use crate::record::Outage;
 use crate::rejection::Rejection;
-use crate::requests::RestoreOptions;
 use crate::values::{age, timestamp};
 
 /// Returns whether it is time to replace a lost volume, and safe to do so.

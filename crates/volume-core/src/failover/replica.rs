@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use volume_types::record::FAILURES_MAX;
+
 use super::Source;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
@@ -12,9 +14,6 @@ use crate::values::MINUTE;
 
 /// Seconds for which a replica's node may be unable to run the pods, as in a reboot, before another gets a full copy.
 const UNSCHEDULABLE_TIMEOUT: i64 = MINUTE;
-
-/// After this many consecutive failures, a refresh is no longer expected to succeed soon.
-const FAILURES_MAX: u32 = 3;
 
 /// Seconds for which a node that could not store a replica is the last choice for it.
 const AVOIDANCE_PERIOD: i64 = 30 * MINUTE;
@@ -90,21 +89,6 @@ fn common_node<'a>(cluster: &'a Cluster, name: &str, replica: fn(&Record) -> Opt
     let is_there = |name: &String| replica(&cluster.records[name]).is_some_and(|replica| replica.node == *node);
 
     cluster.group(name).iter().all(is_there).then_some(node)
-}
-
-impl Record {
-    /// Returns the replica if it is complete. During an outage no other will become complete, so the fallback counts too.
-    pub(crate) fn ready_replica(&self) -> Option<&Replica> {
-        let complete = self.replica.as_ref().filter(|replica| replica.time.is_some());
-        complete.or(self.outage.as_ref().and(self.fallback()))
-    }
-}
-
-impl Replica {
-    /// Returns whether its refreshes keep failing. A single error says little about the next attempt.
-    pub(crate) fn is_failing(&self) -> bool {
-        self.failures >= FAILURES_MAX
-    }
 }
 
 impl Cluster {

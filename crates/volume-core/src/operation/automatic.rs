@@ -2,13 +2,13 @@
 //! the move of a volume whose node is going down or cannot run pods.
 
 use super::start;
+use crate::RestoreOptions;
 use crate::backups;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Node, Placement, STATE, Volume};
 use crate::failover::promotion;
 use crate::record::{Outcome, Target};
 use crate::rejection::Rejection;
-use crate::requests::RestoreOptions;
 use crate::step::Step;
 
 /// Seconds between automatic restores that fail.

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{end, members};
+use crate::RestoreOptions;
 use crate::backups::targets::search_new_bucket;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement, Volume};
 use crate::failover::replica;
 use crate::record::{Backup, Location, Operation, Origin, Phase, Search, Target};
 use crate::rejection::Rejection;
-use crate::requests::RestoreOptions;
 
 /// Starts moving a volume and its group to `to`, or to the best other node. `force` allows stopping pods that no
 /// controller will recreate.

@@ -124,12 +124,13 @@ impl Origin {
         }
     }
 
-    pub(crate) fn repository(&self) -> Repository {
+    /// Returns the repository that holds the backup.
+    pub fn repository(&self) -> Repository {
         Repository { location: self.location.clone(), path: self.repository.clone() }
     }
 
     /// Returns the directory of the volume that receives a dump.
-    pub(crate) fn dump_directory(&self) -> Option<String> {
+    pub fn dump_directory(&self) -> Option<String> {
         self.is_dump.then(|| format!("restored-dump-{:.8}", self.id))
     }
 }

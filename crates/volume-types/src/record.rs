@@ -1,6 +1,7 @@
 //! What the cluster remembers about one volume. **Stable format**: JSON whose fields are only added. Times are Unix
 //! seconds on the leader's clock.
 
+mod cleanup;
 mod failover;
 mod operation;
 mod target;
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::failover::{Fence, FenceState, Loss, Outage, Replica, Stage, Unschedulable};
+pub use self::failover::{FAILURES_MAX, Fence, FenceState, Loss, Outage, Replica, Stage, Unschedulable};
 pub use self::operation::{Cleanup, CleanupKind, Operation, Origin, Outcome, Phase, Search};
 pub use self::target::{Backup, Location, Repository, Target};
 use crate::retention::Retention;
@@ -186,7 +187,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn is_over(&self) -> bool {
+    /// Returns whether the volume has outgrown a capacity that no quota enforces.
+    pub fn is_over(&self) -> bool {
         self.bytes > self.capacity && !self.is_enforced
     }
 }
@@ -205,7 +207,7 @@ impl Record {
     }
 
     /// Returns the newest backup that is not a VolumeSnapshot.
-    pub(crate) fn newest(&self) -> Option<&Backup> {
+    pub fn newest(&self) -> Option<&Backup> {
         let scheduled = self.backups().map(|(_, backup)| backup).filter(|backup| backup.pin.is_none());
         scheduled.max_by_key(|backup| backup.order())
     }
@@ -221,16 +223,18 @@ impl Record {
         self.active_targets().next().is_some() && self.active_targets().all(|target| !target.backups.is_empty())
     }
 
-    pub(crate) fn target(&self, repository: &Repository) -> Option<&Target> {
+    /// Returns the target that stores its backups in this repository.
+    pub fn target(&self, repository: &Repository) -> Option<&Target> {
         self.targets.iter().find(|target| target.is(repository))
     }
 
-    pub(crate) fn target_mut(&mut self, repository: &Repository) -> Option<&mut Target> {
+    /// Like [`Self::target`], for a change.
+    pub fn target_mut(&mut self, repository: &Repository) -> Option<&mut Target> {
         self.targets.iter_mut().find(|target| target.is(repository))
     }
 
     /// Returns a repository's target, and adds a retired one if there is none.
-    pub(crate) fn ensure_target(&mut self, repository: &Repository, now: i64) -> &mut Target {
+    pub fn ensure_target(&mut self, repository: &Repository, now: i64) -> &mut Target {
         let index = self.targets.iter().position(|target| target.is(repository)).unwrap_or(self.targets.len());
         if index == self.targets.len() {
             let Repository { location, path } = repository.clone();
@@ -255,12 +259,12 @@ impl Record {
     }
 
     /// Returns whether the last measurement found no directory where there must be one.
-    pub(crate) fn is_missing(&self) -> bool {
+    pub fn is_missing(&self) -> bool {
         self.usage.is_some_and(|usage| usage.is_missing && !usage.was_unused)
     }
 
     /// Returns whether its node cannot provide the volume, because the directory is missing or its disk does not work.
-    pub(crate) fn is_unusable(&self) -> bool {
+    pub fn is_unusable(&self) -> bool {
         self.is_missing() || self.disk_fault.is_some()
     }
 

@@ -22,7 +22,8 @@ impl Location {
         }
     }
 
-    pub(crate) fn is_s3(&self) -> bool {
+    /// Returns whether the location is a bucket.
+    pub fn is_s3(&self) -> bool {
         matches!(self, Self::S3(_))
     }
 }
@@ -118,15 +119,18 @@ impl Target {
         Repository { location: self.location.clone(), path: self.path.clone() }
     }
 
-    pub(crate) fn is(&self, repository: &Repository) -> bool {
+    /// Returns whether this target's backups are in that repository.
+    pub fn is(&self, repository: &Repository) -> bool {
         self.location == repository.location && self.path == repository.path
     }
 
-    pub(crate) fn has(&self, id: &str) -> bool {
+    /// Returns whether the target has the backup with this ID.
+    pub fn has(&self, id: &str) -> bool {
         self.backups.iter().any(|backup| backup.id == id)
     }
 
-    pub(crate) fn request_listing(&mut self) {
+    /// Makes the leader list the repository again.
+    pub fn request_listing(&mut self) {
         self.needs_listing = true;
         self.listing_failure = None;
     }

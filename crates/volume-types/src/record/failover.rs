@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Record;
 use crate::lease::Terms;
-use crate::values::timestamp;
 
 /// The lease of a volume's node, as the cluster knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,13 +122,31 @@ pub struct Loss {
 impl std::fmt::Display for Loss {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let node = &self.node;
-        let from = timestamp(self.from);
-        let to = timestamp(self.to);
+        let from = crate::timestamp(self.from);
+        let to = crate::timestamp(self.to);
         write!(f, "any writes from {from} to {to} were lost in a failover from node {node}; ")?;
 
         match &self.path {
             Some(path) => write!(f, "the old copy is in {path} on that node"),
             None => write!(f, "that node has no old copy"),
         }
+    }
+}
+
+/// After this many consecutive failures, a refresh is no longer expected to succeed soon.
+pub const FAILURES_MAX: u32 = 3;
+
+impl Record {
+    /// Returns the replica if it is complete. During an outage no other will become complete, so the fallback counts too.
+    pub fn ready_replica(&self) -> Option<&Replica> {
+        let complete = self.replica.as_ref().filter(|replica| replica.time.is_some());
+        complete.or(self.outage.as_ref().and(self.fallback()))
+    }
+}
+
+impl Replica {
+    /// Returns whether its refreshes keep failing. A single error says little about the next attempt.
+    pub fn is_failing(&self) -> bool {
+        self.failures >= FAILURES_MAX
     }
 }
