@@ -355,7 +355,7 @@ impl ContainerRuntime for Containerd {
     }
 
     fn has_node_credentials(&self, reference: &str) -> bool {
-        let parsed = crate::image::reference::parse(reference);
+        let parsed = image_format::reference::parse(reference);
         parsed.is_ok_and(|reference| self.shared.config.registries.has_credentials(&reference))
     }
 

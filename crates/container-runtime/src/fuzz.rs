@@ -2,7 +2,7 @@
 
 /// Parses an image reference and returns its full form, or `None` if it is invalid.
 pub fn reference(text: &str) -> Option<String> {
-    crate::image::reference::parse(text).ok().map(|reference| reference.whole())
+    image_format::reference::parse(text).ok().map(|reference| reference.whole())
 }
 
 /// Parses text as each file that creating or collecting a container reads: SELinux contexts, a shim's command line, and
@@ -17,16 +17,16 @@ pub fn container_files(text: &str) {
 
 /// Parses `bytes` as a challenge and as each document that a registry serves.
 pub fn registry_response(bytes: &[u8]) {
-    use crate::image::spec::{Configuration, Index, Manifest};
+    use image_format::spec::{Index, Manifest};
 
     if let Ok(value) = http::HeaderValue::from_bytes(bytes) {
         let headers = http::HeaderMap::from_iter([(http::header::WWW_AUTHENTICATE, value)]);
         crate::image::registry::challenge::choose(&headers);
     }
 
-    _ = crate::image::go_json::from_slice(bytes).map(Index::select);
-    _ = crate::image::go_json::from_slice::<Manifest>(bytes);
-    _ = Configuration::parse(bytes);
+    _ = image_format::go_json::from_slice(bytes).map(Index::select);
+    _ = image_format::go_json::from_slice::<Manifest>(bytes);
+    _ = crate::image::parse_configuration(bytes);
 }
 
 /// Parses `bytes` as k3s's `registries.yaml`.

@@ -20,7 +20,6 @@ use tokio::time::timeout;
 use self::fake_registry::FakeRegistry;
 pub use self::program::FakeProgram;
 use self::program::run;
-use crate::image::spec::Configuration;
 use crate::{
     BlobSource, BlobStream, Container, ContainerEvent, ContainerId, ContainerRuntime, ContainerSpec, ContainerState,
     Credentials, Events, Exec, ExecSpec, Exit, Image, ImageConfig, PullError, Resources, RuntimeError, Sandbox,
@@ -166,7 +165,7 @@ impl MemoryRuntime {
 
 fn fake_image(reference: &str, config: ImageConfig) -> Image {
     let reference = crate::containerd::full(reference).expect("the test's image reference is valid");
-    let digest = crate::image::spec::sha256(reference.as_bytes());
+    let digest = image_format::spec::sha256(reference.as_bytes());
     Image { reference, digest, size: 1, config }
 }
 
@@ -190,11 +189,11 @@ impl ContainerRuntime for MemoryRuntime {
     }
 
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, RuntimeError> {
-        let archived = crate::image::archive::read(archive)?;
+        let archived = image_format::archive::read(archive)?;
 
         let mut images = Vec::new();
         for image in archived {
-            let config = ImageConfig::from(Configuration::parse(&image.config_bytes)?);
+            let config = ImageConfig::from(crate::image::parse_configuration(&image.config_bytes)?);
             let size = image.manifest.layers.iter().map(|layer| layer.size).sum();
             for name in image.names {
                 let reference = crate::containerd::full(&name)?;
@@ -231,7 +230,7 @@ impl ContainerRuntime for MemoryRuntime {
         let bytes: Vec<Bytes> = blob.try_collect().await.map_err(|error| failed(error.to_string()))?;
 
         let runtime_error = PullError::runtime(reference);
-        let config = Configuration::parse(&bytes.concat()).map_err(&runtime_error)?.into();
+        let config = crate::image::parse_configuration(&bytes.concat()).map_err(&runtime_error)?.into();
         let full_ref = crate::containerd::full(reference).map_err(&runtime_error)?;
         let image = Image { reference: full_ref, digest: digest.to_owned(), size: 1, config };
 

@@ -20,9 +20,9 @@ use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use super::Containerd;
-use crate::image::spec::{Configuration, Manifest};
-use crate::image::{go_json, reference};
 use crate::{Image, ImageConfig, RuntimeError, labels};
+use image_format::spec::Manifest;
+use image_format::{go_json, reference};
 
 /// Maximum number of cached image configurations. The cache is cleared when it is full.
 const CACHE_IMAGES_MAX: usize = 1024;
@@ -168,7 +168,7 @@ impl Containerd {
         let Some(manifest_bytes) = self.content(digest).await? else { return Ok(None) };
         let Ok(manifest) = go_json::from_slice::<Manifest>(&manifest_bytes) else { return Ok(None) };
         let Some(config_bytes) = self.content(&manifest.config.digest).await? else { return Ok(None) };
-        let Ok(config) = Configuration::parse(&config_bytes) else { return Ok(None) };
+        let Ok(config) = crate::image::parse_configuration(&config_bytes) else { return Ok(None) };
 
         let details = Arc::new(Details {
             chain: chains(&config.rootfs.diff_ids).pop().unwrap_or_default(),

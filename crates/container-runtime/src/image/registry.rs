@@ -24,9 +24,9 @@ use bytes::Bytes;
 use oci_spec::distribution::Reference;
 
 use self::repository::{Repository, Resource};
-use crate::image::go_json;
-use crate::image::spec::{Descriptor, Index, Manifest, has_digest, sha256};
 use crate::{BlobStream, Credentials, PullError, RegistrySources};
+use image_format::go_json;
+use image_format::spec::{Descriptor, Index, Manifest, has_digest, sha256};
 
 /// Maximum size of a manifest, configuration or token, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
@@ -137,7 +137,7 @@ impl Registry {
     /// Rejects a descriptor with a malformed digest. A digest becomes part of a URL, where other text could name a tag
     /// or another repository.
     fn check_digest_syntax(&self, descriptor: &Descriptor) -> Result<(), PullError> {
-        if crate::image::reference::is_digest(&descriptor.digest) {
+        if image_format::reference::is_digest(&descriptor.digest) {
             return Ok(());
         }
 

@@ -14,8 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::leases::Lease;
 use super::store::{ImageMetadata, PART_BYTES, Parts};
 use crate::containerd::Containerd;
-use crate::image::archive::{self, ArchivedImage};
 use crate::{Image, RuntimeError};
+use image_format::archive::{self, ArchivedImage};
 
 /// Maximum chunks that are read but not yet sent.
 const PARTS_MAX: usize = 2;

@@ -14,9 +14,9 @@ use tonic::Code;
 use super::pull::LAYERS_MAX;
 use super::store::ImageMetadata;
 use crate::containerd::Containerd;
-use crate::image::go_json;
-use crate::image::spec::{Descriptor, Manifest, Platform, sha256};
 use crate::{BlobSource, BlobStream, Image, LayerFetcher, PullError, RuntimeError, labels};
+use image_format::go_json;
+use image_format::spec::{Descriptor, Manifest, Platform, sha256};
 
 /// Maximum size of a manifest or configuration, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
@@ -83,7 +83,7 @@ impl Containerd {
         source: &dyn BlobSource,
         fetcher: Option<&dyn LayerFetcher>,
     ) -> Result<Image, PullError> {
-        let parsed = crate::image::reference::parse(reference);
+        let parsed = image_format::reference::parse(reference);
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
         let full_ref = parsed.map_err(|error| invalid(error.to_string()))?.whole();
         let runtime_error = PullError::runtime(&full_ref);

@@ -8,8 +8,8 @@ use super::leases::Lease;
 use super::store::ImageMetadata;
 use crate::containerd::Containerd;
 use crate::image::registry::{Identity, Registry};
-use crate::image::spec::Descriptor;
 use crate::{BlobStream, Image, LayerFetcher, MissingLayer, PullError, labels};
+use image_format::spec::Descriptor;
 
 /// Maximum layers of one image fetched concurrently, as in containerd.
 pub(crate) const LAYERS_MAX: usize = 3;
@@ -22,7 +22,7 @@ impl Containerd {
         identity: Identity<'_>,
         fetcher: Option<&dyn LayerFetcher>,
     ) -> Result<Image, PullError> {
-        let parsed = crate::image::reference::parse(reference);
+        let parsed = image_format::reference::parse(reference);
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
         let parsed = parsed.map_err(|error| invalid(error.to_string()))?;
         let full_ref = parsed.whole();

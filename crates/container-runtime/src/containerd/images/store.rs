@@ -27,8 +27,8 @@ use tonic::{Code, Request};
 use super::leases::Lease;
 use super::{chains, full};
 use crate::containerd::Containerd;
-use crate::image::spec::{Configuration, Descriptor, Manifest};
 use crate::{Image, RuntimeError, labels};
+use image_format::spec::{Descriptor, Manifest};
 
 /// The chunk size for writing content, well below gRPC's 4 MiB limit.
 pub(crate) const PART_BYTES: usize = 1 << 20;
@@ -63,7 +63,7 @@ impl Containerd {
         lease: &Lease,
     ) -> Result<Vec<Image>, RuntimeError> {
         let manifest = image.manifest;
-        let diff_ids = Configuration::parse(image.config_bytes)?.rootfs.diff_ids;
+        let diff_ids = crate::image::parse_configuration(image.config_bytes)?.rootfs.diff_ids;
         let layers: Vec<_> = manifest.layers.iter().filter(|layer| layer.is_filesystem_layer()).collect();
 
         // An artifact such as a Helm chart must not pass for an image without layers.

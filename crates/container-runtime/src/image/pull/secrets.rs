@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::Credentials;
 use crate::containerd::full;
-use crate::image::go_json;
+use image_format::go_json;
 
 /// Docker Hub's canonical name and its historical aliases.
 const DOCKER: &str = "docker.io";

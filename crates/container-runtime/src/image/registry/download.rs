@@ -13,7 +13,7 @@ use tracing::debug;
 use super::error::FetchError;
 use super::repository::{Repository, Resource};
 use crate::BlobStream;
-use crate::image::spec::Descriptor;
+use image_format::spec::Descriptor;
 
 /// Maximum consecutive attempts to resume a download without progress.
 const RESUMES_MAX: u32 = 5;

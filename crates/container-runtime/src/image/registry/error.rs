@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::JSON_TIMEOUT;
 use crate::PullError;
-use crate::image::go_json;
+use image_format::go_json;
 
 /// Maximum bytes read from an error response.
 const ERROR_BYTES_MAX: usize = 16 << 10;

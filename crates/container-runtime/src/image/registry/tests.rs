@@ -101,7 +101,7 @@ fn with_tokens(request: &str) -> String {
 }
 
 async fn pull(server: &Server) -> Result<(), PullError> {
-    let reference = crate::image::reference::parse(&format!("{}/app:1", server.address)).unwrap();
+    let reference = image_format::reference::parse(&format!("{}/app:1", server.address)).unwrap();
     let credentials = Credentials { username: "u".into(), password: "secret".into(), identity_token: None };
     let registry = Registry::of(&reference, Identity::Given(&credentials), &RegistrySources::default())?;
 
@@ -259,7 +259,7 @@ async fn credentials_and_rewrites_of_a_mirror_do_not_reach_the_registry() {
     std::fs::write(&file, settings.to_string()).unwrap();
 
     let sources = RegistrySources { dirs: Vec::new(), files: vec![file.path().to_owned()] };
-    let reference = crate::image::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
+    let reference = image_format::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
     for identity in [Identity::Anonymous, Identity::Given(&Credentials::default())] {
         Registry::of(&reference, identity, &sources).unwrap().resolve("1").await.unwrap();
         assert_saw_no_credentials(&mirror);
@@ -286,7 +286,7 @@ async fn errors_name_the_mirror_that_failed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, json!({ "mirrors": { "*": { "endpoint": [mirror] } } }).to_string()).unwrap();
         let sources = RegistrySources { dirs: Vec::new(), files: vec![file.path().to_owned()] };
-        let reference = crate::image::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
+        let reference = image_format::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
 
         let registry = Registry::of(&reference, Identity::Anonymous, &sources).unwrap();
         let error = registry.resolve("1").await.unwrap_err().to_string();

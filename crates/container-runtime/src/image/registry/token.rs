@@ -13,7 +13,7 @@ use super::error::FetchError;
 use super::transport::{HOPS_MAX, Transport, follow, is_same_server};
 use super::{JSON_BYTES_MAX, JSON_TIMEOUT};
 use crate::Credentials;
-use crate::image::go_json;
+use image_format::go_json;
 
 const CLIENT_ID: &str = "mesh";
 

@@ -30,7 +30,7 @@ fn describe_hosts(sources: &RegistrySources, image: &str) -> Vec<String> {
         parts.join(" ")
     };
 
-    sources.hosts(&crate::image::reference::parse(image).unwrap()).unwrap().into_iter().map(describe).collect()
+    sources.hosts(&image_format::reference::parse(image).unwrap()).unwrap().into_iter().map(describe).collect()
 }
 
 fn check(file: &str, image: &str, expected: &[&str]) {

@@ -5,9 +5,9 @@ use std::fmt;
 use oci_spec::distribution::ParseError;
 use serde::{Deserialize, Serialize};
 
-use crate::image::go_json;
-use crate::image::reference;
-use crate::image::spec::{Descriptor, Manifest, sha256};
+use crate::go_json;
+use crate::reference;
+use crate::spec::{Descriptor, Manifest, sha256};
 
 /// The registry name of pushed images. It is never contacted. `.internal` is reserved for private use, so a pushed
 /// image cannot take the name of a public one.

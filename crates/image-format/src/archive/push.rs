@@ -6,8 +6,8 @@ use std::io::{Read, Seek};
 
 use super::{ArchiveError, DEPTH_MAX, Descriptor, DockerSaveEntry, IMAGES_MAX, Index, Tar};
 use super::{blob_path, damaged, parse, read_docker_entry};
-use crate::image::pushed::{Blob, Digest, ManifestBlobs};
-use crate::image::spec::Platform;
+use crate::pushed::{Blob, Digest, ManifestBlobs};
+use crate::spec::Platform;
 
 /// Maximum manifests and indexes that are read from one archive.
 const MANIFESTS_MAX: usize = 1024;
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn push_and_import_prefer_the_baseline_cpu() {
-        let architecture = crate::architecture();
+        let architecture = crate::spec::architecture();
         let mut files = Files::new();
         let entries = ["v9", ""].map(|variant| {
             let mut entry = image(&mut files, "linux", architecture, variant);
@@ -238,7 +238,7 @@ mod tests {
 
         let pushed = &read_archive(&file).unwrap()[&Some("app:1".to_owned())][architecture];
         assert_eq!(pushed.digest.as_str(), entries[1]["digest"]);
-        assert_eq!(crate::image::archive::read(file.path()).unwrap()[0].target.digest, entries[1]["digest"]);
+        assert_eq!(crate::archive::read(file.path()).unwrap()[0].target.digest, entries[1]["digest"]);
     }
 
     #[test]

@@ -14,9 +14,9 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 pub use self::push::{ArchiveImages, PlatformImage, read_archive};
-use crate::image::go_json;
-use crate::image::pushed::Invalid;
-use crate::image::spec::{Descriptor, Index, MANIFEST, Manifest, architecture, has_digest, sha256};
+use crate::go_json;
+use crate::pushed::Invalid;
+use crate::spec::{Descriptor, Index, MANIFEST, Manifest, architecture, has_digest, sha256};
 
 /// Maximum entries in an archive. An image has about two per layer.
 const ENTRIES_MAX: usize = 20_000;
@@ -97,21 +97,25 @@ struct DockerSaveEntry {
 
 /// An image found in an archive.
 #[derive(Debug)]
-pub(crate) struct ArchivedImage {
+pub struct ArchivedImage {
     /// The image's names as given in the archive.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// The digest that the names refer to: that of an index, or else of the manifest.
-    pub(crate) repo_digest: String,
-    pub(crate) target: Descriptor,
-    pub(crate) manifest: Manifest,
-    pub(crate) manifest_bytes: Vec<u8>,
-    pub(crate) config_bytes: Vec<u8>,
+    pub repo_digest: String,
+    /// The descriptor of the manifest.
+    pub target: Descriptor,
+    /// The decoded manifest.
+    pub manifest: Manifest,
+    /// The manifest as it is stored, which its digest covers.
+    pub manifest_bytes: Vec<u8>,
+    /// The image configuration as it is stored.
+    pub config_bytes: Vec<u8>,
     /// The offset of each layer in the archive.
-    pub(crate) layers: Vec<u64>,
+    pub layers: Vec<u64>,
 }
 
 /// Lists the images in an archive.
-pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
+pub fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
     let mut tar = Tar::new(File::open(path)?)?;
 
     let mut images = Vec::new();

@@ -7,8 +7,9 @@ use serde::Deserialize;
 /// The platform of an index entry or an image configuration.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Platform {
-    pub(crate) os: String,
+pub struct Platform {
+    /// The operating system, such as `linux`.
+    pub os: String,
     architecture: String,
     variant: String,
 }
@@ -40,12 +41,12 @@ impl Platform {
     }
 
     /// Returns whether this host supports the architecture, whatever the variant.
-    pub(crate) fn has_supported_architecture(self) -> bool {
+    pub fn has_supported_architecture(self) -> bool {
         Self { variant: String::new(), ..self }.rank(architecture()).is_some()
     }
 
     /// Returns whether the image is built for a particular CPU level.
-    pub(crate) fn has_cpu_level(&self) -> bool {
+    pub fn has_cpu_level(&self) -> bool {
         self.canonical_name().contains('/')
     }
 

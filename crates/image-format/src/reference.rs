@@ -29,7 +29,7 @@ const DIGITS_MIN: usize = 32;
 ///
 /// # Errors
 /// Fails if the reference is invalid.
-pub(crate) fn parse(text: &str) -> Result<Reference, ParseError> {
+pub fn parse(text: &str) -> Result<Reference, ParseError> {
     if text.is_empty() {
         return Err(ParseError::NameEmpty);
     }
@@ -135,7 +135,7 @@ fn is_tag(tag: &str) -> bool {
 }
 
 /// Validates the syntax of a digest, whether or not its algorithm is supported.
-pub(crate) fn is_digest(digest: &str) -> bool {
+pub fn is_digest(digest: &str) -> bool {
     let is_word = |word: &str| {
         word.starts_with(|c: char| c.is_ascii_alphabetic()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };

@@ -12,7 +12,8 @@ use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use serde_json::value::RawValue;
 use serde_json::{Error, Result};
 
-pub(crate) fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+/// Decodes a document. Invalid UTF-8 is replaced, as in Go.
+pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let text = String::from_utf8_lossy(bytes);
     T::deserialize(Lenient(serde_json::from_str(&text)?))
 }

@@ -1,4 +1,4 @@
-//! Image manifests, indexes and configurations. Decode them with [`crate::image::go_json`].
+//! Image manifests, indexes and configurations. Decode them with [`crate::go_json`].
 //!
 //! See <https://github.com/opencontainers/image-spec>.
 
@@ -6,46 +6,47 @@ mod platform;
 
 use std::collections::{BTreeMap, HashMap};
 
-use container_types::hex;
+use container_types::{ImageConfig, hex};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 
-pub(crate) use self::platform::Platform;
+pub use self::platform::Platform;
 pub use self::platform::architecture;
-use crate::image::go_json;
-use crate::{ImageConfig, RuntimeError};
 
 /// The media type of an OCI manifest.
-pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// An OCI content descriptor.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Descriptor {
+pub struct Descriptor {
+    /// The blob's type. Empty if it is not stated.
     #[serde(default)]
-    pub(crate) media_type: String,
-    pub(crate) digest: String,
+    pub media_type: String,
+    /// The blob's digest, as `ALGORITHM:HEX`.
+    pub digest: String,
     /// Zero if it is unknown.
     #[serde(default)]
-    pub(crate) size: u64,
+    pub size: u64,
+    /// The platform of an entry of an index.
     #[serde(default, skip_serializing)]
-    pub(crate) platform: Option<Platform>,
+    pub platform: Option<Platform>,
     /// The locations of a layer that the registry may not distribute.
     #[serde(default, skip_serializing)]
-    pub(crate) urls: Vec<String>,
+    pub urls: Vec<String>,
     #[serde(default, skip_serializing)]
     annotations: HashMap<String, String>,
 }
 
 impl Descriptor {
     /// Creates a descriptor with no platform or annotations.
-    pub(crate) fn new(media_type: &str, digest: String, size: u64) -> Self {
+    pub fn new(media_type: &str, digest: String, size: u64) -> Self {
         Self { media_type: media_type.to_owned(), digest, size, ..Self::default() }
     }
 
     /// Returns the image name of an entry in `index.json`.
-    pub(crate) fn image_name(&self) -> Option<String> {
+    pub fn image_name(&self) -> Option<String> {
         let full = self.annotations.get("io.containerd.image.name");
         // A bare tag is not an image name.
         let reference =
@@ -53,17 +54,18 @@ impl Descriptor {
         full.or(reference).cloned()
     }
 
-    pub(crate) fn is_index(&self) -> bool {
+    /// Returns whether the blob is an OCI index or a Docker manifest list.
+    pub fn is_index(&self) -> bool {
         self.media_type.ends_with("index.v1+json") || self.media_type.ends_with("manifest.list.v2+json")
     }
 
     /// Returns whether a layer holds files. A manifest may also list other blobs as layers, such as signatures.
-    pub(crate) fn is_filesystem_layer(&self) -> bool {
+    pub fn is_filesystem_layer(&self) -> bool {
         self.media_type.contains(".image.layer.") || self.media_type.contains(".image.rootfs.")
     }
 
     /// Returns how well an index entry suits this host, lower being better, or `None` if the host cannot run it.
-    pub(crate) fn rank(&self) -> Option<usize> {
+    pub fn rank(&self) -> Option<usize> {
         match &self.platform {
             Some(platform) => platform.rank(architecture()),
             None => Some(usize::MAX),
@@ -73,13 +75,14 @@ impl Descriptor {
 
 /// The manifests of an image for several platforms.
 #[derive(Deserialize)]
-pub(crate) struct Index {
-    pub(crate) manifests: Vec<Descriptor>,
+pub struct Index {
+    /// The entries, in the order of preference.
+    pub manifests: Vec<Descriptor>,
 }
 
 impl Index {
     /// Returns the first of the entries that suit this host best.
-    pub(crate) fn select(self) -> Option<Descriptor> {
+    pub fn select(self) -> Option<Descriptor> {
         self.manifests.into_iter().filter(|entry| entry.rank().is_some()).min_by_key(Descriptor::rank)
     }
 }
@@ -87,19 +90,23 @@ impl Index {
 /// An image manifest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Manifest {
+pub struct Manifest {
+    /// 1 for the obsolete Docker format, or else 2.
     #[serde(default)]
-    pub(crate) schema_version: u32,
+    pub schema_version: u32,
+    /// The manifest's own type. Empty if it is not stated.
     #[serde(default)]
-    pub(crate) media_type: String,
-    pub(crate) config: Descriptor,
+    pub media_type: String,
+    /// The image configuration.
+    pub config: Descriptor,
+    /// The layers, from the lowest.
     #[serde(default)]
-    pub(crate) layers: Vec<Descriptor>,
+    pub layers: Vec<Descriptor>,
 }
 
 impl Manifest {
     /// Returns the descriptor of this manifest, given the bytes that it was decoded from.
-    pub(crate) fn descriptor(&self, bytes: &[u8]) -> Descriptor {
+    pub fn descriptor(&self, bytes: &[u8]) -> Descriptor {
         let media_type = if self.media_type.is_empty() { MANIFEST } else { &self.media_type };
         Descriptor::new(media_type, sha256(bytes), bytes.len() as u64)
     }
@@ -108,15 +115,18 @@ impl Manifest {
 /// The fields of an image configuration that are used here.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Configuration {
+pub struct Configuration {
     config: ExecConfig,
-    pub(crate) rootfs: RootFs,
+    /// The contents of the layers.
+    pub rootfs: RootFs,
 }
 
+/// The layers that form a container's root file system.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct RootFs {
-    pub(crate) diff_ids: Vec<String>,
+pub struct RootFs {
+    /// The digest of each uncompressed layer.
+    pub diff_ids: Vec<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -129,16 +139,6 @@ struct ExecConfig {
     user: String,
     stop_signal: Option<String>,
     volumes: BTreeMap<String, IgnoredAny>,
-}
-
-impl Configuration {
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, RuntimeError> {
-        go_json::from_slice(bytes).map_err(|error| RuntimeError::Invalid {
-            field: "image configuration",
-            value: sha256(bytes),
-            reason: error.to_string(),
-        })
-    }
 }
 
 impl From<Configuration> for ImageConfig {
@@ -156,12 +156,12 @@ impl From<Configuration> for ImageConfig {
 }
 
 /// Returns the `sha256:` digest of `bytes`.
-pub(crate) fn sha256(bytes: &[u8]) -> String {
+pub fn sha256(bytes: &[u8]) -> String {
     format!("sha256:{}", hex(&Sha256::digest(bytes)))
 }
 
 /// Returns whether `bytes` have this digest, with any supported algorithm.
-pub(crate) fn has_digest(bytes: &[u8], digest: &str) -> bool {
+pub fn has_digest(bytes: &[u8], digest: &str) -> bool {
     match digest.split_once(':') {
         Some(("sha384", digits)) => hex(&Sha384::digest(bytes)) == digits,
         Some(("sha512", digits)) => hex(&Sha512::digest(bytes)) == digits,
@@ -174,6 +174,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::go_json;
 
     #[test]
     fn reads_configurations_like_go() {
@@ -185,10 +186,10 @@ mod tests {
             volumes: vec!["/Data".into(), "/b".into()],
             ..ImageConfig::default()
         };
-        assert_eq!(ImageConfig::from(Configuration::parse(json).unwrap()), expected);
+        assert_eq!(ImageConfig::from(go_json::from_slice::<Configuration>(json).unwrap()), expected);
 
-        assert!(Configuration::parse(b"{\"config\": null, \"author\": \"\xe9\"}").is_ok());
-        assert!(Configuration::parse(br#"{"config": {"User": 1000}}"#).is_err());
+        assert!(go_json::from_slice::<Configuration>(b"{\"config\": null, \"author\": \"\xe9\"}").is_ok());
+        assert!(go_json::from_slice::<Configuration>(br#"{"config": {"User": 1000}}"#).is_err());
     }
 
     #[test]
