@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use cluster_view::snapshot::SnapshotSources;
 use controllers::verdict::sockets::{ClosedPorts, Listener, Transport};
-pub use controllers::verdict::{State, Verdict};
+pub use health_types::verdict::{State, Verdict, as_problems};
 use membership_core::{NodeId, Role};
 use net_cluster::rpc::Handlers;
 use net_cluster::{Endpoint, Gossip};
-use node_base::handles::problems::{CLUSTER, Problem, Problems};
+use node_base::handles::problems::Problems;
 use node_base::handles::{Members, PodPaths, Reader, RouteProblems, Store};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -136,18 +136,4 @@ impl Applications {
     fn role(&self) -> Role {
         self.members.peers.load().get(self.members.local_id).map_or(Role::Worker, |peer| peer.role)
     }
-}
-
-/// Returns one problem for each workload that is down or degraded.
-pub fn as_problems(verdicts: &[Verdict]) -> Vec<Problem> {
-    let problem = |verdict: &Verdict| {
-        let cause = verdict.cause.as_ref()?;
-        let problem = if verdict.state == State::Down {
-            Problem::fail(CHECK, format!("{} is down: {}", verdict.id, cause.message), &cause.suggested_fix)
-        } else {
-            Problem::warn(CHECK, format!("{} is degraded: {}", verdict.id, cause.message), &cause.suggested_fix)
-        };
-        Some(problem.about(verdict.id.to_string()).on(CLUSTER))
-    };
-    verdicts.iter().filter_map(problem).collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use membership::removal::NO_QUORUM_FIX;
+use health_types::problem::NO_QUORUM_FIX;
 use membership_core::fitness::Fault;
 use membership_core::{Member, NodeId, Role};
 use net_cluster::gossip;

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use health_types::problem::NO_QUORUM_FIX;
 use membership_core::voters::{RemovalError, check_removable};
 use membership_core::{Member, NodeId, former, keys, member};
 use net_cluster::rpc::{Empty, Handlers};
@@ -29,11 +30,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a node that neither leads nor knows another voter looks for its successor.
 const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The suggested fix for a cluster without a quorum. `mesh remove` is no fix, because it needs one.
-pub const NO_QUORUM_FIX: &str = "start the voters that are down, or repair the network to them (`mesh status` on a \
-     voter shows whether only this node is cut off); only if half or more of the voters are permanently lost, stop mesh \
-     on one surviving voter or standby and run `mesh recover` there (see docs/operate/quorum-loss.md)";
 
 declare_calls! {
     /// Requests the removal of the caller. The response confirms that it is removed.

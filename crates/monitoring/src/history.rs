@@ -106,8 +106,8 @@ impl MonitoringBackend for HistoryClient {
     }
 
     fn applications(&self, namespace: &str) -> Vec<u8> {
-        let evaluation = self.handles.problems.verdicts.lock().clone();
-        let verdicts = evaluation.verdicts.iter();
+        let verdicts = self.handles.problems.verdicts.lock().clone();
+        let verdicts = verdicts.iter();
         let in_scope: Vec<_> =
             verdicts.filter(|verdict| namespace.is_empty() || verdict.id.namespace == namespace).collect();
         serde_json::json!({ "applications": in_scope }).to_string().into_bytes()
@@ -115,9 +115,9 @@ impl MonitoringBackend for HistoryClient {
 
     fn problems(&self) -> Vec<u8> {
         let listed = self.handles.problems.listed.borrow().clone();
-        let evaluation = self.handles.problems.verdicts.lock().clone();
+        let verdicts = self.handles.problems.verdicts.lock().clone();
 
-        let groups = groups::by_cause(&listed, &evaluation.verdicts);
+        let groups = groups::by_cause(&listed, &verdicts);
         serde_json::json!({ "problems": *listed, "problemGroups": groups }).to_string().into_bytes()
     }
 

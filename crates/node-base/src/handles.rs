@@ -17,7 +17,6 @@ pub mod network;
 pub mod pod_streams;
 pub mod problems;
 mod reader;
-mod route_problems;
 pub mod scheduler_metrics;
 mod serving;
 mod store;
@@ -27,6 +26,7 @@ pub mod timeline;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+pub use health_types::routes::{RouteProblem, RouteProblems, ServiceName};
 use imbl::OrdMap;
 use net_cluster::NodeId;
 use net_cluster::seal::SealKey;
@@ -35,7 +35,6 @@ use net_pod::dataplane::wire::ObjectRef;
 pub use self::local_node::{LocalNode, NodeInfo};
 pub use self::members::Members;
 pub use self::reader::Reader;
-pub use self::route_problems::{RouteProblem, RouteProblems};
 pub use self::serving::Serving;
 pub use self::store::{Store, WriteRejected, request_id};
 

@@ -113,7 +113,7 @@ pub(super) fn declared_start_time(pod: &Pod) -> i64 {
 /// Describes a pod that stays unready without an error.
 pub(super) fn stuck(pod: &Pod) -> Cause {
     let Some(status) = statuses(pod).find(|status| !status.ready()) else {
-        return Cause::of_pod(pod, format!("pod {} does not become ready", pod.name()));
+        return super::types::pod_cause(pod, format!("pod {} does not become ready", pod.name()));
     };
 
     let what = if status.state().waiting_opt().is_some() {
@@ -127,5 +127,5 @@ pub(super) fn stuck(pod: &Pod) -> Cause {
 }
 
 fn cause(pod: &Pod, status: &ContainerStatus, what: &str) -> Cause {
-    Cause::of_pod(pod, format!("container {} of pod {} {what}", status.name(), pod.name()))
+    super::types::pod_cause(pod, format!("container {} of pod {} {what}", status.name(), pod.name()))
 }

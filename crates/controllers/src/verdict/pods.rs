@@ -34,7 +34,7 @@ pub(super) enum PodState {
 pub(super) fn assess(context: &Context<'_>, pod: &Pod) -> PodState {
     if is_terminal(pod.as_value()) {
         let message = format!("pod {} was evicted or rejected by its node, and nothing replaces it", pod.name());
-        return PodState::Failing(Cause::of_pod(pod, message));
+        return PodState::Failing(super::types::pod_cause(pod, message));
     }
 
     // These come before the pod's status, which nothing updates without a quorum.
@@ -53,7 +53,7 @@ pub(super) fn assess(context: &Context<'_>, pod: &Pod) -> PodState {
 pub(super) fn stuck_terminating(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     lost_node(context, pod).or_else(|| {
         let is_overdue = context.has_lasted(pod.metadata().deletion_timestamp(), TERMINATION_GRACE);
-        is_overdue.then(|| Cause::of_pod(pod, format!("pod {} does not finish terminating", pod.name())))
+        is_overdue.then(|| super::types::pod_cause(pod, format!("pod {} does not finish terminating", pod.name())))
     })
 }
 
@@ -90,7 +90,7 @@ fn unscheduled(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     let why = why.split(". ").next().unwrap_or(why).trim_end_matches('.');
 
     volumes::unbound(context, pod, why)
-        .or_else(|| Some(Cause::of_pod(pod, format!("pod {} is unschedulable: {why:.200}", pod.name()))))
+        .or_else(|| Some(super::types::pod_cause(pod, format!("pod {} is unschedulable: {why:.200}", pod.name()))))
 }
 
 /// Returns why a bound pod is not ready, or `None` while it still has time to start.

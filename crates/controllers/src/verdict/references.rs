@@ -39,7 +39,7 @@ pub(super) fn missing(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
         };
 
         let message = format!("pod {} needs {needed}, which does not exist", pod.name());
-        Some(Cause::of_pod(pod, message).with_fix(format!("create {needed}, or correct the reference to it")))
+        Some(super::types::pod_cause(pod, message).with_fix(format!("create {needed}, or correct the reference to it")))
     })
 }
 

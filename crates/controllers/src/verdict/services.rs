@@ -168,7 +168,7 @@ impl Exposure {
             Listener::LoopbackOnly => "make the application listen on 0.0.0.0 or ::",
             _ => "make the Service's targetPort and protocol match the application's, or read the pod's log",
         };
-        Some(Cause { layer: Layer::Listener, ..Cause::of_pod(pod, message) }.with_fix(fix))
+        Some(Cause { layer: Layer::Listener, ..super::types::pod_cause(pod, message) }.with_fix(fix))
     }
 
     /// Reports a named `targetPort` that none of the Service's pods declares.

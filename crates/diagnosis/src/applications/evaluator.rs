@@ -136,7 +136,7 @@ fn evaluate(
 }
 
 fn publish(handles: &Applications, evaluation: &Arc<Evaluation>) {
-    *handles.problems.verdicts.lock() = evaluation.clone();
+    *handles.problems.verdicts.lock() = Arc::new(evaluation.verdicts.clone());
 
     let failing = Arc::new(as_problems(&evaluation.verdicts));
     handles.problems.applications.send_if_modified(|current| std::mem::replace(current, failing.clone()) != failing);

@@ -59,7 +59,8 @@ impl Observer {
 
         for problem in &handles.route_problems.borrow().problems {
             for service in &problem.services {
-                observations.route_faults.entry(service.clone()).or_default().push(RouteFault {
+                let service = ingress_core::Name { namespace: service.namespace.clone(), name: service.name.clone() };
+                observations.route_faults.entry(service).or_default().push(RouteFault {
                     object: problem.object.clone(),
                     reason: problem.reason.clone(),
                     message: problem.message.clone(),

@@ -2,7 +2,7 @@
 
 use cli_common::admin::status::Status;
 use cli_common::text::age;
-use membership::removal::NO_QUORUM_FIX;
+use health_types::problem::NO_QUORUM_FIX;
 use membership_core::Role;
 
 use super::diagnostics::Diagnostics;

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+pub use health_types::dataplane::Status;
 use ipnet::IpNet;
 use membership_core::fitness::Fitness;
 use net_cluster::codec::{self, Malformed};
@@ -275,29 +276,6 @@ pub struct TrafficFailures {
     pub dns_upstreams: Vec<SocketAddr>,
     /// The objects whose HTTP requests fail, as in `Ingress shop/web`.
     pub routes: Vec<String>,
-}
-
-/// The data plane's status, for display.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Status {
-    /// The process ID.
-    pub pid: u32,
-    /// Uptime in seconds.
-    pub uptime_seconds: u64,
-    /// Whether a control process is currently feeding it.
-    pub fed: bool,
-    /// The number of members other than this node.
-    pub peers: u32,
-    /// The number of reachable peers.
-    pub peers_reached: u32,
-    /// The number of Services served.
-    pub services: u32,
-    /// The number of elements in the nftables table.
-    pub elements: u32,
-    /// Descriptions of current problems.
-    #[serde(rename = "troubles")]
-    pub errors: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use controllers::Object;
 use controllers::route_problems::{Problem, Reporting, affected_services};
 use ingress_core::Name;
 use node_base::handles::problems::without_secrets;
-use node_base::handles::{RouteProblem, RouteProblems};
+use node_base::handles::{RouteProblem, RouteProblems, ServiceName};
 use tokio::time::Instant;
 
 /// How long a problem that is normal during a rollout must last to be reported.
@@ -80,7 +80,8 @@ impl Tracker {
             let mut message = without_secrets(&problem.message);
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
 
-            let services = schedule.services.clone();
+            let services = schedule.services.iter().cloned();
+            let services = services.map(|Name { namespace, name }| ServiceName { namespace, name }).collect();
             RouteProblem { object: object.clone(), reason: problem.reason.clone(), message, services }
         });
         RouteProblems { objects: objects.len(), problems: listed.collect() }

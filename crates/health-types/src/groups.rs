@@ -7,10 +7,12 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use controllers::verdict::Verdict;
 use serde::Serialize;
 
-use super::{APPLICATION, BACKUPS, CLUSTER, LOST_WRITES, Problem, Severity, VOLUME_FENCE, VOLUME_LEASE, VOLUMES};
+use crate::problem::{
+    APPLICATION, BACKUPS, CLUSTER, LOST_WRITES, Problem, Severity, VOLUME_FENCE, VOLUME_LEASE, VOLUMES,
+};
+use crate::verdict::Verdict;
 
 const QUORUM: &str = "quorum";
 const ROUTES: &str = "routes";

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use ingress_core::Name;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of problems that `mesh status` prints.
@@ -38,5 +37,14 @@ pub struct RouteProblem {
     pub message: String,
     /// The Services whose clients notice it.
     #[serde(skip)]
-    pub services: BTreeSet<Name>,
+    pub services: BTreeSet<ServiceName>,
+}
+
+/// Identifies a Service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServiceName {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
 }
