@@ -1,9 +1,9 @@
 //! The interface for in-process clients of the API server.
 
 use api::kinds::Kind;
+use api::user::User;
 use api_json::Value;
 use async_trait::async_trait;
-use auth::User;
 
 use crate::ApiError;
 /// The format of a patch.

@@ -34,6 +34,7 @@ pub mod status;
 pub mod strategic;
 pub mod strict;
 pub mod type_info;
+pub mod user;
 pub mod yaml;
 
 pub use api_version as version;

@@ -16,9 +16,9 @@ pub mod pod_security;
 pub mod rbac;
 pub mod review;
 pub mod token;
-pub mod user;
 pub mod webhook;
 
+pub use api::user;
 pub use attributes::{Attributes, RequestInfo};
 pub use decision::{Authorizer, AuthzResult, Chain, Decision};
 pub use user::User;
