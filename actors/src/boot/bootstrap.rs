@@ -14,7 +14,7 @@ use node_base::data_dir::{CLUSTER_KEY, MEMBERSHIP_VERSION, Membership};
 use node_base::handles::local_volumes::{DEFAULT_BACKUPS, RECORDS};
 use node_base::handles::network::peer;
 use node_base::handles::{Store, request_id, unix_now};
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use tokio::time::timeout;
 use tracing::info;
 

@@ -8,7 +8,7 @@ use node_base::config::ConfigError;
 use node_base::config::member::NameError;
 use node_base::data_dir::DataDirError;
 use node_base::data_dir::state::{MachineState, WrongState};
-use pki::secrets::SecretsError;
+use node_base::secrets::SecretsError;
 
 use crate::store::lifecycle::OpenError;
 use crate::store::lifecycle::raft_dir::RaftDirError;

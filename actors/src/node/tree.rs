@@ -535,7 +535,7 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
 
     let handles = wire!(
         wiring,
-        webhook::Handles { store, endpoint, health: wiring.health(), applications: wiring.applications() }
+        webhook::Handles { store, endpoint, health: wiring.health(), applications: Arc::new(wiring.applications()) }
     );
     branch.reconciler(webhook::rules(), handles, webhook::Notifier::new);
 

@@ -207,7 +207,7 @@ impl Wiring {
                 counts,
                 health: self.health(),
                 route_problems: Reader::of(&self.route_problems_sender),
-                inventory: self.inventory()
+                volumes: Arc::new(self.inventory())
             }
         )
     }

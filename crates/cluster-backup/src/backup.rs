@@ -9,7 +9,7 @@ use std::io;
 use membership_core::{Role, member};
 use net_cluster::seal::SealKey;
 use node_base::handles::{ClusterKey, LocalNode, Store, unix_now};
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use store::Snapshot;
 
 use crate::archive;

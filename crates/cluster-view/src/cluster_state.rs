@@ -12,7 +12,7 @@ use membership_core::reachability::Layout;
 use membership_core::{NodeId, Role, member};
 use node_base::handles::feed::dns_addresses;
 use node_base::handles::{ClusterKey, LocalNode, Members, PodPaths, network};
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use store::View;
 
 /// How long the pods behind a bad link count as reachable. They still serve a little, and the cause is often a burst of

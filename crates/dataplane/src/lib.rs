@@ -10,6 +10,7 @@ mod build_id;
 pub mod feeder;
 pub mod launch;
 pub mod objects;
+pub mod paths;
 pub mod persist;
 pub mod proxy;
 pub mod settings;

@@ -13,13 +13,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use cluster_view::snapshot::SnapshotSources;
 use controllers::verdict::sockets::{ClosedPorts, Listener, Transport};
 pub use health_types::verdict::{State, Verdict, as_problems};
 use membership_core::{NodeId, Role};
 use net_cluster::rpc::Handlers;
 use net_cluster::{Endpoint, Gossip};
-use node_base::handles::problems::Problems;
+use node_base::handles::problems::{Problems, WorkloadStatus};
 use node_base::handles::{Members, PodPaths, Reader, RouteProblems, Store};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -28,9 +29,6 @@ use self::evaluator::Evaluator;
 pub use self::evaluator::rules;
 use self::listeners::LocalListeners;
 use self::wire::{CLOSED_PORTS, FAILING_WORKLOADS, FIND_LISTENER, WireVerdict};
-
-/// The name of the problems that stand for failing workloads.
-pub const CHECK: &str = node_base::handles::problems::APPLICATION;
 
 /// How long a node may take to report on its sockets.
 const SOCKETS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,9 +58,9 @@ pub struct Applications {
     pub state: Arc<ApplicationState>,
 }
 
-impl Applications {
-    /// Returns the workloads that are down or degraded, or `None` if no member with a copy of the state responds.
-    pub async fn failing(&self) -> Option<Vec<Verdict>> {
+#[async_trait]
+impl WorkloadStatus for Applications {
+    async fn failing(&self) -> Option<Vec<Verdict>> {
         let local = self.members.local_id;
         if self.role() == Role::Voter {
             return self.evaluate_failing().await;
@@ -83,7 +81,9 @@ impl Applications {
         }
         None
     }
+}
 
+impl Applications {
     /// Returns whether a pod on any node listens at this moment, or `None` if its node cannot tell.
     pub(crate) async fn listener(&self, node: NodeId, transport: Transport, address: SocketAddr) -> Option<Listener> {
         if node == self.members.local_id {

@@ -24,6 +24,7 @@ use supervisor::Error;
 use tokio::time::timeout;
 
 use crate::applications::Applications;
+use node_base::handles::problems::WorkloadStatus;
 pub use trace::{ConnectionTrace, Step, TracePath};
 
 /// Timeout for listing each kind from the API.

@@ -9,12 +9,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use membership_core::{NodeId, Role};
 use node_base::handles::counters::Counts;
+use node_base::handles::problems::VolumeProblems;
 use node_base::handles::problems::{CLUSTER, Problem};
 use node_base::handles::{Reader, RouteProblem, RouteProblems, Store};
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
-use volume_manager::InventoryReader;
-use volume_manager::requests::problems_by_volume;
 
 use super::HealthList;
 use super::list::MemberHealth;
@@ -42,7 +41,7 @@ pub struct Scanner {
     pub store: Store,
     pub counts: Arc<Counts>,
     pub route_problems: Reader<RouteProblems>,
-    pub inventory: InventoryReader,
+    pub volumes: Arc<dyn VolumeProblems>,
 }
 
 impl Work for Scanner {
@@ -99,7 +98,7 @@ impl Scanner {
             let leader = self.store.raft.status().leader;
             let members = MemberHealth::of_all(&self.health);
             let trusts_clocks = trusts_local_clock() && trusts_leader_clock(leader, &members);
-            return problems_by_volume(&self.inventory, view, trusts_clocks);
+            return self.volumes.problems(view, trusts_clocks);
         }
 
         // A voter that has just started would take the members that hold backups for lost.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use dataplane::paths;
 use membership_core::NodeId;
-use monitoring::paths;
 use net_cluster::Endpoint;
 use net_cluster::router::{Path, Via};
 use node_base::handles::problems::Problem;
@@ -13,7 +13,7 @@ use super::{HealthList, PROBE_TIMEOUT, name_some};
 
 /// Returns up to one warning for each kind of traffic, because a firewall may block only one of the two ports.
 pub(crate) async fn check(health: &HealthList, endpoint: &Endpoint) -> Vec<Problem> {
-    let control_paths = paths::control(endpoint);
+    let control_paths = endpoint.router().paths();
     let pod_paths = timeout(PROBE_TIMEOUT, paths::pods(&health.node.config)).await.unwrap_or_default();
 
     let Some(feed) = health.members.feed.get() else { return Vec::new() };

@@ -9,16 +9,18 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::secret::{SECRET, decoded};
 use apiserver::object;
-use diagnosis::applications::{self, Applications};
 use futures::future::BoxFuture;
+use health_types::verdict::as_problems;
 use membership_core::{NodeId, Role};
 use net_cluster::Endpoint;
 use node_base::handles::Store;
 use node_base::handles::problems::Problem;
+use node_base::handles::problems::WorkloadStatus;
 use serde::{Deserialize, Serialize};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
@@ -65,7 +67,7 @@ pub struct Handles {
     pub health: HealthList,
     pub store: Store,
     pub endpoint: Endpoint,
-    pub applications: Applications,
+    pub applications: Arc<dyn WorkloadStatus>,
 }
 
 /// The actor that calls the webhook.
@@ -73,7 +75,7 @@ pub struct Notifier {
     health: HealthList,
     store: Store,
     endpoint: Endpoint,
-    applications: Applications,
+    applications: Arc<dyn WorkloadStatus>,
     planner: Mutex<Planner>,
 }
 
@@ -135,7 +137,7 @@ impl Notifier {
         let failing = if is_voter || may_call { self.applications.failing().await } else { None };
 
         match failing {
-            Some(failing) => applications::as_problems(&failing).into_iter().map(summary::sanitized).collect(),
+            Some(failing) => as_problems(&failing).into_iter().map(summary::sanitized).collect(),
             None => vec![plan::unknown_applications()],
         }
     }

@@ -7,6 +7,7 @@
 //!
 //! The `kubelet` crate executes the steps.
 
+pub mod cni;
 pub mod config;
 mod container;
 pub mod event;

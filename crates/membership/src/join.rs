@@ -16,7 +16,7 @@ use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse, WIRE};
 use node_base::audit::Auditor;
 use node_base::handles::network::{peers, removed};
 use node_base::handles::{ClusterKey, Members, Store};
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use store::View;
 use supervisor::Mailbox;
 use tracing::warn;

@@ -2,31 +2,15 @@
 
 use std::collections::BTreeMap;
 
+pub use dataplane::paths::pods;
 use membership_core::reachability::Barrier;
 use membership_core::{Member, NodeId};
 use net_cluster::Endpoint;
 use net_cluster::router::{Path, Via};
-use net_pod::dataplane::{DataplaneCommand, Report};
-use node_base::config::Config;
 
 /// Returns the control path to each member that is not dialed plainly and has had recent traffic.
 pub fn control(endpoint: &Endpoint) -> BTreeMap<NodeId, Path> {
     endpoint.router().paths()
-}
-
-/// Like [`control`], for pod traffic. It is empty if no data plane responds.
-pub async fn pods(config: &Config) -> BTreeMap<NodeId, Path> {
-    let query = async {
-        let mut link = net_pod::dataplane::connect(&config.state_dir, dataplane::build()).await?;
-        link.request(DataplaneCommand::ObserveRoutes).await
-    };
-
-    if config.pods
-        && let Ok(Report::Routes(routes)) = query.await
-    {
-        return routes.into_iter().collect();
-    }
-    BTreeMap::new()
 }
 
 /// Explains why the path from `local` to `peer` is relayed or uses TCP. Returns `None` for a direct path.

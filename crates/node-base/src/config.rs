@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
+use cluster_settings::api_address::{Host, TLS_SANS_MAX};
 use container_runtime::RegistrySources;
-use controllers::api_address::settings::{Host, TLS_SANS_MAX};
 use ipnet::IpNet;
 use membership_core::VoterPreference;
 use membership_core::voters::Placement;
@@ -110,7 +110,7 @@ pub struct Config {
     /// traffic (CVE-2020-8554).
     pub allow_external_ips: bool,
     /// CNI plugins that run after Mesh has attached a pod.
-    pub cni: kubelet::cni::CniSettings,
+    pub cni: kubelet_core::cni::CniSettings,
     /// Container runtime settings.
     pub containerd: Containerd,
     /// File through which `mesh chaos` injects faults. Set it only on test nodes.
@@ -168,7 +168,7 @@ impl Default for Config {
             device_plugins: PathBuf::from("/var/lib/kubelet/device-plugins"),
             kubelet_listen: (Ipv4Addr::UNSPECIFIED, 10250).into(),
             allow_external_ips: false,
-            cni: kubelet::cni::CniSettings::default(),
+            cni: kubelet_core::cni::CniSettings::default(),
             containerd: Containerd::default(),
             chaos_hooks: None,
             default_ipv6: None,

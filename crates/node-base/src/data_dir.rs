@@ -322,7 +322,7 @@ mod tests {
         assert!(
             data_dir.membership().unwrap_err().to_string().contains("install the release of mesh that ran here last")
         );
-        data_dir.clear(&Disposal::default()).unwrap();
+        data_dir.clear(&Disposal::default(), |_| Ok(())).unwrap();
         assert!(data_dir.membership().unwrap().is_none());
     }
 }

@@ -1,4 +1,5 @@
-//! What every part of a node is built from: its settings ([`config`]), its [`data_dir`] and the shared [`handles`].
+//! What every part of a node is built from: its settings ([`config`]), its [`data_dir`], the cluster's [`secrets`] and
+//! the shared [`handles`].
 //!
 //! This crate contains no actor, and imports none of the crates that do.
 
@@ -10,3 +11,4 @@ pub mod errors;
 pub mod handles;
 pub mod host_networks;
 pub mod requests;
+pub mod secrets;

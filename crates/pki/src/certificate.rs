@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::Unavailable;
-use crate::secrets::{CERTIFICATE_VALIDITY, Secrets};
+use node_base::secrets::{CERTIFICATE_VALIDITY, Secrets};
 
 /// Timeout for a voter to sign or verify a certificate.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
-use crate::secrets::{NEXT, Secrets};
+use node_base::secrets::{NEXT, Secrets};
 
 /// File name of the next key.
 const SUCCESSOR: &str = "cluster.key.next";

@@ -13,13 +13,13 @@ use net_cluster::key::certificate_validity;
 use net_cluster::seal::SealKey;
 use node_base::handles::problems::{Problem, Problems};
 use node_base::handles::{ClusterKey, Store};
+use node_base::secrets::{Secrets, sealed};
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
 use tracing::warn;
 
 use super::revocation::BACKDATED;
 use super::rotation::unchanged_at;
-use super::secrets::{Secrets, sealed};
 
 const NAME: &str = "certificates";
 

@@ -7,7 +7,6 @@ pub mod issuance;
 pub mod recovery_key;
 pub mod revocation;
 pub mod rotation;
-pub mod secrets;
 pub mod secure_serving;
 pub mod token_secrets;
 

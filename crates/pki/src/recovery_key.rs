@@ -29,7 +29,7 @@ use volume_data::key::RecoveryKey;
 pub use self::files::remove_files;
 pub use self::files::{FILE, preserve_file};
 use self::plan::{KeyError, Keyring, Order, Voter};
-use crate::secrets::Secrets;
+use node_base::secrets::Secrets;
 
 /// Attempts to update the records. Each of the other four voters can get ahead of this one twice.
 const MAX_ATTEMPTS: usize = 10;

@@ -21,7 +21,7 @@ use tracing::info;
 
 use crate::Unavailable;
 use crate::issuance::BATCH_MAX;
-use crate::secrets::CERTIFICATE_VALIDITY;
+use node_base::secrets::CERTIFICATE_VALIDITY;
 
 /// How far certificates are backdated, in seconds.
 pub(crate) const BACKDATED: i64 = net_cluster::ca::BACKDATE.as_secs() as i64;

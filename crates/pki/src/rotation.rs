@@ -33,8 +33,8 @@ use tracing::{info, warn};
 
 use self::usage::Usage;
 use crate::cluster_key::{self, SECRET};
-use crate::secrets::{NAMES, NEXT, Secrets, sealed};
 use crate::{Unavailable, token_secrets};
+use node_base::secrets::{NAMES, NEXT, Secrets, sealed};
 
 /// Time allowed for new CAs to propagate, in seconds. API servers check every 10 s, and kubelets renew tokens and files
 /// within a minute.

@@ -24,7 +24,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
 
 use crate::Unavailable;
-use crate::secrets::Secrets;
+use node_base::secrets::Secrets;
 
 /// The service account of the controller that populates these Secrets, whose permissions apply.
 const ACCOUNT: &str = "service-account-token-controller";

@@ -15,6 +15,7 @@ pub mod evacuation;
 mod failover;
 mod health;
 pub mod lease;
+pub mod objects;
 mod operation;
 mod operator;
 pub mod ownership;

@@ -9,9 +9,7 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{CLAIM_INDEX, POD, claim_name, is_terminal};
 use api::kinds::secret::SECRET;
-use api::kinds::storage_class::{
-    LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_NODE, LOCAL_SOURCE, STORAGE_CLASS,
-};
+use api::kinds::storage_class::{LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_SOURCE, STORAGE_CLASS};
 use api::quantity::Quantity;
 use api::{condition, meta};
 use api_json::{Map, Value};
@@ -28,6 +26,7 @@ use node_base::handles::{LocalNode, Members, PodPaths, Store, unix_now};
 use pki::recovery_key;
 use store::View;
 use supervisor::Error;
+pub(crate) use volume_core::objects::{HOSTNAME, controller_of, node_of};
 use volume_core::ownership::Series;
 use volume_core::policy::{is_failover_class, parameters};
 use volume_core::settings::{self, Settings};
@@ -43,9 +42,6 @@ pub(crate) const LEAVING_TIMEOUT: u64 = 120;
 
 /// How long a member's disk may hang before others take over its backups. An unreachable member gets as long.
 const HUNG_PEER_TIMEOUT: Duration = Duration::from_mins(30);
-
-/// The label that a volume's node affinity matches.
-pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Part of the Ready condition's message during a graceful shutdown, as upstream.
 const SHUTTING_DOWN: &str = "node is shutting down";
@@ -272,11 +268,6 @@ pub(crate) fn member_id(members: &Members, name: &str) -> Result<NodeId, NotAMem
     id.ok_or_else(|| NotAMember(name.to_owned()))
 }
 
-/// Returns the owner that controls an object.
-pub fn controller_of(metadata: &api_views::ObjectMeta) -> Option<&api_views::OwnerReference> {
-    metadata.owner_references().iter().find(|owner| owner.controller())
-}
-
 /// Returns the custom resource that controls a claim. Its group has a dot, unlike those of the built-in workloads.
 fn custom_owner(claim: &PersistentVolumeClaim) -> Option<Owner> {
     let owner = controller_of(claim.metadata()).filter(|owner| owner.api_version().contains('.'))?;
@@ -296,18 +287,6 @@ pub(crate) fn list<'a>(view: &'a View, prefix: &'a str) -> impl Iterator<Item = 
 pub(crate) fn storage_bytes(resources: &Map) -> u64 {
     let quantity = resources.get("storage").and_then(|quantity| Quantity::from_json(quantity).ok());
     quantity.and_then(|quantity| u64::try_from(quantity.value()).ok()).unwrap_or(0)
-}
-
-/// Returns the node that has a volume's current copy.
-pub fn node_of(volume: &PersistentVolume) -> &str {
-    if let Some(node) = meta::annotation(volume.as_value(), LOCAL_NODE) {
-        return node;
-    }
-
-    let terms = volume.spec().node_affinity().required().node_selector_terms();
-    let hostname =
-        terms.iter().flat_map(|term| term.match_expressions()).find(|expression| expression.key() == HOSTNAME);
-    hostname.and_then(|expression| expression.values().first()?.as_str()).unwrap_or_default()
 }
 
 /// Copies the names from a volume. The repository keeps its first name.

@@ -19,7 +19,7 @@ mod span;
 mod survey;
 mod wire;
 
-pub use self::inventory::{InventoryReader, controller_of, node_of};
+pub use self::inventory::InventoryReader;
 pub use self::lease::Leases;
 pub use self::node::TaskRunner;
 pub use self::requests::evacuation::Evacuator;

@@ -13,7 +13,6 @@ use store::{Freshness, Storage, View};
 use supervisor::Error;
 use volume_core::{Acceptance, Action, Changes, STATE};
 
-pub use self::status::entries::problems_by_volume;
 pub use self::status::unmanaged::ignored_request;
 pub use self::status::{Listing, Summary, VolumeStatus, list, summary};
 use super::inventory::{Inventory, InventoryReader, node_of};

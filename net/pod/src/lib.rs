@@ -12,6 +12,7 @@ pub mod forwarding;
 pub mod fuzz;
 pub mod host_check;
 pub mod host_networks;
+pub mod interface;
 mod netlink;
 mod netns;
 pub mod overlay;

@@ -7,9 +7,9 @@ use apiserver::object;
 use auth::User;
 use auth::certificate::Certificate;
 use node_base::handles::Store;
+use node_base::secrets::Secrets;
 use pki::issuance;
 use pki::rotation::unchanged_at;
-use pki::secrets::Secrets;
 use store::View;
 use supervisor::Error;
 

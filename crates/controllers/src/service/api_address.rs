@@ -1,6 +1,5 @@
 //! Serves the API at a stable IP address, through a LoadBalancer Service whose endpoints are the voters (ADR 148).
 
-pub mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +10,7 @@ use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
 use api::kinds::service::SERVICE;
 use api_json::{Value, json};
 use api_views::Service;
+pub use cluster_settings::api_address::{self as settings, NAME, NAMESPACE};
 use jiff::Timestamp;
 
 use self::settings::ApiSettings;
@@ -31,12 +31,6 @@ pub const CONTROLLER: Controller = Controller {
     on_cluster_change: |_, keys| keys.push(service_key()),
     reconcile,
 };
-
-/// The namespace of the ConfigMap, the Service and the EndpointSlice. Tenants cannot write to it.
-pub const NAMESPACE: &str = "kube-system";
-
-/// The name of all three objects.
-pub const NAME: &str = "mesh-api";
 
 /// The label that distinguishes this controller's Service from a user's Service of the same name.
 const LABEL: &str = "mesh.dev/api-address";

@@ -12,7 +12,6 @@ pub mod metallb;
 mod nodes;
 mod ownership;
 mod request;
-pub mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +28,7 @@ use api_json::{Value, json};
 use api_views::{ConfigMap, EndpointSlice, Node, Service};
 use assign::{AssignError, Outcome, assign};
 use auth::exposure;
+pub use cluster_settings::load_balancer as settings;
 use ingress_core::gateway;
 use jiff::Timestamp;
 pub use nodes::EXCLUDED;

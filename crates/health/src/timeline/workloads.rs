@@ -12,7 +12,7 @@ use apiserver::object;
 use memchr::memmem;
 use node_base::handles::timeline::{Entry, EntryKind};
 use store::{Event, Key, Record};
-use volume_manager::{controller_of, node_of};
+use volume_core::objects::{controller_of, node_of};
 
 /// The condition that every kind of eviction sets first.
 const DISRUPTION: &str = "DisruptionTarget";

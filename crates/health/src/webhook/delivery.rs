@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use diagnosis::applications;
+use health_types::problem::APPLICATION;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use http_client::{Client, Origin, Route, Trust};
@@ -111,7 +111,7 @@ fn text(events: &[Event]) -> String {
 
 fn describe_group(group: &ProblemGroup<'_>) -> String {
     let cause = group.cause;
-    let node = if cause.name == applications::CHECK { String::new() } else { format!("{}: ", cause.node) };
+    let node = if cause.name == APPLICATION { String::new() } else { format!("{}: ", cause.node) };
 
     let mut text = format!("Problem: {node}{}. Next step: {}", cause.message, group.next_steps.join("; "));
     for consequence in &group.consequences {
@@ -123,7 +123,7 @@ fn describe_group(group: &ProblemGroup<'_>) -> String {
 fn describe_end(id: &ProblemId) -> String {
     match id.parts() {
         [node, "members", _] => format!("Resolved: {node} is reachable, or was removed"),
-        [_, applications::CHECK, workload] => format!("Resolved: {workload} is no longer down"),
+        [_, APPLICATION, workload] => format!("Resolved: {workload} is no longer down"),
         [_, _, workload] if id.is_application() => format!("Resolved: {workload} is no longer degraded"),
         [node, name, subject] => format!("Resolved: {node}: {name} {subject}").trim_end().to_owned(),
     }
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn text_lists_consequences_under_their_cause() {
         let events = [
-            Event::Began(Problem::fail(applications::CHECK, "<db> is down: it is on n2", "wait").on(CLUSTER)),
+            Event::Began(Problem::fail(APPLICATION, "<db> is down: it is on n2", "wait").on(CLUSTER)),
             Event::Ended(ProblemId::of(&Problem::fail("dns", "", "").on("n1"))),
             Event::Began(Problem::warn("voters", "n2 is unreachable", "start n2").on("n2")),
         ];

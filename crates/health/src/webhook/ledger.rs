@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use diagnosis::applications;
+use health_types::problem::APPLICATION;
 use net_cluster::gossip::SECTION_BYTES_MAX;
 use node_base::handles::problems::{LedgerEntries, Problem, Severity};
 use ring::digest::{SHA256, digest};
@@ -30,7 +30,7 @@ impl ProblemId {
         let name = match problem.name.as_str() {
             // An unreachable voter is soon replaced, and it is still the same problem.
             "voters" => "members",
-            applications::CHECK if problem.state == Severity::Warn => DEGRADED,
+            APPLICATION if problem.state == Severity::Warn => DEGRADED,
             name => name,
         };
         Self(format!("{}/{name}/{}", problem.node, problem.subject))
@@ -44,7 +44,7 @@ impl ProblemId {
 
     pub(super) fn is_application(&self) -> bool {
         let [_, check, _] = self.parts();
-        check == applications::CHECK || check == DEGRADED
+        check == APPLICATION || check == DEGRADED
     }
 
     fn entry_bytes(&self) -> usize {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diagnosis::applications;
+use health_types::problem::APPLICATION;
 use node_base::handles::problems::{BACKUPS, CLUSTER, LOST_WRITES, Problem, Severity, VOLUMES};
 use tokio::time::Instant;
 
@@ -197,7 +197,7 @@ fn is_about_tenant(id: &ProblemId) -> bool {
 
 /// Returns the entry that stands for the verdicts while they are unknown.
 pub(super) fn unknown_applications() -> Problem {
-    Problem::warn(applications::CHECK, "", "").about(OMITTED)
+    Problem::warn(APPLICATION, "", "").about(OMITTED)
 }
 
 /// The reasons why a problem may be missing from the list although it has not ended.

@@ -1,5 +1,7 @@
 //! Runs three planners against a simulated webhook.
 
+use health_types::problem::APPLICATION;
+
 use super::ledger::ProblemId;
 use super::plan::Event;
 use super::*;
@@ -131,7 +133,7 @@ fn problem_does_not_end_because_its_node_dies() {
 
 #[test]
 fn hundreds_of_old_problems_neither_repeat_nor_hold_back_a_new_one() {
-    for check in ["routes", applications::CHECK, "volume fence"] {
+    for check in ["routes", APPLICATION, "volume fence"] {
         let old = |index| Problem::fail(check, "", "").about(format!("{index:\"<100}")).on("n1");
         let mut problems: Vec<_> = (0..900).map(old).collect();
 
@@ -172,11 +174,11 @@ fn ledger_forgets_only_old_ends() {
 
 #[test]
 fn degraded_application_is_reported_again_when_it_goes_down() {
-    let degraded = [Problem::warn(applications::CHECK, "", "").on("n2")];
+    let degraded = [Problem::warn(APPLICATION, "", "").on("n2")];
 
     let mut simulation = Simulation::new();
     assert_eq!(simulation.run(ALL, &degraded, 60), ["0 began applications"]);
-    assert_eq!(simulation.run(ALL, &failing(applications::CHECK), 60), ["0 began applications"]);
+    assert_eq!(simulation.run(ALL, &failing(APPLICATION), 60), ["0 began applications"]);
     assert_eq!(simulation.run(ALL, &[plan::unknown_applications()], 60), NOTHING);
     assert_eq!(simulation.run(ALL, &degraded, 60), ["0 ended applications"]);
     assert_eq!(simulation.run(ALL, &[], 60), ["0 ended degraded applications"]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use membership_core::decisions::Decisions;
 use membership_core::{KeyFingerprint, Role};
 use net_cluster::key;
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use supervisor::Error;
 use tokio::time::sleep;
 use tracing::warn;

@@ -17,7 +17,7 @@ use http_body_util::Empty;
 use http_client::{Client, Route, Trust};
 use membership_core::{Member, Role};
 use node_base::handles::problems::Problem;
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 

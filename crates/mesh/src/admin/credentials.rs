@@ -8,7 +8,7 @@ use actors::api::names;
 use anyhow::{Result, anyhow, ensure};
 use api_json::{Value, json};
 use membership_core::Member;
-use pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigCluster, KubeconfigUser};
+use node_base::secrets::{CERTIFICATE_VALIDITY, KubeconfigCluster, KubeconfigUser};
 use pki::{revocation, rotation};
 
 use super::addresses::AddressView;

@@ -9,7 +9,8 @@ use cli_common::admin::{AdminResponse, Down, NodeInfo, Request};
 use cluster_backup::backup::Backup;
 use membership::upgrade;
 use net_cluster::Channel;
-use pki::secrets::KubeconfigUser;
+use node_base::handles::problems::WorkloadStatus;
+use node_base::secrets::KubeconfigUser;
 
 use super::access::{Access, Effect};
 use super::caller::Caller;

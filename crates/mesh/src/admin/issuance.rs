@@ -9,7 +9,7 @@ use apiserver::credentials::session_token::SessionToken;
 use auth::certificate::{Certificate, key_id};
 use auth::user::{AUTHENTICATED, MASTERS};
 use node_base::handles::unix_now;
-use pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser, Secrets};
+use node_base::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser, Secrets};
 use pki::{issuance, revocation};
 use tracing::warn;
 

@@ -6,7 +6,7 @@ use actors::Node;
 use anyhow::{Result, anyhow, bail};
 use membership_core::{Role, member};
 use net_cluster::seal::SealKey;
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use store::View;
 use tokio::time::timeout;
 

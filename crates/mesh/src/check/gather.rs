@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt};
 use health::dns_probe;
 use membership_core::{Member, Role};
 use node_base::handles::unix_now;
-use pki::secrets::Secrets;
+use node_base::secrets::Secrets;
 use store::{Freshness, Storage};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

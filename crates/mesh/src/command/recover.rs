@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Result, bail, ensure};
 use api_json::json;
 use cli_common::legacy_json::{self as fields, with_both_names};
-use cluster_backup::recover::{self, Recovered, Survivor};
+use cluster_restore::recover::{self, Recovered, Survivor};
 
 use crate::cli::ClientArgs;
 

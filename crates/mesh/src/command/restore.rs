@@ -1,4 +1,4 @@
-//! `mesh restore`: restores a backup with this machine as the cluster's only member. See `cluster_backup::restore`.
+//! `mesh restore`: restores a backup with this machine as the cluster's only member. See `cluster_restore::restore`.
 
 mod source;
 
@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result};
 use api_json::json;
 use cli_common::text::Output;
-use cluster_backup::restore::Restore;
+use cluster_restore::restore::Restore;
 use indicatif::{HumanBytes, HumanDuration};
 
 pub(crate) use self::source::SourceArgs;

@@ -9,7 +9,7 @@ use api::kinds::service::SERVICE;
 use apiserver::request::Change;
 use clap::Args;
 use net_cluster::socket::udp::register_fd;
-use pki::secrets::KubeconfigUser;
+use node_base::secrets::KubeconfigUser;
 use rustix::process::{PidfdFlags, getppid, pidfd_open};
 use supervisor::ActorSystem;
 use tokio::io::Interest;

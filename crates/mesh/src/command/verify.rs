@@ -1,4 +1,4 @@
-//! `mesh backup verify`: checks a backup by reading it as `mesh restore` would. See `cluster_backup::restore`.
+//! `mesh backup verify`: checks a backup by reading it as `mesh restore` would. See `cluster_restore::restore`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result};
 use api_json::json;
 use cli_common::text::Output;
-use cluster_backup::restore;
+use cluster_restore::restore;
 use indicatif::{HumanBytes, HumanDuration};
 
 use super::image::spinner;

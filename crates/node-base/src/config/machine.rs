@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use container_runtime::ContainerRuntime;
-use kubelet::network::Network;
+use net_pod::interface::Network;
 
 /// A node's simulated container runtime and pod network.
 #[derive(Clone)]

@@ -10,21 +10,24 @@ use volume_data::remove::remove_around_mounts;
 
 use super::{DISK_KEY, DataDir, DataDirError, LOG, MEMBERSHIP, RECOVERY_KEY, STARTED_MARKER};
 
+/// The kubelet's function that unmounts and removes the pods' directories in a data directory.
+type RemovePods = fn(&Path) -> io::Result<()>;
+
 impl DataDir {
     /// Deletes the directory's contents. Volumes, backups and recovery keys stay unless
     /// `disposal` covers them, and mounts always do. Returns the paths of what stayed.
     ///
     /// # Errors
     /// Fails on an I/O error. The call can be repeated.
-    pub fn clear(&self, disposal: &Disposal) -> Result<Vec<PathBuf>, DataDirError> {
-        clear(&self.0, disposal).map_err(|source| DataDirError::Io { path: self.0.clone(), source })
+    pub fn clear(&self, disposal: &Disposal, remove_pods: RemovePods) -> Result<Vec<PathBuf>, DataDirError> {
+        clear(&self.0, disposal, remove_pods).map_err(|source| DataDirError::Io { path: self.0.clone(), source })
     }
 }
 
 /// Implements [`DataDir::clear`].
-fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
+fn clear(dir: &Path, disposal: &Disposal, remove_pods: RemovePods) -> io::Result<Vec<PathBuf>> {
     // A pod that did not stop in time still has persistent data mounted in its directory.
-    ::kubelet::volumes::cleanup::remove_all_pods(dir)?;
+    remove_pods(dir)?;
 
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     // `member.json` goes first and the disk key last. An interruption then leaves a former member, which can be

@@ -6,8 +6,8 @@ use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::service::SERVICE;
 use api_views::{ConfigMap, Service};
 use apiserver::object;
-use controllers::api_address::settings::ApiSettings;
-use controllers::api_address::{NAME, NAMESPACE};
+use cluster_settings::api_address::ApiSettings;
+use cluster_settings::api_address::{NAME, NAMESPACE};
 use store::View;
 
 /// Parses the ConfigMap `kube-system/mesh-api`. Without it, the settings are empty.

@@ -6,6 +6,7 @@ mod redact;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use async_trait::async_trait;
 pub use health_types::groups;
 pub use health_types::problem::{
     APPLICATION, BACKUPS, CLUSTER, LOST_WRITES, Problem, Severity, VOLUME_FENCE, VOLUME_LEASE, VOLUMES,
@@ -13,10 +14,24 @@ pub use health_types::problem::{
 use health_types::verdict::Verdict;
 use net_cluster::NodeId;
 use parking_lot::Mutex;
+use store::View;
 use tokio::sync::watch;
 
 pub use self::redact::without_secrets;
 use super::timeline::Timeline;
+
+/// Reports on the cluster's workloads.
+#[async_trait]
+pub trait WorkloadStatus: Send + Sync {
+    /// Returns the workloads that are down or degraded, or `None` if no voter or standby can report them.
+    async fn failing(&self) -> Option<Vec<Verdict>>;
+}
+
+/// Reports on the cluster's volumes and backups.
+pub trait VolumeProblems: Send + Sync {
+    /// Returns their problems in a view of the state. Unless the clocks are trusted, no backup is overdue.
+    fn problems(&self, view: View, trusts_clocks: bool) -> Result<Vec<Problem>, supervisor::Error>;
+}
 
 /// This node's problems, and the cluster's.
 #[derive(Debug, Default)]

@@ -155,14 +155,14 @@ fn leaving_keeps_the_keys_that_the_cluster_lacks() {
 
         let redundant: Vec<String> = keys[..stored].iter().map(RecoveryKey::fingerprint).collect();
         files::remove_files(&data_dir, &redundant).unwrap();
-        assert_eq!(data_dir.clear(&Disposal::default()).unwrap().len(), kept_paths);
+        assert_eq!(data_dir.clear(&Disposal::default(), |_| Ok(())).unwrap().len(), kept_paths);
 
         let archived = files::read(&data_dir).unwrap().archived;
         for (generation, key) in keys.iter().enumerate() {
             assert_eq!(archived.contains(key), generation >= stored, "generation {generation} of {stored}");
         }
 
-        data_dir.clear(&Disposal::Everything).unwrap();
+        data_dir.clear(&Disposal::Everything, |_| Ok(())).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }

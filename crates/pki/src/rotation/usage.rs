@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::unchanged_at;
 use crate::cluster_key::SECRET;
-use crate::secrets::NEXT;
+use node_base::secrets::NEXT;
 
 /// Maximum number of users in the stored record, which is rewritten whole. Further ones are tracked only in memory.
 const STORED_USERS_MAX: usize = 4096;

@@ -119,7 +119,7 @@ impl Evacuator {
         let deletable = self.deletable.lock();
         recovery_key::remove_files(data_dir, &deletable.keys)?;
 
-        for path in data_dir.clear(&deletable.data)? {
+        for path in data_dir.clear(&deletable.data, kubelet::volumes::cleanup::remove_all_pods)? {
             warn!(path = %path.display(), "kept data that has no confirmed copy in the cluster");
         }
         Ok(())

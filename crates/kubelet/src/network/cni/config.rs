@@ -10,7 +10,7 @@ use api::quantity::{Quantity, QuantityError};
 use api_json::{Value, json};
 use api_views::Pod;
 use host_fs::atomic::AtomicFile;
-use serde::{Deserialize, Serialize};
+pub use kubelet_core::cni::CniSettings;
 
 use super::CniError;
 
@@ -41,24 +41,6 @@ pub(crate) enum ConfigError {
     MissingType,
     #[error("the pod's annotation {annotation}: {cause}")]
     Bandwidth { annotation: String, cause: QuantityError },
-}
-
-/// A node's CNI settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct CniSettings {
-    /// Whether plugins are run. It is off by default, because Podman and nerdctl read the same directories.
-    pub chaining: bool,
-    /// The directory of configuration lists.
-    pub conf_dir: PathBuf,
-    /// The directory of plugins.
-    pub bin_dir: PathBuf,
-}
-
-impl Default for CniSettings {
-    fn default() -> Self {
-        Self { chaining: false, conf_dir: "/etc/cni/net.d".into(), bin_dir: "/opt/cni/bin".into() }
-    }
 }
 
 /// Keeps an existing list, to which plugins may have been appended.

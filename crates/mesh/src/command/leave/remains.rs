@@ -35,7 +35,7 @@ pub(super) fn delete(data_dir: &Path, deletes_volumes: bool) -> Result<()> {
     let disposal = if deletes_volumes { Disposal::Everything } else { Disposal::default() };
 
     NodeMarker::write_left(data_dir);
-    let kept = DataDir::open(data_dir)?.clear(&disposal)?;
+    let kept = DataDir::open(data_dir)?.clear(&disposal, kubelet::volumes::cleanup::remove_all_pods)?;
     // On a full disk, there is space for the marker only now.
     NodeMarker::write_left(data_dir);
 

@@ -359,7 +359,9 @@ impl NodeResources {
             return Ok(());
         }
 
-        let kept = DataDir::open(&self.data_dir)?.clear(disposal).map_err(|error| anyhow!(error))?;
+        let kept = DataDir::open(&self.data_dir)?
+            .clear(disposal, kubelet::volumes::cleanup::remove_all_pods)
+            .map_err(|error| anyhow!(error))?;
 
         // If the directory is a mount point, it stays behind, empty.
         remove_if_empty(&self.data_dir);

@@ -1,5 +1,6 @@
 //! The entries about volumes and backups in the cluster's list of problems.
 
+use node_base::handles::problems::VolumeProblems;
 use node_base::handles::problems::{BACKUPS, CLUSTER, LOST_WRITES, Problem, VOLUMES};
 use store::View;
 use supervisor::Error;
@@ -11,31 +12,32 @@ use crate::inventory::{Inventory, InventoryReader};
 /// The next step of a problem whose message already contains the advice.
 const SEE_LISTS: &str = "see `mesh volume list` and `mesh backup list`";
 
-/// Returns one entry for each volume and topic. Overdue backups are reported only with `trusts_clocks`.
-pub fn problems_by_volume(reader: &InventoryReader, view: View, trusts_clocks: bool) -> Result<Vec<Problem>, Error> {
-    let mut inventory = Inventory::load(reader, view)?;
-    if !trusts_clocks {
-        // No backup is overdue at the epoch. The other problems do not depend on the time.
-        inventory.cluster.now = 0;
-    }
-
-    let cluster = &inventory.cluster;
-    let general = general_problem(&inventory).map(|message| Problem::warn(BACKUPS, message, SEE_LISTS).on(CLUSTER));
-    let mut problems = Vec::from_iter(general);
-
-    for name in cluster.records.keys() {
-        let findings = cluster.findings(name);
-        for topic in [Topic::Data, Topic::LostWrites, Topic::Protection] {
-            problems.extend(entry(cluster, name, topic, &findings));
+impl VolumeProblems for InventoryReader {
+    fn problems(&self, view: View, trusts_clocks: bool) -> Result<Vec<Problem>, Error> {
+        let mut inventory = Inventory::load(self, view)?;
+        if !trusts_clocks {
+            // No backup is overdue at the epoch. The other problems do not depend on the time.
+            inventory.cluster.now = 0;
         }
-    }
 
-    for volume in unmanaged::all(&inventory).iter().filter(|volume| !volume.problems.is_empty()) {
-        let subject = describe(&volume.name, &volume.record);
-        let message = format!("{subject}: {}", volume.problems.join("; "));
-        problems.push(Problem::warn(BACKUPS, message, SEE_LISTS).about(subject).on(CLUSTER));
+        let cluster = &inventory.cluster;
+        let general = general_problem(&inventory).map(|message| Problem::warn(BACKUPS, message, SEE_LISTS).on(CLUSTER));
+        let mut problems = Vec::from_iter(general);
+
+        for name in cluster.records.keys() {
+            let findings = cluster.findings(name);
+            for topic in [Topic::Data, Topic::LostWrites, Topic::Protection] {
+                problems.extend(entry(cluster, name, topic, &findings));
+            }
+        }
+
+        for volume in unmanaged::all(&inventory).iter().filter(|volume| !volume.problems.is_empty()) {
+            let subject = describe(&volume.name, &volume.record);
+            let message = format!("{subject}: {}", volume.problems.join("; "));
+            problems.push(Problem::warn(BACKUPS, message, SEE_LISTS).about(subject).on(CLUSTER));
+        }
+        Ok(problems)
     }
-    Ok(problems)
 }
 
 /// Combines a volume's findings of one topic, if it has any.

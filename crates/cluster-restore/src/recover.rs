@@ -25,7 +25,7 @@ use node_base::data_dir::{
 };
 use node_base::handles::network::peer;
 use node_base::handles::{request_id, unix_now};
-use pki::secrets::{Secrets, SecretsError};
+use node_base::secrets::{Secrets, SecretsError};
 use pki::{cluster_key, recovery_key, rotation};
 use store::{Incarnation, Op, RECOVERY_JUMP, State, View};
 use wal::{FileDisk, KeyRing};

@@ -17,7 +17,7 @@ use store::View;
 
 mod kubeconfig;
 mod kubeconfig_contexts;
-use node_base::handles::feed::SETTLED_SECONDS;
+use crate::handles::feed::SETTLED_SECONDS;
 
 /// Validity of certificates issued to API clients and servers. Server certificates are reissued at each start and after
 /// half this time.
@@ -74,10 +74,10 @@ const FRONT_PROXY: &str = "front-proxy-ca";
 const TOKENS: &str = "service-account-key";
 
 /// The names of all secrets.
-pub(crate) const NAMES: [&str; 4] = [NODE, API, FRONT_PROXY, TOKENS];
+pub const NAMES: [&str; 4] = [NODE, API, FRONT_PROXY, TOKENS];
 
 /// Name prefix of the secrets staged by a rotation.
-pub(crate) const NEXT: &str = "next-";
+pub const NEXT: &str = "next-";
 
 impl Secrets {
     /// Generates the secrets of a new cluster.
@@ -100,7 +100,7 @@ impl Secrets {
     }
 
     /// Like [`Secrets::seal`], under the names of staged secrets.
-    pub(crate) fn seal_as_next(&self, key: &SealKey) -> Vec<(String, Vec<u8>)> {
+    pub fn seal_as_next(&self, key: &SealKey) -> Vec<(String, Vec<u8>)> {
         let named = self.plain().map(|(name, bytes)| (format!("{NEXT}{name}"), bytes));
         named.map(|(name, bytes)| (name.clone(), sealed(key, &name, &bytes))).into()
     }
@@ -234,7 +234,7 @@ impl Secrets {
     }
 
     /// Returns the current token signing key, and the other key whose tokens are also valid.
-    pub(crate) fn token_keys(&self, now: SystemTime) -> (&KeyPairP256, Option<&KeyPairP256>) {
+    pub fn token_keys(&self, now: SystemTime) -> (&KeyPairP256, Option<&KeyPairP256>) {
         let Some(next) = &self.next else { return (&self.tokens, None) };
         let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
 
@@ -260,7 +260,7 @@ impl Secrets {
     ///
     /// # Errors
     /// Fails if a CA certificate is invalid.
-    pub(crate) fn verify_client(&self, certificate: &[u8], now: SystemTime) -> Result<Option<Certificate>, TlsError> {
+    pub fn verify_client(&self, certificate: &[u8], now: SystemTime) -> Result<Option<Certificate>, TlsError> {
         let roots: Vec<_> = self.api_authorities().map(|ca| ca.certificate().to_vec().into()).collect();
         let verifier = tls::signed_by(&roots)?;
 
@@ -287,7 +287,7 @@ impl Secrets {
 }
 
 /// Encrypts a secret, bound to the store key that it is saved under.
-pub(crate) fn sealed(key: &SealKey, name: &str, bytes: &[u8]) -> Vec<u8> {
+pub fn sealed(key: &SealKey, name: &str, bytes: &[u8]) -> Vec<u8> {
     key.seal(&keys::secret(name), bytes, &mut rand::rng())
 }
 

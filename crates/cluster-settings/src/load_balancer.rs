@@ -170,7 +170,7 @@ impl Range {
 
     /// Iterates over the assignable addresses. Skips IPv4 addresses ending in 0 or 255, which are usually network and
     /// broadcast addresses.
-    pub(super) fn addresses(self) -> impl Iterator<Item = IpAddr> {
+    pub fn addresses(self) -> impl Iterator<Item = IpAddr> {
         let after = move |ip: &IpAddr| next(*ip).filter(|ip| self.contains(*ip));
         let is_skipped = |ip: &IpAddr| matches!(ip, IpAddr::V4(ipv4) if [0, 255].contains(&ipv4.octets()[3]));
         std::iter::successors(Some(self.first), after).filter(move |ip| !is_skipped(ip))
@@ -187,16 +187,16 @@ fn next(ip: IpAddr) -> Option<IpAddr> {
 /// Returns whether the namespace and name identify the settings ConfigMap.
 #[must_use]
 pub fn is_settings(namespace: &str, name: &str) -> bool {
-    (namespace, name) == (super::NAMESPACE, NAME)
+    (namespace, name) == ("kube-system", NAME)
 }
 
 /// Parses a comma-separated list of addresses.
-pub(super) fn parse_list(texts: &str) -> impl Iterator<Item = IpAddr> {
+pub fn parse_list(texts: &str) -> impl Iterator<Item = IpAddr> {
     texts.split(',').filter_map(|text| address::ip(text.trim()).ok())
 }
 
 /// Returns the address in `spec.loadBalancerIP`.
-pub(super) fn requested_ip(service: &Service) -> Option<IpAddr> {
+pub fn requested_ip(service: &Service) -> Option<IpAddr> {
     address::ip(service.spec().load_balancer_ip()).ok()
 }
 

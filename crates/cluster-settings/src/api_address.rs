@@ -8,6 +8,12 @@ use std::str::FromStr;
 
 use api_views::ConfigMap;
 
+/// The namespace of the ConfigMap, the Service and the EndpointSlice. Tenants cannot write to it.
+pub const NAMESPACE: &str = "kube-system";
+
+/// The name of all three objects.
+pub const NAME: &str = "mesh-api";
+
 /// The key of the cluster's name in kubeconfigs.
 const CLUSTER_NAME: &str = "clusterName";
 

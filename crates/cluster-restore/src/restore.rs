@@ -21,15 +21,15 @@ use node_base::data_dir::{
     CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, NEW_LOG, UNFINISHED, former_node,
 };
 use node_base::handles::request_id;
+use node_base::secrets::{Secrets, SecretsError};
 use pki::recovery_key;
-use pki::secrets::{Secrets, SecretsError};
 use store::State;
 use wal::{DiskError, FileDisk};
 
-use crate::archive::{self, ArchiveError};
-use crate::backup::Header;
 use crate::recover::{self, RecoverError, certificate, next_incarnation, replace_secrets_ops, save_membership};
 use crate::removed_nodes;
+use cluster_backup::archive::{self, ArchiveError};
+use cluster_backup::backup::Header;
 
 /// Read buffer size.
 const READ_BYTES: usize = 1 << 20;
